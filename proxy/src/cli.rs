@@ -19,6 +19,7 @@ mod lock;
 mod output;
 mod serve;
 mod steps;
+mod tune;
 
 use std::num::NonZero;
 use std::path::PathBuf;
@@ -82,7 +83,7 @@ enum Commands {
     /// Check a running proxy; exits with 0 if it answers with status 200
     Health(http::HealthArgs),
     /// Suggest leases and retry delays for the busiest keys of a running proxy
-    Tune(http::TuneArgs),
+    Tune(tune::TuneArgs),
     /// Print the OpenAPI 3.1 document of the HTTP API
     Openapi,
     /// Print the completion script of a shell

@@ -19,6 +19,9 @@
 //! 12. `insights`
 //! 13. `problem`
 //! 14. `config`, `connections`, `http_client`, `millis`
+//! 15. `printable`
+//!
+//! `deprecated` translates the names of earlier releases in all layers, so it belongs to none.
 //!
 //! Handlers use only the library's API. `identity` has its own connections to Redis, for data that is
 //! not a lock.
@@ -30,6 +33,7 @@ mod body;
 pub mod cli;
 pub mod config;
 mod connections;
+mod deprecated;
 mod handlers;
 mod http_client;
 mod identity;
@@ -38,6 +42,7 @@ mod metrics;
 mod middleware;
 mod millis;
 mod openapi;
+mod printable;
 mod problem;
 mod routes;
 pub mod server;

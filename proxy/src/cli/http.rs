@@ -1,7 +1,7 @@
-//! Requests to a running proxy: `everlock health`, `everlock tune`, and the functions for other commands.
+//! Requests to a running proxy: `everlock health`, and the functions for other commands.
 //!
 //! `health` sends one request, for health checks in container images without a shell. It exits with 0 only
-//! after a response with status 200. `tune` reads `/insights` of the admin listener, and changes no settings.
+//! after a response with status 200.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,10 +11,9 @@ use clap::Args;
 use hyper::{Method, StatusCode};
 use serde_json::Value;
 
-use super::output::{Failure, JsonArg, Result, is_json, print_stderr};
-use crate::config::{self, ADMIN_TOKEN_ENV, is_blank};
+use super::output::{Failure, Result, print_stderr};
+use crate::config::{self, is_blank};
 use crate::http_client::{HttpClient, HttpError, HttpResponse};
-use crate::insights::BusyKey;
 
 /// A client for the URL that was given with `flag`. TLS trusts the authorities in the PEM, or the public
 /// ones.
@@ -110,65 +109,5 @@ impl HealthArgs {
         let (status, body) = (response.status, String::from_utf8_lossy(&response.body));
         let message = format!("{url} answers with status {status}: {body}");
         Err(Failure::new("unavailable", message))
-    }
-}
-
-/// Time for the proxy's response.
-const TIMEOUT: Duration = Duration::from_secs(10);
-
-#[derive(Args)]
-pub(super) struct TuneArgs {
-    /// Admin listener of a running proxy
-    #[arg(long, value_name = "URL", env = "EVERLOCK_ADMIN_URL")]
-    #[arg(default_value = "http://127.0.0.1:9090")]
-    url: String,
-    /// File with the token of the admin listener. Can be given in EVERLOCK_ADMIN_TOKEN instead
-    #[arg(long, value_name = "FILE", env = "EVERLOCK_ADMIN_TOKEN_FILE")]
-    admin_token_file: Option<PathBuf>,
-    #[command(flatten)]
-    json: JsonArg,
-}
-
-impl TuneArgs {
-    pub(super) async fn run(self) -> Result<ExitCode> {
-        let (flag, file) = ("admin-token-file", self.admin_token_file.as_ref());
-        let token = config::command_secret(flag, file, ADMIN_TOKEN_ENV)?;
-        let token = token.map(|token| token.trim().to_owned());
-        let server = with_token(client("url", &self.url, None)?, token, "the admin token");
-        let response = server.request(Method::GET, "/insights", None, TIMEOUT);
-        let response = response.await?;
-        let url = &server.url;
-        if response.status == StatusCode::UNAUTHORIZED {
-            let message = format!("{url} needs the admin token: --{flag} or {ADMIN_TOKEN_ENV}");
-            return Err(Failure::new("unauthenticated", message));
-        }
-        let report = response.json();
-        let keys: Vec<BusyKey> = serde_json::from_value(report["keys"].clone()).map_err(|_| {
-            let status = response.status.as_u16();
-            let question = "is it the admin listener (--admin-listen)?";
-            let message = format!("unexpected response from {url}: status {status}; {question}");
-            Failure::new("unexpected_response", message)
-        })?;
-        if is_json() {
-            println!("{report}");
-            return Ok(ExitCode::SUCCESS);
-        }
-        for busy in &keys {
-            // Keys may contain characters that control terminals.
-            let key = busy.key.replace(char::is_control, "?");
-            let (identity, samples) = (&busy.identity, &busy.samples);
-            let (acquires, attempts) = (samples.acquires, samples.attempts);
-            println!("{key} of {identity}: {acquires} acquires, {attempts} attempts");
-            let Some(options) = busy.suggestion else {
-                println!("  too few holds for a suggestion");
-                continue;
-            };
-            let times = [options.lease_ms, options.retry_delay_ms];
-            let [lease, delay] = times.map(|time| config::shown(Duration::from_millis(time)));
-            println!("  suggested: lease {lease}, retry delay {delay}");
-        }
-        let count = keys.len();
-        println!("The proxy has recorded {count} keys, and only its own requests.");
-        Ok(ExitCode::SUCCESS)
     }
 }

@@ -3,7 +3,7 @@
 //! Results are written to standard output, and errors to standard error. With `--json`, errors are also
 //! written to standard output, as an object with a `code`.
 //!
-//! Invariant: a closed pipe causes no panic.
+//! Invariants: a closed pipe causes no panic, and no character that controls the terminal is printed.
 
 use std::fmt::{self, Display};
 use std::io::{self, ErrorKind, Write as _};
@@ -14,6 +14,7 @@ use clap::Args;
 use everlock::ConfigError;
 use serde_json::{Value, json};
 
+use crate::printable;
 use crate::problem::Problem;
 
 /// The exit codes of errors. docs/guide.md lists them. 75 is `EX_TEMPFAIL` in sysexits.h.
@@ -129,7 +130,7 @@ pub(super) fn is_json() -> bool {
 /// Prints a line. The caller has to handle errors.
 pub(super) fn print(line: impl Display) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    out.write_all(format!("{line}\n").as_bytes())?;
+    out.write_all(printable::lines(&format!("{line}\n")).as_bytes())?;
     out.flush()
 }
 
@@ -164,6 +165,6 @@ pub(super) fn end(code: ExitCode) -> ExitCode {
 /// Writes a message to standard error, each line with the prefix `everlock: `.
 pub(super) fn print_stderr(message: &dyn Display) {
     let text = message.to_string();
-    let lines = text.lines().map(|line| format!("everlock: {line}\n"));
+    let lines = text.lines().map(|line| format!("everlock: {}\n", printable::lines(line)));
     let _ = io::stderr().write_all(lines.collect::<String>().as_bytes());
 }

@@ -18,6 +18,7 @@ use super::output::{FAILED, Failure, JsonArg, Result, is_json, print, print_stde
 use crate::api::StatusResponse;
 use crate::config::{duration, shown};
 use crate::millis::millis;
+use crate::printable;
 
 const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 const EXTEND_WITHIN: Duration = Duration::from_secs(5);
@@ -184,7 +185,7 @@ fn describe(status: &StatusResponse) -> String {
     };
     // A note may contain characters that control terminals.
     let note = status.note.as_ref();
-    let note = note.map(|note| format!(" by {}", note.replace(char::is_control, "?")));
+    let note = note.map(|note| format!(" by {}", printable::line(note)));
     let held_for = status.held_for.map(time);
     let remaining = status.remaining.map(time);
     let queue = Some(status.queue_length).filter(|length| *length > 0);

@@ -18,6 +18,7 @@ const LAYERS: &[&[&str]] = &[
     &["insights"],
     &["problem"],
     &["config", "connections", "http_client", "millis"],
+    &["printable"],
 ];
 
 fn layer(module: &str) -> Option<usize> {
@@ -35,7 +36,7 @@ fn modules_import_only_from_lower_layers() {
         let text = std::fs::read_to_string(&file).unwrap();
         let inside = file.strip_prefix(&src).unwrap().to_str().unwrap();
         let module = inside.split(['/', '.']).next().unwrap();
-        if ["lib", "main"].contains(&module) {
+        if ["lib", "main", "deprecated"].contains(&module) {
             continue;
         }
         let own = layer(module).unwrap_or_else(|| panic!("{inside} is in no layer"));
@@ -49,7 +50,7 @@ fn modules_import_only_from_lower_layers() {
                 other => other,
             };
             let below = layer(of).is_some_and(|other| other > own);
-            assert!(of == module || below, "{inside} uses crate::{used}");
+            assert!(of == module || of == "deprecated" || below, "{inside} uses crate::{used}");
             checked += 1;
         }
     }
