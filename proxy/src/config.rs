@@ -14,9 +14,10 @@ mod limits;
 mod listen;
 mod nodes;
 mod parse;
+pub(crate) mod secrets;
 mod sources;
+pub(crate) mod text;
 
-pub(crate) use self::auth::secrets;
 pub use self::auth::{Auth, AuthMode};
 pub(crate) use self::certificate::Pem;
 pub use self::certificate::ServerTls;
@@ -228,7 +229,7 @@ impl Settings {
     fn load_admin(&mut self, reader: &mut Reader<'_>) {
         let flag = "admin-token-file";
         let token = reader.token(flag, self.admin_token_file.as_ref(), ADMIN_TOKEN_ENV);
-        self.admin_token = token.and_then(|token| reader.accept(flag, auth::secret(&token)));
+        self.admin_token = token.and_then(|token| reader.accept(flag, secrets::secret(&token)));
         let Some(listen) = self.admin_listen else {
             let flags = [flag, "allow-unauthenticated-admin", "allow-force-release"];
             return reader.refuse(&flags, "has no effect without --admin-listen");

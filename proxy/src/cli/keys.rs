@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::client::ProxyArgs;
 use super::http::{refusal, warn_about_plain};
-use super::output::{FAILED, Failure, JsonArg, Result, is_json, print, show_result};
+use super::output::{FAILED, Failure, JsonArg, Result, is_json, print, print_stderr, show_result};
 use crate::config::{self, NodeAccess, SECRETS_ENV};
 use crate::http_client::{HttpClient, HttpResponse};
 use crate::identity::{Identity, Revocations, Secrets, Store};
@@ -26,11 +26,12 @@ use crate::identity::{Identity, Revocations, Secrets, Store};
 /// Reads an API key from the argument, or from standard input if that is `-`.
 fn read_key(mut key: String) -> Result<String> {
     if key == "-" {
-        key.clear();
-        let read = std::io::stdin().read_to_string(&mut key);
-        read.map_err(|error| format!("standard input can't be read: {error}"))?;
+        let mut bytes = Vec::new();
+        let read = std::io::stdin().read_to_end(&mut bytes).map_err(|error| error.to_string());
+        let decoded = read.and_then(|_| config::text::decode(&bytes));
+        key = decoded.map_err(|problem| format!("standard input can't be read: {problem}"))?;
     }
-    Ok(key.trim().to_owned())
+    Ok(config::text::trim(&key).to_owned())
 }
 
 #[derive(Args)]
@@ -47,8 +48,11 @@ impl SecretArgs {
         let text = config::command_secret(flag, path, SECRETS_ENV)?.ok_or_else(|| {
             format!("the secret that signs API keys is needed: give --{flag} FILE or {SECRETS_ENV}")
         })?;
-        let secrets = config::secrets(&text);
+        let secrets = config::secrets::secrets(&text);
         let secrets = secrets.map_err(|problem| format!("--{flag} or {SECRETS_ENV}: {problem}"))?;
+        for warning in config::secrets::warnings(&text) {
+            print_stderr(&format!("warning: {warning}"));
+        }
         Ok(Secrets::new(&secrets))
     }
 }
@@ -181,7 +185,8 @@ impl CreateArgs {
     /// Evermind's client.
     fn open(self) -> Result<(HttpClient, Value)> {
         let licence = self.licence_key.unwrap_or_default();
-        if licence.trim().is_empty() {
+        let licence = config::text::trim(&licence);
+        if licence.is_empty() {
             if is_json() {
                 Failure::from(NO_LICENCE.to_owned()).report();
             } else {
@@ -191,7 +196,7 @@ impl CreateArgs {
         }
         let server = self.proxy.server()?;
         warn_about_plain(&server, "the licence key");
-        Ok((server, json!({"licenceKey": licence.trim()})))
+        Ok((server, json!({"licenceKey": licence})))
     }
 }
 

@@ -33,7 +33,7 @@ impl TuneArgs {
     pub(super) async fn run(self) -> Result<ExitCode> {
         let (flag, file) = ("admin-token-file", self.admin_token_file.as_ref());
         let token = config::command_secret(flag, file, ADMIN_TOKEN_ENV)?;
-        let token = token.map(|token| token.trim().to_owned());
+        let token = token.map(|token| config::text::trim(&token).to_owned());
         let server = with_token(client("url", &self.url, None)?, token, "the admin token");
         let response = server.request(Method::GET, "/insights", None, TIMEOUT);
         let response = response.await?;

@@ -2,21 +2,14 @@
 //!
 //! Invariant: no type with a secret implements `Debug`, so that no log contains one.
 
-use std::collections::HashSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use super::parse;
 use super::sources::{POLAR_TOKEN_ENV, Reader, SECRETS_ENV, read_file};
+use super::{parse, secrets};
 
-/// A shorter secret could be found from an API key by trying all.
-const MIN_SECRET_BYTES: usize = 32;
-/// A longer secret is a mistake.
-const MAX_SECRET_BYTES: usize = 512;
-/// To refuse an invalid API key, the proxy has to try all secrets.
-const MAX_SECRETS: usize = 8;
 /// The longest grace period that can be configured.
 const MAX_GRACE: Duration = Duration::from_hours(24 * 30);
 
@@ -29,35 +22,6 @@ pub enum AuthMode {
     Keys,
     /// Clients with an API key. They can create API keys from a valid licence.
     Licence,
-}
-
-/// Returns an error if a secret is too short or too long.
-pub(super) fn secret(text: &str) -> Result<String, String> {
-    let length = text.len();
-    if (MIN_SECRET_BYTES..=MAX_SECRET_BYTES).contains(&length) {
-        return Ok(text.to_owned());
-    }
-    Err(format!(
-        "a secret has {length} bytes: it takes {MIN_SECRET_BYTES} to {MAX_SECRET_BYTES} (make one with \
-         `openssl rand -hex 32`)"
-    ))
-}
-
-/// Parses secrets, one per line or separated by commas. `#` begins a comment line.
-pub(crate) fn secrets(text: &str) -> Result<Vec<String>, String> {
-    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-    let parts = lines.flat_map(|line| line.split(','));
-    let parts = parts.map(str::trim).filter(|part| !part.is_empty());
-    let secrets = parts.map(secret).collect::<Result<Vec<_>, _>>()?;
-    let different: HashSet<_> = secrets.iter().collect();
-    match secrets.len() {
-        0 => Err("it contains no secret".to_owned()),
-        count if count > MAX_SECRETS => {
-            Err(format!("there are {count} secrets: it takes 1 to {MAX_SECRETS}"))
-        }
-        count if count > different.len() => Err("a secret is given twice".to_owned()),
-        _ => Ok(secrets),
-    }
 }
 
 /// How clients authenticate.
@@ -75,6 +39,9 @@ pub struct Auth {
     /// The content of the file or the variable. Empty without authentication.
     #[arg(skip)]
     pub(crate) secrets: Vec<String>,
+    /// Mistakes that don't keep the service from starting.
+    #[arg(skip)]
+    pub(crate) warnings: Vec<String>,
     /// Check licences with Polar (polar.sh), where this organisation sells them
     #[arg(long, value_name = "ID", value_parser = organisation)]
     pub(crate) polar_organization: Option<String>,
@@ -123,7 +90,8 @@ impl Auth {
             );
             reader.problem("auth", &problem);
         }
-        let secrets = text.and_then(|text| reader.accept(flag, secrets(&text)));
+        self.warnings = text.as_deref().map(secrets::warnings).unwrap_or_default();
+        let secrets = text.and_then(|text| reader.accept(flag, secrets::secrets(&text)));
         self.secrets = secrets.unwrap_or_default();
         self.load_polar(reader);
     }

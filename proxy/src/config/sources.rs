@@ -14,7 +14,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
 use serde::Serialize;
 use toml::{Table, Value};
 
-use super::{COMMAND, CONFIG, Problems, parse};
+use super::{COMMAND, CONFIG, Problems, parse, text};
 
 /// The variables with secrets. A blank one counts as not set.
 pub(crate) const SECRETS_ENV: &str = "EVERLOCK_API_KEY_SECRETS";
@@ -228,8 +228,8 @@ impl<'a> Reader<'a> {
         path: Option<&PathBuf>,
         name: &'static str,
     ) -> Option<String> {
-        let text = self.secret(flag, path, name)?;
-        let token = text.trim();
+        let secret = self.secret(flag, path, name)?;
+        let token = text::trim(&secret);
         if !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Some(token.to_owned());
         }
@@ -310,12 +310,11 @@ pub(crate) fn read_file(
 }
 
 fn read_text(files: ReadFile<'_>, path: &PathBuf) -> Result<String, String> {
-    let content = read_file(files, Some(path))?.unwrap_or_default();
-    String::from_utf8(content).map_err(|_| "it is not UTF-8 text".to_owned())
+    text::decode(&read_file(files, Some(path))?.unwrap_or_default())
 }
 
 /// Reads a secret from the file, or else from the variable. No flag contains a secret, because other users
-/// of the machine can see flags. Errors are about the file.
+/// of the machine can see flags. Errors are about the file. [`text::trim`] removes the byte order mark.
 fn read_secret(
     files: ReadFile<'_>,
     path: Option<&PathBuf>,
@@ -324,7 +323,9 @@ fn read_secret(
 ) -> Result<Option<String>, String> {
     match (path, variable) {
         (Some(_), Some(_)) => Err(format!("can't be combined with variable {name}")),
-        (Some(path), None) => read_text(files, path).map(Some),
+        (Some(_), None) => {
+            read_file(files, path)?.as_deref().map(text::decode_with_marks).transpose()
+        }
         (None, variable) => Ok(variable),
     }
 }

@@ -116,7 +116,7 @@ fn a_secret_is_never_given_twice_and_is_text() {
         env.retain(|(other, _)| *other != name);
         assert!(with(&all, &env, SECRET.as_bytes()).is_ok());
         let problems = with(&all, &env, b"\xff").err().unwrap();
-        let problem = format!("flag --{flag}: it is not UTF-8 text");
+        let problem = format!("flag --{flag}: it is not UTF-8 text: save the file as UTF-8");
         assert!(problems.contains(&problem), "{problems:?}");
         // An empty variable is none.
         env.push((name, ""));

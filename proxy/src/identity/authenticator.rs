@@ -64,6 +64,9 @@ impl Authenticator {
             tokio::spawn(reporting);
             Ok::<_, String>(Licensing { licences, usage })
         });
+        for warning in &auth.warnings {
+            tracing::warn!("{warning}");
+        }
         let secrets = Secrets::new(&auth.secrets);
         let revocations = Revocations::new(prefix, &secrets.names(), store);
         revocations.watch();

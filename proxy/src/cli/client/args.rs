@@ -209,11 +209,12 @@ impl DirectArgs {
 impl ApiArgs {
     fn proxy(self) -> Result<Proxy> {
         let api_key = match read_file("api-key-file", self.api_key_file.as_ref())? {
-            Some(bytes) => String::from_utf8(bytes)
-                .map_err(|_| "--api-key-file is not UTF-8 text".to_owned())?,
+            Some(bytes) => crate::config::text::decode(&bytes)
+                .map_err(|problem| format!("--api-key-file: {problem}"))?,
             None => first_of(&API_KEY_ENV).unwrap_or_default(),
         };
-        let api_key = Some(api_key.trim().to_owned()).filter(|key| !key.is_empty());
+        let api_key =
+            Some(crate::config::text::trim(&api_key).to_owned()).filter(|key| !key.is_empty());
         let server = self.proxy.server()?;
         Ok(Proxy(with_token(server, api_key, "the API key")))
     }

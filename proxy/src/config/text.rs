@@ -1,0 +1,74 @@
+//! Decodes text files as editors save them: UTF-8 with or without a byte order mark, or UTF-16 with one.
+//!
+//! Invariant: no error contains a part of the text, since it may be a secret.
+
+/// The byte order mark. It is invisible, and is not white space.
+pub(super) const MARK: char = '\u{feff}';
+
+/// The text of a file, without the byte order mark at its beginning. Line ends are not changed.
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
+    decode_with_marks(bytes).map(|text| text.trim_start_matches(MARK).to_owned())
+}
+
+/// Like [`decode`], but keeps the marks of UTF-8.
+pub(super) fn decode_with_marks(bytes: &[u8]) -> Result<String, String> {
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ => String::from_utf8(bytes.to_vec()).ok(),
+    };
+    // UTF-16 without a mark, and UTF-32, would be read as text with NUL between its characters.
+    let text = text.filter(|text| !text.contains('\0'));
+    text.ok_or_else(|| "it is not UTF-8 text: save the file as UTF-8".to_owned())
+}
+
+/// Removes white space and byte order marks from both ends. A variable has a mark if it was set from a file.
+pub(crate) fn trim(text: &str) -> &str {
+    text.trim_matches(|char: char| char.is_whitespace() || char == MARK)
+}
+
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
+    let (pairs, []) = bytes.as_chunks() else {
+        return None;
+    };
+    char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "# Schlüssel 🔑\r\nvalue\r\n";
+
+    fn as_utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(bytes).collect()
+    }
+
+    #[test]
+    fn the_encodings_of_editors_give_the_same_text() {
+        let marked = format!("{MARK}{TEXT}");
+        for bytes in [
+            TEXT.as_bytes().to_vec(),
+            marked.as_bytes().to_vec(),
+            as_utf16(&marked, u16::to_le_bytes),
+            as_utf16(&marked, u16::to_be_bytes),
+        ] {
+            assert_eq!(decode(&bytes).as_deref(), Ok(TEXT), "{bytes:?}");
+        }
+        assert_eq!(decode(b"").as_deref(), Ok(""));
+    }
+
+    #[test]
+    fn other_encodings_are_refused() {
+        let utf32 = "\u{feff}ab".chars().flat_map(|char| u32::from(char).to_le_bytes());
+        for bytes in [
+            b"Schl\xfcssel".to_vec(),
+            as_utf16("# no mark", u16::to_le_bytes),
+            b"\xff\xfea\0b".to_vec(),
+            b"\xff\xfe\x00\xd8".to_vec(),
+            utf32.collect(),
+        ] {
+            assert!(decode(&bytes).unwrap_err().contains("save the file as UTF-8"), "{bytes:?}");
+        }
+    }
+}
