@@ -1,7 +1,7 @@
-// Generates files for the tests: a program for each example in README.md, and the types of the HTTP API
-// from docs/openapi.json.
+// Generates files for the tests: a program for each example in README.md and in those of the releases,
+// and the types of the HTTP API from docs/openapi.json.
 
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import openapiTS, { astToString } from "openapi-typescript";
 
 const folder = new URL("../test/generated/", import.meta.url);
@@ -9,12 +9,15 @@ rmSync(new URL("../build/", import.meta.url), { recursive: true, force: true });
 rmSync(folder, { recursive: true, force: true });
 mkdirSync(folder);
 
-const readme = readFileSync(new URL("../README.md", import.meta.url), "utf8");
-const examples = [...readme.matchAll(/^```ts\n(.*?)^```$/gms)];
-examples.forEach(([, code], index) => {
-  const program = code.replaceAll('"http://127.0.0.1:8080"', 'process.env["EVERLOCK_ENDPOINT"]!');
-  writeFileSync(new URL(`example-${index + 1}.ts`, folder), program);
-});
+const releases = readdirSync(new URL("../test/releases/", import.meta.url));
+const pages = [["current", "../README.md"], ...releases.map((name) => [name, `../test/releases/${name}/examples.txt`])];
+for (const [name, path] of pages) {
+  const page = readFileSync(new URL(path, import.meta.url), "utf8");
+  [...page.matchAll(/^```ts\n(.*?)^```$/gms)].forEach(([, code], index) => {
+    const program = code.replaceAll('"http://127.0.0.1:8080"', 'process.env["EVERLOCK_ENDPOINT"]!');
+    writeFileSync(new URL(`example-${name}-${index + 1}.ts`, folder), program);
+  });
+}
 
 const schema = await openapiTS(new URL("../../../docs/openapi.json", import.meta.url), {
   defaultNonNullable: false,

@@ -2,6 +2,7 @@
 
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError, UnavailableError } from "./errors.js";
 import { Lock, remainingMs } from "./lock.js";
+import { checkNames, describe, isGiven, isText } from "./names.js";
 import { Operations } from "./operations.js";
 import { retryPolicy } from "./retry.js";
 import { withoutCache } from "./transport.js";
@@ -23,6 +24,7 @@ import type {
   StatusResponse,
 } from "./types.js";
 import { uuidv7 } from "./uuid.js";
+import { type Call, Warnings } from "./warnings.js";
 
 /** Longer than the proxy needs to notice that no quorum of nodes answers. */
 const DEFAULT_TIMEOUT_MS = 10_000;
@@ -61,10 +63,14 @@ export type Environment = Readonly<Record<string, unknown>>;
  */
 export class Everlock {
   readonly #operations: Operations;
+  readonly #warnings: Warnings;
   readonly #onReleaseFailure: ((error: EverlockError) => void) | undefined;
 
   /** Throws a {@link ConfigurationError} if an option is invalid. */
   constructor(options: ClientOptions) {
+    this.#warnings = new Warnings(options.onWarning);
+    this.#warnings.checkOptions("the client", options);
+    this.#warnings.checkOptions("retry", options.retry || {});
     const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
     if (!(timeoutMs > 0 && Number.isFinite(timeoutMs))) {
       throw new ConfigurationError(`timeoutMs is ${timeoutMs}: it takes a number of milliseconds above 0`);
@@ -76,8 +82,7 @@ export class Everlock {
       }
     }
     const target = { endpoint: endpoint(options.endpoint), fetch: fetcher(options.fetch), headers: headers(options) };
-    const prefix = options.prefix?.trim() ? `${options.prefix}:` : "";
-    this.#operations = new Operations(target, policy, timeoutMs, prefix);
+    this.#operations = new Operations(target, policy, timeoutMs, prefixOf(options));
     this.#onReleaseFailure = options.onReleaseFailure;
   }
 
@@ -117,6 +122,7 @@ export class Everlock {
   acquire(options: AcquireOptions & { readonly softFail?: false | undefined }): Promise<Acquired>;
   acquire(options: AcquireOptions): Promise<AcquireResponse>;
   async acquire(options: AcquireOptions): Promise<AcquireResponse> {
+    this.#check("acquire", options);
     try {
       return (await this.#operations.acquire(options, ownerOf(options))).body;
     } catch (error) {
@@ -139,6 +145,7 @@ export class Everlock {
   extend(options: ExtendOptions & { readonly softFail?: false | undefined }): Promise<Extended>;
   extend(options: ExtendOptions): Promise<ExtendResponse>;
   async extend(options: ExtendOptions): Promise<ExtendResponse> {
+    this.#check("extend", options);
     try {
       return (await this.#operations.extend(options)).body;
     } catch (error) {
@@ -156,6 +163,7 @@ export class Everlock {
   release(options: ReleaseOptions & { readonly softFail?: false | undefined }): Promise<Released>;
   release(options: ReleaseOptions): Promise<ReleaseResponse>;
   async release(options: ReleaseOptions): Promise<ReleaseResponse> {
+    this.#check("release", options);
     try {
       return await this.#operations.release(options);
     } catch (error) {
@@ -169,7 +177,8 @@ export class Everlock {
    * The lock may change before the response arrives. So use this for people and dashboards, and not to
    * decide whether a lock can be acquired.
    */
-  status(options: StatusOptions): Promise<StatusResponse> {
+  async status(options: StatusOptions): Promise<StatusResponse> {
+    this.#check("status", options);
     return this.#operations.status(options);
   }
 
@@ -184,6 +193,7 @@ export class Everlock {
    * Rejects like `acquire`. The signal in the options ends the wait for the lock, not the lock.
    */
   async lock(options: LockOptions): Promise<Lock> {
+    this.#check("lock", options);
     const uuid = ownerOf(options);
     let granted = await this.#operations.acquire({ ...options, lease: firstLease(options) }, uuid);
     const { lease } = granted.body.config;
@@ -258,6 +268,14 @@ export class Everlock {
   settled(): Promise<void> {
     return this.#operations.settled();
   }
+
+  #check(call: Call, options: object): void {
+    // The warning comes first, since a misspelt option may be the cause of the error.
+    if (typeof options === "object" && options !== null) {
+      this.#warnings.checkOptions(call, options);
+    }
+    checkNames(options);
+  }
 }
 
 /** {@link Everlock} under the name of Evermind's client. */
@@ -266,7 +284,15 @@ export class Evermind extends Everlock {}
 /** The uuid to send: the owner, and the note after a `#`. */
 function ownerOf(options: AcquireOptions): string {
   const uuid = options.uuid ?? uuidv7();
-  return options.note === undefined ? uuid : `${uuid}#${options.note}`;
+  return isGiven(options.note) ? `${uuid}#${options.note}` : uuid;
+}
+
+/** The text before each key. */
+function prefixOf({ prefix }: ClientOptions): string {
+  if (isGiven(prefix) && !isText(prefix)) {
+    throw new ConfigurationError(`prefix is ${describe(prefix)}: it takes a string`);
+  }
+  return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
 }
 
 /** The lease to acquire a lock with. It covers `minHold`, even if the process dies. */

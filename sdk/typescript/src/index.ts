@@ -5,6 +5,7 @@
  */
 
 export { type Environment, Everlock, Evermind } from "./client.js";
+export type { components, operations, paths } from "./deprecated.js";
 export {
   AuthenticationError,
   ConfigurationError,

@@ -15,7 +15,7 @@ export interface ClientOptions {
   /** Used instead of the global `fetch`. */
   readonly fetch?: Fetch | undefined;
   /** Additional headers for each request. */
-  readonly headers?: Headers | Readonly<Record<string, string>> | undefined;
+  readonly headers?: Headers | Readonly<Record<string, string>> | [string, string][] | undefined;
   /**
    * Milliseconds within which a response must arrive. An acquire may take this long in addition to
    * the time that it waits for the lock. Default 10000.
@@ -28,6 +28,8 @@ export interface ClientOptions {
    * error: the work is done, and the lock ends with its lease.
    */
   readonly onReleaseFailure?: ((error: EverlockError) => void) | undefined;
+  /** Called once for each warning, such as one about an unknown option. Default `console.warn`. */
+  readonly onWarning?: ((message: string) => void) | undefined;
 }
 
 /** The options of all calls. */
@@ -136,56 +138,56 @@ export interface LockOptions extends AcquireOptions {
 
 /** The options that the server used for an acquire. */
 export interface AcquireConfig {
-  readonly key: string;
-  readonly also?: readonly string[];
-  readonly permits?: number;
-  readonly exclusive?: boolean;
+  key: string;
+  also?: readonly string[];
+  permits?: number;
+  exclusive?: boolean;
   /** The owner of the lock, including the note. */
-  readonly uuid: string;
-  readonly lease: number;
-  readonly wait?: number;
-  readonly retryAttempts?: number;
-  readonly retryDelay: number;
-  readonly retryJitter: number;
-  readonly fifo: boolean;
+  uuid: string;
+  lease: number;
+  wait?: number;
+  retryAttempts?: number;
+  retryDelay: number;
+  retryJitter: number;
+  fifo: boolean;
 }
 
 /** The lock is held. */
 export interface Acquired {
-  readonly acquired: true;
-  readonly message: null;
-  readonly config: AcquireConfig;
+  acquired: true;
+  message: null;
+  config: AcquireConfig;
   /** The number of attempts that the server made. */
-  readonly lockAcquisitionAttempts: number;
+  lockAcquisitionAttempts: number;
   /** Rises with each acquisition of the key. Send it to your storage, which rejects lower ones. */
-  readonly fencingToken: number;
+  fencingToken: number;
   /** With `also`: the fencing token of each key. */
-  readonly fencingTokens?: Readonly<Record<string, number>>;
+  fencingTokens?: Readonly<Record<string, number>>;
   /** With `permits` or `shared`: the number of the permit, from 1 on. No other owner has the same one. */
-  readonly permit?: number;
+  permit?: number;
   /** Milliseconds for which the lock is valid, counted from the response. */
-  readonly validity: number;
+  validity: number;
 }
 
 /** Why an operation failed, with `softFail`. */
 export interface Failure {
   /** The reason, for programs. */
-  readonly code: ErrorCode;
+  code: ErrorCode;
   /** The reason, for people. */
-  readonly message: string;
+  message: string;
   /** Milliseconds until the lease of the present owner ends, if that is known. */
-  readonly retryAfter?: number;
+  retryAfter?: number;
 }
 
 /** The lock was not acquired. */
 export interface NotAcquired extends Failure {
-  readonly acquired: false;
+  acquired: false;
   /** Missing if the server made no attempt. */
-  readonly config?: AcquireConfig;
+  config?: AcquireConfig;
   /** The number of attempts that the server made. */
-  readonly lockAcquisitionAttempts?: number;
+  lockAcquisitionAttempts?: number;
   /** With `fifo`: how many waiters were ahead of this request. */
-  readonly position?: number;
+  position?: number;
 }
 
 /** The result of `acquire` with `softFail`. */
@@ -193,15 +195,15 @@ export type AcquireResponse = Acquired | NotAcquired;
 
 /** The lock is held for longer. */
 export interface Extended {
-  readonly extended: true;
-  readonly message: null;
+  extended: true;
+  message: null;
   /** Milliseconds for which the lock is valid, counted from the response. */
-  readonly validity: number;
+  validity: number;
 }
 
 /** The lock was not extended. */
 export interface NotExtended extends Failure {
-  readonly extended: false;
+  extended: false;
 }
 
 /** The result of `extend` with `softFail`. */
@@ -209,13 +211,13 @@ export type ExtendResponse = Extended | NotExtended;
 
 /** The lock was released. */
 export interface Released {
-  readonly released: true;
-  readonly message: null;
+  released: true;
+  message: null;
 }
 
 /** The lock was not released. */
 export interface NotReleased extends Failure {
-  readonly released: false;
+  released: false;
 }
 
 /** The result of `release` with `softFail`. */

@@ -1,9 +1,9 @@
-// Runs the examples of the README. Only the endpoint is replaced.
+// Runs the examples of the README, and those of each release. Only the endpoint is replaced.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { readdirSync } from "node:fs";
-import { after, before, test } from "node:test";
+import { afterEach, beforeEach, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { type Server, devProxy } from "./servers.js";
@@ -11,15 +11,20 @@ import { type Server, devProxy } from "./servers.js";
 const folder = fileURLToPath(new URL("./generated/", import.meta.url));
 const examples = readdirSync(folder).filter((name) => /^example-.*\.js$/.test(name));
 
+// Examples use the same keys, and some leave their locks held.
 let server: Server;
-before(async () => {
+beforeEach(async () => {
   server = await devProxy();
 });
-after(async () => {
+afterEach(async () => {
   await server.stop();
 });
 
-test("the README has examples", () => assert.notEqual(examples.length, 0));
+test("each README has examples", () => {
+  for (const page of ["current", ...readdirSync(new URL("../../test/releases/", import.meta.url))]) {
+    assert.ok(examples.includes(`example-${page}-1.js`), page);
+  }
+});
 
 for (const name of examples) {
   test(`${name} of the README runs`, async () => {

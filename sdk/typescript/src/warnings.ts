@@ -1,0 +1,144 @@
+/**
+ * Warns of options that have no effect, and names the option that was probably meant.
+ *
+ * Unknown options are not errors, since programs may pass objects that have other properties, too.
+ */
+
+import type { RetryOptions } from "./retry.js";
+import type { AcquireOptions, ClientOptions, ExtendOptions, LockOptions, ReleaseOptions, StatusOptions } from "./types.js";
+
+/** Each option of a type, with the names that other lock clients have for it, in lower case. */
+type Synonyms<T> = Readonly<Record<keyof T, string>>;
+
+const STATUS: Synonyms<StatusOptions> = { key: "name resource lock lockname lockkey", signal: "abortsignal" };
+const RELEASE: Synonyms<ReleaseOptions> = {
+  ...STATUS,
+  uuid: "owner id lockid value token",
+  softFail: "",
+  also: "keys resources",
+  permits: "limit concurrency",
+  shared: "read reader",
+};
+const LEASE = "ttl duration expire expires expiry expiration expiresin leasetime leaseduration lockduration timeout";
+const EXTEND: Synonyms<ExtendOptions> = { ...RELEASE, lease: LEASE, extendBy: "by extend extension" };
+const ACQUIRE: Synonyms<AcquireOptions> = {
+  ...RELEASE,
+  lease: LEASE,
+  wait: "timeout waittime waittimeout maxwait acquiretimeout",
+  retryAttempts: "retry retries retrycount attempts maxretries maxattempts",
+  retryDelay: "delay interval retryinterval",
+  retryJitter: "jitter",
+  fifo: "fair queue",
+  exclusive: "write writer",
+  note: "description comment",
+};
+const LOCK: Synonyms<LockOptions> = { ...ACQUIRE, renew: "autorenew autoextend", minHold: "keep holdatleast" };
+const CLIENT: Synonyms<ClientOptions> = {
+  endpoint: "url baseurl host",
+  apiKey: "key token",
+  prefix: "keyprefix namespace",
+  fetch: "",
+  headers: "",
+  timeoutMs: "requesttimeout",
+  retry: "retries",
+  onReleaseFailure: "onerror",
+  onWarning: "",
+};
+const RETRY: Synonyms<RetryOptions> = {
+  attempts: "retries count maxretries maxattempts",
+  baseDelayMs: "delay",
+  maxDelayMs: "",
+  maxRetryAfterMs: "",
+};
+
+/** The options of each call. `lock` also stands for `withLock`. */
+const CALLS = {
+  acquire: ACQUIRE,
+  extend: EXTEND,
+  release: RELEASE,
+  status: STATUS,
+  lock: LOCK,
+  "the client": CLIENT,
+  retry: RETRY,
+} as const;
+
+/** A call that takes options. */
+export type Call = keyof typeof CALLS;
+
+/** Programs pass the options of earlier calls, the `config` of an acquire or a `Lock` to later calls. */
+const PASSED_ON: ReadonlySet<string> = new Set([
+  ...Object.keys({ ...LOCK, ...EXTEND }),
+  "fencingToken",
+  "fencingTokens",
+  "permit",
+  "attempts",
+]);
+const LATER_CALLS: ReadonlySet<Call> = new Set(["extend", "release", "status"]);
+
+/** The number of different warnings of one client. It bounds their memory. */
+const MAX_WARNINGS = 100;
+/** Longer names are cut off. */
+const MAX_NAME = 40;
+
+/** Reports each warning of a client once. */
+export class Warnings {
+  readonly #report: (message: string) => void;
+  readonly #reported = new Set<string>();
+
+  constructor(report: ((message: string) => void) | undefined) {
+    this.#report = report ?? ((message: string): void => console.warn(`everlock: ${message}`));
+  }
+
+  /** Warns of each option that the call does not take. */
+  checkOptions(call: Call, options: object): void {
+    const known: Readonly<Record<string, string>> = CALLS[call];
+    for (const [name, value] of Object.entries(options)) {
+      const isPassedOn = LATER_CALLS.has(call) && PASSED_ON.has(name);
+      if (value !== undefined && !Object.hasOwn(known, name) && !isPassedOn) {
+        this.#warn(`${quoted(name)} is not an option of ${call}, and is ignored${remedy(call, name)}`);
+      }
+    }
+  }
+
+  #warn(message: string): void {
+    if (this.#reported.size < MAX_WARNINGS && !this.#reported.has(message)) {
+      this.#reported.add(message);
+      this.#report(message);
+    }
+  }
+}
+
+function remedy(call: Call, name: string): string {
+  if (call === "acquire" && Object.hasOwn(LOCK, name)) {
+    return ": use lock or withLock";
+  }
+  const given = simplified(name);
+  const options = Object.entries<string>(CALLS[call]);
+  const same = options.filter(([option, synonyms]) =>
+    [option, ...synonyms.split(" ")].some((word) => word !== "" && simplified(word) === given));
+  const likely = same.length > 0 ? same : options.filter(([option]) => isTypo(given, simplified(option)));
+  return likely.length > 0 ? `: did you mean ${likely.map(([option]) => option).join(" or ")}?` : "";
+}
+
+/** A name without case, separators and unit of time. */
+function simplified(name: string): string {
+  const letters = name.toLowerCase().replaceAll(/[-_ ]/g, "");
+  return letters.replace(/(?<=.)(?:in)?(?:ms|millis|milliseconds|secs?|seconds)$/, "");
+}
+
+/** Whether two words differ by one added, missing or wrong letter, or by two swapped ones. */
+function isTypo(given: string, word: string): boolean {
+  let same = 0;
+  while (same < given.length && given[same] === word[same]) {
+    same += 1;
+  }
+  const [one, other] = [given.slice(same), word.slice(same)];
+  const swapped = one.charAt(1) + one.charAt(0) + one.slice(2);
+  return one.slice(1) === other || one === other.slice(1) || one.slice(1) === other.slice(1) || swapped === other;
+}
+
+/** A name in visible ASCII, so that it can't change the text around it. */
+function quoted(name: string): string {
+  const text = JSON.stringify(name.slice(0, MAX_NAME));
+  return text.replaceAll(/[^ -~]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`);
+}
