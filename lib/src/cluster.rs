@@ -1,8 +1,9 @@
-//! Initialises the nodes of a cluster, and reports their status.
+//! Initialises and upgrades the nodes of a cluster, and reports their status.
 
 mod admissions;
 mod initialising;
 mod status;
+mod upgrade;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ pub(crate) use admissions::Admissions;
 pub use initialising::Initialised;
 pub(crate) use initialising::agree_on_lease;
 pub use status::{NodeStatus, is_ready};
+pub use upgrade::{FORMAT, NodeUpgrade, Upgrade};
 
 use crate::clock::Clock;
 use crate::core::clock_monitor::ClockSample;

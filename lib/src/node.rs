@@ -69,6 +69,12 @@ pub trait Node: Send + Sync + fmt::Debug {
         on_release(None);
         Subscription::none()
     }
+
+    /// Direct access to the server, for upgrades. Only Redis nodes have it. Other nodes keep their format.
+    #[doc(hidden)]
+    fn server(&self) -> NodeFuture<'_, Option<redis::format::Server>> {
+        Box::pin(async { Ok(None) })
+    }
 }
 
 /// Whether the client uses the node, by the last check. It may still be guarded.

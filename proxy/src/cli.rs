@@ -105,6 +105,8 @@ enum ClusterCommands {
     Init(cluster::InitArgs),
     /// Show the state of each Redis node; exits with 0 if a quorum of them votes
     Status(cluster::StatusArgs),
+    /// Upgrade Redis nodes of an earlier format, with all their data; it may be repeated
+    Upgrade(cluster::UpgradeArgs),
 }
 
 #[derive(Subcommand)]
@@ -153,6 +155,7 @@ impl Commands {
             Self::Status(args) => args.status(matches).await,
             Self::Cluster(ClusterCommands::Init(args)) => args.run().await,
             Self::Cluster(ClusterCommands::Status(args)) => args.run().await,
+            Self::Cluster(ClusterCommands::Upgrade(args)) => args.run().await,
             Self::Keys(KeysCommands::Create(args)) => args.run().await,
             Self::Keys(KeysCommands::Delete(args)) => args.run().await,
             Self::Keys(KeysCommands::Issue(args)) => args.run(),

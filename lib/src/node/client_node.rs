@@ -209,6 +209,10 @@ impl Node for ClientNode {
         self.0.node.facts()
     }
 
+    fn server(&self) -> NodeFuture<'_, Option<super::redis::format::Server>> {
+        self.0.node.server()
+    }
+
     fn subscribe(&self, resource: &Resource, on_release: OnRelease) -> Subscription {
         self.0.node.subscribe(resource, on_release)
     }

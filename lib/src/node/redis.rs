@@ -12,6 +12,8 @@ mod commands;
 mod connection;
 mod connector;
 mod errors;
+pub(crate) mod format;
+mod format1;
 mod marker;
 mod replies;
 mod scripts;
@@ -158,6 +160,10 @@ impl Node for RedisNode {
 
     fn facts(&self) -> NodeFuture<'_, ServerFacts> {
         Box::pin(async move { self.connection().await?.facts().await })
+    }
+
+    fn server(&self) -> NodeFuture<'_, Option<format::Server>> {
+        Box::pin(async move { Ok(Some(format::Server(self.connection().await?))) })
     }
 
     fn subscribe(&self, resource: &Resource, on_release: OnRelease) -> Subscription {

@@ -2,6 +2,8 @@
 //!
 //! `init` waits only for nodes that do not respond. It returns other errors at once.
 
+mod upgrade;
+
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,6 +15,7 @@ use everlock::{ConfigError, FaultKind};
 use serde::Serialize;
 use tokio::time::Instant;
 
+pub(super) use self::upgrade::UpgradeArgs;
 use super::output::{Failure, JsonArg, Result, is_json, print_stderr};
 use crate::config::{NodeAccess, duration, shown};
 use crate::millis::{millis, millis_up};
@@ -152,6 +155,11 @@ impl Row {
         };
         let (facts, state) = match &status.answer {
             Ok((facts, clock)) => (facts, &clock.state),
+            // The node has another format.
+            Err(fault) if fault.kind == FaultKind::Unsuitable => {
+                (row.state, row.why) = ("refused", Some(fault.detail.to_string()));
+                return row;
+            }
             Err(fault) => {
                 row.why = Some(fault.to_string());
                 return row;

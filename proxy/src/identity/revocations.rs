@@ -25,7 +25,7 @@ use redis::Script;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::api_key::{KeyId, Owner};
-use super::store::{Node, Store, Unavailable};
+use super::store::{Node, Store, Unavailable, script};
 use crate::problem::{Code, Problem};
 
 /// Including the time of a request, all proxies refuse a deleted key within five seconds.
@@ -44,10 +44,10 @@ const MAX_DELETED: usize = 500_000;
 /// Deleted keys of one identity, so that one customer can't use up the whole limit.
 const MAX_DELETED_BY_OWNER: usize = 10_000;
 
-static READ: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("scripts/read.lua")));
-static ADD: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("scripts/add.lua")));
+static READ: LazyLock<Script> = LazyLock::new(|| script(include_str!("scripts/read.lua")));
+static ADD: LazyLock<Script> = LazyLock::new(|| script(include_str!("scripts/add.lua")));
 static HAS_READERS: LazyLock<Script> =
-    LazyLock::new(|| Script::new("return redis.call('EXISTS', KEYS[1])"));
+    LazyLock::new(|| script("return redis.call('EXISTS', KEYS[1])"));
 
 /// The deleted API keys of all secrets.
 pub(crate) struct Revocations {

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use everlock::cluster::FORMAT;
 use everlock::{ConfigError, NodeTls, majority};
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, FromRedisValue, RedisError, ScriptInvocation};
+use redis::{AsyncConnectionConfig, Client, FromRedisValue, RedisError, Script, ScriptInvocation};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::timeout;
 
@@ -18,6 +19,12 @@ use tokio::time::timeout;
 const CALL_TIME: Duration = Duration::from_secs(1);
 /// How long to wait for the other nodes after a majority has responded.
 const GRACE: Duration = Duration::from_millis(250);
+
+/// A script that fails on nodes of a newer format, where its keys may have another meaning.
+pub(super) fn script(code: &str) -> Script {
+    let head = include_str!("scripts/format.lua").replace("FORMAT", &FORMAT.to_string());
+    Script::new(&(head + code))
+}
 
 /// The node did not respond in time, or no majority did. The command may have been executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,7 +141,6 @@ mod tests {
     use std::sync::LazyLock;
 
     use everlock_testkit::{RedisCluster, SETTLED, eventually};
-    use redis::Script;
 
     use super::*;
 

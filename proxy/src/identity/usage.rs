@@ -6,6 +6,7 @@
 //!
 //! Invariant: each attempt is counted in exactly one field on the nodes, and no count decreases.
 
+mod fields;
 pub(super) mod store;
 
 use std::collections::HashMap;
@@ -18,7 +19,8 @@ use everlock::entropy::{Entropy as _, SystemEntropy};
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 
-use self::store::{Fields, UsageStore};
+use self::fields::Fields;
+use self::store::UsageStore;
 use super::licences::{Licence, UsageRecord};
 use super::store::{Store, Unavailable};
 use crate::problem::{Code, Problem};
@@ -165,7 +167,7 @@ impl UsageCounters {
                 counts: Mutex::new(Counts {
                     new: 0,
                     stored: 0,
-                    day: store::today(&Fields::new()),
+                    day: fields::today(&Fields::new()),
                     total: None,
                     failing_since: None,
                     used_at: SystemClock.now(),
@@ -198,7 +200,7 @@ impl UsageCounters {
             let mut counts = counter.counts.lock();
             counts.collect();
             let own = (counts.stored + counts.new > 0).then(|| {
-                let field = store::field(counts.day, &counter.id);
+                let field = fields::field(counts.day, &counter.id);
                 (field, counts.stored + counts.new)
             });
             (counts.new, own.into_iter().collect())
@@ -212,8 +214,8 @@ impl UsageCounters {
         counts.failing_since = None;
         counts.new -= new;
         counts.stored += new;
-        counts.total = Some(store::attempts(&fields));
-        let today = store::today(&fields);
+        counts.total = Some(fields::attempts(&fields));
+        let today = fields::today(&fields);
         if today > counts.day {
             (counts.day, counts.stored) = (today, 0);
         }
@@ -282,7 +284,7 @@ mod tests {
     async fn counts_of_processes_that_ended_are_sent_only_to_nodes_that_lack_them() {
         const ENDED: usize = 2_000;
         let nodes = RedisCluster::start(3);
-        let today = store::today(&Fields::new());
+        let today = fields::today(&Fields::new());
         for node in nodes.servers() {
             let fields =
                 (0..ENDED).flat_map(|field| [format!("c:{today}:{field:016x}"), "1".to_owned()]);
@@ -308,5 +310,60 @@ mod tests {
             nodes[1].command(&["HLEN", KEY]) == ENDED.to_string()
         });
         assert!(restored.await, "a node that lost its data gets the counts again");
+    }
+
+    #[tokio::test]
+    async fn counts_without_a_day_count_once_and_are_never_summed_up() {
+        // Their ids begin with a letter, begin like a day, and have only digits.
+        const UNDATED: [&str; 3] =
+            ["c:f3a1000000000001", "c:3fa1000000000002", "c:1234567890123456"];
+        let nodes = RedisCluster::start(3);
+        let today = fields::today(&Fields::new());
+        for (node, field) in nodes.servers().iter().zip(UNDATED) {
+            // Each count is on a majority.
+            for other in UNDATED.into_iter().filter(|other| *other != field) {
+                node.command(&["HSET", KEY, other, "10"]);
+            }
+            node.command(&["HSET", KEY, &fields::field(today - 5, "a"), "5", "reported", "34"]);
+        }
+        let nodes_store = Store::new(&nodes.urls(), &NodeTls::default()).unwrap();
+        let counters = UsageCounters::start("test", nodes_store);
+        let record = counters.counter(&licence()).record.clone();
+        let merge = async |written| counters.store.merge(&record, written).await.unwrap();
+        let before = merge(Fields::new()).await;
+        assert_eq!((fields::attempts(&before), fields::today(&before)), (35, today));
+
+        let sum = fields::sum_of_earlier_days(&before).unwrap();
+        assert_eq!(sum.1, 5);
+        assert_eq!(fields::attempts(&merge(Fields::from([sum])).await), 35);
+        assert_eq!(counters.store.unreported().await.unwrap(), std::slice::from_ref(&record));
+        for field in UNDATED {
+            assert_eq!(nodes[0].command(&["HGET", KEY, field]), "10", "{field}");
+        }
+
+        // A proxy of release b389d16 still counts, and one of release bc491ef deletes a field.
+        for node in nodes.servers() {
+            node.command(&["HSET", KEY, UNDATED[0], "11"]);
+            node.command(&["HDEL", KEY, UNDATED[1]]);
+        }
+        assert_eq!(counters.attempts(&licence()).await.unwrap(), 36);
+        merge(Fields::from([("reported".to_owned(), 36)])).await;
+        assert_eq!(counters.store.unreported().await.unwrap(), []);
+    }
+
+    #[tokio::test]
+    async fn nothing_is_written_to_a_node_of_a_newer_format() {
+        let nodes = RedisCluster::start(5);
+        nodes[0].command(&["SET", "everlock~marker", "3 and more"]);
+        nodes[1].command(&["SET", "everlock~marker", "upgrading 2"]);
+        let nodes_store = Store::new(&nodes.urls(), &NodeTls::default()).unwrap();
+        let counters = UsageCounters::start("test", nodes_store);
+        let record = counters.counter(&licence()).record.clone();
+        let written = Fields::from([(fields::field(1, "a"), 1)]);
+        counters.store.merge(&record, written).await.unwrap();
+        assert!(nodes[2].keys().contains(&KEY.to_owned()));
+        for node in &nodes.servers()[..2] {
+            assert_eq!(node.keys(), ["everlock~marker"]);
+        }
     }
 }

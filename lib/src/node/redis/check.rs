@@ -38,7 +38,14 @@ async fn check(
     if let Some(problem) = problem.or_else(|| unfit(&facts, allow_eviction)) {
         return Ok(Check { facts, admission: Admission::Refused(problem), state: None });
     }
-    let state = connection.mark(&MarkerCommand::Read).await?;
+    let state = match connection.mark(&MarkerCommand::Read).await {
+        // The node has another format. The connection stays open for an upgrade.
+        Err(Fault { kind: FaultKind::Unsuitable, detail, .. }) => {
+            let admission = Admission::Refused(detail.to_string());
+            return Ok(Check { facts, admission, state: None });
+        }
+        state => state?,
+    };
     let (nodes, nodes_time) = (context.nodes(), context.nodes_time());
     let (admission, guard) = if state.marker.is_none() && context.is_dropped() {
         // The address may belong to a new server, which other clients have not initialised yet.

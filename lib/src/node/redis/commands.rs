@@ -18,7 +18,7 @@ use crate::core::token::FencingToken;
 /// The node's marker. No lock can have one of these keys, since they have a `~`.
 pub(super) const MARKER_KEY: &str = "everlock~marker";
 /// The highest token of each lock: a sorted set.
-const TOKENS_KEY: &str = "everlock~tokens";
+pub(super) const TOKENS_KEY: &str = "everlock~tokens";
 /// Written to check that the server takes writes.
 const PING_KEY: &str = "everlock~ping";
 const PING_LIFE: Duration = Duration::from_secs(1);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use redis::{Pipeline, Value};
 
 use super::connection::Connection;
+use super::format::{self, unreadable};
 use super::{commands, replies};
 use crate::clock::Moment;
 use crate::core::marker::{Marker, MarkerCommand, MarkerState, parse};
@@ -68,7 +69,7 @@ impl Connection {
             let time = replies::time(time).ok_or_else(unreadable)?;
             let marker = match &*before {
                 "" => None,
-                text => Some(parse(text).ok_or_else(other_version)?),
+                text => Some(parse(text).ok_or_else(|| format::refusal(text))?),
             };
             let latest = time.plus(allowance);
             let mut changed = marker.clone();
@@ -111,22 +112,12 @@ impl Connection {
     }
 }
 
-fn unreadable() -> Fault {
-    Fault::maybe_executed(FaultKind::Unexpected, "the node's marker can't be read")
-}
-
-fn other_version() -> Fault {
-    let detail = "another version of everlock has opened this node: stop its clients, delete the key \
-                  everlock~marker, and run `everlock cluster init`";
-    Fault::maybe_executed(FaultKind::Unsuitable, detail)
-}
-
 /// The marker's text; empty if there is none.
 fn text(marker: &Value) -> Result<String, Fault> {
     match marker {
         Value::Nil => Ok(String::new()),
-        // The first version of everlock had a hash there.
-        Value::ServerError(error) if error.code() == "WRONGTYPE" => Err(other_version()),
+        // In format 1, the marker is a hash.
+        Value::ServerError(error) if error.code() == "WRONGTYPE" => Err(format::older(1)),
         Value::ServerError(error) => Err(error.clone().into()),
         marker => replies::text(marker).map(ToOwned::to_owned).ok_or_else(unreadable),
     }

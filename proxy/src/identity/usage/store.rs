@@ -9,77 +9,29 @@
 //!
 //! Invariant: values only grow, so they can be written twice, late or in any order.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use everlock::clock::{Clock as _, SystemClock};
 use everlock::{AcquireOptions, Redlock, Resource};
 use futures_util::future::join_all;
 use redis::Script;
 
 use super::UsageCounters;
+use super::fields::{Fields, attempts, day_of, sum_of_earlier_days};
 use crate::identity::licences::{Licences, PERIOD, UsageEvent, UsageRecord};
-use crate::identity::store::{Store, Unavailable};
+use crate::identity::store::{Store, Unavailable, script};
 
-/// The prefix of fields with attempts.
-const ATTEMPTS: &str = "c:";
-const DAY: Duration = Duration::from_hours(24);
-/// The number of days whose fields are not summed up yet, since counters may still write them.
-const DAYS_KEPT: u64 = 2;
 /// The most records that one read of the index returns from each node.
 const INDEX_PAGE: usize = 1_000;
 
-static MERGE: LazyLock<Script> =
-    LazyLock::new(|| Script::new(include_str!("../scripts/usage.lua")));
+static MERGE: LazyLock<Script> = LazyLock::new(|| script(include_str!("../scripts/usage.lua")));
 static INDEX: LazyLock<Script> =
-    LazyLock::new(|| Script::new("return redis.call('SRANDMEMBER', KEYS[1], ARGV[1])"));
-
-/// Values by field.
-pub(super) type Fields = BTreeMap<String, u64>;
+    LazyLock::new(|| script("return redis.call('SRANDMEMBER', KEYS[1], ARGV[1])"));
 
 pub(super) struct UsageStore {
     prefix: String,
     store: Store,
-}
-
-/// The field of a counter on a day.
-pub(super) fn field(day: u64, counter: &str) -> String {
-    format!("{ATTEMPTS}{day}:{counter}")
-}
-
-/// The day of a field with attempts, and whether it is the sum of all days until then.
-fn day_of(field: &str) -> Option<(u64, bool)> {
-    let field = field.strip_prefix(ATTEMPTS)?;
-    let (day, is_sum) = match field.split_once(':') {
-        Some((day, _)) => (day, false),
-        None => (field, true),
-    };
-    Some((day.parse().ok()?, is_sum))
-}
-
-/// The sum of all attempts.
-pub(super) fn attempts(fields: &Fields) -> u64 {
-    let fields = fields.iter().filter(|(field, _)| day_of(field).is_some());
-    fields.map(|(_, value)| value).sum()
-}
-
-/// The current day, or a later one that another process has written. So a process whose clock is behind
-/// does not write a field that is already summed up.
-pub(super) fn today(fields: &Fields) -> u64 {
-    let now = Duration::from_micros(SystemClock.wall().as_micros());
-    let days = fields.keys().filter_map(|field| day_of(field));
-    let days = days.map(|(day, is_sum)| day + u64::from(is_sum));
-    days.fold(now.as_secs() / DAY.as_secs(), u64::max)
-}
-
-/// The sum that replaces the fields of earlier days, if there are any.
-pub(super) fn sum_of_earlier_days(fields: &Fields) -> Option<(String, u64)> {
-    let last = today(fields).checked_sub(DAYS_KEPT)?;
-    let is_earlier = |field: &str| day_of(field).is_some_and(|day| day < (last, true));
-    let earlier = fields.iter().filter(|(field, _)| is_earlier(field));
-    let sum: u64 = earlier.map(|(_, value)| value).sum();
-    (sum > 0).then(|| (format!("{ATTEMPTS}{last}"), sum))
 }
 
 impl UsageStore {

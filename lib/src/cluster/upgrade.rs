@@ -1,0 +1,166 @@
+//! Brings nodes of an earlier format to the current one.
+//!
+//! All nodes are read first, and [`plan`] decides whether the upgrade may begin. Then all of them are upgraded at
+//! the same time, which keeps the time without a quorum short.
+//!
+//! Invariant: each node keeps its locks, tokens and guards. So any two quorums still share a node that refuses a
+//! second holder or a lower token, whichever nodes are upgraded.
+
+mod plan;
+
+use futures_util::future::join_all;
+
+use super::{Cluster, STEP_TIMEOUT, within};
+use crate::core::admission::unfit;
+use crate::core::marker::{ClusterInfo, MarkerCommand};
+use crate::core::names::NodeId;
+use crate::core::vote::{Fault, FaultKind};
+use crate::error::ConfigError;
+use crate::node::Node;
+use crate::node::redis::format::{Converted, Server, Stored};
+
+/// The format in which this version stores data on the nodes. It rises with later versions.
+pub const FORMAT: u32 = 2;
+
+/// The result of [`Cluster::upgrade`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Upgrade {
+    /// The cluster, which an upgrade does not change.
+    pub cluster: ClusterInfo,
+    /// The outcome for each node, in the order of the nodes.
+    pub nodes: Vec<(NodeId, NodeUpgrade)>,
+}
+
+/// The outcome of an upgrade for one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NodeUpgrade {
+    /// It had an earlier format, and has the current one now.
+    #[non_exhaustive]
+    Upgraded {
+        /// The earlier format.
+        from: u32,
+        /// The number of held locks that this call has converted.
+        locks: u64,
+        /// The number of locks whose highest token this call has converted.
+        tokens: u64,
+    },
+    /// It had the current format already.
+    Current,
+    /// It had no data. It gets the current format, and votes after the maximum lease.
+    Empty,
+    /// It is not upgraded, for this reason. A later upgrade continues with it.
+    Failed(Fault),
+}
+
+impl Upgrade {
+    /// Whether no node is left for a later upgrade.
+    pub fn is_complete(&self) -> bool {
+        !self.nodes.iter().any(|(_, outcome)| matches!(outcome, NodeUpgrade::Failed(_)))
+    }
+}
+
+/// A node before the upgrade.
+struct Found {
+    /// `None` if the node is not a Redis server, and so always has the current format.
+    server: Option<Server>,
+    run_id: String,
+    stored: Stored,
+    /// The data that the upgrade would convert.
+    counted: Converted,
+}
+
+impl Cluster {
+    /// Brings all nodes to the current [`FORMAT`], with their settings, held locks, tokens and guards. It is safe
+    /// to call this while clients of any version run, by several processes at once, and again after a crash. If
+    /// the future is dropped, the next call continues. Clients of the earlier format can't use upgraded nodes.
+    ///
+    /// It fails without upgrading any node if no quorum can be upgraded, or if a node has a newer format.
+    /// Otherwise a minority may be left: see [`Upgrade::is_complete`]. The nodes' user needs the permission
+    /// `SCAN`.
+    pub async fn upgrade(&self) -> Result<Upgrade, ConfigError> {
+        let (cluster, found) = self.survey().await?;
+        let outcomes = found.into_iter().map(async |found| {
+            let mut found = found?;
+            if let (Some(server), Stored::Marked(from, marker)) = (&mut found.server, &found.stored)
+            {
+                found.counted = server.upgrade(*from, &marker.cluster.id).await?;
+            }
+            Ok(found)
+        });
+        let mut upgrade = self.outcome(cluster, join_all(outcomes).await);
+        self.add_empty_nodes(&mut upgrade).await;
+        Ok(upgrade)
+    }
+
+    /// Returns what [`Cluster::upgrade`] would do now, and upgrades nothing. Like each client, this guards nodes
+    /// of the current format that may have lost data.
+    pub async fn upgrade_dry_run(&self) -> Result<Upgrade, ConfigError> {
+        let (cluster, found) = self.survey().await?;
+        Ok(self.outcome(cluster, found))
+    }
+
+    /// Reads all nodes. Those that must not be upgraded have a fault.
+    async fn survey(&self) -> Result<(ClusterInfo, Vec<Result<Found, Fault>>), ConfigError> {
+        let found = join_all(self.nodes.iter().map(|node| read(&**node))).await;
+        let seen = self.nodes.iter().zip(&found).map(|(node, found)| {
+            let found = found.as_ref().map(|found| (found.run_id.as_str(), &found.stored));
+            (node.id(), found)
+        });
+        let (cluster, faults) = plan::decide(&seen.collect::<Vec<_>>())?;
+        let found = found.into_iter().zip(faults);
+        Ok((cluster, found.map(|(found, fault)| fault.map_or(found, Err)).collect()))
+    }
+
+    fn outcome(&self, cluster: ClusterInfo, found: Vec<Result<Found, Fault>>) -> Upgrade {
+        let outcomes = found.into_iter().map(|found| match found {
+            Err(fault) => NodeUpgrade::Failed(fault),
+            Ok(Found { stored: Stored::Empty, .. }) => NodeUpgrade::Empty,
+            Ok(Found { stored: Stored::Marked(from, _), counted, .. }) if from < FORMAT => {
+                NodeUpgrade::Upgraded { from, locks: counted.locks, tokens: counted.tokens }
+            }
+            Ok(_) => NodeUpgrade::Current,
+        });
+        let ids = self.nodes.iter().map(|node| node.id().clone());
+        Upgrade { cluster, nodes: ids.zip(outcomes).collect() }
+    }
+
+    /// Guards the empty nodes now. Otherwise a client of the earlier format could give them that format.
+    async fn add_empty_nodes(&self, upgrade: &mut Upgrade) {
+        let nodes = upgrade.nodes.iter_mut();
+        let empty: Vec<_> = nodes.filter(|(_, outcome)| *outcome == NodeUpgrade::Empty).collect();
+        if empty.is_empty() {
+            return;
+        }
+        let initialised = self.init(None).await;
+        for (node, outcome) in empty {
+            let fault = match &initialised {
+                Ok(done) => done.away.iter().find(|(away, _)| away == node).map(|it| it.1.clone()),
+                Err(error) => Some(Fault::unsent(FaultKind::Unsuitable, error.to_string())),
+            };
+            *outcome = fault.map_or(NodeUpgrade::Empty, NodeUpgrade::Failed);
+        }
+    }
+}
+
+/// Reads all data that the upgrade needs. So a missing permission shows while the node still votes.
+async fn read(node: &dyn Node) -> Result<Found, Fault> {
+    let mut server = within(STEP_TIMEOUT, node.server()).await?;
+    let facts = within(STEP_TIMEOUT, node.facts()).await?;
+    // A node that may evict keys can be upgraded. Each client decides whether it uses the node.
+    if let Some(problem) = unfit(&facts, true) {
+        return Err(Fault::unsent(FaultKind::Unsuitable, problem));
+    }
+    let stored = if let Some(server) = &mut server {
+        server.stored().await?
+    } else {
+        let marker = within(STEP_TIMEOUT, node.mark(MarkerCommand::Read)).await?.marker;
+        marker.map_or(Stored::Empty, |marker| Stored::Marked(FORMAT, Box::new(marker)))
+    };
+    let counted = match (&mut server, &stored) {
+        (Some(server), Stored::Marked(from, _)) => server.count(*from).await?,
+        _ => Converted::default(),
+    };
+    Ok(Found { server, run_id: facts.run_id, stored, counted })
+}

@@ -1,0 +1,110 @@
+//! `everlock cluster upgrade`.
+//!
+//! It exits with 0 if no node is left, with 1 if some are, and with 2 if it has refused to begin.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use everlock::cluster::{FORMAT, NodeUpgrade, Upgrade};
+use everlock::{Fault, FaultKind, NodeId};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::cli::output::{JsonArg, Result, is_json};
+use crate::config::{NodeAccess, shown};
+use crate::millis::millis;
+
+#[derive(Args)]
+pub(in crate::cli) struct UpgradeArgs {
+    #[command(flatten)]
+    nodes: NodeAccess,
+    /// Show what the upgrade would do, and upgrade nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    json: JsonArg,
+}
+
+impl UpgradeArgs {
+    pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
+        let nodes = self.nodes.checked()?;
+        let cluster = nodes.builder().cluster()?;
+        let upgrade =
+            if self.dry_run { cluster.upgrade_dry_run().await? } else { cluster.upgrade().await? };
+        print(&upgrade, self.dry_run);
+        Ok(ExitCode::from(u8::from(!upgrade.is_complete())))
+    }
+}
+
+/// One node, as `--json` prints it.
+#[derive(Default, Serialize)]
+struct Row {
+    node: String,
+    outcome: &'static str,
+    /// The earlier format of an upgraded node, and the numbers of its held locks and highest tokens.
+    from: Option<u32>,
+    locks: Option<u64>,
+    tokens: Option<u64>,
+    /// The reason if the node is not upgraded.
+    why: Option<String>,
+    #[serde(skip)]
+    text: String,
+}
+
+impl Row {
+    fn of(node: &NodeId, outcome: &NodeUpgrade, dry_run: bool) -> Self {
+        let mut row = Self { node: node.to_string(), ..Self::default() };
+        (row.outcome, row.text) = match outcome {
+            NodeUpgrade::Upgraded { from, locks, tokens, .. } => {
+                (row.from, row.locks, row.tokens) = (Some(*from), Some(*locks), Some(*tokens));
+                let verb = if dry_run { "would be upgraded" } else { "upgraded" };
+                let kept = format!("held locks: {locks}, highest tokens: {tokens}");
+                ("upgraded", format!("{verb} from format {from} ({kept})"))
+            }
+            NodeUpgrade::Empty => {
+                ("empty", "has no data, and votes after the maximum lease".to_owned())
+            }
+            NodeUpgrade::Failed(fault) => {
+                row.why = Some(reason(fault));
+                ("failed", format!("is not upgraded: {}", reason(fault)))
+            }
+            _ => ("current", format!("has format {FORMAT} already")),
+        };
+        row
+    }
+}
+
+fn reason(fault: &Fault) -> String {
+    match fault.kind {
+        FaultKind::Unsuitable => fault.detail.to_string(),
+        _ => fault.to_string(),
+    }
+}
+
+fn print(upgrade: &Upgrade, dry_run: bool) {
+    let rows = upgrade.nodes.iter().map(|(node, outcome)| Row::of(node, outcome, dry_run));
+    let rows: Vec<_> = rows.collect();
+    let cluster = &upgrade.cluster;
+    if is_json() {
+        let object = json!({
+            "cluster": cluster.id,
+            "maxLease": millis(cluster.max_lease),
+            "format": FORMAT,
+            "dryRun": dry_run,
+            "complete": upgrade.is_complete(),
+            "nodes": rows,
+        });
+        println!("{object}");
+        return;
+    }
+    for Row { node, text, .. } in &rows {
+        println!("node {node} {text}");
+    }
+    let state = match (dry_run, upgrade.is_complete()) {
+        (true, _) => "this dry run has upgraded nothing".to_owned(),
+        (false, true) => format!("it has format {FORMAT}"),
+        (false, false) => "repair the nodes that are left, and run this command again".to_owned(),
+    };
+    let (id, count, lease) = (&cluster.id, cluster.nodes, shown(cluster.max_lease));
+    println!("cluster {id} of {count} nodes, with leases of up to {lease}: {state}");
+}
