@@ -10,10 +10,13 @@
 
 mod auth;
 mod certificate;
+mod file;
 mod limits;
 mod listen;
+mod lists;
 mod nodes;
 mod parse;
+pub(crate) mod pem;
 pub(crate) mod secrets;
 mod sources;
 pub(crate) mod text;
@@ -27,7 +30,9 @@ pub use self::nodes::{ClientSettings, NodeAccess};
 pub(crate) use self::parse::{
     duration, is_blank, is_word, prefix as global_prefix, shown, with_switch_value,
 };
-pub(crate) use self::sources::{ADMIN_TOKEN_ENV, SECRETS_ENV, command_secret, read_file};
+pub(crate) use self::sources::{
+    ADMIN_TOKEN_ENV, GLOBAL_PREFIX_ENV, SECRETS_ENV, command_secret, read_file,
+};
 pub use self::sources::{ReadFile, ShownSetting, Sources};
 
 use std::net::SocketAddr;
@@ -207,8 +212,8 @@ impl Settings {
                 reader.problem("dev", &problem);
             }
             (false, true, _) => {
-                let problem = "there are no nodes: give --node URL for each Redis server (or \
-                               EVERLOCK_NODES, comma separated), or --dev to try everlock without \
+                let problem = "there are no nodes: give --node URL for each Redis server (or all in \
+                               EVERLOCK_NODES), or --dev to try everlock without \
                                any";
                 reader.problem("node", problem);
             }

@@ -22,6 +22,8 @@ use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 use thiserror::Error;
 
+use crate::config::pem::normalised;
+
 /// The limit for the body of a response.
 const MAX_BODY: usize = 256 * 1024;
 
@@ -31,7 +33,8 @@ pub(crate) fn client_tls(ca: Option<&[u8]>) -> Result<ClientConfig, String> {
     match ca {
         None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
         Some(pem) => {
-            let authorities: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+            let authorities: Result<Vec<_>, _> =
+                CertificateDer::pem_slice_iter(&normalised(pem)).collect();
             let authorities = authorities.unwrap_or_default();
             let found = authorities.len();
             if found == 0 || roots.add_parsable_certificates(authorities).0 != found {

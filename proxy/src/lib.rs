@@ -18,8 +18,9 @@
 //! 11. `metrics`, `identity`
 //! 12. `insights`
 //! 13. `problem`
-//! 14. `config`, `connections`, `http_client`, `millis`
-//! 15. `printable`
+//! 14. `connections`, `http_client`
+//! 15. `config`, `millis`
+//! 16. `printable`
 //!
 //! `deprecated` translates the names of earlier releases in all layers, so it belongs to none.
 //!

@@ -10,6 +10,8 @@
 //!
 //! Draining and closing share the deadline of `--drain-timeout`. Each step reserves time for the next ones.
 
+mod certificates;
+mod header_timeout;
 mod listeners;
 
 use std::convert::Infallible;
@@ -29,6 +31,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::header_timeout::HeaderTimeout;
 use self::listeners::{Accepted, Listener};
 use crate::app::App;
 use crate::config::Limits;
@@ -116,6 +119,7 @@ pub(crate) struct Server<S> {
     limit: ConnectionLimit,
     /// Connections without a request in progress are closed after this time.
     idle_timeout: Duration,
+    header_timeout: Option<Duration>,
     /// Open connections.
     connections: TaskTracker,
     /// Cancelled when clients should use other proxies.
@@ -150,6 +154,7 @@ impl<S: Service> Server<S> {
             builder,
             limit: ConnectionLimit::new(max_connections),
             idle_timeout: limits.idle_timeout,
+            header_timeout: limits.header_timeout,
             connections: TaskTracker::new(),
             leaving: CancellationToken::new(),
             closing: CancellationToken::new(),
@@ -192,12 +197,13 @@ impl<S: Service> Server<S> {
         let tls = accepted.1.is_some();
         let stream = tokio::select! {
             opened = listeners::open(accepted) => match opened {
-                Some(stream) => TokioIo::new(stream),
+                Some(stream) => stream,
                 None => return,
             },
             () = self.closing.cancelled() => return,
         };
         let active = ActiveRequests::new();
+        let stream = TokioIo::new(HeaderTimeout::new(stream, self.header_timeout, &active));
         let (requests, service) = (active.clone(), Arc::clone(&self.service));
         let service = service_fn(move |request: Request<Incoming>| {
             let (service, permit) = (Arc::clone(&service), Arc::clone(&permit));
@@ -262,6 +268,8 @@ struct ActiveRequests(Arc<Mutex<State>>);
 #[derive(Debug)]
 struct State {
     requests: usize,
+    /// The number of requests so far, including those in progress.
+    total: u64,
     idle_since: Moment,
     is_http2: bool,
 }
@@ -270,6 +278,7 @@ impl ActiveRequests {
     fn new() -> Self {
         Self(Arc::new(Mutex::new(State {
             requests: 0,
+            total: 0,
             idle_since: SystemClock.now(),
             is_http2: false,
         })))
@@ -279,6 +288,7 @@ impl ActiveRequests {
     fn begin(&self, version: Version) -> RequestGuard {
         let mut state = self.0.lock();
         state.requests += 1;
+        state.total += 1;
         state.is_http2 = version == Version::HTTP_2;
         drop(state);
         RequestGuard(self.clone())

@@ -30,6 +30,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry, fmt};
 
 use crate::config::LogFormat;
+use crate::printable;
 
 /// The shortest time between two log lines about events that may occur with every request.
 const REPEATED_EVERY: Duration = Duration::from_secs(1);
@@ -53,7 +54,7 @@ impl Telemetry {
     /// Starts logging, and tracing if the environment names a collector. Needs a runtime.
     pub(crate) fn start(format: LogFormat, level: Level) -> Self {
         let (writer, guard) =
-            NonBlockingBuilder::default().buffered_lines_limit(LOG_QUEUE).finish(io::stderr());
+            NonBlockingBuilder::default().buffered_lines_limit(LOG_QUEUE).finish(LogLines);
         tokio::spawn(report_lost_lines(writer.error_counter()));
 
         // The exporter logs ignored settings before the global subscriber exists.
@@ -79,6 +80,21 @@ impl Telemetry {
             let flush = move || traces.shutdown_with_timeout(FLUSH_TIMEOUT);
             let _ = tokio::task::spawn_blocking(flush).await;
         }
+    }
+}
+
+/// Standard error. Each write is one event, and stays one line whatever text of servers it contains.
+struct LogLines;
+
+impl io::Write for LogLines {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(event);
+        let line = format!("{}\n", printable::line(text.trim_end_matches('\n')));
+        io::stderr().write_all(line.as_bytes()).map(|()| event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
     }
 }
 

@@ -99,9 +99,11 @@ impl HealthArgs {
             return Err(problem.to_owned().into());
         }
         let ca = read_file("ca", self.ca.as_ref())?;
-        let server = client("url", &url, ca.as_deref())?;
-        let path = if server.has_path() { "" } else { "/healthz" };
-        let checking = server.request(Method::GET, path, None, CHECK_TIMEOUT);
+        // A base URL has no query, but the URL of a check may have one.
+        let (url, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+        let server = client("url", url, ca.as_deref())?;
+        let path = format!("{}{query}", if server.has_path() { "" } else { "/healthz" });
+        let checking = server.request(Method::GET, &path, None, CHECK_TIMEOUT);
         let response = checking.await?;
         if response.status == StatusCode::OK {
             return Ok(ExitCode::SUCCESS);

@@ -1,19 +1,23 @@
 //! Loads the certificate of the API, its private key, and the authorities of client certificates.
 //!
-//! `server::listeners` watches the files for changes.
+//! `server::certificates` watches the files for changes.
 //!
 //! Invariant: the key that is used belongs to its certificate.
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
+use rustls::Error::InvalidCertificate;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{CertificateError, RootCertStore, ServerConfig};
 
 use super::listen::Listen;
+use super::pem::normalised;
 use super::sources::{ReadFile, Reader, Wrong, read_file};
 
 const CERTIFICATE: &str = "tls-cert";
@@ -102,7 +106,7 @@ impl Pem {
     /// not belong to the certificate.
     pub(crate) fn load(&self) -> Result<Arc<ServerConfig>, Wrong> {
         let chain = certificates(&self.certificate, CERTIFICATE)?;
-        let key = PrivateKeyDer::from_pem_slice(&self.key)
+        let key = PrivateKeyDer::from_pem_slice(&normalised(&self.key))
             .map_err(|_| "it contains no private key in PEM without a password")
             .map_err(wrong(KEY))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -132,10 +136,26 @@ impl Pem {
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(Arc::new(config))
     }
+
+    /// The last second of the server's certificate, counted from the epoch.
+    pub(crate) fn expires_at(&self) -> Option<i64> {
+        let chain = certificates(&self.certificate, CERTIFICATE).ok()?;
+        let own = ParsedCertificate::try_from(chain.first()?).ok()?;
+        // rustls reveals the expiry only in the error of a check at a later time.
+        let (roots, last) = (RootCertStore::empty(), UnixTime::since_unix_epoch(Duration::MAX));
+        match verify_server_cert_signed_by_trust_anchor(&own, &roots, &[], last, &[]) {
+            Err(InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+                not_after.as_secs().try_into().ok()
+            }
+            // It ends before it begins.
+            Err(InvalidCertificate(CertificateError::Expired)) => Some(0),
+            _ => None,
+        }
+    }
 }
 
 fn certificates(pem: &[u8], flag: &'static str) -> Result<Vec<CertificateDer<'static>>, Wrong> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&normalised(pem)).collect();
     let all = all.ok().filter(|all| !all.is_empty());
     all.ok_or("it contains no certificate in PEM").map_err(wrong(flag))
 }

@@ -8,16 +8,15 @@ use everlock::config::{MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
 use everlock::protocol::MAX_DRIFT_FACTOR;
 use everlock::{NodeTls, Redlock, RedlockBuilder};
 
-use super::parse;
 use super::sources::{ReadFile, Wrong, read_file};
+use super::{lists, parse, pem};
 
 /// The nodes and their certificates.
 #[derive(Args, Clone)]
 pub struct NodeAccess {
     /// Redis node of the cluster: redis://[USER:PASSWORD@]HOST:PORT, or rediss:// for TLS. Give all
-    /// nodes
+    /// nodes: repeat the flag, or separate them by commas or spaces
     #[arg(long, env = "EVERLOCK_NODES", value_name = "URL")]
-    #[arg(value_delimiter = ',')]
     pub node: Vec<String>,
     /// Trust these authorities (PEM) for nodes at rediss:// URLs, instead of the public ones
     #[arg(long, env = "EVERLOCK_NODE_CA", value_name = "FILE")]
@@ -60,9 +59,7 @@ impl NodeAccess {
 
     /// Like [`NodeAccess::load`] for a command. The error contains all problems.
     pub(crate) fn checked(mut self) -> Result<Self, String> {
-        // Spaces and a comma at the end are allowed, as in the variable of `everlock serve`.
-        let urls = self.node.iter().map(|url| url.trim().to_owned());
-        self.node = urls.filter(|url| !url.is_empty()).collect();
+        self.node = self.node.iter().flat_map(|urls| lists::items(urls)).collect();
         let problems = self.load(&|path| std::fs::read(path)).into_iter();
         let problems = problems.map(|(flag, problem)| match flag {
             "node" => problem,
@@ -100,10 +97,12 @@ impl NodeAccess {
             .map(|(flag, path)| read_file(files, path.as_ref()).map_err(|problem| (flag, problem)));
         let mut tls = NodeTls::default();
         if let Some(ca) = ca? {
-            tls = tls.ca(ca);
+            tls = tls.ca(pem::normalised(&ca));
         }
         match (certificate?, key?) {
-            (Some(certificate), Some(key)) => tls = tls.identity(certificate, key),
+            (Some(certificate), Some(key)) => {
+                tls = tls.identity(pem::normalised(&certificate), pem::normalised(&key));
+            }
             (Some(_), None) => return Err(("node-cert", "needs --node-key".to_owned())),
             (None, Some(_)) => return Err(("node-key", "needs --node-cert".to_owned())),
             (None, None) => {}

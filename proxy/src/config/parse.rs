@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction};
 
+use super::text::trim;
+
 type Parsed<T> = Result<T, String>;
 
 /// A parser for clap.
@@ -28,7 +30,7 @@ pub(super) fn address(text: &str) -> Parsed<SocketAddr> {
 pub(crate) fn duration(least: Duration, most: Duration) -> impl Parser<Duration> {
     move |text: &str| {
         let bounds = format!("it takes {} to {}", shown(least), shown(most));
-        match humantime::parse_duration(text) {
+        match humantime::parse_duration(trim(text)) {
             Ok(parsed) if (least..=most).contains(&parsed) => Ok(parsed),
             Ok(_) => Err(format!("{text} is out of bounds: {bounds}")),
             Err(_) => Err(format!("{text:?} is not a duration, write 3s or 250ms: {bounds}")),
@@ -47,7 +49,7 @@ where
     T: Copy + FromStr + PartialOrd + Display + Send + Sync + 'static,
 {
     move |text: &str| {
-        let parsed = text.parse().ok();
+        let parsed = trim(text).parse().ok();
         let parsed = parsed.filter(|number| (&least..=&most).contains(&number));
         parsed.ok_or_else(|| {
             format!("{text:?} is out of bounds: it takes a number from {least} to {most}")
@@ -76,6 +78,7 @@ pub(super) fn size(least: usize, most: usize) -> impl Parser<usize> {
 /// Parses the first part of all keys. With a `:`, keys of different identities could collide. `~` is reserved
 /// for everlock's own keys.
 pub(crate) fn prefix(text: &str) -> Parsed<String> {
+    let text = trim(text);
     let invalid =
         || format!("{text:?} is not a valid prefix: it takes 1 to 64 of A-Z a-z 0-9 _ . -");
     is_word(text, b"_.-").then(|| text.to_owned()).ok_or_else(invalid)
@@ -106,9 +109,9 @@ pub(super) fn origin(text: &str) -> Parsed<String> {
 
 /// Parses the value of a switch.
 pub(crate) fn switch(text: &str) -> Parsed<bool> {
-    match text.to_ascii_lowercase().as_str() {
-        "yes" | "true" | "on" | "1" => Ok(true),
-        "no" | "false" | "off" | "0" => Ok(false),
+    match trim(text).to_ascii_lowercase().as_str() {
+        "yes" | "y" | "true" | "t" | "on" | "1" => Ok(true),
+        "no" | "n" | "false" | "f" | "off" | "0" => Ok(false),
         _ => Err(format!(
             "{text:?} is neither yes nor no: it takes yes, true, on, 1, no, false, off or 0"
         )),

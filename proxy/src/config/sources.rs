@@ -12,19 +12,22 @@ use std::path::{Path, PathBuf};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
 use serde::Serialize;
-use toml::{Table, Value};
 
-use super::{COMMAND, CONFIG, Problems, parse, text};
+use super::file::SettingsFile;
+use super::{COMMAND, CONFIG, Problems, lists, parse, text};
+use crate::deprecated::settings::IGNORED_VARIABLES;
 
 /// The variables with secrets. A blank one counts as not set.
 pub(crate) const SECRETS_ENV: &str = "EVERLOCK_API_KEY_SECRETS";
 pub(super) const POLAR_TOKEN_ENV: &str = "EVERLOCK_POLAR_TOKEN";
 pub(crate) const ADMIN_TOKEN_ENV: &str = "EVERLOCK_ADMIN_TOKEN";
+/// An empty value is easily meant as "no prefix", so it causes a warning.
+pub(crate) const GLOBAL_PREFIX_ENV: &str = "EVERLOCK_GLOBAL_PREFIX";
 /// Variables of clients and of other commands.
 const OTHER_VARIABLES: &str = "
-    EVERLOCK_API_KEY EVERLOCK_CLUSTER_MAX_LEASE EVERLOCK_CLUSTER_WAIT EVERLOCK_CONFIG EVERLOCK_ENDPOINT
-    EVERLOCK_HEALTH_CA EVERLOCK_HEALTH_URL EVERLOCK_JSON EVERLOCK_KEY EVERLOCK_PERMIT EVERLOCK_PREFIX
-    EVERLOCK_PROXY_CA EVERLOCK_TOKEN EVERLOCK_TOKENS EVERLOCK_UUID";
+    EVERLOCK_ADMIN_URL EVERLOCK_API_KEY EVERLOCK_CLUSTER_MAX_LEASE EVERLOCK_CLUSTER_WAIT EVERLOCK_CONFIG
+    EVERLOCK_ENDPOINT EVERLOCK_HEALTH_CA EVERLOCK_HEALTH_URL EVERLOCK_JSON EVERLOCK_KEY EVERLOCK_PERMIT
+    EVERLOCK_PREFIX EVERLOCK_PROXY_CA EVERLOCK_TOKEN EVERLOCK_TOKENS EVERLOCK_UUID";
 
 /// Reads a file. Tests don't use the file system.
 pub type ReadFile<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<u8>>;
@@ -65,29 +68,25 @@ impl Sources {
     fn given(
         &self,
         arg: &'static Arg,
-        file: Option<&(PathBuf, Table)>,
+        file: Option<&SettingsFile>,
     ) -> Option<(String, Vec<String>)> {
         let (flag, name) = super::names_of(arg)?;
-        if let Some(values) = self.flags.get(flag) {
-            return Some((format!("flag --{flag}"), values.clone()));
+        let (source, values) = if let Some(values) = self.flags.get(flag) {
+            (format!("flag --{flag}"), values.clone())
+        } else if let Some(value) = self.variable(name) {
+            // A variable that was set from a file may have its line end. Spaces may be part of a path.
+            let is_path = value_name(arg) == Some("FILE");
+            let value =
+                if is_path { value.trim_end_matches(['\r', '\n']) } else { text::trim(value) };
+            (format!("variable {name}"), vec![value.to_owned()])
+        } else {
+            file?.given(flag)?
+        };
+        if is_list(arg) {
+            return Some((source, values.iter().flat_map(|value| lists::items(value)).collect()));
         }
-        if let Some(text) = self.variable(name) {
-            let parts = text.split(',').map(|part| part.trim().to_owned());
-            let values = if is_list(arg) {
-                parts.filter(|part| !part.is_empty()).collect()
-            } else {
-                vec![text.to_owned()]
-            };
-            return Some((format!("variable {name}"), values));
-        }
-        let (path, table) = file?;
-        let values = texts(table.get(key(flag))?);
-        Some((in_file(path, key(flag)), values))
+        Some((source, values))
     }
-}
-
-fn in_file(path: &Path, key: &str) -> String {
-    format!("file {}, key {key}", path.display())
 }
 
 /// Reads settings and collects all problems.
@@ -149,24 +148,16 @@ impl<'a> Reader<'a> {
         self.shown.push(shown);
     }
 
-    fn open_file(&mut self) -> Option<(PathBuf, Table)> {
+    fn open_file(&mut self) -> Option<SettingsFile> {
         let arg = COMMAND.get_arguments().find(|arg| arg.get_id() == CONFIG)?;
         let (source, values) = self.sources.given(arg, None)?;
         let path = PathBuf::from(values.concat());
-        let table = read_text(self.files, &path).and_then(|text| {
-            text.parse::<Table>().map_err(|error| {
-                let problem = parse::toml_problem(&text, &error);
-                format!("{} is not TOML, {problem}", path.display())
-            })
-        });
-        let table = table.map_err(|problem| self.problem_at(&source, &problem));
-        let table = table.ok()?;
-        for name in table.keys() {
-            if !super::names().any(|(flag, _)| key(flag) == name) {
-                self.problem_at(&in_file(&path, name), "there is no such setting");
-            }
+        let file = read_text(self.files, &path).and_then(|text| SettingsFile::parse(path, &text));
+        let file = file.map_err(|problem| self.problem_at(&source, &problem)).ok()?;
+        for (source, problem) in file.unknown_keys() {
+            self.problem_at(&source, &problem);
         }
-        Some((path, table))
+        Some(file)
     }
 
     /// The source of the setting with this flag.
@@ -239,12 +230,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The warnings and all settings, or the problems if there are any.
-    pub(super) fn finish(mut self) -> Result<(Vec<String>, Vec<ShownSetting>), Problems> {
-        if self.sources.variable("EVERLOCK_PREFIX").is_some() {
-            let problem = "is for clients, which put it before each key. The first part of all \
-                           keys on the nodes is EVERLOCK_GLOBAL_PREFIX";
-            self.problem_at("variable EVERLOCK_PREFIX", problem);
-        }
+    pub(super) fn finish(self) -> Result<(Vec<String>, Vec<ShownSetting>), Problems> {
         if !self.problems.is_empty() {
             return Err(Problems(self.problems));
         }
@@ -255,9 +241,22 @@ impl<'a> Reader<'a> {
         let known: Vec<_> = super::names().map(|(_, name)| name).chain(others).collect();
         let names = self.sources.env.iter().map(|(name, _)| name.as_str());
         let unknown = names.filter(|name| name.starts_with("EVERLOCK_") && !known.contains(name));
-        let warnings = unknown
-            .map(|name| format!("variable {name} is not a setting of everlock and is ignored"));
-        Ok((warnings.collect(), self.shown))
+        let mut warnings: Vec<_> = unknown
+            .map(|name| format!("variable {name} is not a setting of everlock and is ignored"))
+            .collect();
+        for (name, reason) in IGNORED_VARIABLES {
+            if self.sources.variable(name).is_some() {
+                warnings.push(format!("variable {name} is ignored: {reason}"));
+            }
+        }
+        let is_set = self.sources.env.iter().any(|(name, _)| name == GLOBAL_PREFIX_ENV);
+        if is_set && !self.is_given("global-prefix") {
+            warnings.push(format!(
+                "variable {GLOBAL_PREFIX_ENV} is empty, which counts as not set: a proxy always has \
+                 a global prefix, and uses Evermind"
+            ));
+        }
+        Ok((warnings, self.shown))
     }
 }
 
@@ -286,17 +285,8 @@ fn is_list(arg: &Arg) -> bool {
     matches!(arg.get_action(), ArgAction::Append)
 }
 
-/// The key of a setting in the file.
-fn key(flag: &str) -> &str {
-    if flag == "node" { "nodes" } else { flag }
-}
-
-fn texts(value: &Value) -> Vec<String> {
-    match value {
-        Value::Array(values) => values.iter().flat_map(texts).collect(),
-        Value::String(text) => vec![text.clone()],
-        other => vec![other.to_string()],
-    }
+fn value_name(arg: &Arg) -> Option<&str> {
+    Some(arg.get_value_names()?.first()?.as_str())
 }
 
 /// Reads a file, if there is one.
@@ -357,7 +347,7 @@ pub struct ShownSetting {
 }
 
 fn shown_value(arg: &Arg, values: impl Iterator<Item = String>) -> String {
-    let is_url = arg.get_value_names().is_some_and(|names| names[0] == "URL");
+    let is_url = value_name(arg) == Some("URL");
     let shown = |value: String| {
         if is_url { without_secrets(&value) } else { value }
     };

@@ -4,6 +4,7 @@
 //! listens. TLS handshakes happen in the connection's task, so they don't delay the next accept.
 
 use std::io;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,14 +12,13 @@ use std::time::Duration;
 
 use rustls::ServerConfig;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixSocket, UnixStream};
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixSocket, UnixStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-use crate::config::{Listen, Pem, ServerTls};
+use super::certificates::{Certificates, watch_files};
+use crate::config::{Listen, ServerTls};
 
 /// Connections that the kernel queues until they are accepted.
 const BACKLOG: u32 = 1_024;
@@ -55,7 +55,7 @@ impl Listeners {
         for one in listen {
             let bound = match one {
                 Listen::Tcp(address) => {
-                    let listener = TcpListener::bind(address).await;
+                    let listener = bind_tcp(*address, listen).await;
                     listener.map(|listener| Listener::Tcp(listener, certificates.clone()))
                 }
                 Listen::Unix(path) => bind_unix(path, socket_mode),
@@ -90,6 +90,21 @@ impl Listener {
             Self::Unix(listener, _) => Ok((Either::Right(listener.accept().await?.0), None)),
         }
     }
+}
+
+/// Linux lets `[::]` accept IPv4, too. That stays so unless another address takes the port for IPv4.
+async fn bind_tcp(address: SocketAddr, all: &[Listen]) -> io::Result<TcpListener> {
+    let has_ipv4 = all.iter().any(|other| {
+        matches!(other, Listen::Tcp(SocketAddr::V4(other)) if other.port() == address.port())
+    });
+    if address.ip() != Ipv6Addr::UNSPECIFIED || address.port() == 0 || !has_ipv4 {
+        return TcpListener::bind(address).await;
+    }
+    let socket = TcpSocket::new_v6()?;
+    socket2::SockRef::from(&socket).set_only_v6(true)?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 /// The file of a Unix socket. It is removed on drop, unless another process has replaced it.
@@ -201,58 +216,6 @@ async fn explain(stream: &mut TcpStream) -> std::io::Result<()> {
     stream.shutdown().await?;
     tokio::io::copy(&mut stream.take(EXPLANATION_READ), &mut tokio::io::sink()).await?;
     Ok(())
-}
-
-/// How often the files of the certificate are read.
-const READ_EVERY: Duration = Duration::from_secs(2);
-
-/// The configuration for new connections.
-type Certificates = watch::Receiver<Arc<ServerConfig>>;
-
-/// Watches the files of the certificate for as long as the runtime exists, and reloads them without a restart.
-///
-/// The files are also read on SIGHUP. Changes are detected by content: mounted files change behind a link, and
-/// timestamps depend on the clock. New content is used after two equal reads in a row, since certificate and
-/// key are not written at the same time. On SIGHUP it is used at once. Invalid files never replace a
-/// certificate, and the error is logged once for each content.
-fn watch_files(tls: ServerTls) -> std::io::Result<Certificates> {
-    let hangup = signal(SignalKind::hangup())?;
-    let (sender, current) = watch::channel(Arc::clone(&tls.config));
-    tokio::spawn(reload(tls, sender, hangup));
-    Ok(current)
-}
-
-async fn reload(tls: ServerTls, sender: watch::Sender<Arc<ServerConfig>>, mut hangup: Signal) {
-    let files = Arc::new(tls.files);
-    // The content at the last read, and the content that was last used or refused.
-    let (mut last, mut handled) = (Ok(tls.pem.clone()), Ok(tls.pem));
-    loop {
-        let is_forced = tokio::select! {
-            () = tokio::time::sleep(READ_EVERY) => false,
-            Some(()) = hangup.recv() => true,
-        };
-        let files = Arc::clone(&files);
-        // File systems may hang, so the read has its own thread.
-        let reading = tokio::task::spawn_blocking(move || files.read(&|path| std::fs::read(path)));
-        let Ok(content) = reading.await else {
-            continue;
-        };
-        let is_settled = content == last;
-        last.clone_from(&content);
-        if !is_forced && (!is_settled || content == handled) {
-            continue;
-        }
-        match content.as_ref().map_err(Clone::clone).and_then(Pem::load) {
-            Ok(config) => {
-                tracing::info!("the certificate was reloaded");
-                sender.send_replace(config);
-            }
-            Err((flag, problem)) => {
-                tracing::error!("the new certificate is not used: --{flag}: {problem}");
-            }
-        }
-        handled = content;
-    }
 }
 
 #[cfg(test)]

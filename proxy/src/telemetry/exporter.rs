@@ -36,7 +36,8 @@ pub(super) fn provider() -> Result<Option<SdkTracerProvider>, String> {
         return Ok(None);
     };
     let is = |name, value| variable(name).is_some_and(|text| text.eq_ignore_ascii_case(value));
-    if is("OTEL_SDK_DISABLED", "true") || is("OTEL_TRACES_EXPORTER", "none") {
+    let is_disabled = is("OTEL_SDK_DISABLED", "true") || is("OTEL_SDK_DISABLED", "1");
+    if is_disabled || is("OTEL_TRACES_EXPORTER", "none") {
         return Ok(None);
     }
     let is_url = endpoint.parse::<Uri>().is_ok_and(|uri| {

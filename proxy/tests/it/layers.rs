@@ -17,7 +17,8 @@ const LAYERS: &[&[&str]] = &[
     &["metrics", "identity"],
     &["insights"],
     &["problem"],
-    &["config", "connections", "http_client", "millis"],
+    &["connections", "http_client"],
+    &["config", "millis"],
     &["printable"],
 ];
 

@@ -165,6 +165,23 @@ async fn invalid_files_are_logged_and_not_used() {
 }
 
 #[tokio::test]
+async fn the_expiry_is_logged_and_an_expired_certificate_replaces_no_valid_one() {
+    // A new certificate of these tests is valid for one day.
+    let (files, expired) = (TlsFiles::make(), TlsFiles::expired());
+    let mut proxy = Proxy::dev(&tls_flags(&files), &[]).await;
+    proxy.process.wait_for_line(|line| line.contains("expires soon"), SOON).await;
+    replace(&files, &expired);
+    proxy.process.signal(Signal::HUP);
+    let says = |line: &str| line.contains("is not used: --tls-cert: it has expired");
+    proxy.process.wait_for_line(says, SOON).await;
+    assert!(TlsClient::new(&[&files.ca()]).is_served(proxy.addr).await);
+    assert_eq!(proxy.process.output().matches("expires soon").count(), 1);
+    let mut proxy = Proxy::dev(&tls_flags(&expired), &[]).await;
+    let says = |line: &str| line.contains("ERROR") && line.contains("has expired");
+    proxy.process.wait_for_line(says, SOON).await;
+}
+
+#[tokio::test]
 async fn invalid_files_are_refused_at_the_start() {
     let (files, others) = (TlsFiles::make(), TlsFiles::make());
     let [certificate, key, foreign] =

@@ -61,10 +61,22 @@ fn every_variable_is_documented() {
 }
 
 #[tokio::test]
-async fn the_service_refuses_the_prefix_of_clients() {
-    let (status, output) = run(&["serve", "--dev"], &[("EVERLOCK_PREFIX", "billing")]).await;
-    assert_eq!(status.code(), Some(2), "{output}");
-    assert!(output.contains("EVERLOCK_GLOBAL_PREFIX"), "{output}");
+async fn the_service_warns_of_prefixes_that_it_ignores() {
+    let env = [("EVERLOCK_PREFIX", "billing"), ("EVERLOCK_GLOBAL_PREFIX", "")];
+    let log = Proxy::dev("", &env).await.process.output();
+    for warning in ["EVERLOCK_PREFIX is ignored", "EVERLOCK_GLOBAL_PREFIX is empty"] {
+        assert!(log.lines().any(|line| line.contains("WARN") && line.contains(warning)), "{log}");
+    }
+}
+
+#[tokio::test]
+async fn text_in_the_log_stays_within_its_line() {
+    let name = "EVERLOCK_A\u{202e}\nB";
+    let plain = Proxy::dev("", &[(name, "1")]).await.process.stderr();
+    assert!(plain.contains(r"EVERLOCK_A\u202e\u000aB is not a setting"), "{plain}");
+    let json = Proxy::dev("--log-format json", &[(name, "1")]).await.process.stderr();
+    let first: serde_json::Value = serde_json::from_str(json.lines().next().unwrap()).unwrap();
+    assert!(json.is_ascii() && first["message"].as_str().unwrap().contains(name), "{json}");
 }
 
 #[tokio::test]
@@ -72,6 +84,8 @@ async fn client_variables_and_empty_variables_are_ignored() {
     let mut env: Vec<_> = config::names().map(|(_, name)| (name, "")).collect();
     env.extend([
         ("EVERLOCK_PREFIX", ""),
+        ("EVERLOCK_GLOBAL_PREFIX", "Evermind"),
+        ("EVERLOCK_ADMIN_URL", "http://127.0.0.1:1"),
         ("EVERLOCK_CONFIG", " "),
         ("EVERLOCK_ENDPOINT", "https://locks.example"),
         ("EVERLOCK_API_KEY", "key"),

@@ -1,12 +1,12 @@
 //! The flags and variables that select the lock client and the lock.
 //!
-//! Invariant: a command uses either a proxy or the nodes. Flags that would have no effect are errors.
+//! Invariant: a command uses either a proxy or the nodes. A flag without an effect is always reported.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, Command, value_parser};
+use clap::{Arg, ArgMatches, Args, Command, value_parser};
 use everlock::config::MAX_PERMITS;
 use everlock::{MAX_OWNER_BYTES, OwnerId, Redlock};
 
@@ -14,12 +14,15 @@ use super::{Failure, Lock, LockClient, Proxy, Result, Server};
 use crate::api::MAX_KEY_BYTES;
 use crate::cli::http::{client, read_file, with_token};
 use crate::cli::output::print_stderr;
-use crate::config::{self, ClientSettings, NodeAccess};
+use crate::config::{self, ClientSettings, GLOBAL_PREFIX_ENV, NodeAccess, text};
+use crate::deprecated::settings::is_ignored;
 use crate::http_client::HttpClient;
 use crate::identity::Identity;
 
 /// With a UUID and the mark before it, a note makes an owner id of the longest size.
 pub(in crate::cli) const MAX_NOTE_BYTES: usize = MAX_OWNER_BYTES - 37;
+/// Turns the global prefix off, also in a variable, where an empty value counts as not set. No prefix has a colon.
+const NO_PREFIX: &str = ":none";
 const DEFAULT_URL: &str = "http://127.0.0.1:8080";
 /// The variables with the URL of the proxy. The first one that is set is used.
 const URL_ENV: [&str; 2] = ["EVERLOCK_ENDPOINT", "EVERMIND_BASE_URL"];
@@ -84,9 +87,9 @@ pub(in crate::cli) struct ProxyArgs {
 struct DirectArgs {
     #[command(flatten)]
     nodes: NodeAccess,
-    /// First part of all keys on the nodes, as `everlock serve` has it. Empty to use KEY
-    /// itself as the Redis key, for locks shared with other Redlock clients
-    #[arg(long, value_name = "TEXT", env = "EVERLOCK_GLOBAL_PREFIX")]
+    /// First part of all keys on the nodes, as `everlock serve` has it. With :none, KEY itself is
+    /// the Redis key, for locks shared with other Redlock clients
+    #[arg(long, value_name = "TEXT", env = GLOBAL_PREFIX_ENV)]
     #[arg(default_value = "Evermind", value_parser = global_prefix)]
     global_prefix: String,
     /// The identity whose locks are meant. Through a proxy the API key decides
@@ -104,11 +107,11 @@ pub(in crate::cli) fn note(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-fn global_prefix(text: &str) -> Result<String, String> {
-    match text {
-        "" => Ok(String::new()),
-        text => config::global_prefix(text),
+fn global_prefix(value: &str) -> Result<String, String> {
+    if value.is_empty() || text::trim(value) == NO_PREFIX {
+        return Ok(String::new());
     }
+    config::global_prefix(value).map_err(|problem| format!("{problem}, or {NO_PREFIX}"))
 }
 
 fn identity(text: &str) -> Result<Identity, String> {
@@ -142,7 +145,10 @@ impl ClientArgs {
             prefix: prefix.len(),
             uuid,
         };
-        let server = if self.uses_nodes(matches)? {
+        let uses_nodes = self.uses_nodes(matches)?;
+        self.check_global_prefix(matches, uses_nodes)?;
+        check_unused_flags(matches, uses_nodes)?;
+        let server = if uses_nodes {
             Server::Nodes(self.direct.connect(patience).await?)
         } else {
             Server::Proxy(self.api.proxy()?)
@@ -150,41 +156,60 @@ impl ClientArgs {
         Ok(LockClient { lock, server })
     }
 
-    /// Whether to use the nodes directly. Flags override variables. Flags without an effect are errors,
-    /// since the user probably means another lock.
+    /// Whether to use the nodes directly. Flags override variables.
     fn uses_nodes(&self, matches: &ArgMatches) -> Result<bool> {
         let is_given = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         let has_nodes = !self.direct.nodes.node.is_empty();
-        let uses_nodes = match (is_given("node"), self.api.proxy.base_url.is_some()) {
-            (true, true) => {
-                return Err("--node and --base-url can't be combined".to_owned().into());
-            }
+        match (is_given("node"), self.api.proxy.base_url.is_some()) {
+            (true, true) => Err("--node and --base-url can't be combined".to_owned().into()),
             (false, false) if has_nodes && first_of(&URL_ENV).is_some() => {
                 let names = URL_ENV.join(" or ");
                 let problem = "are set: give --node or --base-url";
-                return Err(format!("both EVERLOCK_NODES and {names} {problem}").into());
+                Err(format!("both EVERLOCK_NODES and {names} {problem}").into())
             }
-            (_, url_is_given) => has_nodes && !url_is_given,
-        };
-        let (unused, needed) = if uses_nodes {
-            (first_flag::<ApiArgs>(matches), "a proxy (--base-url)")
-        } else {
-            (first_flag::<DirectArgs>(matches), "the nodes (--node)")
-        };
-        match unused {
-            Some(flag) => Err(format!("--{flag} has an effect only with {needed}").into()),
-            None => Ok(uses_nodes),
+            (_, url_is_given) => Ok(has_nodes && !url_is_given),
         }
+    }
+
+    /// A user who wants no prefix, and gets one, does not exclude the other Redlock clients.
+    fn check_global_prefix(&self, matches: &ArgMatches, uses_nodes: bool) -> Result<()> {
+        let prefix = &self.direct.global_prefix;
+        if prefix.is_empty() && !uses_nodes {
+            return Err(format!(
+                "a proxy always has a global prefix: give --node to lock KEY itself, or remove \
+                 --global-prefix and {GLOBAL_PREFIX_ENV}"
+            )
+            .into());
+        }
+        let is_default = matches.value_source("global_prefix") == Some(ValueSource::DefaultValue);
+        if uses_nodes && is_default && std::env::var_os(GLOBAL_PREFIX_ENV).is_some() {
+            print_stderr(&format!(
+                "warning: {GLOBAL_PREFIX_ENV} is empty, which counts as not set, so the Redis key \
+                 begins with {prefix}. For no prefix, set {GLOBAL_PREFIX_ENV}={NO_PREFIX}"
+            ));
+        }
+        Ok(())
     }
 }
 
-/// The first of these flags that was given on the command line.
-fn first_flag<A: Args>(matches: &ArgMatches) -> Option<String> {
-    let command = A::augment_args(Command::new(""));
-    let given = command
-        .get_arguments()
-        .find(|arg| matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine));
-    given?.get_long().map(str::to_owned)
+/// Reports the flags that have no effect, since the user may mean another lock.
+fn check_unused_flags(matches: &ArgMatches, uses_nodes: bool) -> Result<()> {
+    let (unused, needed) = if uses_nodes {
+        (ApiArgs::augment_args(Command::new("")), "a proxy (--base-url)")
+    } else {
+        (DirectArgs::augment_args(Command::new("")), "the nodes (--node)")
+    };
+    let given = unused.get_arguments().filter(|arg| {
+        matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine)
+    });
+    for flag in given.filter_map(Arg::get_long) {
+        let problem = format!("--{flag} has an effect only with {needed}");
+        if !is_ignored(flag) {
+            return Err(problem.into());
+        }
+        print_stderr(&format!("warning: {problem}, and is ignored"));
+    }
+    Ok(())
 }
 
 impl DirectArgs {
@@ -209,12 +234,12 @@ impl DirectArgs {
 impl ApiArgs {
     fn proxy(self) -> Result<Proxy> {
         let api_key = match read_file("api-key-file", self.api_key_file.as_ref())? {
-            Some(bytes) => crate::config::text::decode(&bytes)
-                .map_err(|problem| format!("--api-key-file: {problem}"))?,
+            Some(bytes) => {
+                text::decode(&bytes).map_err(|problem| format!("--api-key-file: {problem}"))?
+            }
             None => first_of(&API_KEY_ENV).unwrap_or_default(),
         };
-        let api_key =
-            Some(crate::config::text::trim(&api_key).to_owned()).filter(|key| !key.is_empty());
+        let api_key = Some(text::trim(&api_key).to_owned()).filter(|key| !key.is_empty());
         let server = self.proxy.server()?;
         Ok(Proxy(with_token(server, api_key, "the API key")))
     }
@@ -232,6 +257,6 @@ impl ProxyArgs {
 /// The value of the first of these variables that is set and not blank.
 fn first_of(names: &[&str]) -> Option<String> {
     let values = names.iter().filter_map(|name| std::env::var(name).ok());
-    let mut values = values.map(|value| value.trim().to_owned());
+    let mut values = values.map(|value| text::trim(&value).to_owned());
     values.find(|value| !value.is_empty())
 }

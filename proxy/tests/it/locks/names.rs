@@ -1,7 +1,7 @@
 //! The Redis keys of locks.
 
 use super::{Bench, MODES, Mode};
-use crate::support::{refused, run, words};
+use crate::support::{Local, refused, run, words};
 
 #[tokio::test]
 async fn the_prefix_is_part_of_the_redis_key() {
@@ -53,15 +53,50 @@ async fn the_global_prefix_and_the_identity_are_part_of_the_redis_key() {
 }
 
 #[tokio::test]
-async fn flags_without_an_effect_are_refused() {
+async fn a_variable_can_turn_the_global_prefix_off_but_not_by_being_empty() {
+    let bench = Bench::start(Mode::Nodes).await;
+    let nodes = bench.nodes.urls().join("\n");
+    for (line, prefix, key, warns) in [
+        ("acquire a --uuid u", ":none", "a", false),
+        ("acquire b --uuid u", "", "Evermind:anonymous:b", true),
+        ("acquire c --uuid u", "none\r", "none:anonymous:c", false),
+        ("acquire d --uuid u --global-prefix P", "", "P:anonymous:d", false),
+    ] {
+        let env = [("EVERLOCK_NODES", &*nodes), ("EVERLOCK_GLOBAL_PREFIX", prefix)];
+        let (status, output) = run(&words(line), &env).await;
+        assert!(status.success() && bench.nodes.count(key, "u") >= 2, "{line}: {output}");
+        assert_eq!(output.contains("EVERLOCK_GLOBAL_PREFIX=:none"), warns, "{line}: {output}");
+    }
+}
+
+#[tokio::test]
+async fn flags_without_an_effect_cause_a_warning() {
+    let proxy = Local::start(&[]).await;
+    let flags = "--identity acme --global-prefix P --node-ca /x --node-cert /x --node-key /x";
+    let line = format!("acquire k --uuid u --base-url http://{} {flags}", proxy.addr);
+    let (status, output) = run(&words(&line), &[]).await;
+    assert!(status.success(), "{output}");
+    for flag in words(flags).into_iter().step_by(2) {
+        assert!(output.contains(&format!("warning: {flag} has an effect only")), "{output}");
+    }
+    assert_eq!(proxy.client().release("k", "u").await.status, 200);
+    let bench = Bench::start(Mode::Nodes).await;
+    let (code, _, err) = bench.run(&words("acquire k --api-key-file /x --proxy-ca /x")).await;
+    assert_eq!((code, err.matches("warning: --").count()), (Some(0), 2), "{err}");
+    assert!(bench.held_on() >= 2);
+}
+
+#[tokio::test]
+async fn settings_that_a_proxy_cannot_follow_are_refused() {
     let proxy = "acquire k --base-url http://127.0.0.1:1";
-    let nodes = "acquire k --node redis://127.0.0.1:1";
     let long = "x".repeat(512);
+    let bare = "a proxy always has a global prefix";
     refused(&[
-        (&format!("{proxy} --identity acme"), "--identity has"),
-        (&format!("{proxy} --global-prefix P"), "--global-prefix has"),
-        (&format!("{nodes} --proxy-ca /x"), "--proxy-ca has"),
+        (&format!("{proxy} --global-prefix="), bare),
+        (&format!("{proxy} --identity acme --drift-factor 0.1"), "--drift-factor has"),
         (&format!("acquire {long} --prefix p"), "514 bytes"),
     ])
     .await;
+    let (status, output) = run(&words(proxy), &[("EVERLOCK_GLOBAL_PREFIX", ":none")]).await;
+    assert!(status.code() == Some(2) && output.contains(bare), "{output}");
 }

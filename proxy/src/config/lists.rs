@@ -1,0 +1,76 @@
+//! Splits lists of URLs and addresses at commas, spaces and line breaks.
+//!
+//! Invariant: a password or the path of a socket that contains a separator stays whole.
+
+/// The items in the text, in their order.
+pub(super) fn items(text: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    let mut start = 0;
+    for piece in text.split_inclusive(is_separator) {
+        let word = piece.trim_end_matches(is_separator);
+        if !word.is_empty() {
+            words.push((start, word));
+        }
+        start += piece.len();
+    }
+    let mut items: Vec<std::ops::Range<usize>> = Vec::new();
+    for (index, (start, word)) in words.iter().enumerate() {
+        let end = start + word.len();
+        match items.last_mut() {
+            Some(item) if continues(&text[item.clone()], &words[index..]) => item.end = end,
+            _ => items.push(*start..end),
+        }
+    }
+    items.into_iter().map(|item| text[item].to_owned()).collect()
+}
+
+/// A variable begins with a byte order mark if it was set from a file that has one.
+fn is_separator(char: char) -> bool {
+    char == ',' || char.is_whitespace() || char == super::text::MARK
+}
+
+/// Whether the first of the remaining words belongs to the item before it.
+fn continues(item: &str, words: &[(usize, &str)]) -> bool {
+    let begins_item = |word: &str| word.contains("://") || word.starts_with("unix:");
+    let mut words = words.iter().map(|(_, word)| *word).take_while(|word| !begins_item(word));
+    match item.split_once(':') {
+        // The next address has a port. The query of a node's socket may have a password.
+        Some((scheme, path)) if scheme.ends_with("unix") => {
+            words.next().is_some_and(|word| path.contains('?') || !word.contains(':'))
+        }
+        // A password ends with `@`.
+        _ => item.contains("://") && words.any(|word| word.contains('@')),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_usual_separators_work() {
+        let list = ["redis://:p@a:1", "unix:/a.sock", "[::1]:80", "unix:/b", "redis://u:p@b", "*"];
+        for separator in [",", " ", ", ", "\n", "\r\n", "\t", ",\n  ", " ,, ", "\u{a0}"] {
+            let text = list.join(separator);
+            assert_eq!(items(&text), list, "{separator:?}");
+            assert_eq!(items(&format!("\u{feff}{separator}{text}{separator}")), list);
+        }
+        assert_eq!(items(" ,\n"), [""; 0]);
+        assert_eq!(items("redis://a,b:6379"), ["redis://a", "b:6379"]);
+    }
+
+    #[test]
+    fn passwords_and_paths_keep_their_separators() {
+        for item in [
+            "redis://:pa,ss@a",
+            "redis://user:correct horse  battery@a:1/2",
+            "redis://:a@b,c@a",
+            "redis://:comma,@a",
+            "unix:/run/my locks/a,b.sock",
+            "redis+unix:///run/r.sock?pass=a,b:c",
+        ] {
+            assert_eq!(items(item), [item]);
+            assert_eq!(items(&format!("{item}, {item}")), [item, item]);
+        }
+    }
+}
