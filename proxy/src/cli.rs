@@ -127,7 +127,7 @@ pub fn run() -> ExitCode {
     if arguments.next().is_some_and(|command| command == lock::STAGE) {
         return lock::stage(arguments);
     }
-    let matches = command().get_matches();
+    let matches = command().try_get_matches().unwrap_or_else(|error| output::exit_with(&error));
     if wants_json(&matches) {
         output::use_json();
     }

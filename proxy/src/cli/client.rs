@@ -19,13 +19,15 @@ use serde_json::{Value, json};
 pub(super) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
 use self::proxy::Proxy;
 use super::MAX_WAIT;
-use super::output::{Failure, Result};
+use super::output::{Failure, Result, print_stderr};
 use crate::api::{AcquireRequest, AcquireResponse, StatusResponse};
 use crate::config::duration;
 use crate::millis::millis;
 
 /// The field of a response with the number of attempts.
 const ATTEMPTS: &str = "lockAcquisitionAttempts";
+/// Proxies and nodes that restart are back within this time.
+const DEFAULT_PATIENCE: Duration = Duration::from_secs(5);
 /// The highest `--patience`.
 const MAX_PATIENCE: Duration = Duration::from_hours(1);
 /// How long to wait for the other nodes after a quorum has responded. A node that does not respond must
@@ -69,10 +71,17 @@ pub(super) struct RetryArgs {
     #[arg(long, value_name = "TIME", default_value = "100ms")]
     #[arg(value_parser = duration(Duration::ZERO, MAX_DELAY))]
     retry_jitter: Duration,
-    /// How long to retry while the proxy, or a quorum of the nodes, does not answer
-    #[arg(long, value_name = "TIME", default_value = "5s")]
-    #[arg(value_parser = duration(Duration::ZERO, MAX_PATIENCE))]
-    pub(super) patience: Duration,
+    /// How long to retry while the proxy, or a quorum of the nodes, does not answer [default: until
+    /// --wait ends, at least 5s]
+    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, MAX_PATIENCE))]
+    patience: Option<Duration>,
+}
+
+impl RetryArgs {
+    /// The time after which an outage is reported. Without `--patience`, the wait continues after that.
+    pub(super) fn patience(&self) -> Duration {
+        self.patience.unwrap_or(DEFAULT_PATIENCE)
+    }
 }
 
 impl Options {
@@ -116,11 +125,11 @@ impl LockClient {
             let waited = SystemClock.now().saturating_since(started);
             options.wait.saturating_sub(waited)
         };
-        let mut attempts = 0;
+        let (mut attempts, mut is_unclear, mut was_outage) = (0, false, false);
         loop {
             let acquired = match &self.server {
                 Server::Nodes(redlock) => acquire(redlock, lock, options, left()).await,
-                Server::Proxy(proxy) => proxy.acquire(lock, options, left()).await,
+                Server::Proxy(proxy) => proxy.acquire(lock, options, left(), &mut is_unclear).await,
             };
             let answer = match &acquired {
                 Ok(acquired) => &acquired.answer,
@@ -137,9 +146,18 @@ impl LockClient {
             };
             // A request may end before the whole wait is over, for example if the queue is full.
             let left = left();
-            if !failure.is_contended() || left.is_zero() {
+            let is_outage = failure.is_outage() && options.retry.patience.is_none();
+            if !(failure.is_contended() || is_outage) || left.is_zero() {
+                // Only now, since a delayed release could end the lock that a later request acquires.
+                if is_unclear {
+                    self.abandon().await;
+                }
                 return Err(failure.with(ATTEMPTS, attempts));
             }
+            if is_outage && !was_outage {
+                print_stderr(&format!("{failure}; still waiting (--patience limits this)"));
+            }
+            was_outage = is_outage;
             let delay = options.retry.retry_delay.max(SHORTEST_DELAY);
             tokio::time::sleep(delay.min(left)).await;
         }
@@ -154,6 +172,17 @@ impl LockClient {
                 Ok(extended?.valid_until())
             }
             Server::Proxy(proxy) => proxy.extend(&self.lock, lease, within).await,
+        }
+    }
+
+    /// Adds time to the lease, and returns the end of its validity. A repetition adds the time again.
+    pub(super) async fn extend_by(&self, by: Duration, within: Duration) -> Result<Moment> {
+        match &self.server {
+            Server::Nodes(redlock) => {
+                let extended = redlock.extend_by(self.lock.held()?, by).await;
+                Ok(extended?.valid_until())
+            }
+            Server::Proxy(proxy) => proxy.extend_by(&self.lock, by, within).await,
         }
     }
 

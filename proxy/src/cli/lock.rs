@@ -100,10 +100,11 @@ impl LockArgs {
             wait: self.wait.or(no_wait).unwrap_or(Duration::MAX),
             retry: self.retry,
         };
-        let patience = options.retry.patience;
+        let patience = options.retry.patience();
         let opening = self.client.open(matches, &self.keys, uuid, patience);
         let client = opening.await?;
         let mut signals = Signals::listen()?;
+        signals.add(&signals::OF_USERS)?;
         let mut acquired = match wait_for(&client, &options, &mut signals).await {
             Ok(Ok(acquired)) => acquired,
             Ok(Err(failure)) if failure.is_contended() && self.if_held == Some(IfHeld::Skip) => {

@@ -3,10 +3,11 @@
 //! Results are written to standard output, and errors to standard error. With `--json`, errors are also
 //! written to standard output, as an object with a `code`.
 //!
-//! Invariants: a closed pipe causes no panic, and no character that controls the terminal is printed.
+//! Invariants: a closed pipe causes no panic, and a terminal gets no character that controls it.
 
+use std::borrow::Cow;
 use std::fmt::{self, Display};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -66,6 +67,21 @@ impl Failure {
     /// Whether another owner holds the lock, so that waiting may help.
     pub(super) fn is_contended(&self) -> bool {
         self.exit_code() == CONTENDED
+    }
+
+    /// Whether the proxy or the nodes can't serve the request at present, but may do so later.
+    pub(super) fn is_outage(&self) -> bool {
+        matches!(
+            self.code(),
+            "unavailable"
+                | "timeout"
+                | "unexpected_response"
+                | "draining"
+                | "too_many_requests"
+                | "request_timeout"
+                | "auth_unavailable"
+                | "licence_unavailable"
+        )
     }
 
     /// Whether the lock is not held, or not under this uuid.
@@ -129,9 +145,27 @@ pub(super) fn is_json() -> bool {
 
 /// Prints a line. The caller has to handle errors.
 pub(super) fn print(line: impl Display) -> io::Result<()> {
+    write_line(&printable::lines(&line.to_string()))
+}
+
+/// Like [`print`] for text that scripts pass on to other commands. Only a terminal gets it escaped.
+pub(super) fn print_exact(line: &str) -> io::Result<()> {
+    if io::stdout().is_terminal() { print(line) } else { write_line(line) }
+}
+
+fn write_line(line: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    out.write_all(printable::lines(&format!("{line}\n")).as_bytes())?;
+    out.write_all(format!("{line}\n").as_bytes())?;
     out.flush()
+}
+
+/// Ends the program with the help, or with an error of the command line, which may quote an argument.
+pub(super) fn exit_with(error: &clap::Error) -> ! {
+    if let Cow::Owned(escaped) = printable::lines(&error.to_string()) {
+        let _ = io::stderr().write_all(escaped.as_bytes());
+        std::process::exit(error.exit_code());
+    }
+    error.exit()
 }
 
 /// Prints a line, and reports an error. A closed pipe is not an error.

@@ -14,7 +14,9 @@ use serde_json::json;
 
 use super::client::{Acquired, ClientArgs, KeyArgs, LockClient, Options, RetryArgs, note};
 use super::lock::{Signals, end_by, wait_for};
-use super::output::{FAILED, Failure, JsonArg, Result, is_json, print, print_stderr, show_result};
+use super::output::{
+    FAILED, Failure, JsonArg, Result, is_json, print_exact, print_stderr, show_result,
+};
 use crate::api::StatusResponse;
 use crate::config::{duration, shown};
 use crate::millis::millis;
@@ -63,7 +65,7 @@ impl AcquireArgs {
         if let Some(note) = &self.note {
             uuid = uuid.with_note(note).map_err(Error::from)?;
         }
-        let patience = options.retry.patience;
+        let patience = options.retry.patience();
         let opening = self.client.open(matches, &self.keys, uuid, patience);
         let client = opening.await?;
         let mut signals = Signals::listen()?;
@@ -95,7 +97,7 @@ async fn print_or_release(client: &LockClient, key: &str, acquired: Acquired) ->
         let token = tokens.unwrap_or(&answer["fencingToken"]);
         format!("uuid {uuid}\ntoken {token}\nvalid for {validity} ms")
     };
-    let Err(error) = print(&text) else {
+    let Err(error) = print_exact(&text) else {
         return ExitCode::SUCCESS;
     };
     let outcome = match client.release().await {
@@ -126,13 +128,23 @@ pub(super) struct ExtendArgs {
     held: HeldArgs,
     /// How long the lock is held from now, at least
     #[arg(long, value_name = "TIME", value_parser = duration(MIN_LEASE, MAX_MAX_LEASE))]
-    lease: Duration,
+    #[arg(required_unless_present = "by")]
+    lease: Option<Duration>,
+    /// Add this time to the rest of the lease instead, up to the maximum lease. The request is not
+    /// repeated after an error, since it would add the time again
+    #[arg(long, value_name = "TIME", conflicts_with = "lease")]
+    #[arg(value_parser = duration(Duration::from_millis(1), MAX_MAX_LEASE))]
+    by: Option<Duration>,
 }
 
 impl ExtendArgs {
     pub(super) async fn extend(self, matches: &ArgMatches) -> Result<ExitCode> {
         let client = self.held.open(matches).await?;
-        let validity = left(client.extend(self.lease, EXTEND_WITHIN).await?);
+        let validity = left(match (self.lease, self.by) {
+            (Some(lease), _) => client.extend(lease, EXTEND_WITHIN).await?,
+            (None, Some(by)) => client.extend_by(by, EXTEND_WITHIN).await?,
+            (None, None) => unreachable!("clap requires one of them"),
+        });
         let object = json!({"extended": true, "message": null, "validity": validity});
         let text = format!("extended: valid for {validity} ms");
         Ok(show_result(&object, &text))
@@ -183,7 +195,6 @@ fn describe(status: &StatusResponse) -> String {
         (false, 0) => "free".to_owned(),
         (false, owners) => format!("held by {owners} with permits or shared"),
     };
-    // A note may contain characters that control terminals.
     let note = status.note.as_ref();
     let note = note.map(|note| format!(" by {}", printable::line(note)));
     let held_for = status.held_for.map(time);

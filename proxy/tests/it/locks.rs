@@ -7,6 +7,7 @@ mod endings;
 mod gateway;
 mod losses;
 mod names;
+mod outages;
 mod renewals;
 mod steps;
 mod terminal;

@@ -49,12 +49,14 @@ struct Refused {
 }
 
 impl Proxy {
-    /// Acquires the lock with one request that waits. It is sent again only after errors.
+    /// Acquires the lock with one request that waits. It is sent again only after errors. Sets `is_unclear`
+    /// if the lock may be held in spite of an error.
     pub(super) async fn acquire(
         &self,
         lock: &Lock,
         options: &Options,
         wait: Duration,
+        is_unclear: &mut bool,
     ) -> Result<Acquired> {
         let retry = &options.retry;
         let longest =
@@ -63,7 +65,6 @@ impl Proxy {
         let wait_until = SystemClock.now() + wait;
         let mut lease = Some(options.lease);
         let mut give_up_at = None;
-        let mut is_unclear = false;
         let is_served = Cell::new(false);
         let failure = loop {
             let left = wait_until.saturating_since(SystemClock.now());
@@ -73,12 +74,12 @@ impl Proxy {
                     Ok(acquired) => return Ok(acquired),
                     Err(refused) => refused,
                 },
-                failure = self.until_unresponsive(retry.patience, &is_served) => {
-                    is_unclear = true;
+                failure = self.until_unresponsive(retry.patience(), &is_served) => {
+                    *is_unclear = true;
                     break failure;
                 }
             };
-            is_unclear |= refused.retry_after.is_some();
+            *is_unclear |= refused.retry_after.is_some();
             let is_invalid = refused.failure.code() == "invalid_request";
             let now = SystemClock.now();
             if is_served.take() {
@@ -86,7 +87,7 @@ impl Proxy {
                 give_up_at = None;
             }
             match refused.retry_after {
-                Some(pause) if now < *give_up_at.get_or_insert(now + retry.patience) => {
+                Some(pause) if now < *give_up_at.get_or_insert(now + retry.patience()) => {
                     tokio::time::sleep(pause).await;
                 }
                 // The proxy may have a lower maximum lease. Without `lease`, it uses its own default.
@@ -101,9 +102,6 @@ impl Proxy {
                 _ => break refused.failure,
             }
         };
-        if is_unclear {
-            self.abandon(lock).await;
-        }
         Err(failure)
     }
 
@@ -139,6 +137,19 @@ impl Proxy {
         let mut body = lock.request();
         body["lease"] = json!(millis(lease));
         self.repeat(Operation::Extend, &body, within).await
+    }
+
+    /// Sends one request, since a second one could add the time twice.
+    pub(super) async fn extend_by(
+        &self,
+        lock: &Lock,
+        by: Duration,
+        within: Duration,
+    ) -> Result<Moment> {
+        let mut body = lock.request();
+        body["extendBy"] = json!(millis(by));
+        let extended = self.send(Operation::Extend, &body, within).await;
+        extended.map(|done| done.valid_until).map_err(|refused| refused.failure)
     }
 
     pub(super) async fn release(&self, lock: &Lock) -> Result<()> {

@@ -18,9 +18,11 @@ use crate::cli::output::{Failure, Result, print_stderr};
 const SHOW_AFTER: Duration = Duration::from_millis(700);
 /// The signals that end the wait for a lock.
 const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
+/// The signals that are meant for the command. They must not end everlock while it waits for the lock.
+pub(super) const OF_USERS: [Signal; 2] = [Signal::USR1, Signal::USR2];
 /// The additional signals that are handled while a command runs.
-pub(super) const OF_COMMAND: [Signal; 6] =
-    [Signal::USR1, Signal::USR2, Signal::WINCH, Signal::TSTP, Signal::CONT, Signal::CHILD];
+pub(super) const OF_COMMAND: [Signal; 4] =
+    [Signal::WINCH, Signal::TSTP, Signal::CONT, Signal::CHILD];
 
 pub(in crate::cli) struct Signals(Vec<(Signal, Stream)>);
 
@@ -46,6 +48,16 @@ impl Signals {
         Ok(())
     }
 
+    /// The next signal that ends a wait. Others are ignored.
+    async fn next_ending(&mut self) -> Signal {
+        loop {
+            let signal = self.next().await;
+            if ENDING.contains(&signal) {
+                return signal;
+            }
+        }
+    }
+
     /// The next signal. Dropping the future loses no signal.
     pub(super) async fn next(&mut self) -> Signal {
         std::future::poll_fn(|context| {
@@ -69,7 +81,7 @@ pub(in crate::cli) async fn wait_for(
 ) -> Result<Result<Acquired>, Signal> {
     let signal = tokio::select! {
         biased;
-        signal = signals.next() => signal,
+        signal = signals.next_ending() => signal,
         acquired = client.acquire(options) => return Ok(acquired),
         never = show_wait(&client.lock.key) => match never {},
     };

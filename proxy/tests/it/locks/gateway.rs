@@ -110,6 +110,19 @@ async fn sent_again(proxy: SocketAddr, foreign: (u16, &'static str)) {
 }
 
 #[tokio::test]
+async fn time_is_added_once_if_the_response_is_lost() {
+    let proxy = Local::start(&[]).await;
+    let lock = json!({"key": "k", "uuid": "u", "lease": 60_000});
+    assert_eq!(proxy.client().acquire(lock).await.status, 200);
+    let url = Gateway::start(proxy.addr, (530, ""), 1).await.url();
+    let extend = format!("extend k --uuid u --by 100s --base-url {url}");
+    let (status, output) = run(&words(&extend), &[]).await;
+    assert_eq!(status.code(), Some(1), "{output}");
+    let answer = proxy.client().extend("k", "u", 1).await;
+    assert!((60_000..160_000).contains(&answer.json["validity"].as_u64().unwrap()), "{answer:?}");
+}
+
+#[tokio::test]
 async fn a_lock_that_may_have_been_acquired_is_released() {
     let proxy = Local::start(&[]).await;
     for foreign in [(200, CACHED), FOREIGN[1]] {

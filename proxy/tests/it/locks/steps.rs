@@ -5,7 +5,7 @@ use std::time::Duration;
 use everlock_testkit::TempDir;
 use serde_json::Value;
 
-use super::{Bench, MODES};
+use super::{Bench, MODES, Mode};
 use crate::support::{refused, run, words};
 
 fn json(text: &str) -> Value {
@@ -245,5 +245,39 @@ async fn all_kinds_of_locks_work_with_two_of_five_nodes_down() {
         }
         run("lock job --min-hold 60s -- true".to_owned(), 0).await;
         run("acquire job --wait 0s".to_owned(), 75).await;
+    }
+}
+
+#[tokio::test]
+async fn extend_by_adds_to_the_lease() {
+    for mode in MODES {
+        let bench = Bench::start(mode).await;
+        assert_eq!(bench.run(&words("acquire k --uuid u --lease 60s")).await.0, Some(0));
+        let (code, out, err) = bench.run(&words("extend k --uuid u --by 30s --json")).await;
+        assert_eq!(code, Some(0), "{mode:?} {out}{err}");
+        assert!((60_000..90_000).contains(&json(&out)["validity"].as_u64().unwrap()), "{out}");
+        assert_eq!(bench.run(&words("extend k --uuid other --by 1ms")).await.0, Some(76));
+    }
+    refused(&[
+        ("extend k --uuid u", "--lease"),
+        ("extend k --uuid u --by 1s --lease 1s", "cannot be used with"),
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn a_note_does_not_change_the_text_around_it() {
+    let bench = Bench::start(Mode::Nodes).await;
+    let (_, out, _) = bench.run(&["acquire", "k", "--note", "a\u{202e}b"]).await;
+    let (_, status, _) = bench.run(&["status", "k"]).await;
+    assert!(status.starts_with(r"held by a\u202eb for "), "{status}");
+    let (_, status, _) = bench.run(&["status", "k", "--json"]).await;
+    assert!(status.is_ascii() && json(&status)["note"] == "a\u{202e}b", "{status}");
+    // Scripts get the uuid as it is.
+    let uuid = out.lines().next().unwrap().strip_prefix("uuid ").unwrap();
+    assert_eq!(bench.run(&["release", "k", "--uuid", uuid]).await.0, Some(0), "{uuid}");
+    for args in [&["acquire", "k", "--lease", "\u{202e}"][..], &["lock", "k", "--", "\u{202e}"]] {
+        let (_, _, err) = bench.run(args).await;
+        assert!(err.is_ascii() && err.contains(r"\u202e"), "{err}");
     }
 }
