@@ -5,6 +5,7 @@
 
 mod admin;
 mod cluster;
+mod command_lines;
 mod config;
 mod cors;
 mod disconnect;
