@@ -38,6 +38,7 @@ pub use self::sources::{ReadFile, ShownSetting, Sources};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use clap::{Arg, Args, Command, ValueEnum};
 
@@ -146,6 +147,11 @@ pub struct Settings {
     /// Limits on clients.
     #[command(flatten)]
     pub limits: Limits,
+    // Programs build `Limits` from its fields, so it can't get another one.
+    /// How long the header of an HTTP/1.1 request may take to arrive, from its first byte. By default,
+    /// only --idle-timeout limits it
+    #[arg(long, value_name = "TIME", value_parser = limits::timeout())]
+    pub(crate) header_timeout: Option<Duration>,
     /// Number of threads that serve. One for two CPU cores by default
     #[arg(long, value_name = "N", value_parser = number(1, MAX_THREADS))]
     pub threads: Option<usize>,
@@ -211,7 +217,7 @@ impl Settings {
                 let problem = format!("serves on loopback only, not on {listen}");
                 reader.problem("dev", &problem);
             }
-            (false, true, _) => {
+            (false, true, _) if !reader.has_broken_file => {
                 let problem = "there are no nodes: give --node URL for each Redis server (or all in \
                                EVERLOCK_NODES), or --dev to try everlock without \
                                any";

@@ -66,6 +66,7 @@ pub async fn run(
     let limits = &app.limits;
     let mut server = Server::new(Arc::clone(&app), limits, limits.max_connections);
     server.connections = app.connections.clone();
+    server.header_timeout = listeners.header_timeout;
     server.leaving = app.leaving.clone();
     let server = Arc::new(server);
     tokio::select! {
@@ -154,7 +155,7 @@ impl<S: Service> Server<S> {
             builder,
             limit: ConnectionLimit::new(max_connections),
             idle_timeout: limits.idle_timeout,
-            header_timeout: limits.header_timeout,
+            header_timeout: None,
             connections: TaskTracker::new(),
             leaving: CancellationToken::new(),
             closing: CancellationToken::new(),
@@ -164,7 +165,7 @@ impl<S: Service> Server<S> {
 
     /// Accepts connections on all listeners. Never completes.
     pub(crate) async fn accept(self: &Arc<Self>, listeners: &Listeners) {
-        join_all(listeners.0.iter().map(|listener| self.accept_on(listener))).await;
+        join_all(listeners.all.iter().map(|listener| self.accept_on(listener))).await;
     }
 
     async fn accept_on(self: &Arc<Self>, listener: &Listener) {

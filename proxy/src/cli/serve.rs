@@ -56,7 +56,8 @@ async fn serve(mut settings: Settings) -> Result<ExitCode> {
         allow_connections(settings.limits.max_connections, admin_connections);
     let tls = settings.tls.is_some();
     let listeners = Listeners::bind(&settings.listen, settings.socket_mode, settings.tls.take());
-    let listeners = listeners.await.map_err(Failure::internal)?;
+    let mut listeners = listeners.await.map_err(Failure::internal)?;
+    listeners.header_timeout = settings.header_timeout;
     let on = |kind| signal(kind).map_err(Failure::internal);
     let mut term = on(SignalKind::terminate())?;
     let mut interrupt = on(SignalKind::interrupt())?;

@@ -59,10 +59,6 @@ pub struct Limits {
     /// How long a connection is kept open without a complete request header
     #[arg(long, value_name = "TIME", default_value = "75s", value_parser = timeout())]
     pub idle_timeout: Duration,
-    /// How long the header of an HTTP/1.1 request may take to arrive, from its first byte. By default,
-    /// only --idle-timeout limits it
-    #[arg(long, value_name = "TIME", value_parser = timeout())]
-    pub header_timeout: Option<Duration>,
     /// How long the body of a request may take to arrive
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = timeout())]
     pub body_timeout: Duration,
@@ -77,7 +73,7 @@ pub struct Limits {
     pub drain_timeout: Duration,
 }
 
-fn timeout() -> impl Parser<Duration> {
+pub(super) fn timeout() -> impl Parser<Duration> {
     duration(Duration::from_millis(100), MAX_TIMEOUT)
 }
 

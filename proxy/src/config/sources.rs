@@ -95,13 +95,22 @@ pub(super) struct Reader<'a> {
     pub(super) files: ReadFile<'a>,
     /// The sources of the settings that were given, by flag, without switches that are off.
     given: BTreeMap<&'static str, String>,
+    /// Whether the settings in the file are unknown, since it is not readable or not TOML.
+    pub(super) has_broken_file: bool,
     problems: Vec<String>,
     shown: Vec<ShownSetting>,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(sources: Sources, files: ReadFile<'a>) -> Self {
-        Self { sources, files, given: BTreeMap::new(), problems: Vec::new(), shown: Vec::new() }
+        Self {
+            sources,
+            files,
+            given: BTreeMap::new(),
+            has_broken_file: false,
+            problems: Vec::new(),
+            shown: Vec::new(),
+        }
     }
 
     /// Parses all arguments of [`COMMAND`]. An invalid value is a problem. The later checks use its default.
@@ -153,6 +162,7 @@ impl<'a> Reader<'a> {
         let (source, values) = self.sources.given(arg, None)?;
         let path = PathBuf::from(values.concat());
         let file = read_text(self.files, &path).and_then(|text| SettingsFile::parse(path, &text));
+        self.has_broken_file = file.is_err();
         let file = file.map_err(|problem| self.problem_at(&source, &problem)).ok()?;
         for (source, problem) in file.unknown_keys() {
             self.problem_at(&source, &problem);

@@ -1,7 +1,6 @@
 //! Tests of settings that depend on each other.
 
 use super::*;
-use std::time::Duration;
 
 fn read(flags: &[(&str, &str)], env: &[(&str, &str)]) -> Result<Settings, Vec<String>> {
     let owned = |text: &str| text.to_owned();

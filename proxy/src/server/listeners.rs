@@ -24,7 +24,11 @@ use crate::config::{Listen, ServerTls};
 const BACKLOG: u32 = 1_024;
 
 /// All listeners of a proxy.
-pub struct Listeners(pub(super) Vec<Listener>);
+pub struct Listeners {
+    pub(super) all: Vec<Listener>,
+    /// The limit for each header on their connections.
+    pub(crate) header_timeout: Option<Duration>,
+}
 
 pub(super) enum Listener {
     Tcp(TcpListener, Option<Certificates>),
@@ -33,7 +37,7 @@ pub(super) enum Listener {
 
 impl From<TcpListener> for Listeners {
     fn from(listener: TcpListener) -> Self {
-        Self(vec![Listener::Tcp(listener, None)])
+        Self { all: vec![Listener::Tcp(listener, None)], header_timeout: None }
     }
 }
 
@@ -62,12 +66,12 @@ impl Listeners {
             };
             all.push(bound.map_err(|error| format!("can't listen on {one}: {error}"))?);
         }
-        Ok(Self(all))
+        Ok(Self { all, header_timeout: None })
     }
 
     /// The addresses with their actual ports.
     pub fn addresses(&self) -> Vec<Listen> {
-        let addresses = self.0.iter().filter_map(|one| match one {
+        let addresses = self.all.iter().filter_map(|one| match one {
             Listener::Tcp(listener, _) => listener.local_addr().ok().map(Listen::Tcp),
             Listener::Unix(_, file) => Some(Listen::Unix(file.path.clone())),
         });

@@ -30,6 +30,8 @@ fn the_settings_file_is_read_as_editors_save_it() {
             assert_eq!(read(&file, &[]).unwrap().socket_mode, 0o640, "{mode}");
         }
     }
+    let problems = read(b"```toml\ndev = true", &[]).err().unwrap();
+    assert!(matches!(&problems[..], [only] if only.contains("not TOML, line 1")), "{problems:?}");
     let problems = read(b"max_wait = '3s'\nnode = 'redis://a'\ndev = true", &[]).err().unwrap();
     let hints: Vec<_> = problems.iter().filter_map(|line| line.rsplit(": ").next()).collect();
     assert_eq!(hints, ["write max-wait", "write nodes"]);

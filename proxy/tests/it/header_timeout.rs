@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::support::{Client, Local, Wire};
+use crate::support::{Client, Proxy, Wire};
 
 const BEGINNING: &str = "GET /healthz HTTP/1.1\r\nHost: x\r\n";
 /// Longer than the timeout.
 const PAUSE: Duration = Duration::from_millis(600);
 
-async fn proxy() -> Local {
-    Local::start(&[("header-timeout", "300ms")]).await
+async fn proxy() -> Proxy {
+    Proxy::dev("--header-timeout 300ms", &[]).await
 }
 
 #[tokio::test]
