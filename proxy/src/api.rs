@@ -5,7 +5,6 @@
 
 mod locks;
 
-#[cfg(feature = "test-util")]
 pub(crate) use self::locks::Held;
 pub(crate) use self::locks::{
     AcquireRequest, AcquireResponse, Config, ExtendRequest, ExtendResponse, ReleaseRequest,

@@ -28,7 +28,7 @@ pub use self::limits::Limits;
 pub use self::listen::Listen;
 pub use self::nodes::{ClientSettings, NodeAccess};
 pub(crate) use self::parse::{
-    duration, is_blank, is_word, prefix as global_prefix, shown, with_switch_value,
+    duration, is_blank, is_word, prefix as global_prefix, shown, toml_problem, with_switch_value,
 };
 pub(crate) use self::sources::{
     ADMIN_TOKEN_ENV, GLOBAL_PREFIX_ENV, SECRETS_ENV, command_secret, read_file,

@@ -1,9 +1,9 @@
 //! The handlers of the routes. They call the library and the authenticator, and create the response.
 
 pub(crate) mod health;
+mod linked;
 
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::protocol::NewLease;
 use everlock::{AttemptCounter, ConfigError, Error};
 use hyper::StatusCode;
 
@@ -20,12 +20,8 @@ use crate::telemetry;
 
 /// `POST /lock/extend`
 pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -> Handled {
-    let (held, lease) = request.check(app.max_lease())?;
-    let lock = held.holding(|key| app.resource(&caller.identity, key));
-    let extended = match lease {
-        NewLease::AtLeast(lease) => app.redlock.extend(lock, lease).await,
-        NewLease::LongerBy(by) => app.redlock.extend_by(lock, by).await,
-    };
+    let (held, lease) = request.check(caller.max_lease(app.max_lease()))?;
+    let extended = linked::extend(app, caller, &held, lease).await;
     let extension = extended.map_err(|error| failure("extend", &error, held.soft_fail))?;
     let valid_from = SystemClock.now();
     let body = ExtendResponse {
@@ -41,8 +37,7 @@ pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -
 /// `POST /lock/release`
 pub(crate) async fn release(app: &App, caller: &Caller, request: ReleaseRequest) -> Handled {
     let held = request.check()?;
-    let lock = held.holding(|key| app.resource(&caller.identity, key));
-    let released = app.redlock.release(lock).await;
+    let released = linked::release(app, caller, &held).await;
     let held_for = match &released {
         Ok(released) => released.held_for.map(Some),
         Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Some(None),
@@ -59,8 +54,7 @@ pub(crate) async fn release(app: &App, caller: &Caller, request: ReleaseRequest)
 
 /// `POST /lock/status`
 pub(crate) async fn status(app: &App, caller: &Caller, request: StatusRequest) -> Handled {
-    let resource = app.resource(&caller.identity, &request.check()?);
-    let status = app.redlock.status(&resource).await;
+    let status = linked::status(app, caller, &request.check()?).await;
     let status = status.map_err(|error| failure("status", &error, false))?;
     Ok(Answer::json(StatusCode::OK, &StatusResponse::from(status)))
 }
@@ -139,7 +133,8 @@ pub(crate) async fn acquire(
     request: AcquireRequest,
     attempts: &AttemptCounter,
 ) -> Handled {
-    let (config, options) = request.check(app.limits.max_wait, app.max_lease())?;
+    let (config, options) =
+        request.check(caller.max_wait(app.limits.max_wait), caller.max_lease(app.max_lease()))?;
     let message = "this proxy is shutting down: send the request again";
     let draining = Problem { soft_fail: config.soft_fail, ..Problem::new(Code::Draining, message) };
     if app.draining.is_cancelled() {
@@ -150,16 +145,7 @@ pub(crate) async fn acquire(
     let options = options.count_attempts(attempts.clone());
     let (who, key) = (caller.identity.as_str(), &config.key);
     let mut pending = app.insights.begin_acquire(who, key, config.lease, attempts);
-    let resource = |key: &str| app.resource(&caller.identity, key);
-    let acquiring = async {
-        let also = &config.also;
-        if also.is_empty() {
-            return app.redlock.acquire(resource(key), options).await;
-        }
-        let keys = std::iter::once(key).chain(also);
-        let resources = keys.map(|key| resource(key));
-        app.redlock.acquire_all(resources, options).await
-    };
+    let acquiring = linked::acquire(app, caller, &config, options);
     let acquired = tokio::select! {
         biased;
         acquired = acquiring => acquired,
@@ -175,7 +161,7 @@ pub(crate) async fn acquire(
     match acquired {
         Ok(grant) => {
             let valid_from = SystemClock.now();
-            let prefix = || resource(key).as_str().len() - key.len();
+            let prefix = || grant.resource().as_str().len() - key.len();
             let prefix = (!config.also.is_empty()).then(prefix);
             let mut body = AcquireResponse::granted(&grant, prefix);
             body.config = Some(config);

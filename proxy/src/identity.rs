@@ -6,6 +6,7 @@
 
 mod api_key;
 mod authenticator;
+mod caller;
 mod licences;
 mod limits;
 mod polar;
@@ -15,7 +16,7 @@ mod usage;
 
 pub(crate) use self::api_key::{MAX_API_KEY_CHARS, Secrets};
 pub use self::authenticator::Authenticator;
-pub(crate) use self::authenticator::Caller;
+pub(crate) use self::caller::{Caller, Namespaces};
 pub(crate) use self::licences::MAX_LICENCE_KEY_BYTES;
 pub(crate) use self::limits::IdentityLimits;
 pub(crate) use self::revocations::Revocations;

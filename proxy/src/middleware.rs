@@ -120,14 +120,14 @@ async fn respond(
     let caller = || {
         let caller = app.authenticator.authenticate(headers::bearer(headers))?;
         let of_held = matches!(route.operation, Operation::Extend | Operation::Release);
-        app.identity_limits.request(&caller.identity, of_held)?;
+        app.identity_limits.request(&caller, of_held)?;
         Ok::<_, Problem>(caller)
     };
     match route.operation {
         Operation::Acquire => {
             let caller = caller()?;
             let request = body::json(headers, body, limits).await?;
-            let _permits = (app.identity_limits.acquire(&caller.identity)?, app.begin_acquire()?);
+            let _permits = (app.identity_limits.acquire(&caller)?, app.begin_acquire()?);
             handlers::acquire(app, &caller, request, &log.attempts).await
         }
         Operation::Extend => {

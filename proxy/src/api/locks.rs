@@ -179,6 +179,13 @@ pub(crate) struct Config {
 }
 
 impl Config {
+    /// The longest time that the request waits for the lock.
+    pub(crate) fn longest_wait(&self) -> Duration {
+        let step = (self.retry_delay + self.retry_jitter).max(millis(SHORTEST_DELAY));
+        let limits = [self.wait, self.retry_attempts.map(|retries| retries * step)];
+        Duration::from_millis(limits.into_iter().flatten().min().unwrap_or(0))
+    }
+
     /// Returns an error if the retries of a request without `wait` take longer than the longest wait.
     fn check_retries(&self, max_wait: Duration) -> Result<(), Problem> {
         let (None, Some(retries)) = (self.wait, self.retry_attempts) else {
@@ -339,8 +346,8 @@ pub(crate) struct ReleaseRequest {
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) key: String,
-    also: Vec<String>,
-    permits: Option<u32>,
+    pub(crate) also: Vec<String>,
+    pub(crate) permits: Option<u32>,
     pub(crate) owner: OwnerId,
     pub(crate) soft_fail: bool,
 }

@@ -1,4 +1,4 @@
-//! The settings of authentication: the mode, the secrets that sign API keys, and the licences from Polar.
+//! The settings of authentication: the mode, the secrets that sign API keys, and the source of licences.
 //!
 //! Invariant: no type with a secret implements `Debug`, so that no log contains one.
 
@@ -42,6 +42,9 @@ pub struct Auth {
     /// Mistakes that don't keep the service from starting.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,
+    /// TOML file with licences and their limits. It is read again when it changes
+    #[arg(long, value_name = "FILE")]
+    pub(crate) licence_file: Option<PathBuf>,
     /// Check licences with Polar (polar.sh), where this organisation sells them
     #[arg(long, value_name = "ID", value_parser = organisation)]
     pub(crate) polar_organization: Option<String>,
@@ -60,12 +63,12 @@ pub struct Auth {
     /// The content of the file.
     #[arg(skip)]
     pub(crate) polar_authorities: Option<Vec<u8>>,
-    /// How often a licence in use is checked again
+    /// How often a licence in use is checked again with Polar
     #[arg(long, value_name = "TIME", default_value = "60s")]
     #[arg(value_parser = parse::duration(Duration::from_secs(1), Duration::from_hours(1)))]
     pub(crate) licence_refresh: Duration,
     // The default leaves a night and a working day to repair the backend.
-    /// How long a licence stays valid while it can't be checked
+    /// How long a licence stays valid while it can't be checked with Polar
     #[arg(long, value_name = "TIME", default_value = "24h")]
     #[arg(value_parser = parse::duration(Duration::ZERO, MAX_GRACE))]
     pub(crate) licence_grace: Duration,
@@ -93,26 +96,41 @@ impl Auth {
         self.warnings = text.as_deref().map(secrets::warnings).unwrap_or_default();
         let secrets = text.and_then(|text| reader.accept(flag, secrets::secrets(&text)));
         self.secrets = secrets.unwrap_or_default();
-        self.load_polar(reader);
+        self.load_licences(reader);
     }
 
-    fn load_polar(&mut self, reader: &mut Reader<'_>) {
+    fn load_licences(&mut self, reader: &mut Reader<'_>) {
         let flag = "polar-token-file";
         self.polar_token = reader.token(flag, self.polar_token_file.as_ref(), POLAR_TOKEN_ENV);
+        let (polar, times) =
+            ([flag, "polar-url", "polar-ca"], ["licence-refresh", "licence-grace"]);
         if self.mode != AuthMode::Licence {
-            let flags = [
-                "polar-organization",
-                flag,
-                "polar-url",
-                "polar-ca",
-                "licence-refresh",
-                "licence-grace",
-            ];
+            let flags = [&["licence-file", "polar-organization"], &polar[..], &times].concat();
             return reader.refuse(&flags, "has no effect without --auth licence");
         }
-        if self.polar_organization.is_none() {
-            return reader.problem("auth", "needs --polar-organization ID");
+        match (&self.licence_file, &self.polar_organization) {
+            (None, Some(_)) => self.load_polar(reader, flag),
+            (Some(_), None) => {
+                reader.refuse(&polar, "has no effect without --polar-organization");
+                for flag in times.into_iter().filter(|flag| reader.is_given(flag)) {
+                    self.warnings.push(format!(
+                        "{}: has no effect with --licence-file, whose changes apply within five \
+                         seconds",
+                        reader.source(flag)
+                    ));
+                }
+            }
+            (Some(_), Some(_)) => {
+                reader.problem("licence-file", "can't be combined with --polar-organization");
+            }
+            (None, None) => {
+                reader.problem("auth", "needs --licence-file FILE or --polar-organization ID");
+            }
         }
+    }
+
+    /// `flag` is that of the token.
+    fn load_polar(&mut self, reader: &mut Reader<'_>, flag: &str) {
         if !reader.is_given(flag) {
             let problem = format!("needs a token: give --{flag} FILE or {POLAR_TOKEN_ENV}");
             reader.problem("polar-organization", &problem);

@@ -80,7 +80,7 @@ fn settings_of_licences_are_refused_without_them() {
     let secrets = ("EVERLOCK_API_KEY_SECRETS", secrets);
     assert!(read(&given, &[secrets, ("EVERLOCK_POLAR_TOKEN", "word")]).is_ok());
     let problems = read(&given[..2], &[secrets]).err().unwrap();
-    assert_eq!(problems, ["flag --auth: needs --polar-organization ID"]);
+    assert_eq!(problems, ["flag --auth: needs --licence-file FILE or --polar-organization ID"]);
 }
 
 #[test]

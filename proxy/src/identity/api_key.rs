@@ -130,6 +130,12 @@ impl Secrets {
         read_claims(claims, secret)
     }
 
+    /// Whether the first release issued the key. Its ids were random in all bits.
+    pub(crate) fn is_of_first_release(&self, key: &Verified) -> bool {
+        let owner = tag(&self.0[key.secret], FOR_OWNERS, key.identity.as_str().as_bytes());
+        !owner.starts_with(&key.id.owner())
+    }
+
     /// Whether the key was made from this licence key.
     pub(crate) fn is_of_licence(&self, key: &Verified, licence_key: &str) -> bool {
         let owner = tag(&self.0[key.secret], FOR_LICENCES, licence_key.as_bytes());

@@ -6,23 +6,14 @@ use std::sync::Arc;
 
 use everlock::{AttemptCounter, Redlock};
 
-use super::Identity;
 use super::api_key::{Secrets, Verified};
-use super::licences::{Licence, Licences};
-use super::polar::Polar;
+use super::caller::{Caller, Namespaces};
+use super::licences::{Licence, Licences, Unlicensed};
 use super::revocations::Revocations;
 use super::store::Store;
 use super::usage::{Metered, UsageCounters, store};
 use crate::config::{AuthMode, Settings};
 use crate::problem::{Code, Problem};
-
-/// The client of a request.
-#[derive(Clone, Debug)]
-pub(crate) struct Caller {
-    pub(crate) identity: Identity,
-    /// `None` if the operator issued the API key, or if no API keys are required.
-    pub(crate) licence: Option<Arc<Licence>>,
-}
 
 /// Verifies API keys, if they are required.
 pub struct Authenticator(Option<Keys>);
@@ -56,8 +47,7 @@ impl Authenticator {
         let store = store.map_err(|error| error.to_string())?;
         let prefix = &settings.global_prefix;
         let licensing = (auth.mode == AuthMode::Licence).then(|| {
-            let (refresh, grace) = (auth.licence_refresh, auth.licence_grace);
-            let licences = Licences::start(Polar::new(auth)?, refresh, grace);
+            let licences = Licences::start(auth)?;
             let usage = UsageCounters::start(prefix, store.clone());
             let (counters, reported) = (Arc::clone(&usage), Arc::clone(&licences));
             let reporting = store::report_all(prefix.clone(), redlock.clone(), counters, reported);
@@ -91,13 +81,12 @@ impl Authenticator {
     /// key exists.
     pub(crate) fn authenticate(&self, key: Option<&str>) -> Result<Caller, Problem> {
         let Some(keys) = &self.0 else {
-            let (identity, licence) = (Identity::anonymous(), None);
-            return Ok(Caller { identity, licence });
+            return Ok(Caller::anonymous());
         };
         let verified = key.and_then(|key| keys.secrets.verify(key));
         let revocations = &keys.revocations;
         let valid = verified.filter(|key| !revocations.is_deleted(key.secret, &key.id));
-        let Some(Verified { identity, licence, .. }) = valid else {
+        let Some(valid) = valid else {
             let message = "a valid API key is needed: Authorization: Bearer <API key>";
             return Err(Problem::new(Code::Unauthenticated, message));
         };
@@ -106,13 +95,29 @@ impl Authenticator {
                 "no quorum of nodes responds: the proxy does not know which API keys were deleted";
             return Err(Problem::new(Code::AuthUnavailable, message));
         }
-        let licence = match (&keys.licensing, &licence) {
+        let licence = match (&keys.licensing, &valid.licence) {
             (Some(Licensing { licences, .. }), Some(claim)) => {
-                Some(licences.get(&claim.reference, &identity)?)
+                Some(licences.get(&claim.reference, &valid.identity)?)
             }
             _ => None,
         };
-        Ok(Caller { identity, licence })
+        // The identity of such a key may differ from that of its licence.
+        let is_unsure =
+            |licence: &Arc<Licence>| !licence.is_described || licence.identity != valid.identity;
+        let has_user_id =
+            licence.as_ref().is_some_and(is_unsure) && keys.secrets.is_of_first_release(&valid);
+        Ok(Caller { identity: valid.identity, licence, has_user_id })
+    }
+
+    /// The namespaces of the client's locks. If Polar has not described its licence yet, waits briefly.
+    pub(crate) async fn namespaces(&self, caller: &Caller) -> Namespaces {
+        match (self.licensing(), &caller.licence) {
+            (Some((_, licensing)), Some(licence)) if !licence.is_described => {
+                let licence = licensing.licences.described(licence).await.ok();
+                Caller { licence, ..caller.clone() }.namespaces()
+            }
+            _ => caller.namespaces(),
+        }
     }
 
     /// Creates an API key from a licence.
@@ -138,29 +143,40 @@ impl Authenticator {
         keys.revocations.delete(secret, id).await
     }
 
-    /// If the client has a licence, counts the attempts of an acquire until the result is dropped.
+    /// If the client has a licence, counts the attempts of an acquire until the result is dropped. After an
+    /// error, the client must not acquire.
     pub(crate) async fn meter(
         &self,
         caller: &Caller,
         attempts: &AttemptCounter,
     ) -> Result<Option<Metered>, Problem> {
-        match self.counted(caller) {
-            Some((usage, licence)) => usage.begin(licence, attempts).await.map(Some),
+        match self.counted(caller).await? {
+            Some((usage, licence)) => usage.begin(&licence, attempts).await.map(Some),
             None => Ok(None),
         }
     }
 
     /// The attempts of the client's licence, if it has one.
     pub(crate) async fn usage(&self, caller: &Caller) -> Result<Option<u64>, Problem> {
-        match self.counted(caller) {
-            Some((usage, licence)) => usage.attempts(licence).await.map(Some),
+        match self.counted(caller).await? {
+            Some((usage, licence)) => usage.attempts(&licence).await.map(Some),
             None => Ok(None),
         }
     }
 
-    fn counted<'a>(&'a self, caller: &'a Caller) -> Option<(&'a UsageCounters, &'a Licence)> {
-        let (_, licensing) = self.licensing()?;
-        Some((&licensing.usage, caller.licence.as_deref()?))
+    /// The counters and the client's licence. Fails if it is not known which customer has to pay.
+    async fn counted(
+        &self,
+        caller: &Caller,
+    ) -> Result<Option<(&UsageCounters, Arc<Licence>)>, Problem> {
+        let (Some((_, licensing)), Some(licence)) = (self.licensing(), &caller.licence) else {
+            return Ok(None);
+        };
+        let licence = licensing.licences.described(licence).await?;
+        if caller.has_user_id && !licence.is_described {
+            return Err(Unlicensed::Unavailable.into());
+        }
+        Ok(Some((&licensing.usage, licence)))
     }
 
     /// Writes all counted attempts to the nodes, before the proxy ends.

@@ -1,95 +1,47 @@
-//! Licences, and a cache of those from Polar.
+//! Licences, which come from a file or from Polar.
 //!
-//! Licences in use are looked up in the background, one after the other. The last response counts until
-//! the next one. A signed API key proves that its licence was valid once. So an unknown licence, for
-//! example after a restart, counts as valid until the first response.
-//!
-//! Only a response of Polar makes a licence invalid. A licence that seems to have expired may have been
-//! renewed. If look-ups fail, the licence stays valid for a grace period from the first failure.
-//!
-//! Invariants: requests with an API key never wait for Polar. No error, log line or `Debug` output contains a
-//! licence key.
+//! Invariant: no error, log line or `Debug` output contains a licence key.
 
-use std::collections::HashMap;
-use std::hash::Hash;
+mod cache;
+mod file;
+
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use everlock::clock::{Clock as _, Moment, SystemClock};
-use parking_lot::Mutex;
-use ring::digest::{SHA256, digest};
-use tokio::sync::mpsc;
+use everlock::clock::{Clock as _, SystemClock};
 
+use self::cache::Cache;
+use self::file::LicenceFile;
 use super::Identity;
 use super::polar::Polar;
+use crate::config::Auth;
 use crate::problem::{Code, Problem};
 
-/// The time between two look-ups: 240 per minute, of the 500 requests that Polar allows all proxies.
-const LOOK_UP_EVERY: Duration = Duration::from_millis(250);
-/// The time after which a failed look-up is repeated, if the licence is still in use.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Look-ups in the queue. If it is full, a later request adds the licence.
-const MAX_QUEUED: usize = 1_000;
-/// Licences in memory, about 30 MB. At this number, all are dropped and looked up again.
-const MAX_KNOWN: usize = 50_000;
-/// Refused licence keys in memory. For a while, they are refused without a request to Polar.
-const MAX_REFUSED: usize = 10_000;
-
-/// The last responses of Polar.
-pub(crate) struct Licences {
-    polar: Polar,
-    refresh: Duration,
-    grace: Duration,
-    known: Mutex<HashMap<String, Known>>,
-    /// References of licences to look up.
-    queue: mpsc::Sender<String>,
-    /// When licence keys were refused, by their hashes.
-    refused: Mutex<HashMap<Vec<u8>, Moment>>,
-}
-
-struct Known {
-    /// `None` if Polar refused it.
-    licence: Option<Arc<Licence>>,
-    /// When to look it up again. `None` while it is in the queue.
-    look_up_at: Option<Moment>,
-    /// The times of the first and the last failed look-up since the last response.
-    failed: Option<(Moment, Moment)>,
+/// The source of licences.
+pub(crate) enum Licences {
+    File(LicenceFile),
+    Polar(Arc<Cache>),
 }
 
 impl Licences {
-    /// Creates the cache, and starts the task that looks licences up. A licence is looked up again after
-    /// `refresh`. If Polar does not respond, it stays valid for `grace`. Needs a runtime.
-    pub(crate) fn start(polar: Polar, refresh: Duration, grace: Duration) -> Arc<Self> {
-        let (queue, references) = mpsc::channel(MAX_QUEUED);
-        let licences = Arc::new(Self {
-            polar,
-            refresh,
-            grace,
-            known: Mutex::default(),
-            queue,
-            refused: Mutex::default(),
-        });
-        tokio::spawn(Arc::clone(&licences).look_up(references));
-        licences
+    /// Opens the source in these settings, and starts to follow its changes. Needs a runtime.
+    pub(crate) fn start(auth: &Auth) -> Result<Arc<Self>, String> {
+        let (refresh, grace) = (auth.licence_refresh, auth.licence_grace);
+        Ok(Arc::new(match &auth.licence_file {
+            Some(path) => {
+                let file = LicenceFile::open(path);
+                Self::File(file.map_err(|problem| format!("--licence-file: {problem}"))?)
+            }
+            None => Self::Polar(Cache::start(Polar::new(auth)?, refresh, grace)),
+        }))
     }
 
-    /// The licence with this key. Waits for Polar.
+    /// The licence with this key. May wait for Polar.
     pub(crate) async fn validate(&self, key: &str) -> Result<Arc<Licence>, Unlicensed> {
-        let hash = digest(&SHA256, key.as_bytes()).as_ref().to_vec();
-        let now = SystemClock.now();
-        let refused = self.refused.lock().get(&hash).copied();
-        if refused.is_some_and(|at| now.saturating_since(at) < self.refresh) {
-            return Err(Unlicensed::Refused);
+        match self {
+            Self::File(file) => file.validate(key),
+            Self::Polar(cache) => cache.validate(key).await,
         }
-        let validated = self.polar.validate(key).await;
-        if validated == Err(Unlicensed::Refused) {
-            insert(&mut self.refused.lock(), MAX_REFUSED, hash, now);
-        }
-        let licence = Arc::new(validated?);
-        let reference = licence.reference.clone();
-        let known = self.known(Some(Arc::clone(&licence)), now);
-        insert(&mut self.known.lock(), MAX_KNOWN, reference, known);
-        Ok(licence)
     }
 
     /// The licence with this reference, from which an API key of this identity was made.
@@ -98,100 +50,122 @@ impl Licences {
         reference: &str,
         identity: &Identity,
     ) -> Result<Arc<Licence>, Unlicensed> {
-        let now = SystemClock.now();
-        let mut all = self.known.lock();
-        if !all.contains_key(reference) {
-            // Polar has not described this licence yet.
-            let licence = Licence {
-                reference: reference.to_owned(),
-                identity: identity.clone(),
-                expires: None,
-                allowance: None,
-                used_elsewhere: 0,
-            };
-            let known =
-                Known { licence: Some(Arc::new(licence)), look_up_at: Some(now), failed: None };
-            insert(&mut all, MAX_KNOWN, reference.to_owned(), known);
+        match self {
+            Self::File(file) => file.get(reference, identity),
+            Self::Polar(cache) => cache.get(reference, identity),
         }
-        let known = all.get_mut(reference).ok_or(Unlicensed::Unavailable)?;
-        let is_due = known.look_up_at.is_some_and(|at| at <= now);
-        if is_due && self.queue.try_send(reference.to_owned()).is_ok() {
-            known.look_up_at = None;
+    }
+
+    /// The same licence as Polar describes it, if Polar does so soon.
+    pub(crate) async fn described(
+        &self,
+        licence: &Arc<Licence>,
+    ) -> Result<Arc<Licence>, Unlicensed> {
+        match self {
+            Self::Polar(cache) if !licence.is_described => {
+                cache.first_look_up(&licence.reference).await;
+                cache.get(&licence.reference, &licence.identity)
+            }
+            _ => Ok(Arc::clone(licence)),
         }
-        let licence = known.licence.as_ref().ok_or(Unlicensed::Refused)?;
-        let is_over = |(first, last): (Moment, Moment)| last.saturating_since(first) >= self.grace;
-        if known.failed.is_some_and(is_over) {
-            return Err(Unlicensed::Unavailable);
-        }
-        Ok(Arc::clone(licence))
     }
 
     /// Reports usage, and returns the events that need not be reported again.
     pub(crate) async fn report(&self, events: Vec<UsageEvent>) -> Vec<UsageEvent> {
-        self.polar.report(events).await
-    }
-
-    async fn look_up(self: Arc<Self>, mut references: mpsc::Receiver<String>) {
-        while let Some(reference) = references.recv().await {
-            let asked = SystemClock.now();
-            let response = self.polar.look_up(&reference).await;
-            if let Some(known) = self.known.lock().get_mut(&reference) {
-                match response {
-                    Ok(licence) => *known = self.known(Some(Arc::new(licence)), asked),
-                    Err(Unlicensed::Refused) => *known = self.known(None, asked),
-                    Err(Unlicensed::Unavailable) => known.note_failure(self.grace),
-                }
-            }
-            tokio::time::sleep(LOOK_UP_EVERY).await;
+        match self {
+            Self::File(_) => events,
+            Self::Polar(cache) => cache.report(events).await,
         }
     }
-
-    /// The entry for a licence that Polar has described or refused. `asked` is the time of the request.
-    fn known(&self, licence: Option<Arc<Licence>>, asked: Moment) -> Known {
-        let expires_in = licence.as_ref().and_then(|licence| licence.expires_in());
-        let refresh = expires_in.map_or(self.refresh, |left| left.min(self.refresh));
-        Known { licence, look_up_at: Some(asked + refresh), failed: None }
-    }
 }
 
-impl Known {
-    fn note_failure(&mut self, grace: Duration) {
-        let now = SystemClock.now();
-        // After a long time without look-ups, the grace period starts again.
-        let recent = self.failed.filter(|(_, last)| now.saturating_since(*last) < grace);
-        self.failed = Some((recent.map_or(now, |(first, _)| first), now));
-        self.look_up_at = Some(now + RETRY_AFTER);
-    }
-}
-
-fn insert<K: Eq + Hash, V>(map: &mut HashMap<K, V>, most: usize, key: K, value: V) {
-    if map.len() >= most && !map.contains_key(&key) {
-        map.clear();
-    }
-    map.insert(key, value);
-}
-
-/// Allowances are never renewed. The names of usage contain this, as in earlier versions.
-pub(super) const PERIOD: &str = "total";
+/// The name of the period of an allowance that is never renewed.
+const TOTAL: &str = "total";
 /// The longest licence key.
 pub(crate) const MAX_LICENCE_KEY_BYTES: usize = 512;
 
 /// A valid licence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Licence {
-    /// The id at Polar, which is not secret.
+    /// The id at Polar, or the beginning of the hash in the file. It is not secret.
     pub(crate) reference: String,
     /// The identity of API keys that are created from the licence.
     pub(crate) identity: Identity,
+    /// Polar's `user_id`, which is the identity of API keys of the first release.
+    pub(crate) user: Option<Identity>,
+    /// False until Polar has responded. Until then, only the claims of an API key are known.
+    pub(crate) is_described: bool,
     /// The expiry, in microseconds since 1970.
     pub(crate) expires: Option<u64>,
-    /// The number of attempts to acquire. `None` if it is unlimited.
+    /// The number of attempts to acquire in each period. `None` if it is unlimited.
     pub(crate) allowance: Option<u64>,
+    pub(crate) period: Period,
     /// The part of the allowance that Polar counted itself.
     pub(crate) used_elsewhere: u64,
+    pub(crate) limits: LicenceLimits,
+}
+
+/// The time after which an allowance is renewed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Period {
+    /// A calendar month in UTC.
+    Month,
+    /// It is never renewed.
+    Total,
+}
+
+impl Period {
+    /// The name of the period at this time since 1970: `2026-11` or `total`.
+    fn name_at(self, time: Duration) -> String {
+        if self == Self::Total {
+            return TOTAL.to_owned();
+        }
+        let date = humantime::format_rfc3339_seconds(UNIX_EPOCH + time).to_string();
+        date.chars().take("2026-11".len()).collect()
+    }
+}
+
+/// The limits of one licence on each proxy. If the proxy has a lower limit, that one applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LicenceLimits {
+    /// Requests per second.
+    pub(crate) rate: Option<u32>,
+    /// Acquires in progress.
+    pub(crate) max_waiters: Option<usize>,
+    pub(crate) max_lease: Option<Duration>,
+    pub(crate) max_wait: Option<Duration>,
 }
 
 impl Licence {
+    /// A licence without limits, of which only the claims of an API key are known.
+    pub(super) fn undescribed(reference: &str, identity: &Identity) -> Self {
+        Self {
+            reference: reference.to_owned(),
+            identity: identity.clone(),
+            user: None,
+            is_described: false,
+            expires: None,
+            allowance: None,
+            period: Period::Total,
+            used_elsewhere: 0,
+            limits: LicenceLimits::default(),
+        }
+    }
+
+    /// The name of the current period, by the wall clock.
+    pub(crate) fn period_name(&self) -> String {
+        self.period.name_at(Duration::from_micros(SystemClock.wall().as_micros()))
+    }
+
+    /// The counter for attempts that are made now.
+    pub(super) fn record(&self) -> UsageRecord {
+        UsageRecord {
+            licence: self.reference.clone(),
+            period: self.period_name(),
+            identity: self.identity.as_str().to_owned(),
+        }
+    }
+
     /// Whether the licence has expired, by the wall clock.
     pub(crate) fn has_expired(&self) -> bool {
         self.expires_in().is_some_and(|left| left.is_zero())
@@ -227,23 +201,25 @@ impl From<Unlicensed> for Problem {
     }
 }
 
-/// The name of a counter on the nodes: the usage of one licence.
+/// The name of a counter on the nodes: the usage of one licence in one period.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct UsageRecord {
     pub(crate) licence: String,
+    pub(crate) period: String,
     pub(crate) identity: String,
 }
 
 impl UsageRecord {
     /// The entry of the record in the index of unreported usage.
     pub(super) fn entry(&self) -> String {
-        format!("{}:{PERIOD}:{}", self.licence, self.identity)
+        format!("{}:{}:{}", self.licence, self.period, self.identity)
     }
 
     pub(super) fn parse(entry: &str) -> Option<Self> {
         let (licence, rest) = entry.split_once(':')?;
-        let (_, identity) = rest.split_once(':')?;
-        Some(Self { licence: licence.to_owned(), identity: identity.to_owned() })
+        let (period, identity) = rest.split_once(':')?;
+        let [licence, period, identity] = [licence, period, identity].map(str::to_owned);
+        Some(Self { licence, period, identity })
     }
 }
 
@@ -258,7 +234,7 @@ pub(crate) struct UsageEvent {
 impl UsageEvent {
     /// The id of the event. The backend counts events with the same id once.
     pub(super) fn id(&self) -> String {
-        format!("everlock:{}:{PERIOD}:{}", self.record.licence, self.up_to)
+        format!("everlock:{}:{}:{}", self.record.licence, self.record.period, self.up_to)
     }
 }
 
@@ -266,6 +242,19 @@ impl UsageEvent {
 pub(super) fn parse_time(text: &str) -> Option<u64> {
     let utc = text.replace("+00:00", "Z");
     let time = humantime::parse_rfc3339(&utc).ok()?;
-    let since = time.duration_since(std::time::UNIX_EPOCH).ok()?;
+    let since = time.duration_since(UNIX_EPOCH).ok()?;
     u64::try_from(since.as_micros()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_month_ends_at_midnight_in_utc() {
+        let at = |time| Duration::from_micros(parse_time(time).unwrap());
+        assert_eq!(Period::Month.name_at(at("2026-12-31T23:59:59.999Z")), "2026-12");
+        assert_eq!(Period::Month.name_at(at("2027-01-01T00:00:00Z")), "2027-01");
+        assert_eq!(Period::Total.name_at(at("2027-01-01T00:00:00Z")), "total");
+    }
 }

@@ -1,50 +1,63 @@
 //! The limits of each identity on this proxy: requests per second, and acquires in progress.
 //!
+//! All API keys of an identity share its counts, also if their licences have different limits. Each request
+//! is judged by the lower of the proxy's limit and that of its own licence.
+//!
 //! Invariant: memory is bounded by the number of identities. Only the operator and the licence backend
 //! create them. A request above a limit gets an error at once, and never waits for a permit.
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use governor::clock::{Clock as _, DefaultClock};
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 use hyper::header::RETRY_AFTER;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::Identity;
+use super::{Caller, Identity};
 use crate::millis::millis_up;
 use crate::problem::{Code, Problem};
+
+/// A second in nanoseconds. With a limit of four per second, a request uses a quarter of it.
+const SECOND: NonZeroU32 = NonZeroU32::new(1_000_000_000).expect("it is not zero");
 
 /// The limits of this proxy, and the current usage of each identity.
 #[derive(Debug)]
 pub(crate) struct IdentityLimits {
+    rate: Option<u32>,
     /// Extensions and releases are counted apart, so that other requests can't cost an identity its locks.
-    requests: Option<DefaultKeyedRateLimiter<(Identity, bool)>>,
+    requests: DefaultKeyedRateLimiter<(Identity, bool)>,
     max_acquires: Option<usize>,
-    acquires: Mutex<HashMap<Identity, Arc<Semaphore>>>,
+    acquires: Mutex<HashMap<Identity, Arc<AtomicUsize>>>,
+}
+
+/// Counts an acquire until it is dropped.
+pub(crate) struct AcquirePermit(Arc<AtomicUsize>);
+
+impl Drop for AcquirePermit {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl IdentityLimits {
     /// `rate` is the number of requests per second. `None` is no limit.
     pub(crate) fn new(rate: Option<u32>, max_acquires: Option<usize>) -> Self {
-        let rate = rate.and_then(NonZeroU32::new);
-        Self {
-            requests: rate.map(|rate| RateLimiter::keyed(Quota::per_second(rate))),
-            max_acquires,
-            acquires: Mutex::default(),
-        }
+        let requests = RateLimiter::keyed(Quota::per_second(SECOND));
+        Self { rate, requests, max_acquires, acquires: Mutex::default() }
     }
 
     /// Counts a request, or an extension or release of a lock that is held. Returns an error if the identity has sent
     /// too many.
-    pub(crate) fn request(&self, identity: &Identity, of_held: bool) -> Result<(), Problem> {
-        let Some(requests) = &self.requests else {
+    pub(crate) fn request(&self, caller: &Caller, of_held: bool) -> Result<(), Problem> {
+        let Some(rate) = lower(self.rate, caller.limits().rate).and_then(NonZeroU32::new) else {
             return Ok(());
         };
-        let key = (identity.clone(), of_held);
-        requests.check_key(&key).map_err(|until| {
+        let share = NonZeroU32::new(SECOND.get() / rate).unwrap_or(NonZeroU32::MIN);
+        let checked = self.requests.check_key_n(&(caller.account().clone(), of_held), share);
+        checked.expect("a share is at most a second").map_err(|until| {
             let wait = until.wait_time_from(DefaultClock::default().now());
             // Rounded up, so that the retry is not too early.
             let seconds = millis_up(wait).div_ceil(1_000).max(1);
@@ -57,21 +70,23 @@ impl IdentityLimits {
     }
 
     /// Counts an acquire until the permit is dropped. Returns an error if too many are in progress.
-    pub(crate) fn acquire(
-        &self,
-        identity: &Identity,
-    ) -> Result<Option<OwnedSemaphorePermit>, Problem> {
-        let Some(most) = self.max_acquires else {
+    pub(crate) fn acquire(&self, caller: &Caller) -> Result<Option<AcquirePermit>, Problem> {
+        let most = lower(self.max_acquires, caller.limits().max_waiters);
+        // Another licence of the identity may have a limit.
+        let Some(most) = most.or(caller.licence.as_ref().map(|_| usize::MAX)) else {
             return Ok(None);
         };
-        let mut acquires = self.acquires.lock();
-        let permits =
-            acquires.entry(identity.clone()).or_insert_with(|| Arc::new(Semaphore::new(most)));
-        let permit = Arc::clone(permits).try_acquire_owned();
-        permit.map(Some).map_err(|_| {
+        let count = Arc::clone(self.acquires.lock().entry(caller.account().clone()).or_default());
+        let one_more = |count: usize| (count < most).then(|| count + 1);
+        if count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_err() {
             let message =
                 format!("{most} acquires are in progress, which is the limit of this identity");
-            Problem::new(Code::TooManyRequests, message)
-        })
+            return Err(Problem::new(Code::TooManyRequests, message));
+        }
+        Ok(Some(AcquirePermit(count)))
     }
+}
+
+fn lower<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
+    one.into_iter().chain(other).min()
 }

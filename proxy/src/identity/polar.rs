@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::licences::{Licence, Unlicensed, UsageEvent, parse_time};
+use super::licences::{Licence, LicenceLimits, Period, Unlicensed, UsageEvent, parse_time};
 use super::{Identity, is_name};
 use crate::config::Auth;
 use crate::http_client::{HttpClient, HttpResponse};
@@ -53,12 +53,15 @@ pub(crate) struct Polar {
 #[derive(Default)]
 struct Pause(Mutex<Option<Moment>>);
 
-/// A licence in a response of Polar. All fields are required, but some may be null.
+/// A licence in a response of Polar. All fields but `user_id` are required, and some may be null.
 #[derive(Deserialize)]
 struct Described {
     id: String,
     organization_id: String,
     customer_id: String,
+    /// Polar has deprecated it.
+    #[serde(default)]
+    user_id: Value,
     status: Status,
     #[serde(deserialize_with = "Option::deserialize")]
     expires_at: Option<String>,
@@ -208,9 +211,13 @@ impl Polar {
         let licence = Licence {
             reference: described.id,
             identity: Identity::new(&described.customer_id)?,
+            user: described.user_id.as_str().and_then(Identity::new),
+            is_described: true,
             expires,
             allowance: described.limit_usage,
+            period: Period::Total,
             used_elsewhere: described.usage,
+            limits: LicenceLimits::default(),
         };
         let is_valid = described.status == Status::Granted && !licence.has_expired();
         Some(is_valid.then_some(licence).ok_or(Unlicensed::Refused))

@@ -155,10 +155,7 @@ impl UsageCounters {
     }
 
     fn counter(&self, licence: &Licence) -> Arc<Counter> {
-        let record = UsageRecord {
-            licence: licence.reference.clone(),
-            identity: licence.identity.as_str().to_owned(),
-        };
+        let record = licence.record();
         let mut all = self.all.lock();
         let counter = all.entry(record).or_insert_with_key(|record| {
             Arc::new(Counter {
@@ -265,13 +262,7 @@ mod tests {
     const KEY: &str = "test~usage:licence:total";
 
     fn licence() -> Licence {
-        Licence {
-            reference: "licence".to_owned(),
-            identity: Identity::new("acme").unwrap(),
-            expires: None,
-            allowance: None,
-            used_elsewhere: 0,
-        }
+        Licence::undescribed("licence", &Identity::new("acme").unwrap())
     }
 
     fn sent_to(node: &RedisServer) -> u64 {

@@ -44,6 +44,8 @@ for at = 1, #all, 2 do
     reported = tonumber(all[at + 1])
   end
 end
+-- The record of a month is kept for 70 days after its last use.
+if string.match(KEYS[1], ':%d+%-%d%d$') then redis.call('PEXPIRE', KEYS[1], '6048000000') end
 if attempts > reported then
   redis.call('SADD', KEYS[2], ARGV[1])
 else

@@ -19,7 +19,7 @@ use redis::Script;
 
 use super::UsageCounters;
 use super::fields::{Fields, attempts, day_of, sum_of_earlier_days};
-use crate::identity::licences::{Licences, PERIOD, UsageEvent, UsageRecord};
+use crate::identity::licences::{Licences, UsageEvent, UsageRecord};
 use crate::identity::store::{Store, Unavailable, script};
 
 /// The most records that one read of the index returns from each node.
@@ -74,7 +74,8 @@ impl UsageStore {
         record: &UsageRecord,
         written: &Fields,
     ) -> Result<Vec<HashMap<String, u64>>, Unavailable> {
-        let mut script = MERGE.key(format!("{}~usage:{}:{PERIOD}", self.prefix, record.licence));
+        let mut script =
+            MERGE.key(format!("{}~usage:{}:{}", self.prefix, record.licence, record.period));
         script.key(self.index()).arg(record.entry());
         for (field, value) in written {
             script.arg(field).arg(*value);

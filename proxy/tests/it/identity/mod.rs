@@ -4,9 +4,12 @@ mod api_keys;
 mod canaries;
 mod deleted_keys;
 mod isolation;
+mod licence_file;
 pub(crate) mod licences;
 mod limits;
 mod metering;
+mod secret_files;
 pub(crate) mod setup;
+mod two_identities;
 
 pub(crate) use setup::Scratch;

@@ -105,7 +105,7 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
-    pub(crate) fn with(text: &str, name: &str) -> Self {
+    pub(crate) fn with(text: &(impl AsRef<[u8]> + ?Sized), name: &str) -> Self {
         let folder = TempDir::new("file");
         let path = folder.path().join(name);
         std::fs::write(&path, text).unwrap();

@@ -1,0 +1,164 @@
+//! API keys of one licence exclude each other, also if one has Polar's `user_id` and one its `customer_id`.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use everlock_testkit::{FakePolar, PolarFault, PolarLicence, RedisCluster, eventually};
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use super::licences::{CUSTOMER, LICENCE, licence, licensed, made};
+use super::setup::{Holder, SECRET, issue};
+use crate::support::{Proxy, SOON, init};
+
+/// The `user_id` of all licences of [`FakePolar`].
+const USER: &str = "77777777-7777-4777-8777-777777777777";
+const LICENCE_ID: &str = "0192f0c1-7a52-7cc4-9d0e-3f5a2b1c4d5e";
+/// Release b389d16 created this from the licence.
+const FIRST_RELEASE_KEY: &str = "everlock_aiaho53xo53xor3xq53xo53xo53xoaabslymc6ssptcj2dr7livrytk62mfihsu75c2ficyki7cdlwtttsj7emssnmpubqe75glui4jnylnrodqbk2jo5wbh5brinhcb5h4ge3ckhlsi";
+
+struct Deployment {
+    nodes: RedisCluster,
+    polar: FakePolar,
+    /// The client with the `user_id`. Its proxy has not seen the licence yet.
+    old: Holder,
+    /// The client with the `customer_id`, on another proxy.
+    new: Holder,
+    proxies: [Proxy; 2],
+}
+
+impl Deployment {
+    async fn start() -> Self {
+        let listed = PolarLicence { id: LICENCE_ID.to_owned(), ..licence(LICENCE, None) };
+        let (nodes, polar) = (RedisCluster::start(5), FakePolar::start([listed]).await);
+        let urls = nodes.urls();
+        init(&urls).await;
+        let proxies = [licensed(&urls, &polar, &[]).await, licensed(&urls, &polar, &[]).await];
+        let old = Holder::new(proxies[0].client(), FIRST_RELEASE_KEY);
+        let new = Holder::new(proxies[1].client(), &made(&proxies[1].client(), LICENCE).await);
+        Self { nodes, polar, old, new, proxies }
+    }
+
+    /// A client that uses only the names of this identity, as all clients do on proxies of earlier releases.
+    async fn only(&self, identity: &str) -> Holder {
+        Holder::new(self.proxies[1].client(), &issue(identity, SECRET).await)
+    }
+}
+
+/// The body of a request for the lock `k`, with more fields.
+fn body(uuid: &str, more: &Value) -> Value {
+    let mut body = json!({"key": "k", "uuid": uuid});
+    body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    body
+}
+
+#[tokio::test]
+async fn each_kind_of_lock_excludes_the_other_key_and_both_keys_can_end_it() {
+    let Deployment { old, new, nodes: _nodes, polar: _polar, proxies: _proxies } =
+        Deployment::start().await;
+    let kinds = [json!({}), json!({"fifo": true}), json!({"also": ["l"]}), json!({"permits": 1})];
+    for (index, mut kind) in kinds.into_iter().enumerate() {
+        kind["key"] = format!("k{index}").into();
+        let with = |uuid, field: &str, value: u64| {
+            let mut body = body(uuid, &kind);
+            body[field] = value.into();
+            body
+        };
+        for (holder, rival) in [(&old, &new), (&new, &old)] {
+            for ending in [holder, rival] {
+                let granted = holder.post("/lock/acquire", &with("u", "wait", 5_000)).await;
+                assert_eq!(granted.status, 200, "{kind}: {granted:?}");
+                if kind["also"].is_array() {
+                    assert!(granted.json["fencingTokens"]["l"].is_u64(), "{granted:?}");
+                }
+                let refused = rival.post("/lock/acquire", &with("rival", "wait", 0)).await;
+                assert_eq!(refused.status, 409, "{kind}: {refused:?}");
+                for path in ["/lock/extend", "/lock/release"] {
+                    let answer = ending.post(path, &with("u", "lease", 60_000)).await;
+                    assert_eq!(answer.status, 200, "{kind} {path}: {answer:?}");
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn locks_of_earlier_releases_stay_held() {
+    let all = Deployment::start().await;
+    let (user, customer) = (all.only(USER).await, all.only(CUSTOMER).await);
+    let first = user.post("/lock/acquire", &body("u", &json!({"lease": 60_000}))).await;
+    assert_eq!(first.status, 200);
+    // The proxy of this client has to ask Polar first.
+    let new =
+        Holder { client: all.old.client.clone(), authorization: all.new.authorization.clone() };
+    for rival in [&new, &all.old] {
+        assert_eq!(rival.try_acquire("k", "rival").await.status, 409);
+        assert_eq!(rival.post("/lock/status", &json!({"key": "k"})).await.json["locked"], true);
+    }
+    assert_eq!(all.old.extend("k", "u").await.status, 200);
+    assert_eq!(customer.try_acquire("k", "rival").await.status, 409, "it has both names now");
+    assert_eq!(all.old.release("k", "u").await.status, 200);
+
+    // Proxies of earlier releases see the locks of this one.
+    let second = all.old.post("/lock/acquire", &body("v", &json!({}))).await;
+    assert!(second.json["fencingToken"].as_u64() > first.json["fencingToken"].as_u64());
+    for rival in [&user, &customer] {
+        assert_eq!(rival.try_acquire("k", "rival").await.status, 409);
+    }
+    assert_eq!(user.extend("k", "v").await.status, 200);
+}
+
+#[tokio::test]
+async fn waiters_get_a_lock_of_an_earlier_release_after_its_release() {
+    let all = Deployment::start().await;
+    let user = all.only(USER).await;
+    for (key, waiter) in [("a", &all.new), ("b", &all.old)] {
+        assert_eq!(user.try_acquire(key, "u").await.status, 200);
+        let request = json!({"key": key, "uuid": "w", "wait": 20_000, "lease": 30_000});
+        let releasing = async {
+            let name = format!("Evermind:{CUSTOMER}:{key}");
+            assert!(eventually(SOON, || async { all.nodes.count(&name, "w") >= 3 }).await);
+            assert_eq!(all.old.extend(key, "u").await.status, 200, "a waiter ends no lock");
+            assert_eq!(all.old.release(key, "u").await.status, 200);
+        };
+        let (granted, ()) = tokio::join!(waiter.post("/lock/acquire", &request), releasing);
+        assert_eq!(granted.status, 200, "{granted:?}");
+    }
+}
+
+#[tokio::test]
+async fn fifty_clients_take_turns_while_a_node_is_down() {
+    let all = Deployment::start().await;
+    all.nodes.kill(0);
+    let (is_held, last_token) = (AtomicBool::new(false), AtomicU64::new(0));
+    let clients = [&all.old, &all.new].into_iter().cycle().zip(0..50);
+    let turns = clients.map(async |(client, number): (&Holder, u32)| {
+        let uuid = format!("client {number}");
+        let request = body(&uuid, &json!({"wait": 60_000, "lease": 60_000}));
+        let granted = client.post("/lock/acquire", &request).await;
+        assert_eq!(granted.status, 200, "{granted:?}");
+        assert!(!is_held.swap(true, Ordering::Relaxed), "two holders");
+        let token = granted.json["fencingToken"].as_u64().unwrap();
+        assert!(last_token.swap(token, Ordering::Relaxed) < token);
+        assert_eq!(client.extend("k", &uuid).await.status, 200);
+        is_held.store(false, Ordering::Relaxed);
+        assert_eq!(client.release("k", &uuid).await.status, 200);
+    });
+    join_all(turns).await;
+}
+
+#[tokio::test]
+async fn an_old_key_acquires_only_if_its_customer_is_known() {
+    let all = Deployment::start().await;
+    assert_eq!(all.only(USER).await.try_acquire("held", "u").await.status, 200);
+    all.polar.set_fault(PolarFault::Broken);
+    assert_eq!(all.old.try_acquire("k", "u").await.code(), "licence_unavailable");
+    assert_eq!(all.old.extend("held", "u").await.status, 200);
+    assert_eq!(all.old.release("held", "u").await.status, 200);
+
+    // The API key has the `user_id`, so Polar need not.
+    all.polar.set_fault(PolarFault::Without("user_id"));
+    assert!(eventually(SOON, || async { all.old.try_acquire("k", "u").await.status == 200 }).await);
+    assert_eq!(all.new.try_acquire("k", "rival").await.status, 409);
+    let reported = eventually(SOON, || async { all.polar.metered(CUSTOMER, "attempts") == 2 });
+    assert!(reported.await, "{:?}", all.polar.events());
+}
