@@ -10,6 +10,7 @@ mod caller;
 mod licences;
 mod limits;
 mod polar;
+mod prefixes;
 mod revocations;
 mod store;
 mod usage;
@@ -19,6 +20,7 @@ pub use self::authenticator::Authenticator;
 pub(crate) use self::caller::{Caller, Namespaces};
 pub(crate) use self::licences::MAX_LICENCE_KEY_BYTES;
 pub(crate) use self::limits::IdentityLimits;
+pub(crate) use self::prefixes::prefix_in_use;
 pub(crate) use self::revocations::Revocations;
 pub(crate) use self::store::Store;
 

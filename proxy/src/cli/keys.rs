@@ -1,7 +1,8 @@
 //! `everlock keys`: creates and deletes API keys.
 //!
 //! `issue` and `revoke` need the secret that signs API keys. `issue` needs no nodes, and prints the key
-//! once. `revoke` writes to the nodes, and every proxy reads the deleted keys from there.
+//! once. `revoke` writes to the nodes, and every proxy reads the deleted keys from there, also
+//! one that starts later.
 //!
 //! `create` and `delete` need a licence key, and call a proxy. Their flags and variables are those of
 //! Evermind's own client, so that scripts for it still work. After an error the exit code is 1, while
@@ -21,7 +22,7 @@ use super::http::{refusal, warn_about_plain};
 use super::output::{FAILED, Failure, JsonArg, Result, is_json, print, print_stderr, show_result};
 use crate::config::{self, NodeAccess, SECRETS_ENV};
 use crate::http_client::{HttpClient, HttpResponse};
-use crate::identity::{Identity, Revocations, Secrets, Store};
+use crate::identity::{Identity, Revocations, Secrets, Store, prefix_in_use};
 
 /// Reads an API key from the argument, or from standard input if that is `-`.
 fn read_key(mut key: String) -> Result<String> {
@@ -114,21 +115,31 @@ impl RevokeArgs {
         // be lost.
         nodes.builder().connect().await?;
         let prefix = &self.global_prefix;
-        let revocations =
-            Revocations::new(prefix, &secrets.names(), Store::new(&nodes.node, &nodes.tls)?);
-        if !revocations.has_readers(verified.secret).await? {
-            let message = format!(
-                "nothing was deleted: no proxy with the global prefix {prefix} that accepts this API \
-                 key runs on these nodes"
-            );
+        let (names, store) = (secrets.names(), Store::new(&nodes.node, &nodes.tls)?);
+        let revocations = Revocations::new(prefix, &names, store.clone());
+        let mut object = json!({"deleted": true});
+        let has_readers = revocations.has_readers(verified.secret).await?;
+        let no_proxy = format!(
+            "no proxy with the global prefix {prefix} that accepts this API key runs on these nodes"
+        );
+        if !has_readers
+            && let Some(other) = prefix_in_use(&store, &names[verified.secret]).await
+            && other != *prefix
+        {
+            let message = format!("nothing was deleted: {no_proxy}; give --global-prefix {other}");
             return Err(Failure::new("api_key_not_found", message));
         }
         revocations.delete(verified.secret, verified.id).await?;
+        if !has_readers {
+            let warning = format!("{no_proxy}. If proxies run, check --node and --global-prefix");
+            print_stderr(&format!("warning: {warning}"));
+            object["warning"] = warning.into();
+        }
         let text = format!(
             "the API key is deleted: every proxy with the global prefix {prefix} refuses it within \
              five seconds"
         );
-        Ok(show_result(&json!({"deleted": true}), &text))
+        Ok(show_result(&object, &text))
     }
 }
 

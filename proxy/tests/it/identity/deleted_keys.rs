@@ -228,16 +228,13 @@ async fn deleted_keys_are_limited_per_customer() {
 }
 
 #[tokio::test]
-async fn a_deletion_fails_if_no_proxy_accepts_the_key() {
+async fn a_deletion_fails_if_the_running_proxies_would_miss_it() {
     let (nodes, proxies) = deployment(1).await;
     let key = issue("acme", SECRET).await;
     let urls = nodes.urls().join(",");
-    let strangers = RedisCluster::start(3);
-    init(&strangers.urls()).await;
     for (nodes, prefix, secret, reason) in [
-        (urls.as_str(), "Other", SECRET, "no proxy with the global prefix Other"),
+        (urls.as_str(), "Other", SECRET, "give --global-prefix Evermind"),
         (urls.as_str(), "Evermind", OTHER_SECRET, "none of the secrets signed"),
-        (&strangers.urls().join(","), "Evermind", SECRET, "no proxy with the global prefix"),
         (&nodes.urls()[..3].join(","), "Evermind", SECRET, "has 5 nodes"),
     ] {
         let args = ["keys", "revoke", &key, "--global-prefix", prefix];
@@ -245,8 +242,7 @@ async fn a_deletion_fails_if_no_proxy_accepts_the_key() {
         let (status, output) = run(&args, &env).await;
         assert!(!status.success() && output.contains(reason), "{output}");
     }
-    let written = nodes.servers().iter().chain(strangers.servers());
-    for name in written.flat_map(RedisServer::keys) {
+    for name in nodes.servers().iter().flat_map(RedisServer::keys) {
         assert!(!name.contains("~revoked:"), "{name} was written");
     }
     let args = ["keys", "revoke", &key, "--json"];
@@ -264,25 +260,16 @@ async fn a_deletion_fails_if_no_proxy_accepts_the_key() {
 }
 
 #[tokio::test]
-async fn a_deletion_fails_if_no_proxy_ran_recently() {
-    let (nodes, proxies) = deployment(1).await;
-    let key = issue("acme", SECRET).await;
-    drop(proxies);
-    // Deletes all keys with an expiry, as if they had expired.
-    for node in nodes.servers() {
-        for name in node.keys() {
-            if node.ttl_ms(&name) > 0 {
-                node.command(&["DEL", &name]);
-            }
-        }
-    }
-    let (code, output) = revoke(&nodes.urls(), &key).await;
-    assert_eq!(code, Some(1), "{output}");
-    assert!(output.contains("no proxy"), "{output}");
-    assert!(output.contains("global prefix Evermind"), "{output}");
-    // Deletions succeed again while a proxy runs.
-    let _proxy = guarded(&nodes.urls(), SECRET, &[]).await.ready().await;
+async fn a_deletion_needs_no_running_proxy() {
+    let nodes = RedisCluster::start(3);
+    init(&nodes.urls()).await;
+    let (key, kept) = (issue("acme", SECRET).await, issue("acme", SECRET).await);
     let (code, output) = revoke(&nodes.urls(), &key).await;
     assert_eq!(code, Some(0), "{output}");
-    assert!(output.contains("global prefix Evermind"), "{output}");
+    assert!(output.contains("warning: no proxy with the global prefix Evermind"), "{output}");
+    let proxy = guarded(&nodes.urls(), SECRET, &[]).await.ready().await;
+    assert_eq!(Holder::new(proxy.client(), &key).release("k", "u").await.status, 401);
+    assert!(Holder::new(proxy.client(), &kept).is_admitted().await);
+    let (code, output) = revoke(&nodes.urls(), &key).await;
+    assert!(code == Some(0) && !output.contains("warning"), "{output}");
 }
