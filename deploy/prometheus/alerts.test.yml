@@ -208,3 +208,32 @@ tests:
               runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockdown
               summary: a does not respond
               description: The process has stopped, or its admin listener can't be reached.
+
+  - name: spans that are lost once, and continuously
+    interval: 1m
+    input_series:
+      - series: everlock_trace_spans_total{instance="a",outcome="sent"}
+        values: 0+100x40
+      - series: everlock_trace_spans_total{instance="a",outcome="failed"}
+        values: 0x5 100 100x35
+      - series: everlock_trace_spans_total{instance="b",outcome="sent"}
+        values: 0+100x40
+      - series: everlock_trace_spans_total{instance="b",outcome="queue_full"}
+        values: 0x5 0+10x35
+      - series: everlock_trace_spans_total{instance="b",outcome="failed"}
+        values: 0x40
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EverlockTracesIncomplete
+        exp_alerts: []
+      - eval_time: 30m
+        alertname: EverlockTracesIncomplete
+        exp_alerts:
+          - exp_labels: {severity: info, instance: b}
+            exp_annotations:
+              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocktracesincomplete
+              summary: traces of b are incomplete
+              description: Spans are lost on their way to the collector. Locks are not affected.
+      - eval_time: 13m
+        alertname: EverlockTracesIncomplete
+        exp_alerts: []

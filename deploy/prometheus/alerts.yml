@@ -147,3 +147,13 @@ groups:
           runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockerrors
           summary: "{{ $labels.instance }} returns status 500"
           description: This is a bug. The log has the details.
+
+      - alert: EverlockTracesIncomplete
+        expr: sum by (instance) (increase(everlock_trace_spans_total{outcome!="sent"}[5m])) > 0
+        for: 10m
+        labels:
+          severity: info
+        annotations:
+          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocktracesincomplete
+          summary: "traces of {{ $labels.instance }} are incomplete"
+          description: Spans are lost on their way to the collector. Locks are not affected.

@@ -3,13 +3,11 @@
 //! Invariant: after `check`, all fields of a request are within their bounds. Times are milliseconds in
 //! JSON, and `Duration` in the rest of the proxy.
 
+mod held;
 mod locks;
 
-pub(crate) use self::locks::Held;
-pub(crate) use self::locks::{
-    AcquireRequest, AcquireResponse, Config, ExtendRequest, ExtendResponse, ReleaseRequest,
-    ReleaseResponse,
-};
+pub(crate) use self::held::{ExtendRequest, ExtendResponse, Held, ReleaseRequest, ReleaseResponse};
+pub(crate) use self::locks::{AcquireRequest, AcquireResponse, Config};
 
 use std::ops::RangeInclusive;
 

@@ -28,8 +28,22 @@ pub(crate) async fn json<T: DeserializeOwned>(
     body: &mut Incoming,
     limits: &Limits,
 ) -> Result<T, Problem> {
+    parse(&bytes(headers, body, limits).await?)
+}
+
+/// Reads a body of the type JSON, without parsing it.
+pub(crate) async fn bytes(
+    headers: &HeaderMap,
+    body: &mut Incoming,
+    limits: &Limits,
+) -> Result<Vec<u8>, Problem> {
     check_type(headers)?;
-    parse(&read(body, limits).await?)
+    read(body, limits).await
+}
+
+/// Removes the byte order mark, with which some editors begin a file.
+pub(crate) fn without_mark(body: &[u8]) -> &[u8] {
+    body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)
 }
 
 /// Returns an error if the content type is not JSON.
@@ -43,7 +57,8 @@ fn check_type(headers: &HeaderMap) -> Result<(), Problem> {
         (None, _) => Ok(()),
         (Some(only), None) if is_json(only) => Ok(()),
         _ => {
-            let message = "the content type must be application/json";
+            let message = "the content type must be application/json: set the header Content-Type; \
+                           with curl, use --json instead of -d";
             Err(Problem::new(Code::UnsupportedMediaType, message))
         }
     }
@@ -82,6 +97,7 @@ async fn read(body: &mut Incoming, limits: &Limits) -> Result<Vec<u8>, Problem> 
 
 /// Parses a JSON object. Errors name the field.
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+    let body = without_mark(body);
     // Types with a derived `Deserialize` would also accept an array of their fields.
     if !body.trim_ascii_start().starts_with(b"{") {
         return Err(Problem::invalid("the body must be a JSON object"));

@@ -3,4 +3,5 @@
 //! They keep working, but the help does not show them. Each is translated to today's name here, and has no
 //! logic of its own. docs/upgrading.md lists them.
 
+pub(crate) mod readiness;
 pub(crate) mod settings;

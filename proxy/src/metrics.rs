@@ -4,7 +4,8 @@
 //!
 //! Invariant: the number of series is bounded, since no label contains text from a client.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use everlock::metrics::{HISTOGRAMS, MetricsObserver};
@@ -29,6 +30,40 @@ pub(crate) fn method_name(method: &Method) -> &'static str {
     let known = ["GET", "HEAD", "POST", "DELETE", "OPTIONS"];
     let mut known = known.into_iter();
     known.find(|known| *known == method.as_str()).unwrap_or("_OTHER")
+}
+
+/// The spans that have ended, by their outcome.
+#[derive(Debug, Default)]
+pub(crate) struct SpanCounts {
+    pub(crate) sent: AtomicU64,
+    pub(crate) queue_full: AtomicU64,
+    /// The export failed or timed out.
+    pub(crate) failed: AtomicU64,
+    /// The collector accepted the export, but not these spans.
+    pub(crate) rejected: AtomicU64,
+}
+
+/// Traces start before the recorder is installed, so they have their own counters.
+static SPANS: OnceLock<SpanCounts> = OnceLock::new();
+
+/// The counts of this process. The metric exists from the first call on.
+pub(crate) fn span_counts() -> &'static SpanCounts {
+    SPANS.get_or_init(SpanCounts::default)
+}
+
+impl SpanCounts {
+    fn record(&self) {
+        const NAME: &str = "everlock_trace_spans_total";
+        metrics::describe_counter!(NAME, "Spans that have ended; all but those sent are lost.");
+        for (outcome, count) in [
+            ("sent", &self.sent),
+            ("queue_full", &self.queue_full),
+            ("failed", &self.failed),
+            ("rejected", &self.rejected),
+        ] {
+            metrics::counter!(NAME, "outcome" => outcome).absolute(count.load(Ordering::Relaxed));
+        }
+    }
 }
 
 /// Records the metrics of a proxy. Clones share them. By default, it records nothing.
@@ -100,6 +135,9 @@ impl Metrics {
         for (name, value, about) in gauges {
             metrics::describe_gauge!(*name, *about);
             metrics::gauge!(*name).set(u32::try_from(*value).unwrap_or(u32::MAX));
+        }
+        if let Some(spans) = SPANS.get() {
+            spans.record();
         }
         inner.process.collect();
         inner.handle.render()

@@ -2,12 +2,13 @@
 //!
 //! Before the handler: request id, access log, checks of the headers, route, limit on connections, CORS,
 //! authentication, limits of the identity, body, limit on acquires. After the handler: the rest of an
-//! unread body, the log line, common response headers.
+//! unread body, warnings, the log line, common response headers.
 //!
 //! These steps are functions, not tower layers. Most of them depend on the route, and functions need no
 //! boxed futures.
 
 pub(crate) mod headers;
+mod unknown_fields;
 
 use std::panic::{AssertUnwindSafe, PanicHookInfo};
 use std::sync::Once;
@@ -61,8 +62,9 @@ impl Service for App {
                 attempts: AttemptCounter::default(),
                 status: None,
             };
-            let responding = respond(self, &parts, &mut body, permit, &log);
-            let answer = match catch_panics(&id, responding).await {
+            let mut warnings = Vec::new();
+            let responding = respond(self, &parts, &mut body, permit, &log, &mut warnings);
+            let mut answer = match catch_panics(&id, responding).await {
                 Ok(answer) => answer,
                 Err(problem) => {
                     body::discard(&mut body, &parts.headers).await;
@@ -70,6 +72,7 @@ impl Service for App {
                     problem.answer(outcome_field)
                 }
             };
+            unknown_fields::attach(&warnings, &mut answer);
             log.status = Some(answer.status);
             // With this time, clients can compute the end of the validity without knowing the latency of
             // the network. It is rounded down.
@@ -99,6 +102,7 @@ async fn respond(
     body: &mut Incoming,
     permit: &ConnectionPermit,
     log: &AccessLog,
+    warnings: &mut Vec<String>,
 ) -> Handled {
     headers::check(parts, &app.limits)?;
     let route = log
@@ -123,24 +127,32 @@ async fn respond(
         app.identity_limits.request(&caller, of_held)?;
         Ok::<_, Problem>(caller)
     };
+    let mut lock_body = async || {
+        let bytes = body::bytes(headers, body, limits).await?;
+        *warnings = unknown_fields::warnings(route.operation, &bytes);
+        Ok::<_, Problem>(bytes)
+    };
     match route.operation {
         Operation::Acquire => {
             let caller = caller()?;
-            let request = body::json(headers, body, limits).await?;
+            let request = body::parse(&lock_body().await?)?;
             let _permits = (app.identity_limits.acquire(&caller)?, app.begin_acquire()?);
             handlers::acquire(app, &caller, request, &log.attempts).await
         }
         Operation::Extend => {
             let caller = caller()?;
-            handlers::extend(app, &caller, body::json(headers, body, limits).await?).await
+            let request = body::parse(&lock_body().await?)?;
+            handlers::extend(app, &caller, request).await
         }
         Operation::Release => {
             let caller = caller()?;
-            handlers::release(app, &caller, body::json(headers, body, limits).await?).await
+            let request = body::parse(&lock_body().await?)?;
+            handlers::release(app, &caller, request).await
         }
         Operation::Status => {
             let caller = caller()?;
-            handlers::status(app, &caller, body::json(headers, body, limits).await?).await
+            let request = body::parse(&lock_body().await?)?;
+            handlers::status(app, &caller, request).await
         }
         Operation::CreateApiKey => {
             handlers::create_api_key(app, body::json(headers, body, limits).await?).await
@@ -152,6 +164,7 @@ async fn respond(
         Operation::Healthz => Ok(handlers::health::alive()),
         Operation::Readyz => Ok(handlers::health::ready(app, false).await),
         Operation::Openapi => Ok(openapi::answer()),
+        Operation::Docs => Ok(openapi::page::answer()),
     }
 }
 

@@ -7,6 +7,8 @@
 //! Invariant: it contains only what common client generators support: no unions of schemas, no enums, and
 //! `null` only together with another type.
 
+pub(crate) mod page;
+
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -55,6 +57,18 @@ fn document() -> Value {
         let methods = paths.entry(route.path).or_insert_with(|| json!({}));
         methods[route.method.as_str().to_lowercase()] = operation(route, &mut schemas);
     }
+    let mut schemas = json!(schemas.into_iter().collect::<BTreeMap<_, _>>());
+    // The middleware adds this field to the responses of the lock routes.
+    for name in
+        ["AcquireResponse", "ExtendResponse", "ReleaseResponse", "StatusResponse", "Problem"]
+    {
+        schemas[name]["properties"]["warnings"] = json!({
+            "description": "For people: the unknown fields of a lock request, which were ignored, and \
+                            the fields that were probably meant. Absent if there are none.",
+            "type": "array",
+            "items": { "type": "string" },
+        });
+    }
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -72,7 +86,7 @@ fn document() -> Value {
         }],
         "paths": paths,
         "components": {
-            "schemas": schemas.into_iter().collect::<BTreeMap<_, _>>(),
+            "schemas": schemas,
             "securitySchemes": {
                 "apiKey": {
                     "type": "http",
@@ -119,6 +133,8 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Value {
         success["content"] = body(schema, schemas);
     } else if route.operation == Operation::Openapi {
         success["content"] = json!({ JSON: { "schema": { "type": "object" } } });
+    } else if route.operation == Operation::Docs {
+        success["content"] = json!({ "text/html": { "schema": { "type": "string" } } });
     }
     if matches!(route.operation, Operation::Acquire | Operation::Extend) {
         let about = "`everlock;dur=` and the milliseconds from the request's arrival to the moment \

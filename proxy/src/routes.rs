@@ -69,6 +69,10 @@ pub(crate) enum Operation {
     ///
     /// OpenAPI 3.1, the same on every deployment of this version.
     Openapi,
+    /// Read this document as a web page
+    ///
+    /// With an example for each operation.
+    Docs,
 }
 
 impl Operation {
@@ -151,7 +155,7 @@ const LOCK: &[Code] = &[Code::NotALock, Code::Unavailable];
 const HELD: &[Code] = &[Code::HeldByAnother, Code::NotHeld];
 const WAIT: &[Code] = &[Code::Contended, Code::QueueFull, Code::AllowanceUsed, Code::Draining];
 
-pub(crate) static ROUTES: [Route; 10] = [
+pub(crate) static ROUTES: [Route; 11] = [
     Route {
         operation: Operation::Acquire,
         method: Method::POST,
@@ -244,6 +248,15 @@ pub(crate) static ROUTES: [Route; 10] = [
         path: "/openapi.json",
         request: None,
         success: "The document.",
+        response: None,
+        errors: &[ANY],
+    },
+    Route {
+        operation: Operation::Docs,
+        method: Method::GET,
+        path: "/docs",
+        request: None,
+        success: "The page.",
         response: None,
         errors: &[ANY],
     },

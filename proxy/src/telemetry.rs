@@ -5,6 +5,7 @@
 //! contains a key, a uuid or a secret.
 
 mod exporter;
+mod span_counts;
 mod spans;
 
 pub(crate) use self::spans::{end_request, request_span};

@@ -1,7 +1,7 @@
 //! `GET /healthz` and `GET /readyz`: whether the process runs, and whether it can serve locks.
 //!
 //! `/healthz` does not check the nodes, since a restart of the proxy would not repair them. On the API,
-//! `/readyz` is public and returns only the result. On the admin listener it also returns the state of each
+//! `/readyz` is public and does not name the nodes. On the admin listener it also returns the state of each
 //! node.
 
 use std::borrow::Cow;
@@ -15,6 +15,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::app::App;
+use crate::deprecated;
 use crate::millis::millis_up;
 use crate::problem::{Answer, Code, Problem};
 
@@ -35,6 +36,11 @@ pub(crate) struct Health {
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Readiness {
     ready: bool,
+    /// `ready`, `draining`, or the reason as a sentence. Use `ready` and `code` instead.
+    #[schema(deprecated)]
+    status: &'static str,
+    /// The number of nodes that must vote.
+    quorum: usize,
     /// The reason if locks can't be served: `draining`, `auth_unavailable` or `unavailable`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -45,19 +51,13 @@ pub(crate) struct Readiness {
     message: Option<Cow<'static, str>>,
 }
 
-/// The additional fields on the admin listener.
-#[derive(Serialize)]
-struct Details<'a> {
-    quorum: usize,
-    nodes: Vec<Node<'a>>,
-}
-
 #[derive(Serialize)]
 struct Body<'a> {
     #[serde(flatten)]
     readiness: Readiness,
-    #[serde(flatten)]
-    details: Option<Details<'a>>,
+    /// Only for operators, since it has the addresses of the nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    nodes: Option<Vec<Node<'a>>>,
 }
 
 #[derive(Serialize)]
@@ -84,6 +84,8 @@ pub(crate) async fn ready(app: &App, is_operator: bool) -> Answer {
     let problem = problem(app, &seen);
     let readiness = Readiness {
         ready: problem.is_none(),
+        status: deprecated::readiness::status(problem.as_ref(), &seen),
+        quorum: seen.quorum,
         code: problem.as_ref().map(|problem| problem.code),
         message: problem.as_ref().map(|problem| problem.message.clone()),
     };
@@ -99,8 +101,7 @@ pub(crate) async fn ready(app: &App, is_operator: bool) -> Answer {
         };
         Node { id: id.as_str(), state, votes_in, why }
     });
-    let details = is_operator.then(|| Details { quorum: seen.quorum, nodes: nodes.collect() });
-    let body = Body { readiness, details };
+    let body = Body { readiness, nodes: is_operator.then(|| nodes.collect()) };
     match problem {
         None => Answer::json(StatusCode::OK, &body),
         Some(problem) => problem.with_body(&body),

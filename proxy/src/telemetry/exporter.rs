@@ -5,6 +5,7 @@
 //! check of the numbers.
 
 use std::env;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Uri;
@@ -16,6 +17,7 @@ use opentelemetry_sdk::trace::SdkTracerProvider;
 use reqwest::blocking::Client;
 use uuid::Uuid;
 
+use super::span_counts::Counter;
 use crate::http_client::client_tls;
 
 /// OpenTelemetry ignores values that are not numbers. Some numbers would use up the memory or a CPU.
@@ -27,6 +29,7 @@ const NUMBERS: [&str; 5] = [
     "OTEL_EXPORTER_OTLP_TRACES_TIMEOUT",
 ];
 const MAX_NUMBER: u32 = 1_000_000;
+const DEFAULT_QUEUE_SIZE: usize = 2_048;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates the provider that sends spans. `None` if the environment names no collector or turns traces
@@ -57,10 +60,13 @@ pub(super) fn provider() -> Result<Option<SdkTracerProvider>, String> {
             return Err(format!("{name} is not a number from 1 to {MAX_NUMBER}"));
         }
     }
-    let exporter = SpanExporter::builder().with_http().with_http_client(client()?);
+    let counter = Arc::new(Counter::default());
+    let exporter = SpanExporter::builder().with_http().with_http_client(counter.client(client()?));
     let exporter = exporter.build().map_err(|error| error.to_string())?;
+    let size = variable("OTEL_BSP_MAX_QUEUE_SIZE").and_then(|text| text.parse().ok());
+    let queue = counter.queue(exporter, size.unwrap_or(DEFAULT_QUEUE_SIZE));
     let provider =
-        SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource());
+        SdkTracerProvider::builder().with_span_processor(queue).with_resource(resource());
     Ok(Some(provider.build()))
 }
 

@@ -100,6 +100,15 @@ test('markup in names is shown as text', { timeout: 3 * SOON }, async () => {
   await close();
 });
 
+test('a name does not change the direction of text', { timeout: 3 * SOON }, async () => {
+  const key = 'report\u202efdp.exe';
+  for (let turn = 0; turn < 40; turn += 1) await ask(served, '/lock/acquire', { key, uuid: 'x', retryAttempts: 0 });
+  const { page, close } = await open();
+  await seen(page, 'the key', () => document.querySelector('#keys').textContent.includes('report\\u202efdp.exe'));
+  assert.ok(!(await text(page, 'main')).includes('\u202e'));
+  await close();
+});
+
 for (const [scheme, viewport, name] of [
   ['dark', DESKTOP, 'desktop-dark'], ['light', DESKTOP, 'desktop-light'], ['light', PHONE, 'phone'],
 ]) {

@@ -229,3 +229,18 @@ async fn the_documented_defaults_are_used() {
     }
     assert_eq!(compared, 5, "{taken}");
 }
+
+#[tokio::test]
+async fn the_examples_of_the_web_page_work() {
+    let proxy = Local::start(&[]).await;
+    let client = proxy.client();
+    let page = client.get("/docs").await;
+    assert_eq!((page.status, page.header("content-type")), (200, Some("text/html; charset=utf-8")));
+    assert!(page.header("content-security-policy").unwrap().starts_with("default-src 'none'"));
+    for route in ["acquire", "extend", "status", "release"] {
+        let path = format!("/lock/{route}");
+        let (_, rest) = page.text.split_once(&format!("{path} --json '")).unwrap();
+        let answer = client.post(&path, rest.split_once('\'').unwrap().0.to_owned()).await;
+        assert_eq!((answer.status, answer.json.get("warnings")), (200, None), "{answer:?}");
+    }
+}

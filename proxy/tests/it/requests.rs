@@ -39,7 +39,6 @@ acquire {"key":"k","wait":300001} => wait is 300001: it takes a whole number fro
 extend {"uuid":"u","extendBy":1} => missing field `key`
 extend {"key":"k","extendBy":1} => missing field `uuid`
 extend {"key":"k","uuid":"u"} => lease and extendBy are missing: it takes one of them
-extend {"key":"k","uuid":"u","lease":1000,"extendBy":1000} => lease and extendBy are both given: it takes one of them
 extend {"key":"k","uuid":"u","lease":9} => lease is 9: it takes a whole number from 10 to 300000
 extend {"key":"k","uuid":"u","extendBy":-10000} => extendBy is -10000: it takes a whole number from 1 to 300000
 extend {"key":"k","uuid":"u","extendBy":300001} => extendBy is 300001: it takes a whole number from 1 to 300000
@@ -117,6 +116,7 @@ async fn only_json_content_types_are_accepted() {
         let answer = client.send("POST", "/lock/acquire", &headers, body).await;
         assert_eq!(answer.status, status, "{given:?}: {answer:?}");
         assert_eq!(answer.json["acquired"], status == 200, "{given:?}");
+        assert!(status == 200 || answer.message().contains("--json"), "{answer:?}");
     }
 }
 

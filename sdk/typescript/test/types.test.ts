@@ -30,6 +30,8 @@ type Request<P extends Path> = paths[P]["post"]["requestBody"]["content"]["appli
 type Response<P extends Path> = paths[P]["post"]["responses"][200]["content"]["application/json"];
 // The note is sent as part of the uuid.
 type Sent<T> = { [K in keyof T as Exclude<K, "signal" | "note">]-?: Exclude<T[K], undefined> };
+// The client warns of unknown options itself, and does not send them.
+type Received<P extends Path> = Exclude<keyof Response<P>, "warnings">;
 type Fields<T> = T extends unknown ? keyof T : never;
 isTrue<Sent<AcquireOptions> extends Required<Request<"/lock/acquire">> ? true : false>();
 isTrue<Sent<ExtendOptions> extends Required<Request<"/lock/extend">> ? true : false>();
@@ -43,10 +45,10 @@ isTrue<AcquireResponse extends Response<"/lock/acquire"> ? true : false>();
 isTrue<ExtendResponse extends Response<"/lock/extend"> ? true : false>();
 isTrue<ReleaseResponse extends Response<"/lock/release"> ? true : false>();
 isTrue<StatusResponse extends Response<"/lock/status"> ? true : false>();
-isTrue<Same<Fields<AcquireResponse>, keyof Response<"/lock/acquire">>>();
-isTrue<Same<Fields<ExtendResponse>, keyof Response<"/lock/extend">>>();
-isTrue<Same<Fields<ReleaseResponse>, keyof Response<"/lock/release">>>();
-isTrue<Same<Fields<StatusResponse>, keyof Response<"/lock/status">>>();
+isTrue<Same<Fields<AcquireResponse>, Received<"/lock/acquire">>>();
+isTrue<Same<Fields<ExtendResponse>, Received<"/lock/extend">>>();
+isTrue<Same<Fields<ReleaseResponse>, Received<"/lock/release">>>();
+isTrue<Same<Fields<StatusResponse>, Received<"/lock/status">>>();
 
 declare const everlock: Everlock;
 declare const maybe: boolean;

@@ -13,7 +13,8 @@ async fn get_and_head_probes_work() {
     let answer = client.get("/healthz").await;
     assert_eq!((answer.status, answer.text.as_str()), (200, r#"{"status":"ok"}"#));
     let answer = client.get("/readyz?verbose").await;
-    assert_eq!((answer.status, answer.text.as_str()), (200, r#"{"ready":true}"#));
+    let ready = json!({"ready": true, "status": "ready", "quorum": 3});
+    assert_eq!((answer.status, answer.json), (200, ready));
     let answer = client.send("HEAD", "/readyz", &[], "").await;
     assert_eq!((answer.status, answer.text.as_str()), (200, ""));
 }
@@ -32,6 +33,7 @@ async fn only_operators_see_the_nodes() {
     proxy.client().until_ready(503).await;
     let verdict = json!({
         "ready": false, "code": "unavailable", "message": "no quorum of nodes can grant locks",
+        "status": "no quorum of nodes votes", "quorum": 2,
     });
     // Health checks on the admin listener need no token, so they don't show the nodes either.
     for client in [proxy.client(), admin.clone()] {

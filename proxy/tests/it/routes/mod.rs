@@ -1,4 +1,4 @@
-//! One file for each route, and one for the kinds of locks.
+//! One file for each route, one for the kinds of locks, and one for warnings.
 
 mod acquire;
 mod extend;
@@ -6,3 +6,4 @@ mod health;
 mod kinds;
 mod release;
 mod status;
+mod warnings;

@@ -14,7 +14,7 @@ use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::TokioIo;
 use opentelemetry_proto::tonic::collector::trace::v1::{
-    ExportTraceServiceRequest, ExportTraceServiceResponse,
+    ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value};
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
@@ -33,6 +33,8 @@ use crate::support::SOON;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Manner {
     Takes,
+    /// Takes all spans of a batch but one.
+    RejectsOne,
     Refuses(u16),
     NeverAnswers,
 }
@@ -192,7 +194,7 @@ async fn answer(state: &State, request: Request<Incoming>) -> Response<Full<Byte
         Manner::Refuses(status) => {
             Response::builder().status(status).body(Full::default()).unwrap()
         }
-        Manner::Takes => {
+        Manner::Takes | Manner::RejectsOne => {
             let mut received = state.received.lock().unwrap();
             received.bytes.extend_from_slice(&body);
             if !head.headers.contains_key("content-encoding") {
@@ -200,7 +202,9 @@ async fn answer(state: &State, request: Request<Incoming>) -> Response<Full<Byte
                 received.spans.extend(spans(export));
             }
             received.heads.push((head.uri.to_string(), head.headers));
-            let answer = ExportTraceServiceResponse::default();
+            let rejected = ExportTracePartialSuccess { rejected_spans: 1, ..Default::default() };
+            let partial_success = (manner == Manner::RejectsOne).then_some(rejected);
+            let answer = ExportTraceServiceResponse { partial_success };
             Response::new(Full::new(answer.encode_to_vec().into()))
         }
     }

@@ -1,6 +1,7 @@
 //! Hazard: traces that are wrong, contain secrets or delay requests.
 
 mod collector;
+mod counts;
 mod outage;
 mod settings;
 

@@ -1,6 +1,7 @@
 // The console: requests the state of the proxy every two seconds, and shows it.
 //
-// Names come from clients. They are added as text nodes, never as HTML.
+// Names come from clients. They are added as text nodes, never as HTML, and without the characters that
+// would reorder or hide text.
 
 const INTERVAL = 2_000;
 const TIMEOUT = 5_000;
@@ -9,10 +10,13 @@ const TOKEN = 'everlock-admin-token';
 const byId = (id) => document.getElementById(id);
 const pause = (ms) => new Promise((done) => { setTimeout(done, ms); });
 
+const SPECIAL = /[\p{Cc}\p{Bidi_Control}\u2028\u2029\u206a-\u206f]/gu;
+const printable = (text) => text.replace(SPECIAL, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`);
+
 function element(name, attributes, ...children) {
   const made = document.createElement(name);
   for (const [attribute, value] of Object.entries(attributes)) made.setAttribute(attribute, value);
-  made.append(...children);
+  made.append(...children.map((child) => (typeof child === 'string' ? printable(child) : child)));
   return made;
 }
 

@@ -1,0 +1,183 @@
+//! The requests and responses of `/lock/extend` and `/lock/release`.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use everlock::config::MIN_LEASE;
+use everlock::protocol::NewLease;
+use everlock::{LockRef, MAX_OWNER_BYTES, OwnerId, Resource};
+use serde::{Deserialize, Serialize};
+use serde_json::Number;
+use utoipa::ToSchema;
+
+use super::{MAX_KEY_BYTES, check_also, check_length, check_permits, integer};
+use crate::millis::millis;
+use crate::problem::{Code, Problem};
+
+/// A request to extend a lock. Either `lease` or `extendBy` is required.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(example = json!({
+    "key": "orders:42", "lease": 30_000, "uuid": "0192f0c1-7a52-7cc4-9d0e-3f5a2b1c4d5e",
+}))]
+pub(crate) struct ExtendRequest {
+    /// The resource to lock: any text of 1 to 512 bytes of UTF-8.
+    #[schema(min_length = 1, max_length = 512)]
+    key: String,
+    /// The uuid with which the lock was acquired: 1 to 128 bytes of UTF-8.
+    #[schema(min_length = 1, max_length = 128)]
+    uuid: String,
+    /// Milliseconds for which the lock lasts from now, at least. The request can be repeated. A
+    /// deployment may have a lower maximum.
+    #[schema(value_type = Option<u64>, minimum = 10, maximum = 43_200_000)]
+    lease: Option<Number>,
+    /// Milliseconds that are added to the lock's current expiry. A repeated request adds them again.
+    /// `lease` is then ignored. A deployment may have a lower maximum.
+    #[schema(value_type = Option<u64>, minimum = 1, maximum = 43_200_000)]
+    extend_by: Option<Number>,
+    /// Whether errors of the lock operation (404, 409, 503) have status 200.
+    #[schema(default = false)]
+    soft_fail: Option<bool>,
+    /// `also` of the acquire.
+    #[schema(max_items = 99)]
+    also: Option<Vec<String>>,
+    /// `config.permits` in the response to the acquire.
+    #[schema(value_type = Option<u64>, minimum = 1, maximum = 100)]
+    permits: Option<Number>,
+    /// `shared` of the acquire.
+    #[schema(default = false)]
+    shared: Option<bool>,
+}
+
+/// A request to release a lock.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(example = json!({
+    "key": "orders:42", "uuid": "0192f0c1-7a52-7cc4-9d0e-3f5a2b1c4d5e",
+}))]
+pub(crate) struct ReleaseRequest {
+    /// The resource to lock: any text of 1 to 512 bytes of UTF-8.
+    #[schema(min_length = 1, max_length = 512)]
+    key: String,
+    /// The uuid with which the lock was acquired: 1 to 128 bytes of UTF-8.
+    #[schema(min_length = 1, max_length = 128)]
+    uuid: String,
+    /// Whether errors of the lock operation (404, 409, 503) have status 200.
+    #[schema(default = false)]
+    soft_fail: Option<bool>,
+    /// `also` of the acquire.
+    #[schema(max_items = 99)]
+    also: Option<Vec<String>>,
+    /// `config.permits` in the response to the acquire.
+    #[schema(value_type = Option<u64>, minimum = 1, maximum = 100)]
+    permits: Option<Number>,
+    /// `shared` of the acquire.
+    #[schema(default = false)]
+    shared: Option<bool>,
+}
+
+/// The lock to extend or release. Its fields are within their bounds.
+#[derive(Debug)]
+pub(crate) struct Held {
+    pub(crate) key: String,
+    pub(crate) also: Vec<String>,
+    pub(crate) permits: Option<u32>,
+    pub(crate) owner: OwnerId,
+    pub(crate) soft_fail: bool,
+}
+
+impl ExtendRequest {
+    /// Checks the request against the bounds of its fields. Also returns the new lease.
+    pub(crate) fn check(self, max_lease: Duration) -> Result<(Held, NewLease), Problem> {
+        let most = millis(max_lease);
+        // `extendBy` wins, since clients add it to the `config` of an acquire, which has a `lease`.
+        let lease = if let Some(by) = integer("extendBy", self.extend_by, 1..=most)? {
+            NewLease::LongerBy(Duration::from_millis(by))
+        } else if let Some(lease) = integer("lease", self.lease, millis(MIN_LEASE)..=most)? {
+            NewLease::AtLeast(Duration::from_millis(lease))
+        } else {
+            return Err(Problem::invalid("lease and extendBy are missing: it takes one of them"));
+        };
+        let held = ReleaseRequest {
+            key: self.key,
+            uuid: self.uuid,
+            soft_fail: self.soft_fail,
+            also: self.also,
+            permits: self.permits,
+            shared: self.shared,
+        };
+        Ok((held.check()?, lease))
+    }
+}
+
+impl ReleaseRequest {
+    /// Checks the request against the bounds of its fields.
+    pub(crate) fn check(self) -> Result<Held, Problem> {
+        check_length("key", &self.key, MAX_KEY_BYTES)?;
+        check_length("uuid", &self.uuid, MAX_OWNER_BYTES)?;
+        let also = check_also(self.also)?;
+        let permits = check_permits(self.permits, self.shared)?;
+        if permits.is_some() && !also.is_empty() {
+            return Err(Problem::invalid("permits can't be combined with also"));
+        }
+        Ok(Held {
+            key: self.key,
+            also,
+            permits,
+            owner: OwnerId::new(self.uuid).expect("its length was checked"),
+            soft_fail: self.soft_fail.unwrap_or(false),
+        })
+    }
+}
+
+impl Held {
+    /// The lock for the library. `resource` translates keys to names.
+    pub(crate) fn holding(&self, resource: impl Fn(&str) -> Resource) -> LockRef {
+        let held = LockRef::from((&resource(&self.key), &self.owner));
+        let held = match self.permits {
+            Some(permits) => held.permits(permits),
+            None => held,
+        };
+        held.also(self.also.iter().map(|key| resource(key)))
+    }
+}
+
+/// The response to an extension; `extended` says whether the lock is held for longer.
+#[derive(Debug, Default, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ExtendResponse {
+    pub(crate) extended: bool,
+    /// Why the lock was not extended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) code: Option<Code>,
+    /// The reason as a sentence; null on success.
+    #[schema(required)]
+    pub(crate) message: Option<Cow<'static, str>>,
+    /// On success: milliseconds for which the lock is valid, counted from the response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) validity: Option<u64>,
+    /// With `held_by_another`: milliseconds until that lease ends unless it is renewed, if known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) retry_after: Option<u64>,
+}
+
+/// The response to a release; `released` says whether the lock was released.
+#[derive(Debug, Default, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ReleaseResponse {
+    pub(crate) released: bool,
+    /// Why the lock was not released.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) code: Option<Code>,
+    /// The reason as a sentence; null on success.
+    #[schema(required)]
+    pub(crate) message: Option<Cow<'static, str>>,
+    /// With `held_by_another`: milliseconds until that lease ends unless it is renewed, if known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) retry_after: Option<u64>,
+}
