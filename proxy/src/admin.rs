@@ -8,6 +8,8 @@
 //! then send requests to it, under a host name that resolves to this address (DNS rebinding). So on
 //! loopback the host must be `localhost` or an IP address.
 
+mod advice;
+
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -66,6 +68,7 @@ pub struct AdminState {
     listen: SocketAddr,
     token: Option<String>,
     settings: Vec<ShownSetting>,
+    drift_factor: f64,
 }
 
 impl AdminState {
@@ -76,6 +79,7 @@ impl AdminState {
             listen: settings.admin_listen?,
             token: settings.admin_token.clone(),
             settings: settings.shown.clone(),
+            drift_factor: settings.client.drift_factor,
         })
     }
 
@@ -115,7 +119,9 @@ impl AdminState {
                 Answer::json(StatusCode::OK, &about)
             }
             "/config" => Answer::json(StatusCode::OK, &self.settings),
-            "/insights" => Answer::json(StatusCode::OK, &app.insights.report()),
+            "/insights" => {
+                Answer::json(StatusCode::OK, &advice::response(&app.insights, self.drift_factor))
+            }
             _ => return Err(Problem::no_such_path()),
         };
         if ![Method::GET, Method::HEAD].contains(&parts.method) {

@@ -210,6 +210,9 @@ pub(crate) struct ApiKeyResponse {
 #[derive(Serialize, ToSchema)]
 pub(crate) struct UsageResponse<'a> {
     pub(crate) identity: &'a str,
+    /// The period of the allowance: a month in UTC, such as `2026-11`, or `total`. Null if usage is not counted.
+    #[schema(required)]
+    pub(crate) period: Option<String>,
     /// Lock acquisition attempts; null if usage is not counted.
     #[schema(required)]
     pub(crate) attempts: Option<u64>,

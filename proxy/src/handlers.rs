@@ -14,6 +14,7 @@ use crate::api::{
 };
 use crate::app::App;
 use crate::identity::Caller;
+use crate::insights::Outcome;
 use crate::millis::{millis, millis_up};
 use crate::problem::{Answer, Code, Handled, Problem};
 use crate::telemetry;
@@ -22,6 +23,14 @@ use crate::telemetry;
 pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -> Handled {
     let (held, lease) = request.check(caller.max_lease(app.max_lease()))?;
     let extended = linked::extend(app, caller, &held, lease).await;
+    let (identity, owner) = (caller.identity.as_str(), held.owner.as_str());
+    match &extended {
+        Ok(_) => app.insights.extended(identity, &held.key),
+        Err(Error::NotHeld { .. } | Error::HeldByAnother { .. } | Error::Lost) => {
+            app.insights.late_extension(identity, &held.key, owner);
+        }
+        Err(_) => {}
+    }
     let extension = extended.map_err(|error| failure("extend", &error, held.soft_fail))?;
     let valid_from = SystemClock.now();
     let body = ExtendResponse {
@@ -38,14 +47,13 @@ pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -
 pub(crate) async fn release(app: &App, caller: &Caller, request: ReleaseRequest) -> Handled {
     let held = request.check()?;
     let released = linked::release(app, caller, &held).await;
-    let held_for = match &released {
-        Ok(released) => released.held_for.map(Some),
-        Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Some(None),
-        Err(_) => None,
-    };
-    if let Some(held_for) = held_for {
-        let identity = caller.identity.as_str();
-        app.insights.released(identity, &held.key, held_for);
+    let (identity, owner) = (caller.identity.as_str(), held.owner.as_str());
+    match &released {
+        Ok(released) => app.insights.released(identity, &held.key, owner, released.held_for),
+        Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => {
+            app.insights.late_release(identity, &held.key, owner);
+        }
+        Err(_) => {}
     }
     released.map_err(|error| failure("release", &error, held.soft_fail))?;
     let body = ReleaseResponse { released: true, ..ReleaseResponse::default() };
@@ -80,6 +88,7 @@ pub(crate) async fn usage(app: &App, caller: &Caller) -> Handled {
     let left = |allowance: u64| allowance.saturating_sub(attempts.unwrap_or(0));
     let body = UsageResponse {
         identity: caller.identity.as_str(),
+        period: licence.map(|licence| licence.period_name()),
         remaining: allowance.map(left),
         attempts,
         allowance,
@@ -144,7 +153,8 @@ pub(crate) async fn acquire(
     let _metered = app.authenticator.meter(caller, attempts).await?;
     let options = options.count_attempts(attempts.clone());
     let (who, key) = (caller.identity.as_str(), &config.key);
-    let mut pending = app.insights.begin_acquire(who, key, config.lease, attempts);
+    let mut pending =
+        app.insights.begin_acquire(who, key, &config.uuid, config.setting(), attempts);
     let acquiring = linked::acquire(app, caller, &config, options);
     let acquired = tokio::select! {
         biased;
@@ -152,11 +162,12 @@ pub(crate) async fn acquire(
         () = app.draining.cancelled() => return Ok(failed(config, attempts.made(), &draining, None)),
     };
     if let Some(pending) = &mut pending {
-        match &acquired {
-            Ok(_) => pending.samples.acquired = 1,
-            Err(Error::Contended { .. } | Error::QueueFull { .. }) => pending.samples.contended = 1,
-            Err(_) => {}
-        }
+        pending.outcome = match &acquired {
+            Ok(_) => Outcome::Acquired,
+            Err(Error::Contended { .. } | Error::QueueFull { .. }) => Outcome::Contended,
+            Err(Error::Unavailable { .. }) => Outcome::Unavailable,
+            Err(_) => Outcome::Cancelled,
+        };
     }
     match acquired {
         Ok(grant) => {

@@ -17,7 +17,7 @@
 //! 10. `telemetry`
 //! 11. `metrics`, `identity`
 //! 12. `insights`
-//! 13. `problem`
+//! 13. `advisor`, `problem`
 //! 14. `connections`, `http_client`
 //! 15. `config`, `millis`
 //! 16. `printable`
@@ -28,6 +28,7 @@
 //! not a lock.
 
 pub mod admin;
+mod advisor;
 mod api;
 mod app;
 mod body;

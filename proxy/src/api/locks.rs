@@ -14,6 +14,7 @@ use serde_json::Number;
 use utoipa::ToSchema;
 
 use super::{MAX_KEY_BYTES, check_also, check_length, check_permits, integer};
+use crate::advisor::Setting;
 use crate::millis::millis;
 use crate::problem::{Code, Problem};
 
@@ -158,7 +159,7 @@ pub(crate) struct Config {
     /// In milliseconds.
     retry_delay: u64,
     /// The lock's owner, needed to extend and release it.
-    uuid: String,
+    pub(crate) uuid: String,
     /// In milliseconds.
     retry_jitter: u64,
     pub(crate) fifo: bool,
@@ -179,6 +180,19 @@ pub(crate) struct Config {
 }
 
 impl Config {
+    /// The options for the advisor. `wait` counts as the number of retries that fit into it.
+    pub(crate) fn setting(&self) -> Setting {
+        let step = (self.retry_delay + self.retry_jitter).max(millis(SHORTEST_DELAY));
+        let within_wait = self.wait.map(|wait| wait.div_ceil(step));
+        Setting {
+            lease_ms: self.lease,
+            delay_ms: self.retry_delay,
+            jitter_ms: self.retry_jitter,
+            retries: within_wait.into_iter().chain(self.retry_attempts).min().unwrap_or(0),
+            fifo: self.fifo,
+        }
+    }
+
     /// The longest time that the request waits for the lock.
     pub(crate) fn longest_wait(&self) -> Duration {
         let step = (self.retry_delay + self.retry_jitter).max(millis(SHORTEST_DELAY));

@@ -1,23 +1,38 @@
-//! `everlock tune`: reads `/insights` of the admin listener, and changes no settings.
+//! `everlock tune`: advises settings from `/insights` of the admin listener, or from a copy of it in a file.
+//!
+//! It changes no settings. The advice for groups of keys is computed here, for the goals in the arguments.
 
-use std::path::PathBuf;
+mod text;
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
 use hyper::{Method, StatusCode};
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::http::{client, with_token};
 use super::output::{Failure, JsonArg, Result, is_json};
+use crate::advisor::{DEFAULT_FAILURE, Goals, Group, Samples, advise};
 use crate::config::{self, ADMIN_TOKEN_ENV};
 use crate::insights::BusyKey;
-use crate::printable;
+use crate::millis::millis_up;
 
 /// Time for the proxy's response.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Far more than the samples of all groups.
+const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
+const PATH: &str = "/insights";
 
 #[derive(Args)]
 pub(super) struct TuneArgs {
+    /// Read this file instead of a proxy: a copy of /insights, or the samples of one group. - is standard input
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
     /// Admin listener of a running proxy
     #[arg(long, value_name = "URL", env = "EVERLOCK_ADMIN_URL")]
     #[arg(default_value = "http://127.0.0.1:9090")]
@@ -25,49 +40,120 @@ pub(super) struct TuneArgs {
     /// File with the token of the admin listener. Can be given in EVERLOCK_ADMIN_TOKEN instead
     #[arg(long, value_name = "FILE", env = "EVERLOCK_ADMIN_TOKEN_FILE")]
     admin_token_file: Option<PathBuf>,
+    /// Show only the keys and groups whose name or identity contains this text
+    #[arg(long, value_name = "TEXT")]
+    group: Option<String>,
+    /// Share of the acquires that may give up because the lock is held, such as 0.01 or 1%
+    #[arg(long, value_name = "SHARE", value_parser = share, default_value_t = DEFAULT_FAILURE)]
+    failure: f64,
+    /// Timeout of the clients' function or load balancer. Warns if their retries take longer
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    timeout: Option<Duration>,
     #[command(flatten)]
     json: JsonArg,
 }
 
+/// The parts of `/insights` that are shown. A proxy of an earlier release has only one of the two lists.
+#[derive(Deserialize)]
+struct Report {
+    keys: Option<Vec<BusyKey>>,
+    #[serde(default)]
+    groups: Vec<Group>,
+}
+
 impl TuneArgs {
     pub(super) async fn run(self) -> Result<ExitCode> {
+        let (mut json, mut report) = match &self.file {
+            Some(file) => read(file).map_err(|problem| {
+                Failure::new("invalid_file", format!("{}: {problem}", file.display()))
+            })?,
+            None => self.fetch().await?,
+        };
+        let wanted = self.group.as_deref().unwrap_or_default();
+        let is_wanted =
+            |name: &str, identity: &str| name.contains(wanted) || identity.contains(wanted);
+        report.groups.retain(|group| is_wanted(&group.name, &group.identity));
+        let goals = Goals { failure: self.failure, timeout_ms: self.timeout.map(millis_up) };
+        for group in &mut report.groups {
+            group.advice = advise(&group.samples, &goals);
+        }
+        json["groups"] = json!(report.groups);
+        if let Some(keys) = &mut report.keys {
+            keys.retain(|busy| is_wanted(&busy.key, &busy.identity));
+            json["keys"] = json!(keys);
+        }
+        if is_json() {
+            println!("{json}");
+        } else {
+            println!("{}", text::lines(&report).join("\n"));
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    async fn fetch(&self) -> Result<(Value, Report)> {
         let (flag, file) = ("admin-token-file", self.admin_token_file.as_ref());
         let token = config::command_secret(flag, file, ADMIN_TOKEN_ENV)?;
-        let token = token.map(|token| config::text::trim(&token).to_owned());
-        let server = with_token(client("url", &self.url, None)?, token, "the admin token");
-        let response = server.request(Method::GET, "/insights", None, TIMEOUT);
-        let response = response.await?;
+        let token = token.map(|token| token.trim().to_owned());
+        let url = self.url.trim_end_matches('/');
+        let url = url.strip_suffix(PATH).unwrap_or(url);
+        let server = with_token(client("url", url, None)?, token, "the admin token");
+        let response = server.request(Method::GET, PATH, None, TIMEOUT).await?;
         let url = &server.url;
         if response.status == StatusCode::UNAUTHORIZED {
             let message = format!("{url} needs the admin token: --{flag} or {ADMIN_TOKEN_ENV}");
             return Err(Failure::new("unauthenticated", message));
         }
-        let report = response.json();
-        let keys: Vec<BusyKey> = serde_json::from_value(report["keys"].clone()).map_err(|_| {
+        let json = response.json();
+        let report = Report::deserialize(&json).ok().filter(|_| is_report(&json));
+        let report = report.ok_or_else(|| {
             let status = response.status.as_u16();
             let question = "is it the admin listener (--admin-listen)?";
             let message = format!("unexpected response from {url}: status {status}; {question}");
             Failure::new("unexpected_response", message)
         })?;
-        if is_json() {
-            println!("{report}");
-            return Ok(ExitCode::SUCCESS);
-        }
-        for busy in &keys {
-            let key = printable::line(&busy.key);
-            let (identity, samples) = (&busy.identity, &busy.samples);
-            let (acquires, attempts) = (samples.acquires, samples.attempts);
-            println!("{key} of {identity}: {acquires} acquires, {attempts} attempts");
-            let Some(options) = busy.suggestion else {
-                println!("  too few holds for a suggestion");
-                continue;
-            };
-            let times = [options.lease_ms, options.retry_delay_ms];
-            let [lease, delay] = times.map(|time| config::shown(Duration::from_millis(time)));
-            println!("  suggested: lease {lease}, retry delay {delay}");
-        }
-        let count = keys.len();
-        println!("The proxy has recorded {count} keys, and only its own requests.");
-        Ok(ExitCode::SUCCESS)
+        Ok((json, report))
     }
+}
+
+/// Whether this is a whole report. In the samples of one group, `keys` is a number.
+fn is_report(json: &Value) -> bool {
+    json.get("groups").is_some() || json["keys"].is_array()
+}
+
+fn read(file: &Path) -> Result<(Value, Report), String> {
+    let unreadable = |error: io::Error| format!("it can't be read: {error}");
+    let source: Box<dyn Read> = if file == Path::new("-") {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(file).map_err(unreadable)?)
+    };
+    let mut bytes = Vec::new();
+    source.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(format!("it has more than {MAX_FILE_BYTES} bytes"));
+    }
+    parse(&config::text::decode(&bytes)?)
+        .map_err(|problem| format!("it is not a copy of {PATH} of the admin listener: {problem}"))
+}
+
+fn parse(text: &str) -> Result<(Value, Report), String> {
+    let mut json: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    if !is_report(&json) {
+        let known = json!(Samples::default());
+        let names = json.as_object().ok_or("it is not a JSON object")?;
+        if !names.is_empty() && names.keys().all(|name| known.get(name).is_none()) {
+            return Err("it has no groups, keys or samples".to_owned());
+        }
+        json = json!({"scope": "", "version": "", "groupsForgotten": 0, "groups": [{"samples": json}]});
+    }
+    let report = serde_path_to_error::deserialize(&json).map_err(|error| error.to_string())?;
+    Ok((json, report))
+}
+
+fn share(text: &str) -> Result<f64, String> {
+    let (number, unit) = text.strip_suffix('%').map_or((text, 1.0), |number| (number, 100.0));
+    let share = number.trim().parse::<f64>().map(|number| number / unit);
+    let share = share.ok().filter(|share| *share > 0.0 && *share < 1.0);
+    share
+        .ok_or_else(|| "it takes a number between 0 and 1, or a percentage such as 0.1%".to_owned())
 }

@@ -16,7 +16,7 @@ const LAYERS: &[&[&str]] = &[
     &["telemetry"],
     &["metrics", "identity"],
     &["insights"],
-    &["problem"],
+    &["advisor", "problem"],
     &["connections", "http_client"],
     &["config", "millis"],
     &["printable"],

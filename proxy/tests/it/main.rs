@@ -33,5 +33,6 @@ mod shutdown;
 mod support;
 mod tls;
 mod traces;
+mod tune;
 mod unix_socket;
 mod variables;

@@ -52,7 +52,7 @@ async fn tune_reads_a_running_proxy_with_the_token() {
     let (status, output) = run(&["tune", "--url", &url], &[]).await;
     assert!(status.success(), "{output}");
     for part in [
-        "order? of anonymous: 100 acquires",
+        r"order\u0007 of anonymous: 100 acquires",
         "suggested: lease 1s, retry delay ",
         "only its own requests",
     ] {

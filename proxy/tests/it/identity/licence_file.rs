@@ -149,6 +149,7 @@ async fn an_allowance_is_shared_by_all_proxies_and_renewed_each_month() {
             assert_eq!(here.try_acquire(key, "u").await.status, status, "{licence}");
         }
         assert!(eventually(SOON, || async { usage(&there).await["attempts"] == 3 }).await);
+        assert_eq!(usage(&there).await["period"], period);
         assert_eq!(there.try_acquire("c", "u").await.code(), "allowance_used");
         assert_eq!(nodes[0].ttl_ms(&record(licence, period)) > 0, period != "total");
     }

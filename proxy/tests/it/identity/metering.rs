@@ -99,8 +99,7 @@ async fn attempts_are_metered_over_two_proxies() {
     assert_eq!(two.post("/lock/acquire", &json!({"key": ""})).await.status, 400);
 
     // The proxies exchange their counts within two seconds.
-    let expected =
-        json!({"identity": CUSTOMER, "attempts": 5, "allowance": 1000, "remaining": 995});
+    let expected = json!({"identity": CUSTOMER, "period": "total", "attempts": 5, "allowance": 1000, "remaining": 995});
     for holder in [&one, &two] {
         let known = eventually(SOON, || async { usage(holder).await == expected });
         assert!(known.await, "{}", usage(holder).await);

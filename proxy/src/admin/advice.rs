@@ -1,0 +1,78 @@
+//! `GET /insights`: the load, the busiest keys, and the advice for groups of keys.
+
+use everlock::protocol::DEFAULT_DRIFT_MARGIN;
+use serde::Serialize;
+
+use crate::advisor::{Goals, Group, advise};
+use crate::insights::{Insights, Report};
+use crate::millis::millis;
+
+/// `everlock tune` of every release reads a response of this size. The least busy groups are left out of a
+/// larger one.
+const MAX_BYTES: usize = 250 * 1024;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Response {
+    #[serde(flatten)]
+    report: Report,
+    scope: &'static str,
+    /// How often a group had to make room for a busier one.
+    groups_forgotten: u64,
+    groups: Vec<Group>,
+}
+
+/// The response; `None` if nothing is recorded.
+pub(super) fn response(insights: &Insights, drift_factor: f64) -> Option<Response> {
+    let (groups, groups_forgotten) = insights.groups()?;
+    let (report, scope) = (insights.report()?, "this replica only");
+    let mut response = Response { report, scope, groups_forgotten, groups: Vec::new() };
+    let mut bytes = size(&response);
+    for mut group in groups {
+        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is below 1")]
+        let drift_ppm = (drift_factor * 1e6).round() as u64;
+        group.samples.drift_ppm = drift_ppm;
+        group.samples.drift_margin_ms = millis(DEFAULT_DRIFT_MARGIN);
+        group.advice = advise(&group.samples, &Goals::default());
+        bytes += size(&group) + 1;
+        if bytes <= MAX_BYTES {
+            response.groups.push(group);
+        } else {
+            response.groups_forgotten += 1;
+        }
+    }
+    Some(response)
+}
+
+fn size(value: &impl Serialize) -> usize {
+    serde_json::to_vec(value).map_or(0, |json| json.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use everlock::AttemptCounter;
+
+    use super::*;
+    use crate::advisor::Setting;
+
+    #[test]
+    fn the_least_busy_groups_are_left_out_of_a_large_response() {
+        let (insights, attempts) = (Insights::on(), AttemptCounter::default());
+        for length in 1..=64 {
+            let key = "k".repeat(length);
+            for _ in 0..length {
+                drop(insights.begin_acquire("a", &key, "u", Setting::default(), &attempts));
+            }
+            for step in 0..400 {
+                let held = Duration::from_millis(50).mul_f64(1.025_f64.powi(step));
+                insights.released("a", &key, "u", Some(held));
+            }
+        }
+        let response = response(&insights, 0.01).unwrap();
+        assert!(size(&response) <= MAX_BYTES + 1 && response.groups_forgotten > 0);
+        assert_eq!(response.groups.len() as u64 + response.groups_forgotten, 64);
+        assert!(response.groups[0].name.len() > 55);
+    }
+}

@@ -1,0 +1,288 @@
+//! Records the samples of the busiest groups of keys, for the advisor.
+//!
+//! The samples of a group are those of the current period and of the previous one. The time is an argument of
+//! each function.
+
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher as _, RandomState};
+use std::time::Duration;
+
+use everlock::clock::Moment;
+
+use super::busiest::Busiest;
+use super::group_name::group_name;
+use super::{EndedAcquire, KEY_PERIOD, MAX_KEYS, Name, Outcome};
+use crate::advisor::{Group, Histogram, Samples, Used};
+use crate::millis::millis_up;
+
+/// The keys of a group whose hold times are kept apart. Only the busiest one is reported.
+const MAX_TIMED_KEYS: usize = 16;
+/// The keys of a group that are counted.
+const MAX_COUNTED_KEYS: usize = 256;
+/// The locks that are remembered until their release.
+const MAX_GRANTS: usize = 16_384;
+/// If there is no room, older grants are forgotten.
+const GRANT_LIFETIME: Duration = Duration::from_mins(10);
+/// The shortest time between two searches for old grants.
+const SWEEP_EVERY: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct Groups {
+    pub(super) busiest: Busiest<Name, Periods>,
+    /// The time and the lease of each lock that was acquired here, by the hash of name and owner. A release
+    /// that finds no lock is late only if it is in here; otherwise it may be a repeated one.
+    grants: HashMap<u64, (Moment, Duration)>,
+    swept: Option<Moment>,
+    hasher: RandomState,
+}
+
+#[derive(Debug)]
+pub(super) struct Periods {
+    /// The start of the previous period, or of the current one if there is no other.
+    since: Moment,
+    current_since: Moment,
+    current: Period,
+    previous: Period,
+}
+
+#[derive(Debug)]
+struct Period {
+    samples: Samples,
+    /// The durations of acquires that found the lock free.
+    round_trips: Histogram,
+    held: Duration,
+    /// Microseconds, by the hash of the key.
+    held_by_key: Busiest<u64, ()>,
+    keys: HashSet<u64>,
+}
+
+impl Groups {
+    pub(super) fn new() -> Self {
+        Self {
+            busiest: Busiest::new(MAX_KEYS),
+            grants: HashMap::new(),
+            swept: None,
+            hasher: RandomState::new(),
+        }
+    }
+
+    /// The hash by which the lock of an owner is remembered.
+    pub(super) fn grant_id(&self, name: &Name, owner: &str) -> u64 {
+        self.hasher.hash_one((name, owner))
+    }
+
+    pub(super) fn acquire_ended(&mut self, name: &Name, end: &EndedAcquire, now: Moment) {
+        let periods = self.busiest.count(&group_of(name), 1, || Periods::new(now - end.took));
+        periods.current(now).acquire_ended(self.hasher.hash_one(name), end);
+        if end.outcome != Outcome::Acquired {
+            return;
+        }
+        let may_sweep = self.swept.is_none_or(|last| now.saturating_since(last) >= SWEEP_EVERY);
+        if self.grants.len() >= MAX_GRANTS && may_sweep {
+            self.grants.retain(|_, (since, _)| now.saturating_since(*since) < GRANT_LIFETIME);
+            self.swept = Some(now);
+        }
+        if self.grants.len() < MAX_GRANTS {
+            self.grants.insert(end.grant_id, (now, Duration::from_millis(end.setting.lease_ms)));
+        }
+    }
+
+    pub(super) fn extended(&mut self, name: &Name, now: Moment) {
+        if let Some(periods) = self.busiest.get(&group_of(name)) {
+            periods.current(now).samples.extensions += 1;
+        }
+    }
+
+    /// Records a release, and for how long the lock was held if that is known.
+    pub(super) fn released(
+        &mut self,
+        name: &Name,
+        owner: &str,
+        held: Option<Duration>,
+        now: Moment,
+    ) {
+        self.grants.remove(&self.grant_id(name, owner));
+        if let (Some(held), Some(periods)) = (held, self.busiest.get(&group_of(name))) {
+            let period = periods.current(now);
+            period.samples.holds.record(millis_up(held), 1);
+            period.hold(self.hasher.hash_one(name), held);
+        }
+    }
+
+    /// Records a release or an extension that found no lock. Returns whether the owner had held it.
+    pub(super) fn not_held(&mut self, name: &Name, owner: &str, now: Moment) -> bool {
+        let Some((_, lease)) = self.grants.remove(&self.grant_id(name, owner)) else {
+            return false;
+        };
+        if let Some(periods) = self.busiest.get(&group_of(name)) {
+            let period = periods.current(now);
+            period.samples.lapsed += 1;
+            period.hold(self.hasher.hash_one(name), lease);
+        }
+        true
+    }
+
+    /// All groups without their advice, the busiest first.
+    pub(super) fn samples(&mut self, now: Moment) -> Vec<Group> {
+        let groups =
+            self.busiest.sorted().into_iter().map(|((identity, name), _, periods)| Group {
+                identity: identity.to_string(),
+                name: name.to_string(),
+                samples: periods.samples(now),
+                ..Group::default()
+            });
+        groups.collect()
+    }
+}
+
+pub(super) fn group_of((identity, key): &Name) -> Name {
+    (identity.clone(), group_name(key).into())
+}
+
+impl Periods {
+    fn new(since: Moment) -> Self {
+        Self { since, current_since: since, current: Period::new(), previous: Period::new() }
+    }
+
+    fn current(&mut self, now: Moment) -> &mut Period {
+        let age = now.saturating_since(self.current_since);
+        if age >= 2 * KEY_PERIOD {
+            *self = Self::new(now);
+        } else if age >= KEY_PERIOD {
+            self.previous = std::mem::replace(&mut self.current, Period::new());
+            self.since = std::mem::replace(&mut self.current_since, now);
+        }
+        &mut self.current
+    }
+
+    fn samples(&mut self, now: Moment) -> Samples {
+        let mut all = self.current(now).samples.clone();
+        let Self { current, previous, .. } = self;
+        all += &previous.samples;
+        all.keys = current.keys.union(&previous.keys).count() as u64;
+        all.held_ms = millis_up(current.held + previous.held);
+        let mut round_trips = Histogram::default();
+        let mut held_by_key: HashMap<u64, u64> = HashMap::new();
+        for period in [current, previous] {
+            round_trips += &period.round_trips;
+            for (key, micros, ()) in period.held_by_key.sorted() {
+                *held_by_key.entry(*key).or_default() += micros;
+            }
+        }
+        all.busiest_held_ms = held_by_key.into_values().max().unwrap_or(0).div_ceil(1_000);
+        all.round_trip_p99_ms = round_trips.quantile(0.99).unwrap_or(0);
+        all.window_ms = millis_up(now.saturating_since(self.since));
+        all
+    }
+}
+
+impl Period {
+    fn new() -> Self {
+        Self {
+            samples: Samples::default(),
+            round_trips: Histogram::default(),
+            held: Duration::ZERO,
+            held_by_key: Busiest::new(MAX_TIMED_KEYS),
+            keys: HashSet::new(),
+        }
+    }
+
+    fn acquire_ended(&mut self, key: u64, end: &EndedAcquire) {
+        if self.keys.len() < MAX_COUNTED_KEYS {
+            self.keys.insert(key);
+        }
+        let (samples, took) = (&mut self.samples, millis_up(end.took));
+        samples.attempts += u64::from(end.attempts);
+        samples.most_waiters = samples.most_waiters.max(end.waiters as u64);
+        samples.count_setting(Used { setting: end.setting, count: 1 });
+        let has_waited = end.attempts > 1;
+        let mut free_after = end.free_after.filter(|_| has_waited);
+        match end.outcome {
+            Outcome::Acquired if has_waited => {
+                samples.acquired += 1;
+                samples.waits.record(took, 1);
+                // The release may have gone to another proxy.
+                free_after = free_after.or(Some(end.took));
+            }
+            Outcome::Acquired => {
+                samples.acquired += 1;
+                self.round_trips.record(took, 1);
+            }
+            Outcome::Contended => {
+                samples.contended += 1;
+                samples.gave_up.record(took, 1);
+                free_after = end.free_after;
+            }
+            Outcome::Unavailable => samples.unavailable += 1,
+            Outcome::Cancelled => samples.cancelled += 1,
+        }
+        if let Some(after) = free_after {
+            samples.time_to_free.record(millis_up(after), 1);
+        }
+    }
+
+    fn hold(&mut self, key: u64, held: Duration) {
+        // A lock that was renewed may have been held since before both periods.
+        let held = held.min(2 * KEY_PERIOD);
+        self.held += held;
+        self.held_by_key.count(&key, u64::try_from(held.as_micros()).unwrap_or(0), || ());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::advisor::Setting;
+
+    fn name(key: &str) -> Name {
+        ("a".into(), key.into())
+    }
+
+    fn acquire(groups: &mut Groups, key: &str, now: Moment) {
+        let end = EndedAcquire {
+            outcome: Outcome::Acquired,
+            setting: Setting { lease_ms: 1_000, ..Setting::default() },
+            attempts: 1,
+            took: Duration::ZERO,
+            free_after: None,
+            waiters: 1,
+            grant_id: groups.grant_id(&name(key), "owner"),
+        };
+        groups.acquire_ended(&name(key), &end, now);
+    }
+
+    #[test]
+    fn samples_are_forgotten_after_two_periods() {
+        let (mut groups, start) = (Groups::new(), Moment::default());
+        acquire(&mut groups, "k1", start);
+        acquire(&mut groups, "k2", start + KEY_PERIOD);
+        let mut after = |time| groups.samples(start + time).remove(0).samples;
+        let both = after(KEY_PERIOD * 3 / 2);
+        assert_eq!((both.acquired, both.keys, both.window_ms), (2, 2, 45 * 60_000));
+        assert_eq!(after(KEY_PERIOD * 2).acquired, 1);
+        assert_eq!(after(KEY_PERIOD * 4).acquired, 0);
+    }
+
+    #[test]
+    fn the_busiest_key_is_timed_apart_from_its_group() {
+        let (mut groups, now) = (Groups::new(), Moment::default());
+        acquire(&mut groups, "k0", now);
+        for (number, seconds) in (0..100).map(|number| (number, 1)).chain([(200, 600)]) {
+            let held = Some(Duration::from_secs(seconds));
+            groups.released(&name(&format!("k{number}")), "owner", held, now);
+        }
+        let samples = groups.samples(now).remove(0).samples;
+        assert_eq!((samples.held_ms, samples.busiest_held_ms), (700_000, 600_000));
+    }
+
+    #[test]
+    fn grants_without_a_release_take_bounded_memory() {
+        let (mut groups, start) = (Groups::new(), Moment::default());
+        for number in 0..MAX_GRANTS + 10 {
+            acquire(&mut groups, &number.to_string(), start);
+        }
+        assert_eq!(groups.grants.len(), MAX_GRANTS);
+        acquire(&mut groups, "new", start + GRANT_LIFETIME);
+        assert_eq!(groups.grants.len(), 1);
+    }
+}

@@ -1,0 +1,133 @@
+//! The samples of one key or of all keys, and the options that they suggest.
+
+use std::ops::AddAssign;
+use std::time::Duration;
+
+use everlock::clock::Moment;
+use serde::{Deserialize, Serialize};
+
+use crate::millis::millis_up;
+
+/// The smallest number of holds for a suggestion.
+pub(super) const MIN_HOLDS: u64 = 100;
+/// The shortest lease that is suggested. Shorter ones end when the network is slow for a moment.
+const MIN_LEASE_MS: u64 = 1_000;
+
+/// The samples of the current period and of the previous one.
+#[derive(Debug)]
+pub(super) struct Window {
+    period: Duration,
+    since: Moment,
+    present: Samples,
+    past: Samples,
+}
+
+/// The recorded requests for one key, or for all keys.
+#[derive(Clone, Copy, Debug, Default, derive_more::AddAssign, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Samples {
+    /// The length of the recording, in milliseconds.
+    pub window_ms: u64,
+    /// Acquires that have ended.
+    pub acquires: u64,
+    /// Acquires that got the lock.
+    pub acquired: u64,
+    /// Acquires that failed because another owner held the lock.
+    pub contended: u64,
+    /// The attempts of all acquires.
+    pub attempts: u64,
+    /// How long all acquires took together, in milliseconds.
+    pub wait_ms: u64,
+    /// The releases of locks.
+    pub holds: u64,
+    /// How long the locks were held until their release, in milliseconds.
+    pub held_ms: u64,
+    /// The longest of these times, in milliseconds.
+    pub longest_hold_ms: Highest,
+    /// The longest lease that clients asked for, in milliseconds.
+    pub lease_ms: Highest,
+    /// Releases that did not find the lock. Usually its lease had ended.
+    pub late: u64,
+}
+
+/// The highest of the numbers that were added.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Highest(pub u64);
+
+impl AddAssign for Highest {
+    fn add_assign(&mut self, other: Self) {
+        self.0 = self.0.max(other.0);
+    }
+}
+
+/// Options for the clients of a key. Nothing applies them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Suggestion {
+    /// A lease that none of the holds would have exceeded, in milliseconds.
+    pub lease_ms: u64,
+    /// The average hold, in milliseconds. A release wakes waiters, so that more frequent attempts rarely
+    /// succeed.
+    pub retry_delay_ms: u64,
+}
+
+impl Samples {
+    /// Suggests options; `None` if too few holds were recorded.
+    pub(super) fn suggestion(&self) -> Option<Suggestion> {
+        let is_enough = self.holds >= MIN_HOLDS;
+        // A hold whose lease had ended took at least as long as the lease.
+        let ended = if self.late > 0 { self.lease_ms.0 } else { 0 };
+        let longest = self.longest_hold_ms.0.max(ended);
+        is_enough.then(|| Suggestion {
+            lease_ms: (longest.saturating_mul(3) / 2).max(MIN_LEASE_MS),
+            retry_delay_ms: self.held_ms.div_ceil(self.holds).max(1),
+        })
+    }
+}
+
+impl Window {
+    pub(super) fn new(period: Duration, now: Moment) -> Self {
+        Self { period, since: now, present: Samples::default(), past: Samples::default() }
+    }
+
+    /// The samples of the current period.
+    pub(super) fn present(&mut self, now: Moment) -> &mut Samples {
+        let age = now.saturating_since(self.since);
+        if age >= self.period {
+            self.past = std::mem::take(&mut self.present);
+            self.past.window_ms = millis_up(age);
+            if age >= 2 * self.period {
+                self.past = Samples::default();
+            }
+            self.since = now;
+        }
+        &mut self.present
+    }
+
+    /// The samples of both periods.
+    pub(super) fn samples(&mut self, now: Moment) -> Samples {
+        let mut all = *self.present(now);
+        all.window_ms = millis_up(now.saturating_since(self.since));
+        all += self.past;
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::insights::KEY_PERIOD;
+
+    #[test]
+    fn samples_are_forgotten_after_two_periods() {
+        let start = Moment::default();
+        let mut window = Window::new(KEY_PERIOD, start);
+        window.present(start).acquired = 1;
+        window.present(start + KEY_PERIOD).acquired = 2;
+        let both = window.samples(start + KEY_PERIOD * 3 / 2);
+        let length = millis_up(KEY_PERIOD * 3 / 2);
+        assert_eq!((both.acquired, both.window_ms), (3, length));
+        assert_eq!(window.samples(start + KEY_PERIOD * 2).acquired, 2);
+        assert_eq!(window.samples(start + KEY_PERIOD * 4).acquired, 0);
+    }
+}
