@@ -13,8 +13,8 @@ use crate::listing::Lines;
 
 const SECRETS: (&str, &str) = ("EVERLOCK_API_KEY_SECRETS", "0123456789abcdef0123456789abcdef");
 const TOKEN: &str = "fedcba9876543210fedcba9876543210";
-/// Labels whose values are not constants of the program.
-const OPEN_LABELS: [&str; 4] = ["node", "le", "version", "revision"];
+/// Labels whose values depend on the machine or on timing.
+const OPEN_LABELS: [&str; 5] = ["node", "le", "version", "revision", "http_response_status_code"];
 /// After this many holds, the proxy suggests settings for a key.
 const HOLDS: usize = 100;
 
@@ -41,6 +41,9 @@ pub fn list(program: &Program, hints: &Lines) -> Result<Lines> {
         "serve {nodes} --listen {api} --admin-listen {admin} --auth keys --node-timeout 10s \
          --log-level error"
     ));
+    // Some metrics only exist with traces. This collector never responds.
+    let collector = TcpListener::bind("127.0.0.1:0")?;
+    serve.env("OTEL_EXPORTER_OTLP_ENDPOINT", format!("http://{}", collector.local_addr()?));
     let mut proxy = Server::start(serve.envs([SECRETS, ("EVERLOCK_ADMIN_TOKEN", TOKEN)]))?;
     proxy.wait_for(api)?;
     proxy.wait_for(admin)?;
@@ -143,7 +146,7 @@ impl Session<'_> {
     fn metrics(&mut self) -> Result<()> {
         let (_, text) = request(self.admin, "GET /metrics", TOKEN, "")?;
         // The metrics of the process depend on the operating system.
-        for line in text.lines().filter(|line| line.contains("everlock_")) {
+        for line in text.lines().filter(|line| !line.contains("process_")) {
             if let Some(name_and_type) = line.strip_prefix("# TYPE ") {
                 self.lines.insert(format!("metric {name_and_type}"));
             } else if let Some((name, labels)) = line.split_once('{')
