@@ -5,6 +5,7 @@
 //! clock is only used to propose tokens.
 
 use std::fmt;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 pub use crate::core::time::{Moment, WallTime};
@@ -35,6 +36,42 @@ impl Clock for SystemClock {
         let since_epoch = std::time::SystemTime::now().duration_since(UNIX_EPOCH);
         let micros = since_epoch.map_or(0, |elapsed| elapsed.as_micros());
         WallTime::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
+    }
+}
+
+/// A clock that only moves when a test moves it.
+#[derive(Debug)]
+pub struct ManualClock(Mutex<(Moment, WallTime)>);
+
+impl ManualClock {
+    /// A clock whose wall clock shows this time.
+    pub fn at(wall: WallTime) -> Self {
+        Self(Mutex::new((Moment::from_origin(Duration::from_secs(1_000)), wall)))
+    }
+
+    /// Lets this time pass on both clocks.
+    pub fn advance(&self, by: Duration) {
+        let (now, wall) = &mut *self.lock();
+        (*now, *wall) = (*now + by, wall.plus(by));
+    }
+
+    /// Sets the wall clock, like an operator or a time server. No time passes.
+    pub fn step_wall(&self, to: WallTime) {
+        self.lock().1 = to;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, (Moment, WallTime)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Clock for ManualClock {
+    fn now(&self) -> Moment {
+        self.lock().0
+    }
+
+    fn wall(&self) -> WallTime {
+        self.lock().1
     }
 }
 

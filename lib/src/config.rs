@@ -72,6 +72,10 @@ pub struct AcquireOptions {
     pub(crate) delay: Duration,
     /// The longest random time that is added to each delay, at most [`MAX_DELAY`].
     pub(crate) jitter: Duration,
+    /// An attempt only succeeds if more than this validity is left at its end. Otherwise it is undone and
+    /// retried, and the last one fails with [`Error::Unavailable`](crate::Error::Unavailable). It must be
+    /// less than the lease, and can't be combined with permits, `shared` or `exclusive`. By default zero.
+    pub(crate) min_validity: Duration,
     /// The owner id; by default a new UUID of version 7. If this owner holds the lock already, the
     /// acquire succeeds with a new, higher token.
     pub(crate) owner: Option<OwnerId>,
@@ -144,6 +148,7 @@ impl Default for AcquireOptions {
             retries: None,
             delay: DEFAULT_DELAY,
             jitter: DEFAULT_JITTER,
+            min_validity: Duration::ZERO,
             owner: None,
             max_hold: None,
             min_hold: Duration::ZERO,
@@ -230,7 +235,20 @@ impl AcquireOptions {
             let bounds = "false with permits or shared";
             return Err(ConfigError::out_of_bounds("exclusive", &true, bounds));
         }
+        self.check_min_validity(lease)?;
         Ok(self)
+    }
+
+    fn check_min_validity(&self, lease: Duration) -> Result<(), ConfigError> {
+        let bounds = if self.min_validity >= lease {
+            format!("less than the lease of {} ms", lease.as_millis())
+        } else if !self.min_validity.is_zero() && (self.exclusive || self.permits.is_some()) {
+            "0 ms with permits, shared or exclusive".to_owned()
+        } else {
+            return Ok(());
+        };
+        let value = format!("{} ms", self.min_validity.as_millis());
+        Err(ConfigError::out_of_bounds("min_validity", &value, bounds))
     }
 }
 

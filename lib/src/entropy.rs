@@ -1,8 +1,10 @@
 //! Random numbers. No other module draws them, so that tests can replace them by a seeded generator.
 
 use std::fmt;
+use std::sync::{Mutex, PoisonError};
 
-use rand::Rng;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
 use crate::clock::{Clock as _, SystemClock, WallTime};
 use crate::core::names::OwnerId;
@@ -20,6 +22,23 @@ pub struct SystemEntropy;
 impl Entropy for SystemEntropy {
     fn bits(&self) -> u64 {
         rand::rng().next_u64()
+    }
+}
+
+/// The same numbers for the same seed, for tests.
+#[derive(Debug)]
+pub struct SeededEntropy(Mutex<StdRng>);
+
+impl SeededEntropy {
+    /// The numbers of this seed.
+    pub fn new(seed: u64) -> Self {
+        Self(Mutex::new(StdRng::seed_from_u64(seed)))
+    }
+}
+
+impl Entropy for SeededEntropy {
+    fn bits(&self) -> u64 {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).next_u64()
     }
 }
 

@@ -49,6 +49,8 @@ pub use options::{
 };
 pub use token::LeaseToken;
 
+#[allow(deprecated, reason = "old names")]
+pub use crate::deprecated::lease::{Answer, Keeper};
 pub use crate::subscription::Subscription;
 
 use crate::core::validity::LossReason;

@@ -5,6 +5,7 @@ pub mod clock;
 pub mod cluster;
 pub mod config;
 mod core;
+mod deprecated;
 pub mod entropy;
 mod environment;
 mod error;
@@ -25,6 +26,8 @@ pub use crate::core::names::{
 pub use crate::core::token::FencingToken;
 pub use crate::core::validity::LossReason;
 pub use crate::core::vote::{Fault, FaultKind, Reply, Report, Vote, majority};
+#[allow(deprecated, reason = "old names")]
+pub use crate::deprecated::Holding;
 pub use crate::error::{ConfigError, Error};
 pub use crate::redlock::{
     Extension, Grant, Guard, Held, Holder, LockRef, LockStatus, Outcome, Readiness, Redlock,
@@ -59,4 +62,9 @@ pub mod protocol {
         DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR,
     };
     pub use crate::core::vote_count::{Failure, Terms, VoteCount, Won};
+    #[allow(deprecated, reason = "old names")]
+    pub use crate::deprecated::{
+        protocol::{ExtendOutcome, Register, ReleaseOutcome},
+        renewal::{RenewStep, Renewal, RenewalPlan, Renewed},
+    };
 }

@@ -21,23 +21,22 @@
 //! Invariant: labels are names of nodes, or constants of this crate; never names of locks or owners.
 //! Metrics are registered in advance, so that an event only updates them.
 
+mod names;
 mod nodes;
 
-use ::metrics::{
-    Counter, Gauge, Histogram, Label, SharedString, counter, describe_counter, describe_gauge,
-    describe_histogram, gauge, histogram,
-};
+use std::sync::Arc;
+
+use ::metrics::{Counter, Gauge, Histogram, Key, Label, Level, Metadata, Recorder, SharedString};
 use strum::VariantArray;
 
+pub use self::names::{Kind, NAMES};
 use self::nodes::Nodes;
 use crate::core::hold_outcome::HoldOutcome;
 use crate::core::vote::Vote;
 use crate::observer::{AcquireOutcome, AttemptOutcome, Event, Observer};
 
-const ACQUIRE_DURATION: &str = "everlock_lock_acquire_duration_seconds";
-const ATTEMPTS_PER_ACQUIRE: &str = "everlock_lock_attempts_per_acquire";
-const HOLD_DURATION: &str = "everlock_lock_hold_duration_seconds";
-const NODE_REQUEST_DURATION: &str = "everlock_node_request_duration_seconds";
+static METADATA: Metadata<'static> =
+    Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
 
 /// From one round trip to the longest wait.
 const WAIT_BUCKETS: &[f64] = &[
@@ -51,10 +50,10 @@ const REQUEST_BUCKETS: &[f64] =
 
 /// The histograms, each with the upper bounds of its buckets.
 pub const HISTOGRAMS: &[(&str, &[f64])] = &[
-    (ACQUIRE_DURATION, WAIT_BUCKETS),
-    (ATTEMPTS_PER_ACQUIRE, ATTEMPT_BUCKETS),
-    (HOLD_DURATION, WAIT_BUCKETS),
-    (NODE_REQUEST_DURATION, REQUEST_BUCKETS),
+    (names::ACQUIRE_DURATION, WAIT_BUCKETS),
+    (names::ATTEMPTS_PER_ACQUIRE, ATTEMPT_BUCKETS),
+    (names::HOLD_DURATION, WAIT_BUCKETS),
+    (names::NODE_REQUEST_DURATION, REQUEST_BUCKETS),
 ];
 
 /// Exports the metrics of one client. If there are several clients, each needs an observer with a
@@ -85,37 +84,30 @@ impl MetricsObserver {
 
     /// The same, with these labels on all metrics.
     pub fn labelled(labels: impl IntoIterator<Item = Label>) -> Self {
-        let labels: Vec<_> = labels.into_iter().collect();
-        let metric = |name, help| Metric::new(name, help, &labels);
-        let releases = || metric("everlock_lock_releases_total", "Releases, by outcome.");
-        let undos = || metric("everlock_undo_total", "Undos and repeated releases, by result.");
+        Self::of(Source { recorder: None, labels: labels.into_iter().collect() })
+    }
+
+    /// Exports to this recorder instead of the installed one.
+    pub fn with_recorder(recorder: Arc<dyn Recorder + Send + Sync>) -> Self {
+        Self::of(Source { recorder: Some(recorder), labels: Vec::new() })
+    }
+
+    fn of(source: Source) -> Self {
+        source.describe();
         Self {
-            attempts: metric(
-                "everlock_lock_attempts_total",
-                "Rounds of requests to acquire, by outcome.",
-            )
-            .counters("outcome"),
-            acquires: metric("everlock_lock_acquires_total", "Finished acquires, by outcome.")
-                .counters("outcome"),
-            acquire_duration: metric(ACQUIRE_DURATION, "Duration of acquires, with waiting.")
-                .histogram(),
-            attempts_per_acquire: metric(ATTEMPTS_PER_ACQUIRE, "Attempts of each acquire.")
-                .histogram(),
-            waiters: metric("everlock_lock_waiters", "Acquires that wait for a lock.").gauge(),
-            hold_duration: metric(HOLD_DURATION, "Time from acquire to release or loss.")
-                .histogram(),
-            expired: metric(
-                "everlock_lock_expired_before_release_total",
-                "Releases of locks that were not held any more, and guards that lost their lock.",
-            )
-            .counter(),
-            releases: releases().counters("outcome"),
-            dropped: releases().label("outcome", "dropped").counter(),
-            extends: metric("everlock_lock_extends_total", "Extensions, by outcome.")
-                .counters("outcome"),
-            undone: undos().label("result", "done").counter(),
-            undos_given_up: undos().label("result", "given_up").counter(),
-            nodes: Nodes::new(labels),
+            attempts: source.counters(names::ATTEMPTS, "outcome"),
+            acquires: source.counters(names::ACQUIRES, "outcome"),
+            acquire_duration: source.histogram(names::ACQUIRE_DURATION),
+            attempts_per_acquire: source.histogram(names::ATTEMPTS_PER_ACQUIRE),
+            waiters: source.gauge(names::WAITERS),
+            hold_duration: source.histogram(names::HOLD_DURATION),
+            expired: source.counter(names::EXPIRED),
+            releases: source.counters(names::RELEASES, "outcome"),
+            dropped: source.label("outcome", "dropped").counter(names::RELEASES),
+            extends: source.counters(names::EXTENDS, "outcome"),
+            undone: source.label("result", "done").counter(names::UNDOS),
+            undos_given_up: source.label("result", "given_up").counter(names::UNDOS),
+            nodes: Nodes::new(source),
         }
     }
 
@@ -184,49 +176,64 @@ impl<V: Copy + PartialEq> Counters<V> {
     }
 }
 
-/// A metric that is about to be registered.
+/// Registers metrics with some labels.
 #[derive(Clone)]
-struct Metric {
-    name: &'static str,
-    help: &'static str,
+struct Source {
+    /// `None` for the installed recorder.
+    recorder: Option<Arc<dyn Recorder + Send + Sync>>,
     labels: Vec<Label>,
 }
 
-impl Metric {
-    fn new(name: &'static str, help: &'static str, labels: &[Label]) -> Self {
-        let labels = labels.to_vec();
-        Self { name, help, labels }
+impl Source {
+    fn with_recorder<T>(&self, work: impl FnOnce(&dyn Recorder) -> T) -> T {
+        match &self.recorder {
+            Some(recorder) => work(&**recorder),
+            None => ::metrics::with_recorder(work),
+        }
     }
 
-    fn label(mut self, name: &'static str, value: impl Into<SharedString>) -> Self {
-        self.labels.push(Label::new(name, value));
-        self
+    fn describe(&self) {
+        self.with_recorder(|recorder| {
+            for &(name, kind, help) in NAMES {
+                let (name, help) = (name.into(), help.into());
+                match kind {
+                    Kind::Counter => recorder.describe_counter(name, None, help),
+                    Kind::Gauge => recorder.describe_gauge(name, None, help),
+                    Kind::Histogram => recorder.describe_histogram(name, None, help),
+                }
+            }
+        });
     }
 
-    fn counter(self) -> Counter {
-        describe_counter!(self.name, self.help);
-        counter!(self.name, self.labels)
+    /// The same source with one more label.
+    fn label(&self, name: &'static str, value: impl Into<SharedString>) -> Self {
+        let mut source = self.clone();
+        source.labels.push(Label::new(name, value));
+        source
+    }
+
+    fn key(&self, name: &'static str) -> Key {
+        Key::from_parts(name, self.labels.clone())
+    }
+
+    fn counter(&self, name: &'static str) -> Counter {
+        self.with_recorder(|recorder| recorder.register_counter(&self.key(name), &METADATA))
     }
 
     /// Registers a counter for each value of this label.
-    fn counters<V>(&self, label: &'static str) -> Counters<V>
+    fn counters<V>(&self, name: &'static str, label: &'static str) -> Counters<V>
     where
         V: VariantArray + Copy + Into<&'static str>,
     {
-        let counter = |value: &V| {
-            let metric = self.clone().label(label, (*value).into());
-            (*value, metric.counter())
-        };
+        let counter = |value: &V| (*value, self.label(label, (*value).into()).counter(name));
         Counters(V::VARIANTS.iter().map(counter).collect())
     }
 
-    fn gauge(self) -> Gauge {
-        describe_gauge!(self.name, self.help);
-        gauge!(self.name, self.labels)
+    fn gauge(&self, name: &'static str) -> Gauge {
+        self.with_recorder(|recorder| recorder.register_gauge(&self.key(name), &METADATA))
     }
 
-    fn histogram(self) -> Histogram {
-        describe_histogram!(self.name, self.help);
-        histogram!(self.name, self.labels)
+    fn histogram(&self, name: &'static str) -> Histogram {
+        self.with_recorder(|recorder| recorder.register_histogram(&self.key(name), &METADATA))
     }
 }

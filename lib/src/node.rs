@@ -9,9 +9,17 @@ pub mod redis;
 mod subscribers;
 
 pub use crate::core::admission::Admission;
+#[allow(deprecated, reason = "old names")]
+pub use crate::deprecated::node::{Ballot, BallotReader, Listening, ReplySlot};
 pub use crate::subscription::Subscription;
 pub(crate) use client_node::{ClientNode, LONGEST_DELAY};
 pub use subscribers::OnRelease;
+
+/// A node with injected faults, as earlier releases had it.
+#[cfg(feature = "test-util")]
+pub mod faulty {
+    pub use crate::deprecated::faulty::{DEFAULT_SILENCE, FaultyNode, Mishap, Odds, Plan};
+}
 
 use std::collections::VecDeque;
 use std::fmt;

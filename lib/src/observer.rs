@@ -15,6 +15,8 @@ use crate::core::validity::LossReason;
 use crate::core::vote::{Fault, Vote};
 
 pub use self::health::{ClusterMonitor, NodeHealth};
+#[allow(deprecated, reason = "old names")]
+pub use crate::deprecated::events::{GuardEnd, NoObserver};
 
 /// An event of a client or of one of its nodes.
 #[derive(Debug)]
@@ -132,6 +134,15 @@ pub enum Event<'a> {
         /// Whether too many clocks jumped, so that no lock can be acquired for a while.
         disagree: bool,
     },
+    /// Follows each [`Event::Queued`].
+    #[deprecated(note = "use `Queued`")]
+    #[doc(hidden)]
+    InLine { took: Duration },
+    /// A guard was released or dropped, or has lost its lock.
+    #[deprecated(note = "use `Released` and `Lost`")]
+    #[doc(hidden)]
+    #[allow(deprecated, reason = "an old event has an old type")]
+    GuardEnded { end: GuardEnd, held: Duration },
 }
 
 impl Event<'_> {

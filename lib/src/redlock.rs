@@ -18,6 +18,7 @@ mod several;
 mod shared_validity;
 mod status;
 mod ticket;
+mod under_token;
 mod waiting;
 mod with_lock;
 
@@ -38,7 +39,7 @@ pub use status::{Holder, LockStatus};
 pub use with_lock::Outcome;
 
 use crate::clock::{Clock, Moment, WallTime};
-use crate::cluster::{Admissions, within};
+use crate::cluster::{Admissions, Cluster, NodeStatus, within};
 use crate::config::Namespace;
 use crate::core::clock_monitor::ClockMonitor;
 use crate::core::command::Command;
@@ -136,8 +137,9 @@ impl Redlock {
         self.inner.nodes.len()
     }
 
-    /// Problems of the configuration that don't prevent a quorum: nodes that can't be used, and an even
-    /// number of nodes.
+    /// Problems of the configuration that don't prevent a quorum: nodes that can't be used, an even number
+    /// of nodes, and the use of a name that has the [prefix](RedlockBuilder::global_prefix) already. The
+    /// last one is also written to standard error, once.
     pub fn warnings(&self) -> Vec<String> {
         let nodes = self.node_count();
         let even = nodes.is_multiple_of(2).then(|| {
@@ -148,7 +150,7 @@ impl Redlock {
         });
         let unfit = Admissions::last(&self.inner.nodes).unusable().into_iter();
         let unfit = unfit.map(|(node, problem)| format!("node {node} is not used: {problem}"));
-        even.into_iter().chain(unfit).collect()
+        even.into_iter().chain(unfit).chain(self.inner.namespace.warning()).collect()
     }
 
     /// The longest lease that a request may have: the maximum of the cluster, or the lower one of this
@@ -171,6 +173,18 @@ impl Redlock {
             clocks_disagree: inner.clocks.lock().disagree(),
             quorum: majority(inner.nodes.len()),
         }
+    }
+
+    /// The server, the clock and the marker of each node, for operators. `time` is the timeout of each
+    /// response. This asks more of the nodes than [`Redlock::readiness`].
+    pub async fn node_status(&self, time: Duration) -> Vec<NodeStatus> {
+        let (clock, entropy) = (Arc::clone(self.clock()), Arc::clone(self.entropy()));
+        Cluster::of(self.inner.nodes.clone(), clock, entropy).status_within(time).await
+    }
+
+    /// The part of this lease that is reserved for clock drift. The validity is shorter by that much.
+    pub fn drift_of(&self, lease: Duration) -> Duration {
+        self.inner.settings.drift.of(lease)
     }
 
     /// Asks each node for the holder of the lock. Changes nothing.

@@ -10,14 +10,16 @@ use parking_lot::Mutex;
 
 use crate::clock::{Clock, Moment};
 use crate::core::validity::{LossReason, RENEW_AT};
+#[allow(deprecated, reason = "old names")]
+pub use crate::deprecated::renewal::until_lost;
 
 /// Tokio's timers stop while the machine is suspended, and the validity does not. So the clock is
 /// read at least this often.
 const READ_CLOCK_EVERY: Duration = Duration::from_millis(250);
 /// After a failure, the next renewal follows after this fraction of the remaining validity.
-const RETRY_AFTER: f64 = 0.25;
+pub(crate) const RETRY_AFTER: f64 = 0.25;
 /// The shortest time between renewals.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
+pub(crate) const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
 
 /// How a renewal ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,7 +137,7 @@ impl Renewal {
     }
 }
 
-async fn sleep_until(clock: &dyn Clock, moment: Moment) {
+pub(crate) async fn sleep_until(clock: &dyn Clock, moment: Moment) {
     loop {
         let left = moment.saturating_since(clock.now());
         if left.is_zero() {

@@ -1,5 +1,7 @@
 //! Reports the status of each node.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 
 use super::{Admissions, Cluster, STEP_TIMEOUT, sample_clock, within};
@@ -50,22 +52,28 @@ pub fn is_ready(nodes: &[NodeStatus]) -> bool {
 impl Cluster {
     /// The present status of each node. Like each client, this guards nodes that may have lost data.
     pub async fn status(&self) -> Vec<NodeStatus> {
-        let seen = Admissions::check(&self.nodes, &*self.clock, STEP_TIMEOUT).await;
+        self.status_within(STEP_TIMEOUT).await
+    }
+
+    /// Like [`Cluster::status`], with this timeout for each response. Without a quorum, it also waits a
+    /// few seconds for connections.
+    pub async fn status_within(&self, time: Duration) -> Vec<NodeStatus> {
+        let seen = Admissions::check(&self.nodes, &*self.clock, time).await;
         let all = self.nodes.iter().map(async |node| {
             let missing = seen.missing.iter().find(|(missing, _)| missing == node.id());
             let answer = async {
                 if let Some((_, fault)) = missing {
                     return Err(fault.clone());
                 }
-                let facts = within(STEP_TIMEOUT, node.facts()).await?;
-                Ok((facts, sample_clock(&**node, &*self.clock, STEP_TIMEOUT).await?))
+                let facts = within(time, node.facts()).await?;
+                Ok((facts, sample_clock(&**node, &*self.clock, time).await?))
             };
             let answer = answer.await;
             let problem = seen.unfit.iter().find(|(unfit, _)| unfit == node.id());
             let refused = match (&answer, problem) {
                 (Err(_), _) => None,
                 (_, Some((_, problem))) => Some(problem.clone()),
-                _ => self.write_fault(&**node).await.map(|fault| fault.to_string()),
+                _ => self.write_fault(&**node, time).await.map(|fault| fault.to_string()),
             };
             let now = self.clock.now();
             let own = Span::measured(self.clock.wall(), now, now).middle();
@@ -77,11 +85,11 @@ impl Cluster {
     }
 
     /// Why a node that responds refuses writes; `None` if it accepts them.
-    async fn write_fault(&self, node: &dyn Node) -> Option<Fault> {
+    async fn write_fault(&self, node: &dyn Node, time: Duration) -> Option<Fault> {
         let mut receiver = ReplyReceiver::new();
-        let not_after = self.clock.now() + STEP_TIMEOUT;
+        let not_after = self.clock.now() + time;
         node.submit(Command::Ping, not_after, receiver.sender(0));
-        match within(STEP_TIMEOUT, async { Ok(receiver.next().await.1.vote) }).await {
+        match within(time, async { Ok(receiver.next().await.1.vote) }).await {
             Ok(Vote::Failed(fault)) | Err(fault) => Some(fault),
             Ok(_) => None,
         }

@@ -3,6 +3,9 @@
 //! All operations of [`Redlock`](crate::Redlock) translate names to keys here, so that a name is the
 //! same lock in all of them.
 
+use std::io::Write as _;
+use std::sync::OnceLock;
+
 use crate::core::names::{InvalidName, MAX_RESOURCE_BYTES, Resource};
 use crate::error::ConfigError;
 
@@ -13,32 +16,67 @@ pub const DEFAULT_IDENTITY: &str = "anonymous";
 /// The longest global prefix and the longest identity.
 const MAX_SEGMENT_BYTES: usize = 64;
 
-/// The prefix of all keys: `<global prefix>:<identity>:`, or empty.
-#[derive(Clone, Debug)]
-pub(crate) struct Namespace(String);
+/// Translates the names of one client.
+#[derive(Debug, Default)]
+pub(crate) struct Namespace {
+    /// The prefix of all keys: `<global prefix>:<identity>:`, or empty.
+    prefix: String,
+    /// Set by the first name that looks like a key.
+    warning: OnceLock<String>,
+}
 
 impl Namespace {
     /// With an empty global prefix, names are used as keys.
     pub(crate) fn new(global_prefix: &str, identity: &str) -> Result<Self, ConfigError> {
         if global_prefix.is_empty() {
-            return Ok(Self(String::new()));
+            return Ok(Self::default());
         }
         let global_prefix = segment("global prefix", global_prefix, "_.-")?;
         let identity = segment("identity", identity, "_-")?;
-        Ok(Self(format!("{global_prefix}:{identity}:")))
+        Ok(Self { prefix: format!("{global_prefix}:{identity}:"), ..Self::default() })
+    }
+
+    /// The warning about a name that had a prefix already, if there was one.
+    pub(crate) fn warning(&self) -> Option<String> {
+        self.warning.get().cloned()
+    }
+
+    /// Whether the name begins with this client's prefix, or with the default one of any identity.
+    fn is_key(&self, name: &str) -> bool {
+        let rest = name.strip_prefix(DEFAULT_GLOBAL_PREFIX).and_then(|rest| rest.strip_prefix(':'));
+        name.starts_with(&self.prefix) || rest.is_some_and(|rest| rest.contains(':'))
+    }
+
+    /// Earlier releases used names as keys, so a program may expect to share this lock with a proxy. Two
+    /// holders are worse than a line on standard error, and such a program reads no other warning.
+    #[cold]
+    fn warn(&self) {
+        self.warning.get_or_init(|| {
+            let warning = format!(
+                "the name of a lock has a prefix already, and this client puts `{}` before it. So it is \
+                 not the lock that a proxy or another client has under that key. Remove the prefix from \
+                 the name, or build the client with `global_prefix(\"\")`",
+                self.prefix
+            );
+            let _ = writeln!(std::io::stderr(), "everlock: {warning}");
+            warning
+        });
     }
 
     /// The key of the lock with this name.
     pub(crate) fn key(&self, name: &Resource) -> Result<Resource, InvalidName> {
-        let longest = MAX_RESOURCE_BYTES - self.0.len();
+        let longest = MAX_RESOURCE_BYTES - self.prefix.len();
         let len = name.as_str().len();
         if len > longest {
             return Err(InvalidName::TooLong { field: "resource", len, max: longest });
         }
-        let key = if self.0.is_empty() {
+        let key = if self.prefix.is_empty() {
             name.clone()
         } else {
-            Resource::new(format!("{}{}", self.0, name.as_str()))?
+            if self.is_key(name.as_str()) {
+                self.warn();
+            }
+            Resource::new(format!("{}{}", self.prefix, name.as_str()))?
         };
         if key.is_reserved() {
             return Err(InvalidName::Reserved);

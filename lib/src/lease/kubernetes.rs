@@ -23,6 +23,8 @@ use super::managed::ManagedLease;
 use super::options::LeaseOptions;
 use crate::clock::{Clock, Moment, SystemClock, WallTime};
 use crate::core::validity::Drift;
+#[allow(deprecated, reason = "old names")]
+pub use crate::deprecated::lease::KubernetesHold;
 use crate::error::ConfigError;
 
 /// A lease at an API server.
@@ -75,13 +77,14 @@ impl KubernetesLeases {
     ///
     /// Must be called within a tokio runtime, which then runs the renewals.
     pub fn lease(&self, options: LeaseOptions) -> Result<KubernetesLease, ConfigError> {
+        Ok(ManagedLease::new(self.backend(&options)?, options))
+    }
+
+    /// The backend of [`Self::lease`], for tests that wrap it.
+    pub fn backend(&self, options: &LeaseOptions) -> Result<KubernetesBackend, ConfigError> {
         check_name("name", options.name(), MAX_NAME)?;
-        let backend = KubernetesBackend {
-            leases: self.clone(),
-            options: options.clone(),
-            seen: Mutex::default(),
-        };
-        Ok(ManagedLease::new(backend, options))
+        let (leases, options) = (self.clone(), options.clone());
+        Ok(KubernetesBackend { leases, options, seen: Mutex::default() })
     }
 }
 
@@ -101,6 +104,8 @@ fn check_name(field: &'static str, name: &str, max: usize) -> Result<(), ConfigE
 }
 
 /// One lease at an API server for one owner.
+#[derive(derive_more::Debug)]
+#[debug("KubernetesBackend")]
 pub struct KubernetesBackend {
     leases: KubernetesLeases,
     options: LeaseOptions,

@@ -70,6 +70,9 @@ struct Request {
 }
 
 impl<B: Backend> ManagedLease<B> {
+    /// A call to the backend that takes longer has failed.
+    pub const MAX_CALL: Duration = MAX_CALL;
+
     /// A lease on this backend.
     ///
     /// # Panics
@@ -82,6 +85,11 @@ impl<B: Backend> ManagedLease<B> {
         let task = Task { shared: Arc::clone(&shared), hold: None };
         tokio::spawn(task.run(received));
         Self { shared, requests }
+    }
+
+    /// The backend, for tests that inject faults into it.
+    pub fn backend(&self) -> &B {
+        &self.shared.backend
     }
 
     async fn request(&self, acquire: Option<CancellationToken>) -> Result<bool, LeaseError> {

@@ -13,6 +13,8 @@ use super::managed::ManagedLease;
 use super::options::LeaseOptions;
 use super::token::LeaseToken;
 use crate::clock::{Clock, Moment, SystemClock};
+#[allow(deprecated, reason = "old names")]
+pub use crate::deprecated::lease::MemoryHold;
 
 /// A lease of a [`MemoryLeases`].
 pub type MemoryLease = ManagedLease<MemoryBackend>;
@@ -55,7 +57,15 @@ impl MemoryLeases {
 
     /// The backend of [`Self::lease`], for tests that wrap it.
     pub fn backend(&self, options: &LeaseOptions) -> MemoryBackend {
-        MemoryBackend { leases: self.clone(), options: options.clone() }
+        let clock = Arc::clone(&self.clock);
+        MemoryBackend { leases: self.clone(), options: options.clone(), clock }
+    }
+
+    /// The owner that holds the lease of this name.
+    pub fn holder(&self, name: &str) -> Option<String> {
+        let (now, state) = (self.clock.now(), self.state.lock());
+        let (owner, term) = state.terms.get(name)?;
+        (now < term.valid_until).then(|| owner.clone())
     }
 
     /// Ends the lease of this name. Its holder notices at the next renewal.
@@ -71,21 +81,38 @@ impl Default for MemoryLeases {
 }
 
 /// One lease of a [`MemoryLeases`] for one owner.
+#[derive(Debug)]
 pub struct MemoryBackend {
     leases: MemoryLeases,
     options: LeaseOptions,
+    /// The clock of the owner.
+    clock: Arc<dyn Clock>,
+}
+
+impl MemoryBackend {
+    /// The same backend for an owner with a clock of its own; for tests. The set keeps its clock.
+    #[must_use]
+    pub fn with_clock(mut self, clock: Arc<dyn Clock>) -> Self {
+        self.clock = clock;
+        self
+    }
+
+    /// The end of a lease that begins now, by the clock of the owner. Call it before the set's clock is read.
+    fn valid_until(&self) -> Moment {
+        self.clock.now() + self.options.ttl()
+    }
 }
 
 impl Backend for MemoryBackend {
     type Hold = u64;
 
     fn clock(&self) -> Arc<dyn Clock> {
-        Arc::clone(&self.leases.clock)
+        Arc::clone(&self.clock)
     }
 
     async fn acquire(&self) -> AcquireResult<u64> {
         let (name, owner) = (self.options.name(), self.options.owner());
-        let now = self.leases.clock.now();
+        let (valid_until, now) = (self.valid_until(), self.leases.clock.now());
         let mut state = self.leases.state.lock();
         state.terms.retain(|_, (_, term)| now < term.valid_until);
         let present = state.terms.get(name);
@@ -100,17 +127,17 @@ impl Backend for MemoryBackend {
         };
         let entry = (owner.to_owned(), term.clone());
         state.terms.insert(name.to_owned(), entry);
-        AcquireResult::Won(term)
+        AcquireResult::Won(Won { valid_until, ..term })
     }
 
     async fn renew(&self, hold: &u64) -> Result<Option<Moment>, LeaseError> {
-        let now = self.leases.clock.now();
+        let (valid_until, now) = (self.valid_until(), self.leases.clock.now());
         let mut state = self.leases.state.lock();
         let present = state.terms.get_mut(self.options.name());
         let present = present.filter(|(_, term)| term.hold == *hold && now < term.valid_until);
         Ok(present.map(|(_, term)| {
             term.valid_until = now + self.options.ttl();
-            term.valid_until
+            valid_until
         }))
     }
 

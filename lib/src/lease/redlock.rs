@@ -18,6 +18,8 @@ use crate::core::lock_state::LockState;
 use crate::core::marker::MAX_MAX_LEASE;
 use crate::core::names::{MAX_OWNER_BYTES, OwnerId, Resource, bounded, note};
 use crate::core::vote::Vote;
+#[allow(deprecated, reason = "old names")]
+pub use crate::deprecated::lease::RedlockHold;
 use crate::entropy;
 use crate::error::{ConfigError, Error};
 use crate::redlock::{Grant, Redlock};
@@ -74,6 +76,7 @@ impl Redlock {
 }
 
 /// One lease over a quorum for one owner.
+#[derive(Debug)]
 pub struct RedlockBackend {
     redlock: Redlock,
     options: LeaseOptions,

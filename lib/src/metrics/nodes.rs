@@ -4,20 +4,21 @@ use std::collections::HashMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use ::metrics::{Gauge, Histogram, Label};
+use ::metrics::{Gauge, Histogram};
 use parking_lot::Mutex;
 
-use super::{Counters, Metric, NODE_REQUEST_DURATION};
+use super::{Counters, Source, names};
 use crate::core::names::NodeId;
 use crate::core::vote::{FaultKind, Vote};
 use crate::observer::{ClusterMonitor, Event, NodeHealth};
 
 pub(super) struct Nodes {
-    labels: Vec<Label>,
+    source: Source,
     monitor: ClusterMonitor,
     /// Set by [`Event::Opened`].
     known: OnceLock<Vec<NodeMetrics>>,
-    clocks_disagree: Gauge,
+    /// Under its name, and under that of earlier releases.
+    clocks_disagree: [Gauge; 2],
     quorum_available: Gauge,
     /// Held while gauges are set, so that they show the last change.
     setting: Mutex<()>,
@@ -25,6 +26,8 @@ pub(super) struct Nodes {
 
 struct NodeMetrics {
     id: NodeId,
+    /// It has the label of the node.
+    source: Source,
     up: Gauge,
     guarded: Gauge,
     clock_offset: Gauge,
@@ -34,28 +37,22 @@ struct NodeMetrics {
 }
 
 impl Nodes {
-    pub(super) fn new(labels: Vec<Label>) -> Self {
-        let gauge = |name, help| Metric::new(name, help, &labels).gauge();
+    pub(super) fn new(source: Source) -> Self {
         Self {
             monitor: ClusterMonitor::default(),
             known: OnceLock::new(),
-            clocks_disagree: gauge(
-                "everlock_clocks_disagree",
-                "Whether too many clocks jumped, so that no lock can be acquired.",
-            ),
-            quorum_available: gauge(
-                "everlock_quorum_available",
-                "Whether a quorum of nodes can grant locks.",
-            ),
+            clocks_disagree: [names::CLOCKS_DISAGREE, names::CLOCKS_ASTRAY]
+                .map(|name| source.gauge(name)),
+            quorum_available: source.gauge(names::QUORUM_AVAILABLE),
             setting: Mutex::new(()),
-            labels,
+            source,
         }
     }
 
     pub(super) fn event(&self, event: &Event<'_>) {
         match event {
             Event::Opened { nodes, .. } => {
-                let nodes = nodes.iter().map(|id| NodeMetrics::new(&self.labels, id));
+                let nodes = nodes.iter().map(|id| NodeMetrics::new(&self.source, id));
                 let _ = self.known.set(nodes.collect());
             }
             Event::ClocksSeen { offsets, .. } => {
@@ -69,7 +66,7 @@ impl Nodes {
             }
             Event::Answered { node, operation, vote, took } => {
                 if let Some(node) = self.node(node) {
-                    node.answered(&self.labels, operation, vote, *took);
+                    node.answered(operation, vote, *took);
                 }
             }
             _ => {}
@@ -95,7 +92,9 @@ impl Nodes {
             set(&node.up, is_up);
             set(&node.guarded, health == NodeHealth::Guarded);
         }
-        set(&self.clocks_disagree, self.monitor.clocks_disagree());
+        for gauge in &self.clocks_disagree {
+            set(gauge, self.monitor.clocks_disagree());
+        }
         set(&self.quorum_available, self.quorum_available());
         drop(setting);
     }
@@ -106,25 +105,20 @@ fn set(gauge: &Gauge, value: bool) {
 }
 
 impl NodeMetrics {
-    fn new(labels: &[Label], id: &NodeId) -> Self {
-        let metric = |name, help| Metric::new(name, help, labels).label("node", id.to_string());
+    fn new(source: &Source, id: &NodeId) -> Self {
+        let source = source.label("node", id.to_string());
         Self {
             id: id.clone(),
-            up: metric("everlock_node_up", "Whether the node responds and accepts writes.").gauge(),
-            guarded: metric("everlock_node_guarded", "Whether the node waits before it votes.")
-                .gauge(),
-            clock_offset: metric(
-                "everlock_node_clock_offset_seconds",
-                "Clock of the node relative to the median of all nodes.",
-            )
-            .gauge(),
-            errors: metric("everlock_node_errors_total", "Failed commands of the node, by kind.")
-                .counters("kind"),
+            up: source.gauge(names::NODE_UP),
+            guarded: source.gauge(names::NODE_GUARDED),
+            clock_offset: source.gauge(names::NODE_CLOCK_OFFSET),
+            errors: source.counters(names::NODE_ERRORS, "kind"),
             durations: Mutex::default(),
+            source,
         }
     }
 
-    fn answered(&self, labels: &[Label], operation: &'static str, vote: &Vote, took: Duration) {
+    fn answered(&self, operation: &'static str, vote: &Vote, took: Duration) {
         let operation = match operation {
             "repair" => "extend",
             "renew_ticket" | "leave_queue" => "queue",
@@ -132,10 +126,7 @@ impl NodeMetrics {
         };
         let mut durations = self.durations.lock();
         let histogram = durations.entry(operation).or_insert_with(|| {
-            let help = "Response time of the node, including the time until the request is sent.";
-            let metric = Metric::new(NODE_REQUEST_DURATION, help, labels);
-            let metric = metric.label("node", self.id.to_string());
-            metric.label("op", operation).histogram()
+            self.source.label("op", operation).histogram(names::NODE_REQUEST_DURATION)
         });
         histogram.record(took);
         drop(durations);

@@ -25,6 +25,7 @@ use crate::core::clock_monitor::ClockMonitor;
 use crate::core::token::TokenClock;
 use crate::core::validity::{DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR};
 use crate::core::vote::majority;
+use crate::deprecated::events::with_old_events;
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::environment::Environment;
 use crate::error::ConfigError;
@@ -277,7 +278,7 @@ impl RedlockBuilder {
             },
             clock: Arc::clone(&self.clock),
             entropy: Arc::clone(&self.entropy),
-            observer: self.observer.clone(),
+            observer: self.observer.clone().map(with_old_events),
             background: Background::new(self.sources.iter().all(survives)),
         });
         let tokens = TokenClock::new(self.clock.now(), self.clock.wall());

@@ -118,6 +118,9 @@ impl Grant {
     pub(super) fn passed_on(&self, request: &Request, asked: u64) -> Option<Self> {
         let (lease, left) = (request.options.lease_time(), self.remaining());
         let token = self.next_tokens?.next(self.token, asked, lease, left)?;
+        if left <= request.options.min_validity {
+            return None;
+        }
         let (validity, attempts) = (self.validity.pass_on(), request.attempts());
         Some(Self { token, validity, attempts, ..self.clone() })
     }
@@ -142,6 +145,7 @@ impl From<&Grant> for LockRef {
             named: false,
             owner: grant.owner.clone(),
             validity: Some(grant.validity.clone()),
+            token: Some(grant.token),
             permits: None,
             parts: Arc::clone(&grant.parts),
         }

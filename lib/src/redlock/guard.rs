@@ -6,10 +6,12 @@
 mod renewal;
 
 use std::ops::Deref;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Grant, Redlock};
@@ -18,6 +20,7 @@ use crate::config::AcquireOptions;
 use crate::core::hold_outcome::HoldOutcome;
 use crate::core::names::Resource;
 use crate::core::validity::LossReason;
+use crate::deprecated::events::guard_released;
 use crate::error::Error;
 use crate::observer::Event;
 
@@ -42,6 +45,13 @@ impl Held {
     pub fn lost_token(&self) -> CancellationToken {
         self.loss.token.clone()
     }
+
+    /// Calls `handler` once when the lock is lost, or at once if it was lost before. It is not called for a
+    /// release. [`Grant::is_valid`] is `false` by then. The handler must not block; its panic is caught.
+    pub fn on_lost(&self, handler: impl FnOnce(LossReason) + Send + 'static) {
+        self.loss.handlers.lock().push(Box::new(handler));
+        self.loss.run_handlers();
+    }
 }
 
 impl Deref for Held {
@@ -59,11 +69,26 @@ pub(super) struct LossSignal {
     token: CancellationToken,
     /// How the guard ended: released or lost.
     end: OnceLock<Result<(), LossReason>>,
+    handlers: Mutex<Vec<Handler>>,
 }
+
+type Handler = Box<dyn FnOnce(LossReason) + Send>;
 
 impl LossSignal {
     fn new(since: Moment) -> Arc<Self> {
-        Arc::new(Self { since, token: CancellationToken::new(), end: OnceLock::new() })
+        let token = CancellationToken::new();
+        Arc::new(Self { since, token, end: OnceLock::new(), handlers: Mutex::default() })
+    }
+
+    /// Calls the handlers after a loss, and drops them after a release.
+    fn run_handlers(&self) {
+        let Some(end) = self.end.get() else { return };
+        let handlers = std::mem::take(&mut *self.handlers.lock());
+        if let Err(reason) = *end {
+            for handler in handlers {
+                let _ = catch_unwind(AssertUnwindSafe(|| handler(reason)));
+            }
+        }
     }
 
     pub(super) fn reason(&self) -> Option<LossReason> {
@@ -75,13 +100,9 @@ impl LossSignal {
         let is_first = self.end.set(Err(reason)).is_ok();
         if is_first {
             self.token.cancel();
+            self.run_handlers();
         }
         is_first
-    }
-
-    /// Ends the guard. Returns `false` if the lock was lost before.
-    fn release(&self) -> bool {
-        self.end.get_or_init(|| Ok(())).is_ok()
     }
 }
 
@@ -139,7 +160,7 @@ impl Guard {
     /// continues in the background.
     pub async fn release(mut self) -> Result<(), Error> {
         self.renewal = None;
-        if !self.held.loss.release() {
+        if !self.end() {
             return Err(Error::Lost);
         }
         if self.pass_on_locally() {
@@ -154,6 +175,19 @@ impl Guard {
         let (grant, age) = (&self.held.grant, self.age());
         let released = self.redlock.release_with_age(grant.into(), Some(age)).await;
         released.map(drop)
+    }
+
+    /// Ends the guard. Returns `false` if the lock was lost before.
+    fn end(&self) -> bool {
+        let loss = &self.held.loss;
+        let is_held = loss.end.get_or_init(|| Ok(())).is_ok();
+        if is_held {
+            loss.run_handlers();
+            if let Some(observer) = &self.redlock.inner.observer {
+                observer.event(&guard_released(self.age()));
+            }
+        }
+        is_held
     }
 
     /// Whether the lock must stay until its lease ends. The first lease covers `min_hold`.
@@ -193,7 +227,7 @@ impl Drop for Guard {
     fn drop(&mut self) {
         // After `release`, there is nothing to do.
         let unreleased = self.renewal.take().is_some();
-        if unreleased && self.held.loss.release() {
+        if unreleased && self.end() {
             self.note_released(None);
             if self.pass_on_locally() {
                 return;

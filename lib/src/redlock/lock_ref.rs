@@ -6,6 +6,7 @@ use super::shared_validity::Validity;
 use crate::clock::Moment;
 use crate::config::Namespace;
 use crate::core::names::{InvalidName, OwnerId, Resource};
+use crate::core::token::FencingToken;
 
 /// The lock that an extension or a release is for: a grant, or the name of a lock and its owner id.
 #[derive(Clone, derive_more::Debug)]
@@ -16,6 +17,8 @@ pub struct LockRef {
     pub(super) named: bool,
     pub(super) owner: OwnerId,
     pub(super) validity: Option<Validity>,
+    /// The grant's token, if it is known.
+    pub(super) token: Option<FencingToken>,
     /// The number of permits, if one of them is to be found first.
     pub(super) permits: Option<u32>,
     /// The locks to extend or release instead, if there are any.
@@ -49,6 +52,7 @@ impl LockRef {
             named: false,
             owner,
             validity: None,
+            token: None,
             permits: None,
             parts: Arc::default(),
         }

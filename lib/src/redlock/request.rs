@@ -11,12 +11,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::cleanup::RETRY_FOR;
 use super::round::Round;
 use super::shared_validity::Validity;
 use super::ticket::length_if_full;
 use super::{Grant, Inner, LockRef, fanout};
 use crate::clock::Moment;
 use crate::config::AcquireOptions;
+use crate::core::command::Command;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::schedule::{Plan, Schedule};
 use crate::core::token_range::TokenRange;
@@ -129,6 +131,10 @@ impl Request {
         let mut rounds = 1;
         let reason = loop {
             let reason = match round.decide().await {
+                Ok(won) if self.is_too_short(won) => {
+                    self.give_back(&round);
+                    Failure::Late
+                }
                 Ok(won) => return Some(self.acquired(won, &round)),
                 Err(reason) => reason,
             };
@@ -159,6 +165,21 @@ impl Request {
         None
     }
 
+    fn is_too_short(&self, won: Won) -> bool {
+        let least = self.options.min_validity;
+        !least.is_zero() && self.inner.remaining(won.valid_until) <= least
+    }
+
+    /// Undoes a round that was won. Nodes don't publish that, since it would wake this request itself.
+    fn give_back(&self, round: &Round) {
+        let (resource, owner) = (self.key.clone(), self.owner.clone());
+        let undo = Command::Undo { resource, owner, call: round.undo.call, publish: false };
+        let retry_for = RETRY_FOR + self.options.lease_time();
+        for node in 0..self.inner.nodes.len() {
+            self.inner.cleanup.send(node, undo.clone(), retry_for, self.trace.as_ref());
+        }
+    }
+
     fn record_failure(&self, reason: Failure, round: &Round) {
         let (at, roll) = (self.inner.clock.now(), roll(&*self.inner.entropy));
         let progress = &mut *self.progress.lock();
@@ -187,7 +208,8 @@ impl Request {
             tokens: Arc::default(),
             next_tokens: self.is_section.then_some(TokenRange { proposed: round.proposed, lease }),
         };
-        Acquired { grant, undo: Some(Box::new(move || undo.send_all())) }
+        let min_validity = self.options.min_validity;
+        Acquired { grant, min_validity, undo: Some(Box::new(move || undo.send_all())) }
     }
 
     /// The number of attempts to report: at most 1 + the caller's retries.
@@ -242,15 +264,17 @@ impl Request {
 /// on.
 pub(super) struct Acquired {
     grant: Grant,
+    min_validity: Duration,
     /// `None` once the lock was taken.
     undo: Option<Box<dyn FnOnce() + Send + Sync>>,
 }
 
 impl Acquired {
     /// A lock that another section has passed on.
-    pub(super) fn passed_on(inner: &Arc<Inner>, grant: Grant) -> Self {
-        let (inner, held) = (Arc::clone(inner), LockRef::from(&grant));
-        Self { grant, undo: Some(Box::new(move || inner.release_in_background(&held))) }
+    pub(super) fn passed_on(request: &Request, grant: Grant) -> Self {
+        let (inner, held) = (Arc::clone(&request.inner), LockRef::from(&grant));
+        let undo = Box::new(move || inner.release_in_background(&held));
+        Self { grant, min_validity: request.options.min_validity, undo: Some(undo) }
     }
 
     /// Takes the lock, which the caller must release.
@@ -259,9 +283,9 @@ impl Acquired {
         self.grant.clone()
     }
 
-    /// Whether the lock is still valid.
+    /// Whether the lock still has the validity that the request needs.
     pub(super) fn is_valid(&self) -> bool {
-        self.grant.is_valid()
+        self.grant.remaining() > self.min_validity
     }
 }
 

@@ -46,7 +46,11 @@ impl Redlock {
         held: LockRef,
         is_release: bool,
     ) -> Result<LockRef, Error> {
+        let token = held.token.filter(|_| held.named);
         let held = held.with_key(&self.inner.namespace)?;
+        if let Some(token) = token.filter(|_| held.permits.is_none() && held.parts.is_empty()) {
+            return Box::pin(self.inner.check_token(held, token, is_release)).await;
+        }
         let Some(count) = held.permits else {
             return Ok(held);
         };

@@ -88,7 +88,7 @@ impl WaitQueue {
             return false;
         };
         state.fairness.kept(now, false);
-        let displaced = state.give(position, Acquired::passed_on(&request.inner, grant), now);
+        let displaced = state.give(position, Acquired::passed_on(&request, grant), now);
         drop(state);
         drop(displaced);
         true

@@ -1,0 +1,99 @@
+//! Runs the examples of each release: from its README, its documents, its comments and `lib/examples`.
+//!
+//! They are unchanged, except that the functions of this file replace fixed addresses, the environment and
+//! standard input.
+
+use crate::support::prelude::*;
+
+/// Includes an example, with a test that runs it: by default its `main`.
+macro_rules! examples {
+    ($release:literal; $($(#[$only:meta])* $name:ident $(=> $run:expr)?,)*) => {$(
+        $(#[$only])*
+        #[allow(warnings, clippy::all, clippy::pedantic, clippy::restriction, reason = "frozen")]
+        mod $name {
+            include!(concat!(
+                env!("CARGO_MANIFEST_DIR"),
+                "/../testing/compat/releases/",
+                $release,
+                "/examples/",
+                stringify!($name),
+                ".rs.txt"
+            ));
+            examples!(@test $($run)?);
+        }
+    )*};
+    (@test) => {
+        #[test]
+        fn runs() {
+            main().unwrap();
+        }
+    };
+    (@test $run:expr) => {
+        #[tokio::test]
+        async fn runs() {
+            $run;
+        }
+    };
+}
+
+mod b389d16 {
+    #[cfg(feature = "kubernetes")]
+    use super::kubernetes;
+    use super::ms;
+
+    examples! { "b389d16";
+        readme,
+        docs_lease,
+        #[cfg(feature = "kubernetes")]
+        docs_lease_2,
+        lease,
+        lease_redlock,
+        #[cfg(feature = "metrics")]
+        metrics,
+        redlock_guard,
+        redlock_with_lock,
+        leader_election => assert!(demonstrate(super::ms(700)).await.unwrap() >= 3),
+        split_brain,
+    }
+}
+
+mod bc491ef {
+    #[cfg(feature = "kubernetes")]
+    use super::kubernetes;
+    use super::{ms, servers, simulated};
+
+    examples! { "bc491ef";
+        readme,
+        docs_lease,
+        #[cfg(feature = "kubernetes")]
+        docs_lease_2,
+        config,
+        config_2 => example(super::simulated(3).await.1).await.unwrap(),
+        lease,
+        lease_redlock,
+        #[cfg(feature = "metrics")]
+        metrics,
+        redlock_guard,
+        redlock_guard_2,
+        redlock_several,
+        redlock_status,
+        redlock_with_lock,
+        hold,
+        leader_election => assert!(demonstrate(super::ms(700)).await.unwrap() >= 3),
+        split_brain,
+    }
+}
+
+/// Five Redis servers that are initialised.
+async fn servers() -> RedisCluster {
+    real(5).await.0
+}
+
+/// Leases on a simulated API server.
+#[cfg(feature = "kubernetes")]
+fn kubernetes() -> everlock::lease::kubernetes::KubernetesLeases {
+    use crate::support::kube_api::{ApiServer, Way};
+
+    let client = ApiServer::default().client(&Way::fine());
+    everlock::lease::kubernetes::KubernetesLeases::new(client, "default").unwrap()
+}

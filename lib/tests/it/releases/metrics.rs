@@ -1,0 +1,56 @@
+//! The metrics of earlier releases, on a recorder of the application.
+
+use std::collections::BTreeMap;
+
+use everlock::metrics::{MetricsObserver, NAMES};
+use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+
+use crate::support::prelude::*;
+
+/// A value for each name, which all labels share.
+#[derive(Default)]
+struct Values(Mutex<BTreeMap<String, Arc<AtomicU64>>>);
+
+impl Values {
+    fn of(&self, name: &str) -> Arc<AtomicU64> {
+        Arc::clone(self.0.lock().unwrap().entry(name.to_owned()).or_default())
+    }
+}
+
+impl Recorder for Values {
+    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+        Counter::from_arc(self.of(key.name()))
+    }
+
+    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::from_arc(self.of(key.name()))
+    }
+
+    fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
+        self.of(key.name());
+        Histogram::noop()
+    }
+}
+
+#[tokio::test]
+async fn a_recorder_gets_all_names_and_the_old_gauge_follows_the_new_one() {
+    let values = Arc::new(Values::default());
+    let observer = Arc::new(MetricsObserver::with_recorder(values.clone()));
+    let client = bare().memory_nodes(3).observer(observer.clone()).connect().await.unwrap();
+    client.acquire("r", once()).await.unwrap();
+    let mut names: Vec<_> = NAMES.iter().map(|(name, ..)| *name).collect();
+    names.sort_unstable();
+    assert_eq!(values.0.lock().unwrap().keys().collect::<Vec<_>>(), names);
+    assert_eq!(values.of("everlock_lock_acquires_total").load(Ordering::Relaxed), 1);
+
+    for disagree in [true, false] {
+        observer.event(&Event::ClocksSeen { offsets: &[], disagree });
+        for name in ["everlock_clocks_astray", "everlock_clocks_disagree"] {
+            assert_eq!(values.of(name).load(Ordering::Relaxed), f64::from(disagree).to_bits());
+        }
+    }
+}
