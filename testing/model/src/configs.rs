@@ -3,7 +3,8 @@
 use stateright::Checker as _;
 
 use crate::run::{Explorable, explore};
-use crate::{locks, permits, tickets, tokens};
+use crate::walk::{Walkable, walk};
+use crate::{generations, locks, permits, rebuild, settings, tickets, tokens};
 
 /// A configuration of one of the models.
 pub struct Named {
@@ -11,7 +12,7 @@ pub struct Named {
     pub name: &'static str,
     /// Whether every full test run explores it.
     pub short: bool,
-    /// Explores all states. Panics if a promise is broken, or if an expected event never occurs.
+    /// Explores all states, or random walks. Panics if a promise is broken, or if an expected event never occurs.
     pub explore: Box<dyn FnOnce()>,
 }
 
@@ -20,6 +21,10 @@ const LONG: bool = false;
 
 /// All of them.
 pub fn all() -> Vec<Named> {
+    [of_fixed_servers(), of_new_servers(), of_settings()].into_iter().flatten().collect()
+}
+
+fn of_fixed_servers() -> Vec<Named> {
     vec![
         named::<locks::Config>("retry", SHORT, |config| {
             config.attempts = [2, 1, 0];
@@ -113,6 +118,93 @@ pub fn all() -> Vec<Named> {
             config.permits = [1, 2, 2];
         }),
     ]
+}
+
+fn of_new_servers() -> Vec<Named> {
+    let generations = |nodes, replacements, tokens| generations::Config {
+        nodes,
+        replacements,
+        tokens,
+        ..generations::Config::default()
+    };
+    vec![
+        named("generations", SHORT, |config| *config = generations(3, 3, false)),
+        named("generations-tokens", SHORT, |config| *config = generations(3, 3, true)),
+        named("generations-four-nodes", SHORT, |config| *config = generations(4, 2, false)),
+        named("generations-four-servers", LONG, |config| *config = generations(3, 4, false)),
+        named("generations-five-nodes", LONG, |config| *config = generations(5, 2, false)),
+        walked("generations-walks", SHORT, 5_000, generations(5, 4, false)),
+        walked("generations-walks-tokens", SHORT, 5_000, generations(5, 4, true)),
+        walked("generations-walks-six-nodes", SHORT, 2_000, generations(6, 4, false)),
+        walked("generations-walks-long", LONG, 300_000, generations(5, 5, false)),
+        named::<rebuild::Config>("rebuild", SHORT, |_| ()),
+        named::<rebuild::Config>("rebuild-retry", SHORT, |config| config.attempts = [2, 1]),
+        named::<rebuild::Config>("rebuild-extend", SHORT, |config| config.extends = true),
+        named::<rebuild::Config>("rebuild-repair", SHORT, |config| config.repairs = true),
+        named::<rebuild::Config>("rebuild-claims", SHORT, |config| {
+            config.claims = 2;
+            config.lost_copies = true;
+        }),
+        named::<rebuild::Config>("rebuild-all", SHORT, |config| config.replaced = &[0, 1, 2]),
+        named::<rebuild::Config>("rebuild-again", SHORT, |config| config.replaced = &[0, 1, 0]),
+        named::<rebuild::Config>("rebuild-twice-extend", SHORT, |config| {
+            config.replaced = &[0, 1];
+            config.extends = true;
+        }),
+        named::<rebuild::Config>("rebuild-twice-requests", LONG, |config| {
+            config.replaced = &[0, 1];
+            config.attempts = [2, 1];
+            config.extends = true;
+            config.repairs = true;
+        }),
+        named::<rebuild::Config>("rebuild-five-nodes", LONG, |config| config.nodes = 5),
+        walked("rebuild-walks", SHORT, 10_000, everything(3)),
+        walked("rebuild-walks-five-nodes", SHORT, 10_000, everything(5)),
+        walked("rebuild-walks-long", LONG, 200_000, everything(5)),
+    ]
+}
+
+fn of_settings() -> Vec<Named> {
+    vec![
+        named::<settings::Config>("settings-raise", SHORT, |_| ()),
+        named::<settings::Config>("settings-lower", SHORT, lower),
+        named::<settings::Config>("settings-twice", SHORT, |config| {
+            config.changes = &[settings::LONG, settings::SHORT];
+            config.losses = 1;
+        }),
+        named::<settings::Config>("settings-twice-losses", LONG, |config| {
+            config.changes = &[settings::LONG, settings::SHORT];
+        }),
+        named::<settings::Config>("settings-lower-raise", LONG, |config| {
+            config.first = settings::LONG;
+            config.changes = &[settings::SHORT, settings::LONG];
+        }),
+    ]
+}
+
+/// One command lowers the maximum lease and the wait.
+pub const fn lower(config: &mut settings::Config) {
+    config.first = settings::LONG;
+    config.changes = &[settings::SHORT];
+}
+
+/// Three rebuilds in turn, with all requests and faults.
+pub fn everything(nodes: usize) -> rebuild::Config {
+    rebuild::Config {
+        nodes,
+        replaced: &[0, 1, 2],
+        attempts: [2, 2],
+        extends: true,
+        repairs: true,
+        claims: 2,
+        lost_copies: true,
+        rules: rebuild::Rules::default(),
+    }
+}
+
+fn walked<M: Walkable>(name: &'static str, short: bool, walks: u64, model: M) -> Named {
+    let explore = Box::new(move || walk(&model, walks, None).assert_properties(&model));
+    Named { name, short, explore }
 }
 
 fn named<M: Default + Explorable>(

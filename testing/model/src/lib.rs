@@ -6,6 +6,10 @@
 //! builds on the first one. Any two
 //! quorums share a node, so P1, P2 and P4 hold if every single node keeps them. So the models explore one
 //! node in depth, and assume any replies of the other nodes.
+//!
+//! [`generations`] and [`rebuild`] explore how a node that lost its data copies the locks of its peers.
+//! They need all nodes: three are explored completely, and more by random walks. [`settings`] explores
+//! changes of the maximum lease and the recovery wait.
 
 /// Defines the rules of a model.
 macro_rules! rules {
@@ -30,12 +34,16 @@ macro_rules! rules {
 }
 
 pub mod configs;
+pub mod generations;
 pub mod locks;
 pub mod node;
 pub mod permits;
+pub mod rebuild;
 pub mod run;
+pub mod settings;
 pub mod tickets;
 pub mod tokens;
+pub mod walk;
 
 /// The name of a node, for the output only: nodes that differ only in their names are equal.
 #[derive(Clone, Copy, Debug, Default)]

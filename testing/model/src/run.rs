@@ -5,7 +5,7 @@ use std::hash::Hash;
 
 use stateright::{Checker, HasDiscoveries, Model};
 
-use crate::{locks, permits, tickets, tokens};
+use crate::{generations, locks, permits, rebuild, settings, tickets, tokens};
 
 /// A model whose states and steps can be compared and printed.
 pub trait Explorable:
@@ -18,8 +18,11 @@ pub trait Explorable:
 {
 }
 
+impl Explorable for generations::Config {}
 impl Explorable for locks::Config {}
 impl Explorable for permits::Config {}
+impl Explorable for rebuild::Config {}
+impl Explorable for settings::Config {}
 impl Explorable for tickets::Config {}
 impl Explorable for tokens::Config {}
 

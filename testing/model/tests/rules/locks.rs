@@ -1,9 +1,11 @@
 //! Acquire, undo, extend and release: P1 and P4.
 
 use everlock_model::configs::{one_owner, other_process};
-use everlock_model::locks::{Action, Config, Kill, NOTHING_LEFT, ONE_HOLDER, State, When};
+use everlock_model::locks::{Action, Config, Kill, NOTHING_LEFT, ONE_HOLDER, When};
 use everlock_model::run::explore;
 use stateright::{Checker as _, Model as _};
+
+use super::{follow, may_follow};
 
 #[track_caller]
 fn breaks(promise: &'static str, change: impl FnOnce(&mut Config)) {
@@ -243,22 +245,6 @@ fn a_release_with_a_slow_clock_misses_a_late_acquire() {
     });
 }
 
-fn may_follow(config: &Config, state: &State, step: Action) -> bool {
-    let mut possible = Vec::new();
-    config.actions(state, &mut possible);
-    possible.contains(&step)
-}
-
-/// The state after these steps.
-fn follow(config: &Config, steps: &[Action]) -> State {
-    let mut state = config.init_states().remove(0);
-    for step in steps {
-        assert!(may_follow(config, &state, *step), "{step:?} in {state:?}");
-        state = config.next_state(&state, *step).unwrap();
-    }
-    state
-}
-
 /// The owner acquires its lock a second time. A search would need too many steps.
 #[test]
 fn a_late_release_deletes_a_lock_extended_on_a_full_node() {
@@ -336,7 +322,7 @@ fn a_late_extension_and_release_delete_a_later_lock_on_three_nodes() {
             config.extends = [true, false, false];
             config.rules.held_number_rises = held_number_rises;
         });
-        may_follow(&config, &follow(&config, &steps), win(2))
+        may_follow(&config, &follow(&config, &steps), &win(2))
     };
     assert!(other_may_win(false));
     assert!(!other_may_win(true));

@@ -1,0 +1,213 @@
+//! The steps of the clients that rebuild a server.
+
+use super::Config;
+use super::rules::Rules;
+use super::state::{Action, Key, Pass, Rebuilder, Set, State, Stray, members};
+
+impl Rebuilder {
+    fn keys_of(&self, owner: Option<u8>) -> impl Iterator<Item = Key> {
+        self.witness.iter().copied().filter(move |key| key.owner == owner)
+    }
+
+    /// The calls of an owner's keys in the witness. All calls, unless each key has a call entry.
+    fn calls_of(&self, owner: Option<u8>) -> Set {
+        let call = |key: Key| if key.held { Set::MAX } else { 1 << key.number };
+        self.keys_of(owner).map(call).fold(0, |calls, call| calls | call)
+    }
+
+    /// Whether a peer may still have one of these calls.
+    fn has_call(&self, rules: &Rules, owner: Option<u8>, calls: Set) -> bool {
+        let has = |key: Key| calls & 1 << key.since != 0 && (!key.held || rules.since_keeps_call);
+        calls == Set::MAX || self.keys_of(owner).any(has) || self.keys_of(None).next().is_some()
+    }
+
+    /// The value for one candidate.
+    fn copy_of(&self, rules: &Rules, owner: Option<u8>) -> Option<Key> {
+        let merge = |one: Key, other: Key| {
+            let differ = (one.number, one.held) != (other.number, other.held);
+            let (low, high) = (one.min(other), one.max(other));
+            let entry = if rules.highest_number && rules.mixed_entries_hold { high } else { low };
+            let outlasts = if rules.longest_lease {
+                one.outlasts | other.outlasts
+            } else {
+                one.outlasts & other.outlasts
+            };
+            Key { held: entry.held || differ && rules.mixed_entries_hold, outlasts, ..entry }
+        };
+        self.keys_of(owner).reduce(merge)
+    }
+
+    /// The value for all candidates.
+    fn copy(&self, rules: &Rules) -> Option<Key> {
+        let copies = self.candidates.iter().filter_map(|(owner, _)| self.copy_of(rules, *owner));
+        copies.reduce(|one, other| {
+            let value = if rules.placeholder { Key::PLACEHOLDER } else { one };
+            Key { outlasts: one.outlasts | other.outlasts, ..value }
+        })
+    }
+}
+
+impl State {
+    pub(super) fn claim(&mut self, peers: Set) {
+        self.rebuilders[usize::from(self.claims)] =
+            Some(Rebuilder { peers, ..Rebuilder::default() });
+        self.claims += 1;
+    }
+
+    pub(super) fn read(
+        &mut self,
+        rebuilder: usize,
+        peer: usize,
+        stray: Option<Stray>,
+    ) -> Option<()> {
+        let one = self.rebuilders[rebuilder].as_mut()?;
+        one.read |= 1 << peer;
+        one.witness.extend(self.servers[peer].key.or(stray.map(Stray::key)));
+        if let (Some(stray), Some(copy)) = (stray, &mut self.target_mut().key) {
+            copy.orphan &= copy.owner.is_some() && !copy.is_of(stray.owner);
+        }
+        Some(())
+    }
+
+    pub(super) fn lose_copies(&mut self, rules: &Rules) {
+        self.target_mut().key = None;
+        if rules.loss_ends_claim {
+            self.rebuilders = Default::default();
+        }
+    }
+}
+
+impl Config {
+    pub(super) fn rebuilder_actions(&self, state: &State, actions: &mut Vec<Action>) {
+        let votes = state.target().votes;
+        if !votes && state.claims < self.claims {
+            let others = self.peers(state);
+            let enough =
+                |peers: &Set| peers & !others == 0 && members(*peers).count() >= self.quorum();
+            actions.extend((0..=others).filter(enough).map(|peers| Action::Claim { peers }));
+        }
+        for (rebuilder, one) in state.rebuilders.iter().enumerate() {
+            let Some(one) = one else { continue };
+            let silent = one.peers & !one.announced;
+            actions.extend(members(silent).map(|peer| Action::Announce { rebuilder, peer }));
+            if silent != 0 && self.rules.announce_first {
+                continue;
+            }
+            let has_claim = rebuilder + 1 == usize::from(state.claims);
+            if one.pass == Pass::Done {
+                let may_finish = silent == 0 && has_claim && !votes;
+                actions.extend(may_finish.then_some(Action::Finish { rebuilder }));
+            } else if one.read != one.peers {
+                for peer in members(one.peers & !one.read) {
+                    let read = |stray| Action::Read { rebuilder, peer, stray };
+                    actions.push(read(None));
+                    if state.servers[peer].key.is_none() {
+                        actions.extend(self.strays(state).into_iter().map(Some).map(read));
+                    }
+                }
+            } else if (has_claim || !self.rules.write_with_claim)
+                && (!votes || !self.rules.write_before_voting)
+            {
+                actions.push(Action::Write { rebuilder, over_stray: false });
+                if !self.rules.overwrite && !self.strays(state).is_empty() {
+                    actions.push(Action::Write { rebuilder, over_stray: true });
+                }
+            }
+        }
+    }
+
+    /// The newest servers of the other positions.
+    fn peers(&self, state: &State) -> Set {
+        ((1 << (state.servers.len() - 1)) - 1) & !self.old_servers(state)
+    }
+
+    /// Whether a peer has the owner of the newest server's key, or any key if that is a placeholder.
+    pub(super) fn is_backed(&self, state: &State) -> bool {
+        let owner = state.target().key.and_then(|key| key.owner);
+        let mut keys = members(self.peers(state)).filter_map(|peer| state.servers[peer].key);
+        keys.any(|key| owner.is_none() || key.owner == owner)
+    }
+
+    pub(super) fn announce(&self, state: &mut State, rebuilder: usize, peer: usize) -> Option<()> {
+        state.rebuilders[rebuilder].as_mut()?.announced |= 1 << peer;
+        state.servers[peer].replaced |= self.predecessors(state.servers.len() - 1);
+        Some(())
+    }
+
+    /// Whether the owner's lock, or one behind a placeholder, may depend on the old server's vote.
+    fn is_candidate(&self, one: &Rebuilder, owner: Option<u8>) -> bool {
+        let seen = one.keys_of(owner).count();
+        let hides = owner.is_some() && self.rules.count_placeholders;
+        let hidden = if hides { one.keys_of(None).count() } else { 0 };
+        let unread = self.nodes - 1 - members(one.peers).count();
+        seen > 0
+            && seen + hidden + unread + 1 >= self.quorum()
+            && (owner.is_some() || self.rules.copy_placeholders)
+    }
+
+    /// The key after a later witness.
+    fn corrected(&self, one: &mut Rebuilder, key: Key) -> Option<Key> {
+        let remains = |one: &Rebuilder, owner, calls| {
+            self.is_candidate(one, owner) && one.has_call(&self.rules, owner, calls)
+        };
+        if key.owner.is_some() {
+            let calls = if key.held { Set::MAX } else { 1 << key.number };
+            return remains(one, key.owner, calls).then_some(key);
+        }
+        let mut candidates = one.candidates.clone();
+        candidates.retain(|(owner, calls)| remains(one, *owner, *calls));
+        one.candidates = candidates;
+        one.copy(&self.rules).map(|copy| if copy.owner.is_none() { key } else { copy })
+    }
+
+    pub(super) fn write(
+        &self,
+        state: &mut State,
+        rebuilder: usize,
+        over_stray: bool,
+    ) -> Option<()> {
+        let before = state.target().key;
+        let one = state.rebuilders[rebuilder].as_mut()?;
+        let (after, again) = if one.pass == Pass::Copy {
+            let owners = [None, Some(0), Some(1)].into_iter();
+            let owners = owners.filter(|owner| self.is_candidate(one, *owner));
+            one.candidates = owners.map(|owner| (owner, one.calls_of(owner))).collect();
+            let copy = one.copy(&self.rules);
+            let is_kept_out = !self.rules.overwrite && (over_stray || before.is_some());
+            let after = if is_kept_out { before } else { copy.or(before) };
+            (after, self.rules.second_witness)
+        } else {
+            let after = before.and_then(|key| self.corrected(one, key));
+            (after, self.rules.witness_after_write && after.is_some() && after != before)
+        };
+        one.pass = if again { Pass::Compare } else { Pass::Done };
+        one.read = 0;
+        one.witness.clear();
+        if !again || after.is_none_or(|key| key.owner.is_some()) {
+            one.candidates.clear();
+        }
+        if after != before {
+            state.target_mut().key = after.map(|key| Key { orphan: true, ..key });
+        }
+        Some(())
+    }
+
+    pub(super) fn finish(&self, state: &mut State, rebuilder: usize) -> Option<()> {
+        let peers = state.rebuilders[rebuilder].take()?.peers;
+        let replaced = members(peers).fold(0, |all, peer| all | state.servers[peer].replaced);
+        let target = state.target_mut();
+        target.replaced |= replaced;
+        target.votes = true;
+        self.replace(state);
+        Some(())
+    }
+
+    /// Removes the rebuilders that can't write any more.
+    pub(super) fn forget_rebuilders(&self, state: &mut State) {
+        let is_stopped = state.claims > 1 && self.rules.write_with_claim
+            || state.target().votes && self.rules.write_before_voting;
+        if is_stopped {
+            state.rebuilders[0] = None;
+        }
+    }
+}

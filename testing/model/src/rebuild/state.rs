@@ -1,0 +1,212 @@
+//! The states of the model, and the steps between them.
+
+use super::OWNERS;
+
+/// A number of an owner's token clock, from 1 to 7.
+pub(super) type Number = u8;
+/// A set of servers or numbers, a bit each.
+pub(super) type Set = u8;
+/// A set of validities, two bits for each owner: its attempt's and its extension's.
+pub(super) type Validities = u8;
+
+pub(super) fn members(set: Set) -> impl Iterator<Item = usize> {
+    (0..8).filter(move |member| set & 1 << member != 0)
+}
+
+/// The value of the lock's key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Key {
+    /// `None` for a placeholder.
+    pub(super) owner: Option<u8>,
+    pub(super) number: Number,
+    /// Whether the entry is held, not a call.
+    pub(super) held: bool,
+    /// The call that the entry began with.
+    pub(super) since: Number,
+    /// The validities that the lease outlasts.
+    pub(super) outlasts: Validities,
+    /// Whether a rebuilder stored it after it had left all peers. Only the promises read this.
+    pub(super) orphan: bool,
+}
+
+impl Key {
+    pub(super) const PLACEHOLDER: Self =
+        Self { owner: None, number: 0, held: true, since: 0, outlasts: 0, orphan: false };
+
+    pub(super) fn call(owner: usize, number: Number) -> Self {
+        let owner = u8::try_from(owner).ok();
+        Self { owner, number, held: false, since: number, ..Self::PLACEHOLDER }
+    }
+
+    pub(super) fn is_of(self, owner: usize) -> bool {
+        self.owner.map(usize::from) == Some(owner)
+    }
+
+    pub(super) fn hold(&mut self, number: Number) {
+        self.held = true;
+        self.number = self.number.max(number);
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Server {
+    pub(super) key: Option<Key>,
+    pub(super) votes: bool,
+    /// The servers of which it knows a higher generation.
+    pub(super) replaced: Set,
+}
+
+/// The answers to an attempt or an extension that count together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Round {
+    pub(super) votes: Set,
+    /// The servers of which these answers know a higher generation.
+    pub(super) replaced: Set,
+    /// The servers that executed the command before they voted, and whose marker is not read yet.
+    pub(super) early: Set,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Client {
+    /// The last number of its token clock.
+    pub(super) clock: Number,
+    /// The numbers of all its calls.
+    pub(super) calls: Set,
+    /// The call of its attempt or its lock, or zero.
+    pub(super) call: Number,
+    /// The number of its extension, or zero.
+    pub(super) extension: Number,
+    /// The numbers of its releases.
+    pub(super) releases: Set,
+    pub(super) round: Option<Round>,
+    /// The servers that granted its lock. Empty if it has none.
+    pub(super) granted: Set,
+    /// The validity in which it holds the lock: none (0), its attempt's (1) or its extension's (2).
+    pub(super) valid: Validities,
+}
+
+/// The progress of a rebuilder.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) enum Pass {
+    /// It copies the lock.
+    #[default]
+    Copy,
+    /// It compares the copy with another witness.
+    Compare,
+    /// It may let the server vote.
+    Done,
+}
+
+/// A client that rebuilds the newest server.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Rebuilder {
+    pub(super) pass: Pass,
+    pub(super) peers: Set,
+    /// The peers that have answered the announcement.
+    pub(super) announced: Set,
+    /// The peers that the current witness has read.
+    pub(super) read: Set,
+    /// The keys of these peers.
+    pub(super) witness: Vec<Key>,
+    /// The candidates that were in every witness, each with the calls that keep it one.
+    pub(super) candidates: Vec<(Option<u8>, Set)>,
+}
+
+/// A state of the model.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct State {
+    /// The original servers by position, then the new ones.
+    pub(super) servers: Vec<Server>,
+    pub(super) clients: [Client; OWNERS],
+    /// The rebuilders, in the order of their claims.
+    pub(super) rebuilders: [Option<Rebuilder>; 2],
+    /// The number of claims on the newest server.
+    pub(super) claims: u8,
+}
+
+impl State {
+    /// The newest server.
+    pub(super) fn target(&self) -> &Server {
+        &self.servers[self.servers.len() - 1]
+    }
+
+    pub(super) fn target_mut(&mut self) -> &mut Server {
+        let last = self.servers.len() - 1;
+        &mut self.servers[last]
+    }
+
+    /// The validities on which a client relies, or may yet rely.
+    pub(super) fn running(&self) -> Validities {
+        let of_owner = |(owner, client): (usize, &Client)| {
+            (client.valid | client.round.map_or(0, |_| client.next_validity())) << (2 * owner)
+        };
+        self.clients.iter().enumerate().map(of_owner).sum()
+    }
+}
+
+/// A command of an owner, with its number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Command {
+    /// `acquire.lua`. A plain `SET` does the same or nothing.
+    Acquire(Number),
+    /// Undoes a call.
+    Undo(Number),
+    /// Extends the owner's lock.
+    Extend(Number),
+    /// Stores a copy of the owner's lock.
+    Repair(Number),
+    /// Releases the owner's lock up to this number.
+    Release(Number),
+}
+
+/// A key on which no validity depends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Stray {
+    pub(super) owner: usize,
+    pub(super) number: Number,
+    pub(super) held: bool,
+}
+
+impl Stray {
+    /// A held entry has no call here, so it can't keep the copy of one.
+    pub(super) fn key(self) -> Key {
+        let Self { owner, number, held } = self;
+        Key { held, since: if held { 0 } else { number }, ..Key::call(owner, number) }
+    }
+}
+
+/// A step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(missing_docs, reason = "the fields are the clients and the servers of the step")]
+pub enum Action {
+    /// An owner begins an attempt.
+    Begin { owner: usize },
+    /// An owner gives up its attempt.
+    GiveUp { owner: usize },
+    /// An owner begins an extension.
+    Extend { owner: usize },
+    /// An owner's validity ends. It may still extend the lock.
+    EndValidity { owner: usize },
+    /// An owner releases its lock.
+    Release { owner: usize },
+    /// A server executes a command, and the answer does not count.
+    Execute { owner: usize, server: usize, command: Command },
+    /// A server executes the current attempt or extension, and the answer counts.
+    Vote { owner: usize, server: usize },
+    /// An owner reads the marker of a server that has begun to vote since the command.
+    ReadMarker { owner: usize, server: usize },
+    /// A client claims the rebuild, and will use these peers, a bit each.
+    Claim { peers: u8 },
+    /// A rebuilder announces the new generation on a peer.
+    Announce { rebuilder: usize, peer: usize },
+    /// A rebuilder reads the key on a peer.
+    Read { rebuilder: usize, peer: usize, stray: Option<Stray> },
+    /// A rebuilder stores or corrects the copy.
+    Write { rebuilder: usize, over_stray: bool },
+    /// A rebuilder lets the new server vote.
+    Finish { rebuilder: usize },
+    /// The lease ends on a server.
+    Expire { server: usize },
+    /// The new server returns to an earlier moment of its rebuild, without the copy.
+    LoseCopies,
+}
