@@ -36,12 +36,9 @@ pub enum Error {
         /// The response of each node.
         report: Report,
     },
-    /// The lock's key holds another Redis type, or a value that never expires, on so many nodes that no
-    /// quorum is left. Nothing was changed, and a retry would fail as well.
-    #[error(
-        "the lock's key holds something that is no lock: another Redis type, or a value that \
-             never expires"
-    )]
+    /// The lock's key holds another Redis type on so many nodes that no quorum is left. Nothing was changed,
+    /// and a retry would fail as well.
+    #[error("the lock's key holds something that is no lock: another Redis type")]
     NotALock {
         /// Attempts made; zero unless this is the answer to an acquire.
         attempts: u32,

@@ -167,7 +167,7 @@ pub enum AttemptOutcome {
     Won,
     /// Another owner holds the lock, or tried to acquire it at the same time.
     Contended,
-    /// The lock's key holds another Redis type, or a value that never expires.
+    /// The lock's key holds another Redis type.
     NotALock,
     /// No quorum of nodes responded and may vote.
     Unavailable,
@@ -187,7 +187,7 @@ pub enum AcquireOutcome {
     Acquired,
     /// Others held the lock during all attempts.
     Contended,
-    /// The lock's key holds another Redis type, or a value that never expires.
+    /// The lock's key holds another Redis type.
     NotALock,
     /// No quorum of nodes responded in time.
     Unavailable,

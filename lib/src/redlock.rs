@@ -4,13 +4,14 @@ mod acquire;
 mod builder;
 mod cleanup;
 mod clock_check;
+mod copies;
 mod extend;
-mod fanout;
 mod first_quorum;
 mod grant;
 mod guard;
 mod lock_ref;
 mod permits;
+mod quorum;
 mod release;
 mod request;
 mod round;
@@ -51,9 +52,11 @@ use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
 use crate::entropy::Entropy;
 use crate::environment::Environment;
 use crate::error::Error;
-use crate::node::{Node, ReplyReceiver};
+use crate::node::Node;
 use cleanup::Cleanup;
+use copies::Copies;
 use first_quorum::FirstQuorum;
+use quorum::Driver;
 use waiting::Waiting;
 
 /// A client for locks on a quorum of independent Redis nodes.
@@ -73,6 +76,7 @@ pub(crate) struct Inner {
     tokens: Arc<Mutex<TokenClock>>,
     cluster: OnceLock<ClusterInfo>,
     cleanup: Cleanup,
+    copies: Copies,
     waiting: Waiting,
     first_quorum: FirstQuorum,
     clocks: Mutex<ClockMonitor>,
@@ -210,7 +214,7 @@ impl Redlock {
     }
 
     /// Waits until the nodes have executed all commands of this client, for `within` at most. That includes
-    /// releases on nodes beyond the quorum, and clean-up in the background. Call it before the process exits.
+    /// locks and releases on nodes beyond the quorum, and clean-up in the background. Call it before the process exits.
     ///
     /// It does not wait for nodes that are down. Returns whether no clean-up is pending on any node.
     pub async fn drained(&self, within: Duration) -> bool {
@@ -218,7 +222,7 @@ impl Redlock {
         let all = async {
             // Nodes respond in order, so this waits for all earlier commands.
             inner.ask(&Command::Ping).await;
-            while inner.waiting.is_cancelling() {
+            while inner.waiting.is_cancelling() || inner.copies.is_busy() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             inner.cleanup.done().await;
@@ -283,17 +287,21 @@ impl Inner {
     /// Sends a command to all nodes and waits for their responses, up to the node timeout. Nodes that this client
     /// has never connected to fail at once.
     async fn ask(&self, command: &Command) -> Vec<Reply> {
-        let not_after = self.clock.now() + self.settings.node_timeout;
-        let mut receiver = ReplyReceiver::new();
+        let driver = self.driver();
         for (number, node) in self.nodes.iter().enumerate() {
-            let sender = receiver.sender(number);
             if node.admission().is_some() {
-                node.submit(command.clone(), not_after, sender);
+                driver.send_to(&**node, number, command.clone());
             } else {
-                sender.fail(Fault::unsent(FaultKind::Unreachable, "not connected yet"));
+                let fault = Fault::unsent(FaultKind::Unreachable, "not connected yet");
+                driver.sender(number).fail(fault);
             }
         }
-        fanout::gather(&mut receiver, self.nodes.len(), self.settings.node_timeout).await
+        driver.all(&*self.clock, self.nodes.len()).await
+    }
+
+    /// A driver for a command that is sent now, and whose late replies don't matter.
+    fn driver(&self) -> Driver {
+        Driver::new(self.clock.now() + self.settings.node_timeout)
     }
 
     /// Aligns the token clock with the nodes' clocks before the first token is proposed, since the clock of

@@ -50,13 +50,14 @@ pub enum Command {
         /// The lease.
         lease: NewLease,
     },
-    /// Takes a lock that this node has lost, after a quorum has extended it.
+    /// Stores a copy of a lock that its holder has on other nodes. The vote is `Granted` if the owner has the
+    /// lock then, `Exists` if the key has another value, and `Absent` if the lock was released since `number`.
     Repair {
         /// The lock.
         resource: Resource,
         /// The owner id.
         owner: OwnerId,
-        /// The extension's number.
+        /// The token clock before the other nodes last showed that the lock is held.
         number: u64,
         /// When the lock was first taken, by the token clock.
         since: u64,

@@ -87,8 +87,9 @@ impl Entry {
     /// Reads the value of a lock's key. `None` if another client set it.
     pub fn parse(value: &str) -> Option<(Self, &str)> {
         let (head, owner) = value.split_at_checked(34)?;
-        let number = head.get(..16)?.parse().ok()?;
-        let rest = head.get(17..33)?;
+        let (number, rest) = (head.get(..16)?, head.get(17..33)?);
+        let is_hex = |text: &str| text.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let number = number.parse().ok().filter(|_| is_hex(rest) && head.ends_with(' '))?;
         let entry = match head.as_bytes()[16] {
             b':' => Self::Call(Call::new(number, u64::from_str_radix(rest, 16).ok()?)),
             b'+' => Self::Held { number, since: rest.parse().ok()? },

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::replies::Replies;
 use super::vote::{Vote, majority};
 
 /// How an extension or a release ended. Metrics use the names in `snake_case`.
@@ -84,6 +85,14 @@ impl Counts {
             HoldOutcome::NotHeld
         })
     }
+}
+
+/// Holds back the outcome `NotHeld` while missing responses may show that the key's value is not a lock.
+pub(crate) fn unless_not_a_lock(outcome: HoldOutcome, replies: &Replies) -> Option<HoldOutcome> {
+    let is_open = outcome == HoldOutcome::NotHeld
+        && replies.pending() > 0
+        && replies.votes().any(|vote| vote == Some(&Vote::NotALock));
+    (!is_open).then_some(outcome)
 }
 
 /// The remaining lease that a quorum of nodes has confirmed: the quorum-th longest time.

@@ -41,7 +41,7 @@ impl LockState {
                     // If nodes have different acquisitions, the owner has repeated its request.
                     *first = (*first).into_iter().chain(*since).min();
                 }
-                Vote::Absent => {}
+                Vote::Absent | Vote::NotALock => {}
                 _ => missing += 1,
             }
         }

@@ -35,6 +35,8 @@ pub struct NodeState {
     tokens: Tokens,
     /// The highest ticket of each queue.
     tickets: Tokens,
+    /// The number of the last release of each lock, unless that release found the entry of a call.
+    releases: Tokens,
     commands: u32,
 }
 
@@ -97,6 +99,7 @@ impl NodeState {
             self.queues.retain(|_, queue| queue.expire(now) > 0);
             self.tokens.trim(oldest);
             self.tickets.trim(oldest);
+            self.releases.trim(oldest);
         }
     }
 
@@ -182,12 +185,18 @@ impl NodeState {
             // The same rules as in `repair.lua`.
             Command::Repair { owner, number, since, lease, .. } => {
                 let base = reading.marker.map_or(FencingToken::MAX, |marker| marker.floor_base);
-                let floor = base.max(self.tokens.highest(resource)).as_u64();
-                if self.lock(resource, now).is_some() || floor >= *number {
+                if base.max(self.releases.highest(resource)).as_u64() >= *number {
                     return Vote::Absent;
                 }
-                let entry = Entry::Held { number: *number, since: *since };
-                self.set(resource, entry, owner, now.plus(*lease));
+                let mut entry = Entry::Held { number: *number, since: *since };
+                let mut expires = now.plus(*lease);
+                if let Some(lock) = self.lock(resource, now) {
+                    if lock.owner != *owner {
+                        return Vote::Exists;
+                    }
+                    (entry, expires) = (lock.entry.held_at(*number), expires.max(lock.expires));
+                }
+                self.set(resource, entry, owner, expires);
                 Vote::Granted
             }
             Command::Release { owner, up_to, .. } => self.release(now, resource, owner, *up_to),
@@ -239,6 +248,7 @@ impl NodeState {
         };
         if raises {
             self.tokens.raise(resource, FencingToken::new(up_to));
+            self.releases.raise(resource, FencingToken::new(up_to));
         }
         if let Vote::Released { .. } = vote {
             self.locks.remove(resource);

@@ -1,10 +1,13 @@
 //! The replies of the nodes to one command.
 //!
-//! Invariant: grants and extensions count together only if the clocks of their nodes agree.
+//! Invariant: grants and extensions count together only if the clocks of their nodes agree, and if no
+//! reply knows that one of their servers was replaced.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::clocks::{Agreement, Span};
+use super::generation::Generations;
 use super::time::{Moment, WallTime, median};
 use super::vote::{Fault, FaultKind, Reply, Vote, majority};
 
@@ -17,21 +20,77 @@ pub struct Replies {
     sent: Moment,
     /// Each reply, and how far the node's clock has shifted from its baseline.
     all: Vec<Option<(Reply, Span)>>,
+    /// The generations of the replies that have them, with their nodes.
+    generations: Vec<(usize, Arc<Generations>)>,
+    /// Whether a replaced server has answered.
+    has_outdated: bool,
 }
 
 impl Replies {
     /// No replies yet from this number of nodes. The command was sent at `sent` or later.
     pub fn new(nodes: usize, sent: Moment) -> Self {
         let all = vec![None; nodes];
-        Self { sent, all }
+        Self { sent, all, generations: Vec::new(), has_outdated: false }
     }
 
     /// Adds a node's reply, which was received at `now`. Only the first reply of each node counts.
     pub fn record(&mut self, node: usize, reply: Reply, now: Moment) {
-        if let Some(slot @ None) = self.all.get_mut(node) {
-            let shift = reply.shift(self.sent, now);
-            *slot = Some((reply, shift));
+        self.record_with(node, reply, None, now);
+    }
+
+    /// Like [`Replies::record`], with the generations in the node's marker.
+    pub(crate) fn record_with(
+        &mut self,
+        node: usize,
+        reply: Reply,
+        generations: Option<Arc<Generations>>,
+        now: Moment,
+    ) {
+        let Some(slot @ None) = self.all.get_mut(node) else { return };
+        let shift = reply.shift(self.sent, now);
+        *slot = Some((reply, shift));
+        self.generations.extend(generations.map(|generations| (node, generations)));
+        if !self.generations.is_empty() {
+            self.discard_outdated(node);
         }
+    }
+
+    /// Compares the generations of a new reply with those of the others.
+    fn discard_outdated(&mut self, new: usize) {
+        let of = |node| self.generations.iter().find(|(of, _)| *of == node).map(|(_, it)| &**it);
+        let own = of(new);
+        for (node, slot) in self.all.iter_mut().enumerate() {
+            let Some((reply, _)) = slot.as_mut().filter(|(reply, _)| reply.clock.is_some()) else {
+                continue;
+            };
+            let is_outdated = if node == new {
+                let mut others = self.generations.iter().filter(|(of, _)| *of != new);
+                others.any(|(_, it)| it.outdates(own) || own.is_some_and(|own| it.is_twin_of(own)))
+            } else {
+                own.is_some_and(|own| own.outdates(of(node)))
+            };
+            if is_outdated && !matches!(reply.vote, Vote::Guarded { .. } | Vote::Failed(_)) {
+                reply.vote = Vote::Guarded { remaining: None, taken: reply.vote.may_be_taken() };
+                reply.accepted = false;
+                self.has_outdated = true;
+            }
+        }
+    }
+
+    /// The reply of one node.
+    pub(crate) fn of(&self, node: usize) -> Option<&Reply> {
+        self.all.get(node)?.as_ref().map(|(reply, _)| reply)
+    }
+
+    /// Removes a node's reply, since the node is asked again.
+    pub(crate) fn forget(&mut self, node: usize) {
+        self.all[node] = None;
+        self.generations.retain(|(of, _)| *of != node);
+    }
+
+    /// Whether the markers must be compared soon, since a vote did not count.
+    pub(crate) fn needs_check(&self) -> bool {
+        self.has_outdated || self.has_deviating_clocks()
     }
 
     /// Adds a timeout for each node that has not replied.

@@ -40,7 +40,7 @@ pub enum Vote {
         /// When it was first taken, by the token clock; `None` if another client wrote the key.
         since: Option<u64>,
     },
-    /// The value of the lock's key is not a lock: it has another Redis type, or never expires.
+    /// The value of the lock's key is not a lock: it has another Redis type.
     #[display("the key's value is not a lock")]
     NotALock,
     /// The node does not vote, since it may have lost locks or let them expire early.

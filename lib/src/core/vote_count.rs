@@ -91,6 +91,16 @@ impl VoteCount {
         now: Moment,
     ) -> Option<Result<Won, Failure>> {
         self.replies.record(node, reply, now);
+        self.result(now)
+    }
+
+    /// The replies, to add one. Call [`VoteCount::result`] after each.
+    pub(crate) const fn replies_mut(&mut self) -> &mut Replies {
+        &mut self.replies
+    }
+
+    /// The result, once the replies decide it.
+    pub(crate) fn result(&mut self, now: Moment) -> Option<Result<Won, Failure>> {
         self.result = self.result.or_else(|| self.judge(now));
         self.result
     }

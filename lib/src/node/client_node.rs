@@ -166,14 +166,20 @@ impl Node for ClientNode {
     fn submit(&self, command: Command, not_after: Moment, sender: ReplySender) {
         let Self(shared) = self;
         let deferred = shared.deferred.lock();
+        if command == Command::Ping {
+            // The reply to a ping shows that the node has executed all earlier commands.
+            let attempts = deferred.borrow_mut().as_mut().map(std::mem::take);
+            for attempt in attempts.unwrap_or_default().into_values() {
+                shared.pass(attempt.command, attempt.not_after, attempt.sender);
+            }
+        }
         let earlier = |lock: &Resource| deferred.borrow_mut().as_mut()?.remove(lock);
         if let Some(attempt) = command.resource().and_then(earlier) {
             if serves(&*shared.node)
                 && let Some(vote) = answer(&attempt.command, &command)
             {
                 drop(deferred);
-                let fault = Fault::unsent(FaultKind::Unexpected, "released before it was sent");
-                attempt.sender.fail(fault);
+                attempt.sender.reply(Reply::without_clock(Vote::Absent));
                 return sender.reply(Reply::without_clock(vote));
             }
             shared.pass(attempt.command, attempt.not_after, attempt.sender);

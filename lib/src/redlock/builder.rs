@@ -11,6 +11,7 @@ use redis::aio::MultiplexedConnection;
 
 use super::cleanup::Cleanup;
 use super::clock_check::monitor_clocks;
+use super::copies::Copies;
 use super::first_quorum::FirstQuorum;
 use super::waiting::Waiting;
 use super::{Inner, Redlock};
@@ -238,6 +239,7 @@ impl RedlockBuilder {
             namespace,
             tokens,
             cluster: OnceLock::new(),
+            copies: Copies::default(),
             waiting: Waiting::default(),
             first_quorum: FirstQuorum::default(),
         });

@@ -13,13 +13,13 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::fanout::gather;
+use super::quorum::Driver;
 use crate::clock::Moment;
 use crate::core::command::Command;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
 use crate::entropy::roll;
 use crate::environment::Environment;
-use crate::node::{Node, ReplyReceiver, serves};
+use crate::node::{Node, serves};
 use crate::observer::{Event, Trace};
 
 /// How long a command is repeated at least. A server process that was stopped may execute the commands that it has
@@ -135,10 +135,11 @@ impl Cleanup {
         let (number, given_up) = queue.state.lock().add(pending);
         queue.give_up(given_up);
         let replied = Arc::clone(&queue);
-        let receiver = ReplyReceiver::with_late(move |_, reply| replied.replied(number, &reply));
-        // The receiver is dropped here, so the reply goes to the closure.
-        let sender = receiver.followed(trace).sender(0);
-        queue.node.submit(command, now + REPLY_TIMEOUT, sender);
+        let on_reply = move |_, reply| replied.replied(number, &reply);
+        // The driver is dropped here, so the reply goes to the closure.
+        let driver = Driver::with_late(now + REPLY_TIMEOUT, on_reply).traced(trace);
+        driver.send_to(&*queue.node, 0, command);
+        drop(driver);
         self.environment.background.wait_at_end();
     }
 
@@ -221,13 +222,12 @@ impl Queue {
         while let Some(next) = self.repeat_at() {
             tokio::time::sleep(next.saturating_since(self.environment.clock.now())).await;
             let due = self.due();
-            let mut receiver = ReplyReceiver::new();
-            let not_after = self.environment.clock.now() + REPLY_TIMEOUT;
+            let clock = &*self.environment.clock;
+            let driver = Driver::new(clock.now() + REPLY_TIMEOUT);
             for (index, (_, command)) in due.iter().enumerate() {
-                let sender = receiver.sender(index);
-                self.node.submit(command.clone(), not_after, sender);
+                driver.send_to(&*self.node, index, command.clone());
             }
-            let replies = gather(&mut receiver, due.len(), REPLY_TIMEOUT).await;
+            let replies = driver.all(clock, due.len()).await;
             for ((number, _), reply) in due.iter().zip(&replies) {
                 if !matches!(reply.vote, Vote::Failed(_)) {
                     let mut state = self.state.lock();

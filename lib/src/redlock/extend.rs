@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
-use super::{Inner, LockRef, Redlock, fanout};
+use super::copies::HeldLock;
+use super::quorum::Driver;
+use super::{Inner, LockRef, Redlock};
 use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
 use crate::core::command::{Command, NewLease};
-use crate::core::hold_outcome::{Counts, HoldOutcome, confirmed_for};
+use crate::core::hold_outcome::{Counts, HoldOutcome, confirmed_for, unless_not_a_lock};
 use crate::core::replies::Replies;
 use crate::core::vote::Vote;
 use crate::error::{ConfigError, Error};
-use crate::node::ReplyReceiver;
 use crate::observer::{Event, Trace};
 
 /// A lease that was extended.
@@ -43,7 +44,7 @@ impl Redlock {
     ///
     /// A lock that has expired or was released is not acquired again. The error is [`Error::Lost`] if the
     /// given grant is no longer valid, and [`Error::NotHeld`] or [`Error::HeldByAnother`] if the nodes report
-    /// it. If a minority of the nodes has lost the lock's key, they get it again in the background.
+    /// it. If a minority of the nodes lacks the lock's key, they get it in the background.
     pub async fn extend(
         &self,
         held: impl Into<LockRef>,
@@ -98,66 +99,82 @@ impl Inner {
         held: &LockRef,
         lease: NewLease,
     ) -> Result<Extension, Error> {
-        let (started, number) = (self.clock.now(), self.number());
-        held.record_extension(number);
-        let repair = Arc::new(Repair {
-            inner: Arc::clone(self),
-            command: OnceLock::new(),
-            trace: self.follow(),
-        });
-        let late = Arc::clone(&repair);
-        let receiver = ReplyReceiver::with_late(move |node, reply| late.replied(node, &reply.vote));
-        let mut receiver = receiver.followed(repair.trace.as_ref());
-        let command = Command::Extend {
-            resource: held.resource.clone(),
-            owner: held.owner.clone(),
-            number,
-            lease,
-        };
-        let time = self.settings.node_timeout;
-        fanout::send(&self.nodes, &command, started + time, &receiver);
-        let mut replies = Replies::new(self.nodes.len(), started);
-        let outcome = |replies: &Replies| Counts::of(replies.counted()).extend();
-        let collecting = async {
-            while outcome(&replies).is_none() {
-                let (node, reply) = receiver.next().await;
-                replies.record(node, reply, self.clock.now());
-            }
-        };
-        if tokio::time::timeout(time, collecting).await.is_err() {
-            replies.time_out();
+        let (started, trace) = (self.clock.now(), self.follow());
+        let mut round = self.ask_to_extend(held, lease, trace.as_ref()).await;
+        if let Some(lease) = self.restore(held, &round) {
+            round = self.ask_to_extend(held, lease, trace.as_ref()).await;
         }
-        let outcome = outcome(&replies).unwrap_or(HoldOutcome::Unavailable);
-        if replies.has_deviating_clocks() {
-            self.clock_check.notify_one();
-        }
-        self.event(&Event::Extended { outcome, took: self.clock.now().saturating_since(started) });
+        let ExtendRound { outcome, replies, copier, .. } = &round;
+        let (outcome, took) = (*outcome, self.clock.now().saturating_since(started));
+        self.event(&Event::Extended { outcome, took });
         if outcome != HoldOutcome::Done {
-            return Err(self.hold_error(outcome, &replies));
+            return Err(self.hold_error(outcome, replies));
         }
         let confirmed = confirmed_for(replies.counted(), self.nodes.len()).unwrap_or_default();
-        let valid_until = self.settings.drift.valid_until(started, confirmed);
+        let valid_until = self.settings.drift.valid_until(round.started, confirmed);
         let extension = self.extended(held, valid_until)?;
-        let since = replies.counted().filter_map(|vote| match vote {
-            Some(Vote::Extended { since, .. }) => *since,
-            _ => None,
-        });
-        // If it is `None`, another Redlock library wrote the lock's key.
-        if let Some(since) = since.min() {
-            let _ = repair.command.set(Command::Repair {
-                resource: held.resource.clone(),
-                owner: held.owner.clone(),
-                number,
-                since,
-                lease: self.remaining(started + confirmed).min(self.max_lease()),
-            });
-        }
-        for (node, vote) in replies.counted().enumerate() {
-            if let Some(vote) = vote {
-                repair.replied(node, vote);
+        if let Some(lock) = round.lock(held, valid_until) {
+            let _ = copier.lock.set(lock);
+            for (node, vote) in replies.votes().enumerate() {
+                if let Some(vote) = vote {
+                    copier.replied(node, vote);
+                }
             }
         }
         Ok(extension)
+    }
+
+    async fn ask_to_extend(
+        self: &Arc<Self>,
+        held: &LockRef,
+        lease: NewLease,
+        trace: Option<&Arc<dyn Trace>>,
+    ) -> ExtendRound {
+        let (started, number) = (self.clock.now(), self.number());
+        held.record_extension(number);
+        let copier = Arc::new(Copier { inner: Arc::clone(self), number, lock: OnceLock::new() });
+        let late = Arc::clone(&copier);
+        let not_after = started + self.settings.node_timeout;
+        let driver =
+            Driver::with_late(not_after, move |node, reply| late.replied(node, &reply.vote));
+        let mut driver = driver.traced(trace);
+        let (resource, owner) = (held.resource.clone(), held.owner.clone());
+        driver.send(&self.nodes, &Command::Extend { resource, owner, number, lease });
+        let mut replies = Replies::new(self.nodes.len(), started);
+        let verdict =
+            |replies: &Replies| unless_not_a_lock(Counts::of(replies.counted()).extend()?, replies);
+        let outcome = driver.outcome(&*self.clock, &mut replies, verdict).await;
+        if replies.needs_check() {
+            self.clock_check.notify_one();
+        }
+        let outcome = outcome.unwrap_or(HoldOutcome::Unavailable);
+        ExtendRound { started, outcome, replies, copier, _driver: driver }
+    }
+
+    /// Copies a valid grant to free nodes if too few of the nodes that have it answer. Returns the lease for
+    /// another round, unless that can't succeed.
+    ///
+    /// Only a grant shows that the lock was held without a gap. Without one, it may have expired.
+    fn restore(self: &Arc<Self>, held: &LockRef, round: &ExtendRound) -> Option<NewLease> {
+        let validity =
+            held.validity.as_ref().filter(|_| round.outcome == HoldOutcome::Unavailable)?;
+        let counts = Counts::of(round.replies.counted());
+        if counts.done + counts.absent + counts.other < self.quorum() {
+            return None;
+        }
+        let lock = round.lock(held, validity.until())?;
+        let mut longest = Duration::ZERO;
+        for (node, vote) in round.replies.counted().enumerate() {
+            match vote {
+                Some(Vote::Extended { remaining, .. }) => longest = longest.max(*remaining),
+                // A rival's attempt may be undone by now.
+                Some(Vote::Absent | Vote::Held { .. }) => {
+                    self.send_copy(&lock, node, round.copier.number);
+                }
+                _ => {}
+            }
+        }
+        Some(NewLease::AtLeast(longest))
     }
 
     /// Extends the validity, unless the lock was lost, released or passed on meanwhile.
@@ -174,23 +191,51 @@ impl Inner {
     }
 }
 
-/// Restores the lock on nodes that have lost its key, once a quorum has confirmed an extension. A node refuses if
-/// the lock was released, or acquired by another client, since the extension.
-struct Repair {
-    inner: Arc<Inner>,
-    /// Set when the extension is confirmed.
-    command: OnceLock<Command>,
-    trace: Option<Arc<dyn Trace>>,
+/// One round of requests to extend a lock.
+struct ExtendRound {
+    started: Moment,
+    outcome: HoldOutcome,
+    replies: Replies,
+    copier: Arc<Copier>,
+    /// Keeps further replies until the copier knows the lock.
+    _driver: Driver,
 }
 
-impl Repair {
+impl ExtendRound {
+    /// The lock, for copies. `None` if no node has it, or if another Redlock library wrote its key.
+    fn lock(&self, held: &LockRef, valid_until: Moment) -> Option<HeldLock> {
+        let since = self.replies.counted().filter_map(|vote| match vote {
+            Some(Vote::Extended { since, .. }) => *since,
+            _ => None,
+        });
+        Some(HeldLock {
+            key: held.resource.clone(),
+            owner: held.owner.clone(),
+            since: since.min()?,
+            valid_until,
+            validity: held.validity.clone(),
+        })
+    }
+}
+
+/// Copies the lock to the nodes that lack it, once a quorum has confirmed an extension.
+struct Copier {
+    inner: Arc<Inner>,
+    /// The extension's number.
+    number: u64,
+    /// Set when the extension is confirmed.
+    lock: OnceLock<HeldLock>,
+}
+
+impl Copier {
     /// Handles a node's response to the extension, which may arrive after the outcome is known.
     fn replied(&self, node: usize, vote: &Vote) {
-        if let (Vote::Absent, Some(command)) = (vote, self.command.get()) {
-            let not_after = self.inner.clock.now() + self.inner.settings.node_timeout;
-            // The response is ignored. If this fails, the next extension repairs the node.
-            let receiver = ReplyReceiver::new().followed(self.trace.as_ref());
-            self.inner.nodes[node].submit(command.clone(), not_after, receiver.sender(node));
+        let Some(lock) = self.lock.get().filter(|_| !matches!(vote, Vote::Extended { .. })) else {
+            return;
+        };
+        self.inner.copy_later(lock.clone(), node);
+        if matches!(vote, Vote::Absent | Vote::Held { .. }) {
+            self.inner.send_copy(lock, node, self.number);
         }
     }
 }

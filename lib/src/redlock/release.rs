@@ -7,14 +7,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::cleanup::RETRY_FOR;
+use super::quorum::Driver;
 use super::waiting::{AfterRelease, with_queue};
-use super::{Grant, Inner, LockRef, Redlock, fanout};
+use super::{Grant, Inner, LockRef, Redlock, quorum};
 use crate::core::command::Command;
-use crate::core::hold_outcome::{Counts, HoldOutcome};
+use crate::core::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
 use crate::core::replies::Replies;
-use crate::core::vote::{Report, Vote};
+use crate::core::vote::{Reply, Report, Vote};
 use crate::error::Error;
-use crate::node::ReplyReceiver;
 use crate::observer::Event;
 
 /// A node is sent the release at most this often if it reports a newer lock of the owner each time.
@@ -98,6 +98,16 @@ impl Release {
     }
 }
 
+/// What a release does after a reply.
+enum Step {
+    /// Repeats the release on a node that has a newer lock of the owner.
+    AskAgain {
+        node: usize,
+        number: u64,
+    },
+    End,
+}
+
 impl Inner {
     /// Releases a lock on all nodes in the background.
     pub(super) fn release_in_background(&self, held: &LockRef) {
@@ -119,6 +129,7 @@ impl Inner {
         if !held.end(up_to) {
             return None;
         }
+        self.copies.cancel(&held.resource, &held.owner);
         let mut release = Release { held, publish: true, up_to: AtomicU64::new(up_to) };
         let mut after_release: AfterRelease = Box::new(|| ());
         if let Some(queue) = self.waiting.queue(&release.held.resource) {
@@ -140,25 +151,25 @@ impl Inner {
         let release = Arc::new(release);
         let mut queue = self.waiting.queue(&release.held.resource);
         let (late, inner) = (Arc::clone(&release), Arc::clone(self));
-        let receiver = ReplyReceiver::with_late(move |node, reply| match reply.vote {
+        let on_late = move |node, reply: Reply| match reply.vote {
             Vote::Failed(_) => inner.cleanup.send_again(node, late.command(), RETRY_FOR),
             // Another node has reported this number or a higher one since the release was sent to this node.
             Vote::Newer { number } if number <= late.up_to.load(Ordering::Acquire) => {
                 inner.cleanup.send(node, late.command(), RETRY_FOR, None);
             }
             _ => {}
-        });
-        let mut receiver = receiver.followed(trace.as_ref());
-        let time = self.settings.node_timeout;
-        fanout::send(&self.nodes, &release.command(), started + time, &receiver);
+        };
+        let not_after = started + self.settings.node_timeout;
+        let mut driver = Driver::with_late(not_after, on_late).traced(trace.as_ref());
+        driver.send(&self.nodes, &release.command());
         after_release();
         let mut replies = Replies::new(self.nodes.len(), started);
-        let outcome = |replies: &Replies| Counts::of(replies.votes()).release();
-        let collecting = async {
-            let mut asked = vec![1; self.nodes.len()];
-            let mut failed = Vec::new();
-            while outcome(&replies).is_none() {
-                let (node, reply) = receiver.next().await;
+        let outcome =
+            |replies: &Replies| unless_not_a_lock(Counts::of(replies.votes()).release()?, replies);
+        let mut asked = vec![1; self.nodes.len()];
+        loop {
+            let verdict = |replies: &mut Replies, node: usize, _| {
+                let reply = replies.of(node)?;
                 if let Some(subscribers @ 1..) = reply.subscribers {
                     // Other processes wait for the lock. The queue remembers it.
                     let open = || with_queue(self, &release.held.resource, Arc::clone);
@@ -170,27 +181,23 @@ impl Inner {
                     Vote::Newer { number }
                         if release.held.validity.is_none() && asked[node] < MAX_ASKS =>
                     {
-                        asked[node] += 1;
-                        release.up_to.fetch_max(number, Ordering::AcqRel);
-                        self.tokens.lock().pass(self.clock.now(), number);
-                        let sender = receiver.sender(node);
-                        self.nodes[node].submit(release.command(), started + time, sender);
-                        for failed in failed.drain(..) {
-                            self.cleanup.send(failed, release.command(), RETRY_FOR, None);
-                        }
-                        continue;
+                        return Some(Step::AskAgain { node, number });
                     }
-                    Vote::Failed(_) => {
-                        self.cleanup.send_again(node, release.command(), RETRY_FOR);
-                        failed.push(node);
-                    }
+                    Vote::Failed(_) => self.cleanup.send_again(node, release.command(), RETRY_FOR),
                     _ => {}
                 }
-                replies.record(node, reply, self.clock.now());
+                outcome(replies).map(|_| Step::End)
+            };
+            match driver.decide(&*self.clock, &mut replies, verdict).await {
+                Some(Step::AskAgain { node, number }) => {
+                    asked[node] += 1;
+                    replies.forget(node);
+                    self.raise_release(&release, number, &replies);
+                    driver.send_to(&*self.nodes[node], node, release.command());
+                }
+                Some(Step::End) => break,
+                None => break replies.time_out(),
             }
-        };
-        if tokio::time::timeout(time, collecting).await.is_err() {
-            replies.time_out();
         }
         let outcome = outcome(&replies).unwrap_or(HoldOutcome::Unavailable);
         let since = replies.votes().filter_map(|vote| match vote {
@@ -211,17 +218,29 @@ impl Inner {
         }
     }
 
+    /// Raises the number of a release, also for the nodes that have failed so far.
+    fn raise_release(&self, release: &Release, number: u64, replies: &Replies) {
+        self.tokens.lock().pass(self.clock.now(), number);
+        if release.up_to.fetch_max(number, Ordering::AcqRel) >= number {
+            return;
+        }
+        for (node, vote) in replies.votes().enumerate() {
+            if let Some(Vote::Failed(_)) = vote {
+                self.cleanup.send(node, release.command(), RETRY_FOR, None);
+            }
+        }
+    }
+
     /// The error of an extension or a release with this outcome.
     pub(super) fn hold_error(&self, outcome: HoldOutcome, replies: &Replies) -> Error {
         let attempts = 0;
-        let report = fanout::report(&self.nodes, replies.counted());
+        let report = quorum::report(&self.nodes, replies.counted());
+        let usable = replies.votes().filter(|vote| *vote != Some(&Vote::NotALock)).count();
         match outcome {
             HoldOutcome::HeldByAnother => {
                 Error::HeldByAnother { retry_after: replies.free_in(), report }
             }
-            HoldOutcome::NotHeld if replies.votes().flatten().any(|it| *it == Vote::NotALock) => {
-                Error::NotALock { attempts, report }
-            }
+            HoldOutcome::NotHeld if usable < self.quorum() => Error::NotALock { attempts, report },
             HoldOutcome::NotHeld => Error::NotHeld { report },
             HoldOutcome::Done | HoldOutcome::Unavailable => Error::unavailable(report),
         }

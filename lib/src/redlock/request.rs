@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::cleanup::RETRY_FOR;
-use super::round::Round;
+use super::round::{Round, Undo};
 use super::shared_validity::Validity;
 use super::ticket::length_if_full;
-use super::{Grant, Inner, LockRef, fanout};
+use super::{Grant, Inner, LockRef, quorum};
 use crate::clock::Moment;
 use crate::config::AcquireOptions;
 use crate::core::command::Command;
@@ -209,7 +209,7 @@ impl Request {
             next_tokens: self.is_section.then_some(TokenRange { proposed: round.proposed, lease }),
         };
         let min_validity = self.options.min_validity;
-        Acquired { grant, min_validity, undo: Some(Box::new(move || undo.send_all())) }
+        Acquired { grant, min_validity, source: Some(Source::Round(undo)) }
     }
 
     /// The number of attempts to report: at most 1 + the caller's retries.
@@ -242,7 +242,7 @@ impl Request {
         let (attempts, inner) = (self.attempts(), &self.inner);
         let FailedAttempt { reason, votes, at, .. } = self.progress.lock().last_failure.clone();
         let replies = votes.iter().flat_map(|votes| votes.replies().counted());
-        let report = fanout::report(&inner.nodes, replies.chain(repeat(None)));
+        let report = quorum::report(&inner.nodes, replies.chain(repeat(None)));
         if let Some(length) = votes.and_then(|votes| length_if_full(&votes, inner.quorum())) {
             return Error::QueueFull { attempts, length, report };
         }
@@ -266,20 +266,28 @@ pub(super) struct Acquired {
     grant: Grant,
     min_validity: Duration,
     /// `None` once the lock was taken.
-    undo: Option<Box<dyn FnOnce() + Send + Sync>>,
+    source: Option<Source>,
+}
+
+/// Where an acquired lock came from.
+enum Source {
+    Round(Arc<Undo>),
+    /// Another section of this client.
+    Section(Arc<Inner>),
 }
 
 impl Acquired {
     /// A lock that another section has passed on.
     pub(super) fn passed_on(request: &Request, grant: Grant) -> Self {
-        let (inner, held) = (Arc::clone(&request.inner), LockRef::from(&grant));
-        let undo = Box::new(move || inner.release_in_background(&held));
-        Self { grant, min_validity: request.options.min_validity, undo: Some(undo) }
+        let source = Some(Source::Section(Arc::clone(&request.inner)));
+        Self { grant, min_validity: request.options.min_validity, source }
     }
 
     /// Takes the lock, which the caller must release.
     pub(super) fn take(mut self) -> Grant {
-        self.undo = None;
+        if let Some(Source::Round(round)) = self.source.take() {
+            round.taken(&self.grant);
+        }
         self.grant.clone()
     }
 
@@ -291,8 +299,12 @@ impl Acquired {
 
 impl Drop for Acquired {
     fn drop(&mut self) {
-        if let Some(undo) = self.undo.take() {
-            undo();
+        match self.source.take() {
+            Some(Source::Round(round)) => round.send_all(),
+            Some(Source::Section(inner)) => {
+                inner.release_in_background(&LockRef::from(&self.grant));
+            }
+            None => {}
         }
     }
 }

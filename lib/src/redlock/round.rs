@@ -10,17 +10,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::cleanup::RETRY_FOR;
+use super::copies::{HeldLock, Lacking};
 use super::first_quorum::NodeSet;
+use super::quorum::Driver;
 use super::request::Request;
 use super::ticket::Ticket;
-use super::{fanout, waiting};
+use super::{Grant, waiting};
 use crate::clock::Moment;
 use crate::core::command::Command;
 use crate::core::entry::Call;
 use crate::core::token::{FencingToken, TokenClock};
 use crate::core::vote::Vote;
 use crate::core::vote_count::{Failure, Terms, VoteCount, Won};
-use crate::node::{LONGEST_DELAY, ReplyReceiver};
+use crate::node::LONGEST_DELAY;
 use crate::observer::{AttemptOutcome, Event};
 
 /// After a request with a ticket was refused, the remaining nodes have this long to respond before they are sent an
@@ -34,11 +36,10 @@ pub(super) struct Round {
     pub(super) ticket: Option<Arc<Ticket>>,
     pub(super) votes: VoteCount,
     started: Moment,
-    not_after: Moment,
     /// Undoes the round if the caller does not take the lock.
     pub(super) undo: Arc<Undo>,
     outcome: AttemptOutcome,
-    receiver: ReplyReceiver,
+    driver: Driver,
     /// The nodes that were asked at once; `None` if all were.
     first: Option<NodeSet>,
 }
@@ -83,29 +84,30 @@ impl Round {
         // If the lock is contended, all nodes must have it soon.
         let is_contended = above.is_some() || request.options.has_waited.load(Ordering::Relaxed);
         let may_defer = plain && !is_contended && not_after >= started + LONGEST_DELAY * 2;
-        let undo = Undo { request: Arc::clone(request), call, won: AtomicBool::new(false) };
-        let undo = Arc::new(undo);
+        let undo = Arc::new(Undo {
+            request: Arc::clone(request),
+            call,
+            won: AtomicBool::new(false),
+            lacking: Lacking::default(),
+        });
         let late = Arc::clone(&undo);
-        let receiver =
-            ReplyReceiver::with_late(move |node, reply| late.after_win(node, &reply.vote));
+        let driver =
+            Driver::with_late(not_after, move |node, reply| late.after_win(node, &reply.vote));
         let sent = Self {
             proposed,
             ticket: ticket.cloned(),
             started,
-            not_after,
             undo,
             outcome: AttemptOutcome::Cancelled,
-            receiver: receiver.followed(request.trace.as_ref()),
+            driver: driver.traced(request.trace.as_ref()),
             first: may_defer.then(|| inner.first_quorum.get(started)).flatten(),
             votes,
         };
         // Nodes that are asked earlier respond earlier, so each attempt begins with another one. But if the lock is
         // contended, all clients must begin with the same node.
         let begin = if may_defer { usize::try_from(number).unwrap_or_default() } else { 0 };
-        let order = (0..nodes).map(|node| (begin + node) % nodes);
-        let latest = (not_after, sent.votes.valid_until());
-        let first = sent.first.as_ref();
-        fanout::send_first(&inner.nodes, order, first, &command, latest, &sent.receiver);
+        let (first, latest) = (sent.first.as_ref(), sent.votes.valid_until());
+        sent.driver.send_deferring(&inner.nodes, &command, begin % nodes, first, latest);
         sent
     }
 
@@ -115,28 +117,29 @@ impl Round {
 
     /// Waits until the replies decide the result, or the time for replies is over.
     pub(super) async fn decide(&mut self) -> Result<Won, Failure> {
-        let time = self.request().inner.remaining(self.not_after);
-        let decided = async {
-            loop {
-                // The nodes may accept the ticket even if the round fails.
-                if let Some(result) = self.next_reply().await
-                    && self.votes.knows_whether_accepted()
-                {
-                    return result;
-                }
-            }
+        let (clock, has_deferred) = (&*self.undo.request.inner.clock, self.first.is_some());
+        let verdict = |votes: &mut VoteCount, node, now| {
+            let is_granted = votes.replies().of(node).is_some_and(|it| it.vote == Vote::Granted);
+            // A round that asks all nodes at once is faster than the deferred requests of this one.
+            let again = (has_deferred && !is_granted).then_some(Failure::AskAgain { floor: None });
+            // The nodes may accept the ticket even if the round fails.
+            votes.result(now).or(again.map(Err)).filter(|_| votes.knows_whether_accepted())
         };
-        let decided = tokio::time::timeout(time, decided).await;
-        let now = self.request().inner.clock.now();
-        let result = decided.unwrap_or_else(|_| self.votes.time_out(now));
-        if self.ticket.is_some() && matches!(result, Err(Failure::Contended { .. })) {
+        let decided = self.driver.decide(clock, &mut self.votes, verdict).await;
+        let now = clock.now();
+        let mut result = decided.unwrap_or_else(|| self.votes.time_out(now));
+        if result == Err(Failure::Unavailable) && now >= self.votes.valid_until() {
+            // The lease was too short to wait for the nodes. They may work well for other requests.
+            result = Err(Failure::Late);
+        }
+        if self.ticket.is_some()
+            && matches!(result, Err(Failure::Contended { .. }))
+            && self.votes.replies().pending() > 0
+        {
             // The request must wait anyway, and each node that refuses in time needs no undo.
-            let others = async {
-                while self.votes.replies().pending() > 0 {
-                    self.next_reply().await;
-                }
-            };
-            let _ = tokio::time::timeout(time.min(STRAGGLER_TIMEOUT), others).await;
+            self.driver.shorten(now + STRAGGLER_TIMEOUT);
+            let all = |votes: &mut VoteCount, _, _| (votes.replies().pending() == 0).then_some(());
+            self.driver.decide(clock, &mut self.votes, all).await;
         }
         self.end(result);
         result
@@ -148,7 +151,7 @@ impl Round {
         if let Some(median) = replies.median_time() {
             inner.align(median);
         }
-        if replies.has_deviating_clocks() {
+        if replies.needs_check() {
             inner.clock_check.notify_one();
         }
         self.outcome = match result {
@@ -172,15 +175,6 @@ impl Round {
         let quorum = result.is_ok().then(|| replies.counted().map(granted).collect());
         inner.first_quorum.record(self.first.as_ref(), quorum, inner.clock.now());
     }
-
-    async fn next_reply(&mut self) -> Option<Result<Won, Failure>> {
-        let (node, reply) = self.receiver.next().await;
-        let is_granted = reply.vote == Vote::Granted;
-        let result = self.votes.reply(node, reply, self.undo.request.inner.clock.now());
-        // A round that asks all nodes at once is faster than the deferred requests of this one.
-        let is_over = result.is_none() && !is_granted && self.first.is_some();
-        if is_over { Some(Err(Failure::AskAgain { floor: None })) } else { result }
-    }
 }
 
 impl Drop for Round {
@@ -201,21 +195,42 @@ impl Drop for Round {
     }
 }
 
-/// Undoes one round. It exists longer than the round, to handle late replies.
+/// Undoes one round, or has its lock copied. It exists longer than the round, to handle late replies.
 pub(super) struct Undo {
     request: Arc<Request>,
     pub(super) call: Call,
     won: AtomicBool,
+    lacking: Lacking,
 }
 
 impl Undo {
     /// Handles a reply to a round that acquired the lock. Nodes that granted it keep it. Others that have
     /// taken it are sent an undo: if the token was too low there, another client may have released the lock
-    /// since. The next extension stores the lock on them.
+    /// since. They get a copy later.
     fn after_win(&self, node: usize, vote: &Vote) {
-        let is_won = self.won.load(Ordering::Acquire);
-        if is_won && *vote != Vote::Granted && vote.may_be_taken() {
+        // `Absent` means that the lock was released before the deferred request was sent.
+        if !self.won.load(Ordering::Acquire) || matches!(vote, Vote::Granted | Vote::Absent) {
+            return;
+        }
+        if vote.may_be_taken() {
             self.send(node, false);
+        }
+        if let Some(lock) = self.lacking.add(node) {
+            self.request.inner.copy_later(lock, node);
+        }
+    }
+
+    /// Begins to copy the lock, since the caller has taken it. No undo would delete the copies.
+    pub(super) fn taken(&self, grant: &Grant) {
+        let lock = HeldLock {
+            key: grant.key.clone(),
+            owner: grant.owner.clone(),
+            since: self.call.number(),
+            valid_until: grant.valid_until(),
+            validity: Some(grant.validity.clone()),
+        };
+        for (node, lock) in self.lacking.held(lock) {
+            self.request.inner.copy_later(lock, node);
         }
     }
 

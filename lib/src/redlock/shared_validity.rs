@@ -56,6 +56,11 @@ impl Validity {
         Moment::from_origin(Duration::from_nanos(until))
     }
 
+    /// The end of the validity, also if another section has the lock now.
+    pub(super) fn of_any_section(&self) -> Moment {
+        Moment::from_origin(Duration::from_nanos(self.until.load(Ordering::Acquire)))
+    }
+
     /// Extends the validity after a quorum has confirmed an extension. Responses may arrive out of order, so
     /// it never gets shorter.
     pub(super) fn extend(&self, until: Moment, now: Moment) {

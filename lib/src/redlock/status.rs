@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Redlock, fanout};
+use super::{Redlock, quorum};
 use crate::core::command::Command;
 use crate::core::lock_state::LockState;
 use crate::core::names::{Resource, note};
@@ -66,8 +66,8 @@ impl Redlock {
             self.permits_held(&name),
         );
         let votes = || replies.iter().map(|reply| &reply.vote);
-        let report = || fanout::report(&self.inner.nodes, votes().map(Some));
-        if votes().any(|vote| *vote == Vote::NotALock) {
+        let report = || quorum::report(&self.inner.nodes, votes().map(Some));
+        if votes().filter(|vote| **vote != Vote::NotALock).count() < self.inner.quorum() {
             return Err(Error::NotALock { attempts: 0, report: report() });
         }
         let holder = match LockState::of(votes()) {

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::cleanup::RETRY_FOR;
 use super::request::Request;
-use super::{Redlock, fanout};
+use super::{Redlock, quorum};
 use crate::clock::Moment;
 use crate::core::command::{Command, Turn};
 use crate::core::names::Resource;
@@ -19,7 +19,6 @@ use crate::core::token::FencingToken;
 use crate::core::vote::{Vote, majority};
 use crate::core::vote_count::VoteCount;
 use crate::error::Error;
-use crate::node::ReplyReceiver;
 use crate::observer::Event;
 
 /// A ticket is at most this far ahead of the token clock, in microseconds.
@@ -79,9 +78,7 @@ impl Ticket {
         let (Some(turn), request) = (self.accepted(), &self.request) else { return };
         let command = Command::RenewTicket { resource: request.key.clone(), turn };
         let inner = &request.inner;
-        let not_after = inner.clock.now() + inner.settings.node_timeout;
-        let receiver = ReplyReceiver::new().followed(request.trace.as_ref());
-        fanout::send(&inner.nodes, &command, not_after, &receiver);
+        inner.driver().traced(request.trace.as_ref()).send(&inner.nodes, &command);
     }
 }
 
@@ -137,7 +134,7 @@ impl Redlock {
         });
         if lengths.clone().count() < self.inner.quorum() {
             let votes = replies.iter().map(|reply| Some(&reply.vote));
-            let report = fanout::report(&self.inner.nodes, votes);
+            let report = quorum::report(&self.inner.nodes, votes);
             return Err(Error::unavailable(report));
         }
         Ok(lengths.max().unwrap_or_default())

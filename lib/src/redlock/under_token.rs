@@ -4,7 +4,7 @@
 //! number, rounded down to a multiple of 64. So a number beyond the token's range belongs to a later grant.
 
 use super::shared_validity::Validity;
-use super::{Inner, LockRef, fanout};
+use super::{Inner, LockRef, quorum};
 use crate::clock::Moment;
 use crate::core::command::Command;
 use crate::core::lock_state::LockState;
@@ -41,7 +41,7 @@ impl Inner {
         }
         let replies = self.ask(&Command::Inspect { resource: held.resource.clone() }).await;
         let votes = || replies.iter().map(|reply| &reply.vote);
-        let report = fanout::report(&self.nodes, votes().map(Some));
+        let report = quorum::report(&self.nodes, votes().map(Some));
         match LockState::of(votes()) {
             LockState::Unknown => Err(Error::unavailable(report)),
             LockState::Held { owner, since, remaining }

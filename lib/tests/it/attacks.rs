@@ -242,9 +242,9 @@ async fn a_lock_that_an_extension_counted_is_not_undone() {
     sleep(ms(1)).await;
     world.faulty[0].always(REFUSED);
     world.faulty[2].always(REFUSED);
-    world.faulty[1].plan(only(is_undo, Mishap::RequestDelayed(SECOND)));
+    world.faulty[1].plan(without_copies(only(is_undo, Mishap::RequestDelayed(SECOND))));
     assert!(other.acquire("r", one_attempt("u", 1_000)).await.is_err());
-    world.faulty[0].plan(only(is_extension, Mishap::RequestLost));
+    world.faulty[0].plan(without_copies(only(is_extension, Mishap::RequestLost)));
     world.faulty[2].heal();
     holder.extend(&grant, 10 * SECOND).await.unwrap();
     sleep(ms(2_500)).await;

@@ -272,7 +272,7 @@ async fn compare(seed: u64, together: u64) {
         ("acquire", "Granted Unfenced Exists Held Queued Guarded"),
         ("renew_ticket", "Queued"),
         ("extend", "Extended Held Absent Guarded"),
-        ("repair", "Granted Absent"),
+        ("repair", "Granted Absent Exists"),
         ("release", "Released Newer Held Absent"),
         ("undo", "Undone"),
         ("inspect", "Holder Absent"),

@@ -75,10 +75,10 @@ async fn the_undo_of_a_higher_token_keeps_the_lock_of_a_later_attempt() {
         }
         _ => None,
     });
-    world.faulty[0].plan(move |command| {
+    world.faulty[0].plan(without_copies(move |command| {
         let refused = is_acquire(command) && started.elapsed() > ms(100);
         refused.then_some(Mishap::Refused(FaultKind::Refused))
-    });
+    }));
     let options = once().retries(5).delay(SECOND);
     let grant = client.acquire("r", options).await.unwrap();
     assert_eq!(world.held_by("r", grant.owner()), 2);

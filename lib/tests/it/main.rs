@@ -15,6 +15,7 @@ mod conformance_memory;
 mod conformance_redis;
 mod connecting;
 mod coordination;
+mod copies;
 mod credentials;
 mod deferred;
 mod ending;

@@ -75,13 +75,12 @@ async fn a_plain_set_nx_px_and_our_lock_exclude_each_other() {
     assert_eq!(on_all(&set), "(nil) (nil) (nil)");
 }
 
-/// Values that are not locks: other types, and a string that never expires.
-const FOREIGN: [&[&str]; 5] = [
+/// Values that are not locks: other types.
+const FOREIGN: [&[&str]; 4] = [
     &["RPUSH", "r", "a", "b"],
     &["HSET", "r", "field", "value"],
     &["SADD", "r", "member"],
     &["ZADD", "r", "1", "member"],
-    &["SET", "r", "for ever"],
 ];
 
 #[tokio::test]
@@ -113,6 +112,8 @@ async fn a_key_that_is_not_a_lock_is_refused_and_not_changed() {
         // On a minority, it does not block the lock.
         cluster[1].command(&["DEL", "r"]);
         turn(&ours, 0).await;
+        assert_eq!(ours.status(&name).await.unwrap().holder, None);
+        assert_not_held(&ours.release((&name, &owner)).await);
         assert_eq!(cluster[0].command(&["DEL", "r"]), "1");
         nothing_left(&cluster).await;
     }
@@ -239,4 +240,38 @@ async fn idle_connections_of_a_pool_do_not_hide_that_its_address_leads_to_anothe
     // Clients look up the names every ten seconds.
     let is_guarded = async || moved.command(&["EXISTS", "everlock~marker"]) == "1";
     assert!(eventually(15 * SECOND, is_guarded).await);
+}
+
+#[tokio::test]
+async fn a_lock_without_an_expiry_is_held_until_it_is_deleted() {
+    let (cluster, ours) = real(3).await;
+    for server in cluster.servers() {
+        server.command(&["SET", "r", "theirs"]);
+    }
+    assert_contended(&ours.acquire("r", once()).await);
+    assert_eq!(ours.status("r").await.unwrap().holder.unwrap().remaining, None);
+    let waiting = acquiring(&ours, once().retries(1_000).delay(ms(20)));
+    for server in &cluster.servers()[1..] {
+        server.command(&["DEL", "r"]);
+    }
+    let grant = woken(waiting).await;
+    ours.extend(&grant, MINUTE).await.unwrap();
+    ours.release(&grant).await.unwrap();
+    assert!(ours.drained(SETTLED).await);
+    assert_eq!((cluster[0].get("r").as_deref(), cluster[0].ttl_ms("r")), (Some("theirs"), -1));
+}
+
+#[tokio::test]
+async fn an_owner_id_that_ends_a_foreign_value_does_not_own_it() {
+    let (cluster, ours) = real(3).await;
+    let theirs = "0197c2f4-5b4e-7c3a-9d52-8f5a1c0b2d42";
+    for server in cluster.servers() {
+        server.command(&["SET", "r", theirs, "PX", "60000"]);
+    }
+    let (name, owner) = (Resource::new("r").unwrap(), OwnerId::new("42").unwrap());
+    assert_contended(&ours.acquire("r", once().owner(owner.clone())).await);
+    let extended = ours.extend((&name, &owner), MINUTE).await.unwrap_err();
+    let released = ours.release((&name, &owner)).await.unwrap_err();
+    assert_eq!([extended.code(), released.code()], ["held_by_another"; 2]);
+    assert_eq!(cluster.get("r"), vec![Some(theirs.to_owned()); 3]);
 }

@@ -213,7 +213,7 @@ async fn extensions_follow_the_counting_rule() {
         // A failed extension neither releases nor restores a lock. Others restore all lost locks.
         let mut expected = answers.count(Answer::Ours);
         if result.is_ok() {
-            expected += answers.count(Answer::Nothing);
+            expected += answers.count(Answer::Nothing) + answers.count(Answer::Silence);
         }
         assert_eq!(world.held_by("r", ours), expected, "{what}");
     })

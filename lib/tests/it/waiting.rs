@@ -305,3 +305,21 @@ async fn a_suspended_waiter_makes_its_last_attempt() {
     tokio::time::advance(MINUTE / 2).await;
     assert!(waiting.await.unwrap().is_ok(), "the lock is free");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_whose_lease_is_too_short_does_not_fail_the_next_one() {
+    let world = World::of(3).await;
+    let (client, links) = world.client_with_links(1).await;
+    let holder = world.client(2).await;
+    let grant = holder.acquire("r", once()).await.unwrap();
+    for link in &links {
+        link.plan(|_| Some(Mishap::RequestDelayed(ms(20))));
+    }
+    let short = acquiring(&client, AcquireOptions::new().lease(ms(10)).wait(5 * SECOND));
+    sleep(ms(100)).await;
+    let next = acquiring(&client, AcquireOptions::new().wait(3 * SECOND));
+    sleep(2 * SECOND).await;
+    holder.release(&grant).await.unwrap();
+    next.await.unwrap().unwrap();
+    assert_unavailable(&short.await.unwrap());
+}

@@ -24,6 +24,8 @@ const PING_KEY: &str = "everlock~ping";
 const PING_LIFE: Duration = Duration::from_secs(1);
 /// The prefix of all channels for releases.
 pub(super) const CHANNEL: &str = "everlock~free:";
+/// The prefix of the members of `everlock~tokens` that have the number of a lock's last release.
+pub(super) const RELEASED: &str = "everlock~released:";
 /// The most old tokens that one call deletes, so that other commands don't wait long.
 const TRIMMED_AT_ONCE: u32 = 1_000;
 
@@ -64,7 +66,7 @@ pub(super) fn add(write: &mut Pipeline, command: &Command, max_lease: Duration) 
                 NewLease::AtLeast(lease) => (lease, 0),
                 NewLease::LongerBy(by) => (by, 1),
             };
-            let extend = script(write, &EXTEND, &[key]).arg(format!("{number:016}"));
+            let extend = script(write, &EXTEND, &[key, TOKENS_KEY]).arg(format!("{number:016}"));
             let extend = extend.arg(owner.as_str()).arg(millis_ceil(*time));
             extend.arg(millis_ceil(max_lease)).arg(adds);
         }

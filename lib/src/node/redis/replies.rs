@@ -124,11 +124,10 @@ fn read(command: &Command, values: &[Value], reading: Option<&Reading<'_>>) -> O
         // The key may expire between the two commands.
         | (Command::Inspect { .. }, None, [Value::Nil, _] | [_, Value::Int(-2)]) => Vote::Absent,
         (Command::Repair { .. }, None, [Value::Int(1)]) => Vote::Granted,
+        (Command::Repair { .. }, None, [Value::Int(-1)]) => Vote::Exists,
         (Command::Undo { .. }, None, [deleted]) => {
             Vote::Undone { deleted: number::<u64>(deleted)? == 1 }
         }
-        // The key has no expiry. A lock always has one.
-        (Command::Inspect { .. }, None, [_, Value::Int(-1)]) => Vote::NotALock,
         (Command::Inspect { .. }, None, [value, left]) => {
             let value = lock(value)?;
             Vote::Holder {
@@ -148,9 +147,7 @@ fn read(command: &Command, values: &[Value], reading: Option<&Reading<'_>>) -> O
 }
 
 fn held(left: &Value, value: &Value) -> Option<Vote> {
-    if *left == Value::Int(-1) {
-        return Some(Vote::NotALock);
-    }
+    // Other Redlock clients may set no expiry, which is -1.
     let remaining = number(left).map(Duration::from_millis);
     Some(Vote::Held { remaining, since: since(&lock(value)?) })
 }

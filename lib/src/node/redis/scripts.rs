@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use redis::Script;
 
-use super::commands::CHANNEL;
+use super::commands::{CHANNEL, RELEASED};
 use crate::core::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
 
 macro_rules! scripts {
@@ -19,7 +19,13 @@ macro_rules! scripts {
 }
 
 fn code(text: &str) -> String {
-    text.replace("MAX_QUEUE", &MAX_QUEUE.to_string())
+    let needs_entry = text.contains(" entry(");
+    let functions = if needs_entry { include_str!("../scripts/entry.lua") } else { "" };
+    // The script's description stays first.
+    let (description, body) = text.split_once("\n\n").unwrap_or(("", text));
+    format!("{description}\n{functions}\n{body}")
+        .replace("RELEASED", RELEASED)
+        .replace("MAX_QUEUE", &MAX_QUEUE.to_string())
         .replace("TICKET_LIFE", &TICKET_LIFE.as_millis().to_string())
         .replace("CHANNEL", CHANNEL)
 }

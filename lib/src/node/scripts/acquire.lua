@@ -7,7 +7,7 @@
 -- Replies  granted | unfenced floor | held ttl value | not-a-lock | queued position length |
 --          queue-full length; and last, whether a new ticket is higher than all before it
 
-local call, sub = redis.call, string.sub
+local call = redis.call
 local value, waiter = ARGV[1], ARGV[4]
 local ahead, length, accepted = 0, 0, 0
 
@@ -52,16 +52,14 @@ end
 local held = redis.pcall('GET', KEYS[1])
 if type(held) == 'table' then return {'not-a-lock', accepted} end
 local lease = tonumber(ARGV[2])
+local present, asked = held and entry(held), held and entry(value)
+local is_own = present and present.owner == asked.owner
 -- An earlier round of this request has the lock, and is being undone. It does not let the request overtake
 -- the waiters ahead of it.
-local repeated = held and sub(held, 17) == sub(value, 17)
-if held and sub(held, 34) == sub(value, 34) and not (repeated and ahead > 0) then
-  -- The same owner. If another request took the lock, it now belongs to both, and no undo may delete it.
-  if not repeated or held > value then
-    local since = sub(held, 17, 17) == '+' and sub(held, 18, 33) or sub(held, 1, 16)
-    local number = math.max(sub(held, 1, 16), sub(value, 1, 16))
-    value = string.format('%016.0f', number) .. '+' .. since .. sub(held, 34)
-  end
+local repeated = is_own and present.request == asked.request
+if is_own and not (repeated and ahead > 0) then
+  -- If another request took the lock, it now belongs to both, and no undo may delete it.
+  if not repeated or present.number > asked.number then value = held_at(present, asked.number) end
   lease = math.max(lease, call('PTTL', KEYS[1]))
 elseif ahead > 0 then
   return {'queued', ahead, length, accepted}

@@ -1,10 +1,22 @@
--- Takes a lock that this node lost, after a quorum has extended it. Does nothing if it was released since.
+-- Stores a copy of a lock that its holder has on other nodes. Does nothing if it was released since.
 -- KEYS[1]  the lock   KEYS[2]  the highest token of each lock   KEYS[3]  the marker
--- ARGV[1]  the lock's value, which begins with the extension's number   ARGV[2]  the lease in milliseconds
--- Replies  1 (taken) | 0
+-- ARGV[1]  the lock's value, a held entry   ARGV[2]  the lease in milliseconds
+-- Replies  1 (the owner has the lock) | 0 (released) | -1 (the key has another value)
 
-local number = tonumber(string.sub(ARGV[1], 1, 16))
-local base = string.match(redis.call('GET', KEYS[3]) or '', '^2 %d+ %d+ (%d+)')
-local floor = redis.call('ZSCORE', KEYS[2], KEYS[1]) or 0
-if not base or math.max(base, floor) >= number then return 0 end
-return redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) and 1 or 0
+local copy, lease = entry(ARGV[1]), tonumber(ARGV[2])
+local format, base = string.match(redis.call('GET', KEYS[3]) or '', '^(%d+) %d+ %d+ (%d+)')
+-- A node that has lost data has forgotten releases. From format 3 on, its rebuild deletes such copies.
+if not format or format == '2' and tonumber(base) >= tonumber(copy.number) then return 0 end
+local released = redis.call('ZSCORE', KEYS[2], 'RELEASED' .. KEYS[1]) or 0
+if tonumber(released) >= tonumber(copy.number) then return 0 end
+
+local value, present = ARGV[1], redis.call('GET', KEYS[1])
+if present then
+  present = entry(present)
+  if not present or present.owner ~= copy.owner then return -1 end
+  value, lease = held_at(present, copy.number), math.max(lease, redis.call('PTTL', KEYS[1]))
+end
+-- A rebuild finds locks by their names in this set.
+redis.call('ZADD', KEYS[2], 'GT', 1, KEYS[1])
+redis.call('SET', KEYS[1], value, 'PX', lease)
+return 1

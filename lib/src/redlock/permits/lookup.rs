@@ -14,7 +14,7 @@ use crate::core::names::{InvalidName, OwnerId, Resource};
 use crate::core::vote::Vote;
 use crate::error::{ConfigError, Error};
 use crate::redlock::lock_ref::Part;
-use crate::redlock::{LockRef, Redlock, fanout};
+use crate::redlock::{LockRef, Redlock, quorum};
 
 /// The responses of the nodes for some permits, with their numbers.
 pub(super) type PermitVotes = Vec<(u32, Vec<Vote>)>;
@@ -92,7 +92,7 @@ impl Permits<'_> {
         permits.retain(|(_, votes)| may_hold(votes, owner));
         match (most_held(&permits, owner), permits.first()) {
             (None, Some((_, votes))) => {
-                let report = fanout::report(&self.redlock.inner.nodes, votes.iter().map(Some));
+                let report = quorum::report(&self.redlock.inner.nodes, votes.iter().map(Some));
                 Err(Error::unavailable(report))
             }
             (own, _) => Ok(own.map(|(own, _)| own)),

@@ -8,11 +8,12 @@ use std::time::Duration;
 use super::queue::{Position, State, WaitQueue, Waiter};
 use super::{CLAIM_TIMEOUT, RENEW_EVERY};
 use crate::clock::Moment;
-use crate::node::{Node, ReplyReceiver};
+use crate::core::vote_count::Failure;
+use crate::node::Node;
+use crate::redlock::Inner;
 use crate::redlock::request::{Acquired, Request};
 use crate::redlock::round::Round;
 use crate::redlock::ticket::{Ticket, requests_ahead};
-use crate::redlock::{Inner, fanout};
 
 /// A queue without waiters is kept for this long, with its subscriptions, in case a request waits again.
 const LINGER: Duration = Duration::from_secs(5);
@@ -111,18 +112,21 @@ impl WaitQueue {
         let last = request.progress.lock().last_failure.clone();
         state.ahead = last.votes.as_ref().map_or(0, requests_ahead);
         state.pause = (state.pause * 2).min(RENEW_EVERY);
+        // A lease that is too short for the distance to the nodes must not hold up the other waiters.
+        let steps_back = last.reason == Failure::Late && state.waiters.len() > 1;
+        let removed = steps_back.then(|| state.remove(position, now));
         state.last = Some(last);
-        state.try_by(request.next_attempt());
+        state.try_by(if steps_back { Some(now) } else { request.next_attempt() });
         let options = state.waiters.values().map(|waiter| &waiter.request.options);
         let next = options.map(|options| now + options.delay + options.jitter).min();
         state.try_by(next);
         drop(state);
+        drop(removed);
         // Its plan may be over, and it may not be the first waiter any more.
         request.changed.notify_one();
         if let Some(release) = unpublished {
             // Waiters of other processes may try now.
-            let not_after = now + request.inner.settings.node_timeout;
-            fanout::send(&request.inner.nodes, &release, not_after, &ReplyReceiver::new());
+            request.inner.driver().send(&request.inner.nodes, &release);
         }
     }
 }

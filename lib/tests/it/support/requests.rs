@@ -153,3 +153,13 @@ impl Observer for Counter {
         self.1.fetch_add((self.0)(event).into(), Ordering::Relaxed);
     }
 }
+
+/// The same plan, but the node also refuses copies of locks.
+pub(crate) fn without_copies(
+    mut plan: impl FnMut(&Command) -> Option<Mishap> + Send + 'static,
+) -> impl FnMut(&Command) -> Option<Mishap> + Send + 'static {
+    move |command| match command {
+        Command::Repair { .. } => Some(Mishap::Refused(FaultKind::Refused)),
+        _ => plan(command),
+    }
+}

@@ -12,7 +12,7 @@ pub(crate) enum Rule {
     UndoOfOneCall,
     /// A release that finds no lock raises the highest token.
     ReleaseRaisesFloor,
-    /// A node does not restore a lock that was released since the extension.
+    /// A node refuses a copy of a lock that was released since.
     RepairBelowFloor,
     /// A grant counts only if its token is higher than all earlier ones.
     Fencing,

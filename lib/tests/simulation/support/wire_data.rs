@@ -99,6 +99,8 @@ pub(crate) struct Data {
     strings: BTreeMap<String, Stored>,
     /// The members of `everlock~tokens`.
     tokens: BTreeMap<String, u64>,
+    /// Those of them that have the number of a lock's last release.
+    releases: BTreeMap<String, u64>,
 }
 
 impl Data {
@@ -128,6 +130,12 @@ impl Data {
         let greater = token > *floor;
         *floor = token.max(*floor);
         greater
+    }
+
+    fn record_release(&mut self, key: &str, number: u64) {
+        self.raise(key, number);
+        let last = self.releases.entry(key.to_owned()).or_default();
+        *last = number.max(*last);
     }
 
     /// A number in the marker.
@@ -196,11 +204,16 @@ impl Data {
             ("repair", [value, lease]) => {
                 let number = Held::read(value).entry.number();
                 let base = self.marker(3, now).unwrap_or(u64::MAX);
-                let floor = self.tokens.get(key).copied().unwrap_or(0);
-                if held.is_some() || base.max(floor) >= number {
+                let released = self.releases.get(key).copied().unwrap_or(0);
+                if base.max(released) >= number {
                     return Answer::Int(0);
                 }
-                self.set(key, *value, now.plus(millis(lease)));
+                let value = match held {
+                    None => (*value).to_owned(),
+                    Some(held) if held.owner == Held::read(value).owner => held.held_at(number),
+                    Some(_) => return Answer::Int(-1),
+                };
+                self.set(key, value, now.plus(millis(lease).max(Duration::from_millis(left))));
                 Answer::Int(1)
             }
             ("undo", [value, ..]) => {
@@ -240,10 +253,13 @@ impl Data {
                 }
                 Some(held) if held.owner.as_str() == owner => {
                     self.strings.remove(*key);
+                    if matches!(held.entry, Entry::Held { .. }) {
+                        self.record_release(key, up_to);
+                    }
                     Answer::Text(held.value)
                 }
                 other => {
-                    self.raise(key, up_to);
+                    self.record_release(key, up_to);
                     other.map_or(Answer::word("absent", []), |held| {
                         let left = self.left(key, now);
                         Answer::word("held", [int(left), Answer::Text(held.value)])

@@ -357,6 +357,8 @@ macro_rules! node_conformance {
             extend::only_the_holder_can_extend
             extend::an_undo_keeps_an_extended_lock
             extend::a_repair_restores_a_lost_lock
+            extend::a_repair_ignores_the_token_of_a_failed_rival
+            extend::a_repair_keeps_the_owners_lock_from_its_undo
             extend::a_repair_does_not_restore_a_released_lock
             names::all_valid_names_are_accepted
             queue::only_the_lowest_ticket_is_granted

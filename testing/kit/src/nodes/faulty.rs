@@ -320,11 +320,11 @@ fn execute(node: &Arc<dyn Node>, silence: Duration, sent: Waiting) {
         }
         Some(Mishap::ReplyDelayed(late)) => {
             let runtime = tokio::runtime::Handle::current();
-            let delayed = intercept(move |reply| {
+            let delayed = ReplySender::relay(move |reply, pass_on| {
                 runtime.spawn(async move {
                     tokio::time::sleep(late).await;
                     if let Some(sender) = take(&sender) {
-                        sender.reply(reply);
+                        pass_on(sender, reply);
                     }
                 });
             });

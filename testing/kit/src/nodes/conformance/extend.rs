@@ -88,8 +88,25 @@ pub async fn a_repair_restores_a_lost_lock(make: Make<'_>) {
     assert!(!bench.undo("a", 1, 1).await);
     let number = bench.number(5);
     assert_eq!(bench.release("a", 4).await, Vote::Newer { number });
-    assert_eq!(bench.repair("b", 9, 9).await, Vote::Absent, "a holds it");
+    assert_eq!(bench.repair("b", 9, 9).await, Vote::Exists, "a holds it");
     assert_eq!(bench.holder().await.as_deref(), Some("a"));
+}
+
+pub async fn a_repair_ignores_the_token_of_a_failed_rival(make: Make<'_>) {
+    let bench = Bench::open(make).await;
+    bench.set("b", 9, 9).await;
+    assert!(bench.undo("b", 9, 9).await);
+    assert_eq!(bench.repair("a", 5, 1).await, Vote::Granted);
+}
+
+pub async fn a_repair_keeps_the_owners_lock_from_its_undo(make: Make<'_>) {
+    let bench = Bench::open(make).await;
+    bench.set("a", 1, 1).await;
+    assert_eq!(bench.repair("a", 5, 3).await, Vote::Granted);
+    assert!(!bench.undo("a", 1, 1).await);
+    let (remaining, since) = held(&bench.acquire("b", 2, 9).await);
+    assert_about(remaining, LEASE);
+    assert_eq!(since, Some(bench.number(1)));
 }
 
 pub async fn a_repair_does_not_restore_a_released_lock(make: Make<'_>) {

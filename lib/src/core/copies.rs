@@ -1,0 +1,80 @@
+//! Decides whether a lock may be copied to nodes that lack it.
+//!
+//! A lock on a bare quorum is lost with the first node that fails. So its holder stores it on the other nodes,
+//! too. The holder may not know that another process has released the lock, so it asks the nodes first.
+//!
+//! Invariant: a lock is copied only while a node has it, and a quorum may have it.
+
+use std::time::Duration;
+
+use super::names::OwnerId;
+use super::vote::{Vote, majority};
+
+/// The time before the first try. Most locks are released sooner, and need no copies.
+pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(5);
+
+/// The pause after this one. The first six tries take less than 100 ms, since a rival's attempt is soon undone.
+pub(crate) fn next_pause(pause: Duration) -> Duration {
+    pause + pause / 2
+}
+
+/// Whether the owner may still hold the lock, by the replies to an inspection so far. `None` if that is not
+/// known yet.
+pub(crate) fn may_be_held<'a>(
+    votes: impl IntoIterator<Item = Option<&'a Vote>>,
+    owner: &OwnerId,
+) -> Option<bool> {
+    let (mut nodes, mut own, mut pending, mut failed) = (0, 0, 0, 0);
+    for vote in votes {
+        nodes += 1;
+        match vote {
+            Some(Vote::Holder { owner: holder, .. }) if **holder == *owner.as_str() => own += 1,
+            Some(Vote::Failed(_)) => failed += 1,
+            None => pending += 1,
+            Some(_) => {}
+        }
+    }
+    let quorum = majority(nodes);
+    if own + pending + failed < quorum {
+        return Some(false);
+    }
+    // A minority that hangs must not delay the copies.
+    (own > 0 && nodes - pending - failed >= quorum).then_some(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::vote::{Fault, FaultKind};
+
+    /// `o`: the owner has the lock, `r`: a rival has it, `-`: free, `x`: failed, `?`: no reply yet.
+    fn verdict(nodes: &str) -> Option<bool> {
+        let holder =
+            |owner: &str| Vote::Holder { owner: owner.into(), remaining: None, since: None };
+        let vote = |node| match node {
+            'o' => Some(holder("owner")),
+            'r' => Some(holder("rival")),
+            '-' => Some(Vote::Absent),
+            'x' => Some(Vote::Failed(Fault::unsent(FaultKind::Refused, ""))),
+            _ => None,
+        };
+        let votes: Vec<_> = nodes.chars().map(vote).collect();
+        may_be_held(votes.iter().map(Option::as_ref), &OwnerId::new("owner").unwrap())
+    }
+
+    #[test]
+    fn a_lock_is_copied_only_while_a_quorum_may_have_it() {
+        for (nodes, expected) in [
+            ("ooo-r", Some(true)),
+            ("xxo--", Some(true)),
+            ("??o-r", Some(true)),
+            ("???o-", None),
+            ("xxx--", None),
+            ("oo---", Some(false)),
+            ("??---", Some(false)),
+            ("xorr-", Some(false)),
+        ] {
+            assert_eq!(verdict(nodes), expected, "{nodes}");
+        }
+    }
+}

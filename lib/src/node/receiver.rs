@@ -1,0 +1,256 @@
+//! The receiver that collects the nodes' replies to one command, and its senders.
+//!
+//! Invariant: each sender delivers exactly one reply: to the receiver, or to its handler of late replies.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+
+use parking_lot::Mutex;
+
+use super::client_node;
+use crate::core::generation::Generations;
+use crate::core::vote::{Fault, FaultKind, Reply, Vote};
+use crate::observer::Trace;
+
+/// A reply with the number of its node, and the generations in the node's marker.
+type Arrived = (usize, Reply, Option<Arc<Generations>>);
+
+/// Passes a reply on to a sender.
+#[cfg(feature = "test-util")]
+type PassOn = Box<dyn FnOnce(ReplySender, Reply) + Send>;
+
+/// Handles replies after the receiver was dropped.
+type Late = Box<dyn Fn(Arrived) + Send + Sync>;
+
+/// The state that a receiver shares with its senders.
+#[derive(Default, derive_more::Debug)]
+#[debug("Shared")]
+struct Shared {
+    state: Mutex<State>,
+    late: Option<Late>,
+}
+
+#[derive(Default)]
+struct State {
+    arrived: VecDeque<Arrived>,
+    closed: bool,
+    waker: Option<Waker>,
+}
+
+impl Shared {
+    fn deliver(&self, arrived: Arrived) {
+        let mut state = self.state.lock();
+        if !state.closed {
+            state.arrived.push_back(arrived);
+            let waker = state.waker.take();
+            drop(state);
+            if let Some(waker) = waker {
+                waker.wake();
+            }
+        } else if let Some(late) = &self.late {
+            drop(state);
+            late(arrived);
+        }
+    }
+}
+
+/// Receives the replies of several nodes to one command. Once it is dropped, unread and further replies are
+/// late.
+#[derive(Debug, Default)]
+pub struct ReplyReceiver {
+    shared: Arc<Shared>,
+    /// Traces the operation.
+    trace: Option<Arc<dyn Trace>>,
+}
+
+impl ReplyReceiver {
+    /// A receiver that ignores late replies.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// A receiver that passes replies to `late` once it was dropped.
+    pub fn with_late(late: impl Fn(usize, Reply) + Send + Sync + 'static) -> Self {
+        Self::with_handler(Box::new(move |(node, reply, _)| late(node, reply)))
+    }
+
+    fn with_handler(late: Late) -> Self {
+        let shared = Shared { late: Some(late), ..Shared::default() };
+        Self { shared: Arc::new(shared), trace: None }
+    }
+
+    /// The sender for one node's reply.
+    pub fn sender(&self, node: usize) -> ReplySender {
+        ReplySender {
+            node,
+            shared: Some(Arc::clone(&self.shared)),
+            unanswered: None,
+            trace: self.trace.clone(),
+            may_defer: false,
+            checks_generations: false,
+        }
+    }
+
+    /// The same receiver with a trace for its commands.
+    pub(crate) fn followed(mut self, trace: Option<&Arc<dyn Trace>>) -> Self {
+        self.trace = trace.cloned();
+        self
+    }
+
+    /// The next reply, with the node's number. Dropping the future loses no reply.
+    pub async fn next(&mut self) -> (usize, Reply) {
+        let (node, reply, _) = self.next_with_generations().await;
+        (node, reply)
+    }
+
+    /// Like [`ReplyReceiver::next`], with the generations in the node's marker.
+    pub(crate) async fn next_with_generations(&mut self) -> Arrived {
+        poll_fn(|context| {
+            let mut state = self.shared.state.lock();
+            if let Some(arrived) = state.arrived.pop_front() {
+                return Poll::Ready(arrived);
+            }
+            state.waker = Some(context.waker().clone());
+            Poll::Pending
+        })
+        .await
+    }
+}
+
+impl Drop for ReplyReceiver {
+    fn drop(&mut self) {
+        let mut state = self.shared.state.lock();
+        state.closed = true;
+        let unread = std::mem::take(&mut state.arrived);
+        drop(state);
+        if let Some(late) = &self.shared.late {
+            unread.into_iter().for_each(late);
+        }
+    }
+}
+
+/// Takes one node's reply. If it is dropped, it reports a fault.
+#[derive(Debug)]
+pub struct ReplySender {
+    node: usize,
+    shared: Option<Arc<Shared>>,
+    /// Reports the reply to the observer.
+    pub(super) unanswered: Option<client_node::Unanswered>,
+    /// Traces the operation, until the command is submitted.
+    pub(super) trace: Option<Arc<dyn Trace>>,
+    /// Whether the command is sent later, or not at all if the lock is released before.
+    pub(crate) may_defer: bool,
+    /// Whether the receiver compares the generations of the replies.
+    pub(crate) checks_generations: bool,
+}
+
+impl ReplySender {
+    /// Whether the caller still waits for replies.
+    pub(crate) fn is_awaited(&self) -> bool {
+        let shared = self.shared.as_ref();
+        shared.is_some_and(|shared| !shared.state.lock().closed)
+    }
+
+    /// The command was sent, in one write with others. `together` is the number of all of them.
+    pub(crate) fn sent(&mut self, together: usize) {
+        let unanswered = self.unanswered.as_mut();
+        if let Some(trace) = unanswered.and_then(|unanswered| unanswered.trace.as_mut()) {
+            trace.sent(together);
+        }
+    }
+
+    /// Delivers the reply.
+    pub fn reply(mut self, reply: Reply) {
+        self.deliver(reply, None);
+    }
+
+    /// Delivers the reply of a node that may have generations. Its votes are unsafe without them, so they count
+    /// only for receivers that compare them.
+    pub(crate) fn reply_with(mut self, mut reply: Reply, generations: Option<Arc<Generations>>) {
+        let counts = matches!(reply.vote, Vote::Granted | Vote::Extended { .. });
+        if generations.is_some() && counts && !self.checks_generations {
+            let why = "it has format 3, which another implementation of `Node` can't pass on";
+            reply.vote = Vote::Failed(Fault::maybe_executed(FaultKind::Unsuitable, why));
+        }
+        self.deliver(reply, generations);
+    }
+
+    /// A sender for a node that this one wraps. `then` gets that node's reply, and a function that passes a
+    /// reply on to a sender, together with the parts that [`Reply`] has no fields for.
+    #[cfg(feature = "test-util")]
+    #[doc(hidden)]
+    pub fn relay(then: impl FnOnce(Reply, PassOn) + Send + 'static) -> Self {
+        let then = Mutex::new(Some(then));
+        let receiver = ReplyReceiver::with_handler(Box::new(move |(_, reply, generations)| {
+            let then = then.lock().take();
+            if let Some(then) = then {
+                then(reply, Box::new(|sender, reply| sender.reply_with(reply, generations)));
+            }
+        }));
+        // The receiver is dropped here, so the reply is a late one.
+        let mut sender = receiver.sender(0);
+        sender.checks_generations = true;
+        sender
+    }
+
+    fn deliver(&mut self, reply: Reply, generations: Option<Arc<Generations>>) {
+        if let Some(shared) = self.shared.take() {
+            if let Some(mut unanswered) = self.unanswered.take() {
+                unanswered.vote = Some(reply.vote.clone());
+            }
+            shared.deliver((self.node, reply, generations));
+        }
+    }
+
+    /// Reports that there is no reply.
+    pub fn fail(self, fault: Fault) {
+        self.reply(Reply::failed(fault));
+    }
+}
+
+impl Drop for ReplySender {
+    fn drop(&mut self) {
+        if self.shared.is_some() {
+            let fault = Fault::maybe_executed(
+                FaultKind::Disconnected,
+                "the connection ended before the reply",
+            );
+            self.deliver(Reply::failed(fault), None);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc;
+
+    fn pong() -> Reply {
+        Reply::without_clock(Vote::Pong)
+    }
+
+    #[tokio::test]
+    async fn a_dropped_sender_reports_a_fault_after_which_the_command_may_take_effect() {
+        let mut receiver = ReplyReceiver::new();
+        drop(receiver.sender(3));
+        let (node, reply) = receiver.next().await;
+        let Vote::Failed(fault) = reply.vote else { panic!("{reply:?}") };
+        assert!(node == 3 && fault.maybe_done);
+    }
+
+    #[tokio::test]
+    async fn late_replies_are_passed_on_whether_they_had_arrived_or_not() {
+        let (sender, late) = mpsc::channel();
+        let mut receiver = ReplyReceiver::with_late(move |node, _| sender.send(node).unwrap());
+        let (first, second, third) = (receiver.sender(0), receiver.sender(1), receiver.sender(2));
+        first.reply(pong());
+        second.reply(pong());
+        assert_eq!(receiver.next().await.0, 0);
+        drop(receiver);
+        assert_eq!(late.try_recv(), Ok(1), "arrived but unread");
+        third.reply(pong());
+        assert_eq!(late.try_recv(), Ok(2), "arrived after");
+    }
+}

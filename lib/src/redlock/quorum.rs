@@ -1,0 +1,157 @@
+//! The quorum driver: sends one command to the nodes, and collects their replies until a verdict is reached.
+//!
+//! An operation gives it a command and a verdict from `core`. Replies that arrive after the verdict go to the
+//! operation's handler of late replies, which undoes, repeats or copies (`cleanup.rs`, `copies.rs`).
+//!
+//! Invariant: each reply is either counted or passed to that handler, also if the future is dropped.
+
+use std::sync::Arc;
+
+use super::first_quorum::NodeSet;
+use crate::clock::{Clock, Moment};
+use crate::core::command::Command;
+use crate::core::replies::Replies;
+use crate::core::vote::{Reply, Report, Vote};
+use crate::core::vote_count::VoteCount;
+use crate::node::{Node, ReplyReceiver, ReplySender};
+use crate::observer::Trace;
+
+/// Keeps the replies to one command.
+pub(super) trait Count {
+    fn replies(&mut self) -> &mut Replies;
+}
+
+impl Count for Replies {
+    fn replies(&mut self) -> &mut Replies {
+        self
+    }
+}
+
+impl Count for VoteCount {
+    fn replies(&mut self) -> &mut Replies {
+        self.replies_mut()
+    }
+}
+
+/// One command to several nodes.
+pub(super) struct Driver {
+    receiver: ReplyReceiver,
+    /// Commands are not sent later than this, and the wait for replies ends.
+    not_after: Moment,
+}
+
+impl Driver {
+    /// A driver that ignores late replies.
+    pub(super) fn new(not_after: Moment) -> Self {
+        Self { receiver: ReplyReceiver::new(), not_after }
+    }
+
+    /// A driver that passes replies to `late` once it was dropped.
+    pub(super) fn with_late(
+        not_after: Moment,
+        late: impl Fn(usize, Reply) + Send + Sync + 'static,
+    ) -> Self {
+        Self { receiver: ReplyReceiver::with_late(late), not_after }
+    }
+
+    /// The same driver with a trace for its commands.
+    pub(super) fn traced(self, trace: Option<&Arc<dyn Trace>>) -> Self {
+        Self { receiver: self.receiver.followed(trace), ..self }
+    }
+
+    /// The sender for the reply with this index.
+    pub(super) fn sender(&self, index: usize) -> ReplySender {
+        let mut sender = self.receiver.sender(index);
+        sender.checks_generations = true;
+        sender
+    }
+
+    /// Submits the command to one node. Its reply has this index.
+    pub(super) fn send_to(&self, node: &dyn Node, index: usize, command: Command) {
+        node.submit(command, self.not_after, self.sender(index));
+    }
+
+    /// Submits the command to every node. Each node sends it, even if the caller stops waiting after a quorum.
+    pub(super) fn send(&self, nodes: &[Arc<dyn Node>], command: &Command) {
+        for (index, node) in nodes.iter().enumerate() {
+            self.send_to(&**node, index, command.clone());
+        }
+    }
+
+    /// Like [`Driver::send`], beginning with the node `begin`. Nodes that are not among the `first` ones defer
+    /// the command, and may send it until `latest`.
+    pub(super) fn send_deferring(
+        &self,
+        nodes: &[Arc<dyn Node>],
+        command: &Command,
+        begin: usize,
+        first: Option<&NodeSet>,
+        latest: Moment,
+    ) {
+        for node in (0..nodes.len()).map(|node| (begin + node) % nodes.len()) {
+            let mut sender = self.sender(node);
+            sender.may_defer = first.is_some_and(|first| !first[node]);
+            let not_after = if sender.may_defer { latest } else { self.not_after };
+            nodes[node].submit(command.clone(), not_after, sender);
+        }
+    }
+
+    /// Ends the wait for replies at this time, unless it ends sooner.
+    pub(super) fn shorten(&mut self, not_after: Moment) {
+        self.not_after = self.not_after.min(not_after);
+    }
+
+    /// Counts replies until there is a verdict. `verdict` gets the index and the time of each new reply. Returns
+    /// `None` if the time for replies is over.
+    pub(super) async fn decide<C: Count, T>(
+        &mut self,
+        clock: &dyn Clock,
+        count: &mut C,
+        mut verdict: impl FnMut(&mut C, usize, Moment) -> Option<T>,
+    ) -> Option<T> {
+        let time = self.not_after.saturating_since(clock.now());
+        let decided = async {
+            loop {
+                let (index, reply, generations) = self.receiver.next_with_generations().await;
+                let now = clock.now();
+                count.replies().record_with(index, reply, generations, now);
+                if let Some(verdict) = verdict(count, index, now) {
+                    return verdict;
+                }
+            }
+        };
+        tokio::time::timeout(time, decided).await.ok()
+    }
+
+    /// Like [`Driver::decide`], but missing replies count as timeouts in the end.
+    pub(super) async fn outcome<T>(
+        &mut self,
+        clock: &dyn Clock,
+        replies: &mut Replies,
+        verdict: impl Fn(&Replies) -> Option<T>,
+    ) -> Option<T> {
+        if replies.pending() > 0
+            && let Some(outcome) = self.decide(clock, replies, |all, _, _| verdict(all)).await
+        {
+            return Some(outcome);
+        }
+        replies.time_out();
+        verdict(replies)
+    }
+
+    /// Waits for this number of replies. A missing reply counts as a timeout of the node.
+    pub(super) async fn all(mut self, clock: &dyn Clock, count: usize) -> Vec<Reply> {
+        let mut replies = Replies::new(count, clock.now());
+        self.outcome(clock, &mut replies, |all| (all.pending() == 0).then_some(())).await;
+        replies.iter().flatten().cloned().collect()
+    }
+}
+
+/// The response of each node, for error messages and logs.
+pub(super) fn report<'a>(
+    nodes: &[Arc<dyn Node>],
+    votes: impl IntoIterator<Item = Option<&'a Vote>>,
+) -> Report {
+    let named = nodes.iter().zip(votes);
+    Report { nodes: named.map(|(node, vote)| (node.id().clone(), vote.cloned())).collect() }
+}

@@ -1,0 +1,151 @@
+//! Hazard: a lock stays on a bare quorum, so the first node that fails ends it.
+
+use crate::support::prelude::*;
+
+const AWAY: Mishap = Mishap::Refused(FaultKind::Refused);
+/// A lock is on all free nodes within this time.
+const SOON: Duration = ms(100);
+
+/// Makes the client defer its next requests to two nodes.
+async fn warm_up(client: &Redlock) {
+    let grant = client.acquire("warm", once()).await.unwrap();
+    client.release(&grant).await.unwrap();
+}
+
+/// Acquires a lock that the other client tries at once, before the deferred requests are sent.
+async fn acquire_with_rival(client: &Redlock, rival: &Redlock, name: &str) -> Grant {
+    warm_up(client).await;
+    let grant = client.acquire(name, once()).await.unwrap();
+    sleep(ms(1)).await;
+    assert_contended(&rival.acquire(name, once()).await);
+    grant
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_a_rival_has_tried_survives_any_two_nodes() {
+    for (one, other) in (0..5).flat_map(|one| (0..one).map(move |other| (one, other))) {
+        let (world, client, rival) = simulated_pair(5).await;
+        let grant = acquire_with_rival(&client, &rival, "r").await;
+        sleep(SOON).await;
+        assert_eq!(world.held_by("r", grant.owner()), 5);
+        world.faulty[one].always(AWAY);
+        world.faulty[other].always(AWAY);
+        // As through another proxy.
+        rival.extend((grant.resource(), grant.owner()), MINUTE).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_fail_before_the_copies_are_made_do_not_end_the_lock() {
+    for fault in [AWAY, Mishap::Stopped] {
+        let (world, client, rival) = simulated_pair(5).await;
+        let grant = acquire_with_rival(&client, &rival, "r").await;
+        let holders = world.holders("r");
+        let holding = (0..5).filter(|node| holders[*node].is_some());
+        assert_eq!(holding.clone().count(), 3);
+        holding.take(2).for_each(|node| world.faulty[node].always(fault));
+        sleep(SOON).await;
+        rival.extend((grant.resource(), grant.owner()), MINUTE).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_of_a_grant_fills_free_nodes_if_others_are_down() {
+    let (world, client) = simulated(5).await;
+    let grant = client.acquire("r", once()).await.unwrap();
+    sleep(SOON).await;
+    world.lose(&grant, 3..5);
+    world.faulty[0].always(AWAY);
+    // Without a grant, the lock may have expired on the node that is down.
+    assert_unavailable(&client.extend((grant.resource(), grant.owner()), MINUTE).await);
+    let extension = client.extend_by(&grant, SECOND).await.unwrap();
+    assert!(extension.remaining() < MINUTE + SECOND, "the time is added once");
+    assert_eq!(world.held_by("r", grant.owner()), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_extension_of_a_distant_holder_restores_copies_although_a_rival_polls() {
+    let world = World::of(5).await;
+    let (client, links) = world.client_with_links(1).await;
+    let rival = world.client(2).await;
+    for link in &links {
+        link.always(Mishap::RequestDelayed(ms(20)));
+    }
+    let grant = client.acquire("r", once()).await.unwrap();
+    sleep(SOON).await;
+    world.lose(&grant, 0..2);
+    let polling = async {
+        loop {
+            assert_contended(&rival.acquire("r", once()).await);
+            sleep(ms(10)).await;
+        }
+    };
+    let extending = async {
+        client.extend(&grant, MINUTE).await.unwrap();
+        sleep(ms(25)).await;
+    };
+    tokio::select! { () = extending => {}, _ = polling => {} }
+    assert_eq!(world.held_by("r", grant.owner()), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_back_gets_the_locks_that_are_still_held() {
+    let (world, client, other) = simulated_pair(3).await;
+    world.faulty[2].always(AWAY);
+    let held = client.acquire("held", once()).await.unwrap();
+    let released = client.acquire("released", once()).await.unwrap();
+    sleep(SECOND).await;
+    // Its client does not know of this release, and the node never gets it.
+    world.lose(&released, 0..2);
+    drop(other);
+    world.heal();
+    sleep(SOON).await;
+    assert_eq!(world.held_by("held", held.owner()), 3);
+    assert_eq!(world.held_by("released", released.owner()), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_by_another_process_leaves_no_copy() {
+    for after in 0..30 {
+        let (world, client, rival) = simulated_pair(5).await;
+        let grant = acquire_with_rival(&client, &rival, "r").await;
+        sleep(ms(after)).await;
+        rival.release((grant.resource(), grant.owner())).await.unwrap();
+        sleep(SECOND).await;
+        assert_eq!(world.left(), 0, "released after {after} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn drained_waits_for_deferred_requests_and_copies() {
+    let (world, client, rival) = simulated_pair(5).await;
+    warm_up(&client).await;
+    let grant = client.acquire("alone", once()).await.unwrap();
+    assert!(client.drained(SECOND).await);
+    assert_eq!(world.held_by("alone", grant.owner()), 5);
+    let grant = acquire_with_rival(&client, &rival, "r").await;
+    assert!(client.drained(SECOND).await);
+    assert_eq!(world.held_by("r", grant.owner()), 5);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fifty_locks_with_rivals_survive_two_dead_servers() {
+    let (cluster, holder) = real(5).await;
+    let rival = client(&cluster, MAX_LEASE).await;
+    let acquire = async |number| {
+        let name = format!("r{number}");
+        let grant = holder.acquire(&*name, once().retries(5)).await.unwrap();
+        rival.acquire(&*name, once()).await.unwrap_err();
+        grant
+    };
+    warm_up(&holder).await;
+    let grants = join_all((0..50).map(acquire)).await;
+    for grant in &grants {
+        held_everywhere(&cluster, grant).await;
+    }
+    cluster.kill(0);
+    cluster.kill(3);
+    for grant in &grants {
+        rival.extend((grant.resource(), grant.owner()), MINUTE).await.unwrap();
+    }
+}
