@@ -26,6 +26,7 @@ mod openapi;
 mod outage;
 mod panics;
 mod printing;
+mod releases;
 mod requests;
 mod routes;
 mod serving_tls;

@@ -1,0 +1,7 @@
+//! Data that earlier releases have written, and `everlock cluster upgrade`.
+
+mod data_set;
+mod interrupted;
+mod opening;
+mod refusals;
+mod upgrade;

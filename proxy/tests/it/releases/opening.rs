@@ -1,0 +1,102 @@
+//! Hazard: a proxy loses or misreads data that an earlier release has written.
+
+use std::time::Duration;
+
+use everlock_testkit::{FakePolar, PolarLicence, eventually};
+use serde_json::{Value, json};
+
+use super::data_set::{Facts, Lock, VOTING, start};
+use crate::identity::licences::{CUSTOMER, licence, licensed};
+use crate::identity::setup::Holder;
+use crate::support::{Answer, Proxy, SOON, cluster};
+
+#[tokio::test]
+async fn the_data_of_b389d16_is_whole_after_the_upgrade() {
+    check("b389d16", "upgraded", VOTING).await;
+}
+
+#[tokio::test]
+async fn the_data_of_bc491ef_is_whole_after_the_upgrade() {
+    check("bc491ef", "current", VOTING).await;
+}
+
+#[tokio::test]
+async fn usage_and_deleted_keys_are_whole_after_an_upgrade_by_hand() {
+    check("b389d16-by-hand", "current", 5).await;
+}
+
+/// Upgrades a data set, and uses it through a proxy. `voting` nodes are not guarded.
+async fn check(name: &str, outcome: &str, voting: usize) {
+    let (nodes, facts) = start(name);
+    let (status, output) = cluster("upgrade", &nodes.urls(), &["--json"]).await;
+    assert!(status.success(), "{output}");
+    let upgrade: Value = serde_json::from_str(&output).unwrap();
+    assert_eq!(upgrade["maxLease"], facts.max_lease);
+    let (_, output) = cluster("status", &nodes.urls(), &["--json"]).await;
+    let status: Value = serde_json::from_str(&output).unwrap();
+    for node in 0..5 {
+        assert_eq!(upgrade["nodes"][node]["outcome"], outcome, "{upgrade}");
+        assert_eq!(status[node]["maxLease"], facts.max_lease, "{output}");
+        assert_eq!(status[node]["votes"], node < voting, "{output}");
+    }
+
+    let text = |field: &str| facts.licence[field].as_str().unwrap();
+    let known = PolarLicence { id: text("id").to_owned(), ..licence(text("key"), None) };
+    let polar = FakePolar::start([known]).await;
+    let proxy = licensed(&nodes.urls(), &polar, &["--node-timeout", "5s"]).await;
+    for key in &facts.revoked {
+        assert_eq!(Holder::new(proxy.client(), key).release("k", "u").await.status, 401);
+    }
+    // The licence is not used before that.
+    until_billed(&polar, &facts, facts.attempts).await;
+    let attempts = facts.attempts + use_locks(&proxy, &facts).await;
+    let holder = Holder::new(proxy.client(), &facts.licensed_key);
+    let headers = [("authorization", holder.authorization.as_str())];
+    let usage = holder.client.send("GET", "/usage", &headers, "").await;
+    assert_eq!(usage.json["attempts"], attempts, "{usage:?}");
+    until_billed(&polar, &facts, attempts).await;
+}
+
+/// Returns the attempts that count for the licence.
+async fn use_locks(proxy: &Proxy, facts: &Facts) -> u64 {
+    let mut attempts = 0;
+    let mut post = async |verb: &str, lock: &Lock, more: Value, status: u16| -> Answer {
+        let mut body = lock.body.clone();
+        body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        let holder = Holder::new(proxy.client(), &lock.api_key);
+        let answer = holder.post(&format!("/lock/{verb}"), &body).await;
+        assert_eq!(answer.status, status, "{verb} {body}: {answer:?}");
+        if lock.api_key == facts.licensed_key {
+            attempts += answer.json["lockAcquisitionAttempts"].as_u64().unwrap_or(0);
+        }
+        answer
+    };
+    for lock in &facts.held {
+        post("acquire", lock, json!({"uuid": "rival", "retryAttempts": 0}), 409).await;
+        post("extend", lock, json!({"extendBy": 1_000}), 200).await;
+        // The holder repeats its request.
+        post("acquire", lock, json!({}), 200).await;
+        post("release", lock, json!({}), 200).await;
+    }
+    for lock in facts.held.iter().chain(&facts.released) {
+        let next = post("acquire", lock, json!({"uuid": "rival"}), 200).await;
+        assert!(next.json["fencingToken"].as_u64().unwrap() > lock.token, "{}", lock.body);
+    }
+    attempts
+}
+
+/// Waits until Polar has these attempts, with the events that it had counted at the time of the recording.
+async fn until_billed(polar: &FakePolar, facts: &Facts, attempts: u64) {
+    let billed = || {
+        let mut events = facts.events.clone();
+        for event in polar.events() {
+            assert_eq!(event["customer_id"], CUSTOMER);
+            let id = event["external_id"].as_str().unwrap().to_owned();
+            let attempts = event["metadata"]["attempts"].as_u64().unwrap();
+            assert_eq!(*events.entry(id).or_insert(attempts), attempts, "{event}");
+        }
+        events.values().sum::<u64>()
+    };
+    eventually(SOON + Duration::from_mins(1), || async { billed() >= attempts }).await;
+    assert_eq!(billed(), attempts);
+}
