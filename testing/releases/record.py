@@ -63,7 +63,7 @@ def dump(node: Node) -> Iterator[Json]:
         kind = node.command("TYPE", key).decode()
         if kind == "zset":
             pairs = node.command("ZRANGE", key, "0", "-1", "WITHSCORES")
-            value = [part for pair in zip(pairs[1::2], pairs[::2]) for part in pair]
+            value = [part for pair in zip(pairs[1::2], pairs[::2], strict=True) for part in pair]
         elif kind == "string":
             value = [node.command("GET", key)]
         else:

@@ -7,6 +7,7 @@
 //! Invariant: each attempt is counted in exactly one field on the nodes, and no count decreases.
 
 mod fields;
+pub(super) mod reindex;
 pub(super) mod store;
 
 use std::collections::HashMap;

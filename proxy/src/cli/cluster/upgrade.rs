@@ -10,8 +10,9 @@ use everlock::{Fault, FaultKind, NodeId};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::cli::output::{JsonArg, Result, is_json};
+use crate::cli::output::{JsonArg, Result, is_json, print_stderr};
 use crate::config::{NodeAccess, shown};
+use crate::identity::{Store, reindex};
 use crate::millis::millis;
 
 #[derive(Args)]
@@ -32,6 +33,17 @@ impl UpgradeArgs {
         let upgrade =
             if self.dry_run { cluster.upgrade_dry_run().await? } else { cluster.upgrade().await? };
         print(&upgrade, self.dry_run);
+        // Only nodes that had the current format can have been used by release bc491ef.
+        let was_current = upgrade.nodes.iter().any(|(_, outcome)| *outcome == NodeUpgrade::Current);
+        if was_current
+            && !self.dry_run
+            && reindex(&Store::new(&nodes.node, &nodes.tls)?).await.is_err()
+        {
+            print_stderr(
+                &"warning: the nodes were not searched for unreported usage of release b389d16: \
+                  a quorum must answer, and allow SCAN",
+            );
+        }
         Ok(ExitCode::from(u8::from(!upgrade.is_complete())))
     }
 }

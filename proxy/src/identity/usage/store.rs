@@ -19,6 +19,7 @@ use redis::Script;
 
 use super::UsageCounters;
 use super::fields::{Fields, attempts, day_of, sum_of_earlier_days};
+use super::reindex::with_customers;
 use crate::identity::licences::{Licences, UsageEvent, UsageRecord};
 use crate::identity::store::{Store, Unavailable, script};
 
@@ -28,6 +29,8 @@ const INDEX_PAGE: usize = 1_000;
 static MERGE: LazyLock<Script> = LazyLock::new(|| script(include_str!("../scripts/usage.lua")));
 static INDEX: LazyLock<Script> =
     LazyLock::new(|| script("return redis.call('SRANDMEMBER', KEYS[1], ARGV[1])"));
+static REMOVE: LazyLock<Script> =
+    LazyLock::new(|| script("return redis.call('SREM', KEYS[1], ARGV[1])"));
 
 pub(super) struct UsageStore {
     prefix: String,
@@ -93,6 +96,13 @@ impl UsageStore {
         Ok(records.collect())
     }
 
+    /// Removes the entry of a record from the index.
+    pub(super) async fn remove_entry(&self, record: &UsageRecord) -> Result<(), Unavailable> {
+        let mut script = REMOVE.key(self.index());
+        script.arg(record.entry());
+        self.store.call::<u8>(script).await.map(drop)
+    }
+
     fn index(&self) -> String {
         format!("{}~unreported", self.prefix)
     }
@@ -140,7 +150,8 @@ pub(crate) async fn report_all(
 }
 
 async fn report(store: &UsageStore, licences: &Licences) -> Result<(), Unavailable> {
-    for records in store.unreported().await?.chunks(EVENTS) {
+    let unreported = with_customers(store, licences, store.unreported().await?).await?;
+    for records in unreported.chunks(EVENTS) {
         let planned = join_all(records.iter().map(|record| plan(store, record))).await;
         let events = planned.into_iter().flatten().flatten().collect();
         let confirmed = licences.report(events).await;
