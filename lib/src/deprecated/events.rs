@@ -7,7 +7,6 @@ use crate::observer::{Event, Observer, Trace};
 
 /// How a guard ended.
 #[deprecated(note = "use `Event::Released` and `Event::Lost`")]
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GuardEnd {
     /// It was released or dropped while the lock was held.
@@ -18,7 +17,6 @@ pub enum GuardEnd {
 
 /// Ignores all events.
 #[deprecated(note = "a client needs no observer")]
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoObserver;
 

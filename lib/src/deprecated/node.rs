@@ -26,7 +26,6 @@ pub type Listening = Subscription;
 
 /// The old constructors of [`ReplyReceiver`].
 #[deprecated(note = "use `ReplyReceiver`")]
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Ballot(());
 

@@ -12,7 +12,6 @@ use crate::renewing::{RETRY_AFTER, SHORTEST_PAUSE, sleep_until};
 
 /// How to renew a lock.
 #[deprecated(note = "use `renewing::Renewal`")]
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct RenewalPlan {
     /// The lease that each renewal restores.
@@ -29,24 +28,30 @@ pub struct RenewalPlan {
 
 /// The next step of a renewal.
 #[deprecated(note = "use `renewing::Renewal`")]
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RenewStep {
     /// Wait until this moment.
     SleepUntil(Moment),
     /// Add this time to the lease.
-    Extend { by: Duration },
+    Extend {
+        /// The time to add.
+        by: Duration,
+    },
     /// The lock is lost.
     Lost(LossReason),
 }
 
 /// How a renewal ended.
 #[deprecated(note = "use `renewing::Renewed`")]
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewed {
-    /// The validity and the lease end at these moments.
-    Until { valid_until: Moment, expires: Moment },
+    /// The lock was renewed.
+    Until {
+        /// The end of the validity.
+        valid_until: Moment,
+        /// The earliest end of the lease on the nodes.
+        expires: Moment,
+    },
     /// The lock is not held any more.
     Gone,
     /// The lock may have been renewed.
@@ -55,7 +60,6 @@ pub enum Renewed {
 
 /// The state of a lock that is renewed.
 #[deprecated(note = "use `renewing::Renewal`")]
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Renewal {
     plan: RenewalPlan,
@@ -128,7 +132,6 @@ impl Renewal {
 
 /// Calls `extend` with the time to add, until the lock is lost.
 #[deprecated(note = "use `Renewal::until_lost`; this function needs `Redlock::extend_by`")]
-#[doc(hidden)]
 pub async fn until_lost<F>(
     clock: &dyn Clock,
     renewal: &Mutex<Renewal>,

@@ -95,6 +95,14 @@ impl Api {
                 *members = list(members).iter().filter(is_type).cloned().collect();
             }
         }
+        self.json["index"] = index.clone().into();
+        // public-api does not follow the re-export of such an alias.
+        for item in index.values_mut() {
+            let alias = &self.item(&item["inner"]["use"]["id"])["inner"]["use"];
+            if !alias.is_null() {
+                item["inner"]["use"]["id"] = alias["id"].clone();
+            }
+        }
         self.json["index"] = index.into();
     }
 

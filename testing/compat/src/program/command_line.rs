@@ -11,7 +11,7 @@ use crate::listing::Lines;
 const UNKNOWN: &str = "no-such-name";
 
 pub fn list(program: &Program, hints: &Lines) -> Result<Lines> {
-    let binary = String::from_utf8_lossy(&fs::read(&program.path)?).into_owned();
+    let variables = variables(program, hints)?;
     let mut lines = Lines::new();
     let mut commands = vec![String::new()];
     commands.extend(hinted(hints, "command everlock").map(str::to_owned));
@@ -36,17 +36,31 @@ pub fn list(program: &Program, hints: &Lines) -> Result<Lines> {
                 lines.extend(names.map(|name| format!("{start}{name}")));
             } else {
                 // The help does not show the variable of a hidden flag.
-                let names = hinted(hints, &start).filter(|name| binary.contains(name));
+                let names = hinted(hints, &start).filter(|name| variables.contains(name));
                 lines.extend(names.map(|name| format!("{start}{name}")));
             }
         }
     }
     // Secrets have variables without flags.
-    let names = hinted(hints, "variable ").filter(|name| name.starts_with("EVER"));
-    lines.extend(names.filter(|name| binary.contains(name)).map(|name| format!("variable {name}")));
+    let shown = hinted(&lines, "variable ").filter_map(|line| line.rsplit(' ').next());
+    let all: Vec<_> = shown.chain(variables).map(|name| format!("variable {name}")).collect();
+    lines.extend(all);
     let keys = keys(program, &lines, hints)?;
     lines.extend(keys);
     Ok(lines)
+}
+
+/// The hinted variables whose names are in the program's file, or whose values `serve` refuses. It derives
+/// names from its flags.
+fn variables<'a>(program: &Program, hints: &'a Lines) -> Result<BTreeSet<&'a str>> {
+    let names = hinted(hints, "variable ").filter(|name| name.starts_with("EVER"));
+    let mut names: BTreeSet<_> = names.collect();
+    let mut serve = program.command("serve --config no-such-file");
+    let problems = serve.envs(names.iter().map(|name| (name, "?"))).output()?.stderr;
+    let problems = String::from_utf8(problems)?;
+    let file = String::from_utf8_lossy(&fs::read(&program.path)?).into_owned();
+    names.retain(|name| problems.contains(&format!("variable {name}:")) || file.contains(name));
+    Ok(names)
 }
 
 fn subcommands(help: &str) -> impl Iterator<Item = &str> {

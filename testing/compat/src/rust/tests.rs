@@ -48,7 +48,11 @@ fn compatible_changes_pass() {
         ("mod a", "mod b"),
         ("Lock(u8);", "Lock { private: u8 }"),
         ("Lock", "Handle"),
-        ("pub use a::Handle;", "pub use b::Handle; #[deprecated] pub type Lock = Handle;"),
+        (
+            "pub use a::Handle;",
+            "pub use {b::Handle, old::Lock};
+             mod old { #[deprecated] #[doc(hidden)] pub type Lock = crate::Handle; }",
+        ),
         ("pub fn age", "pub const fn age"),
         ("lock: ", "other: "),
         ("Open { One", "Open { One, Two"),
