@@ -1,7 +1,13 @@
-//! Initialises and upgrades the nodes of a cluster, and reports their status.
+//! Initialises, repairs and upgrades the nodes of a cluster, and reports their status.
 
 mod admissions;
 mod initialising;
+mod joining;
+mod maintenance;
+mod operations;
+mod options;
+mod overview;
+mod rebuild;
 mod status;
 mod upgrade;
 
@@ -11,65 +17,62 @@ use std::time::Duration;
 pub(crate) use admissions::Admissions;
 pub use initialising::Initialised;
 pub(crate) use initialising::agree_on_lease;
+pub(crate) use maintenance::Maintenance;
+pub use options::{InitOptions, Limits};
+pub use overview::{NodeOverview, Overview, Recovery};
 pub use status::{NodeStatus, is_ready};
 pub use upgrade::{FORMAT, NodeUpgrade, Upgrade};
 
 use crate::clock::Clock;
-use crate::core::clock_monitor::ClockSample;
-use crate::core::marker::MarkerCommand;
-use crate::core::names::NodeId;
+use crate::core::marker::stored::Marked;
+pub use crate::core::settings::LONGEST_MAX_LEASE;
 use crate::core::vote::{Fault, FaultKind};
 use crate::entropy::Entropy;
 use crate::node::Node;
+use crate::observer::Observer;
 
 /// The time for each answer of a node.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The nodes of a cluster, for its operator.
 #[derive(derive_more::Debug)]
-#[debug("Cluster({nodes:?})")]
+#[debug("Cluster({:?})", self.nodes())]
 pub struct Cluster {
-    nodes: Vec<Arc<dyn Node>>,
-    clock: Arc<dyn Clock>,
-    entropy: Arc<dyn Entropy>,
+    maintenance: Maintenance,
+    /// The format of a new cluster, unless the operator chooses one.
+    default_format: u32,
 }
 
 impl Cluster {
-    /// The cluster of these nodes.
+    /// The cluster of these nodes. By default, it initialises them with format 2.
     pub fn of(nodes: Vec<Arc<dyn Node>>, clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Self {
-        Self { nodes, clock, entropy }
+        Self::new(nodes, clock, entropy, None, 2)
+    }
+
+    pub(crate) fn new(
+        nodes: Vec<Arc<dyn Node>>,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+        observer: Option<Arc<dyn Observer>>,
+        default_format: u32,
+    ) -> Self {
+        let maintenance = Maintenance::new(nodes, clock, entropy, observer, STEP_TIMEOUT);
+        Self { maintenance, default_format }
     }
 
     /// The nodes.
     pub fn nodes(&self) -> &[Arc<dyn Node>] {
-        &self.nodes
+        &self.maintenance.nodes
     }
-}
 
-/// Reads the clocks and markers of some nodes concurrently. `time` is the timeout of each response.
-pub(crate) async fn sample_clocks(
-    nodes: &[Arc<dyn Node>],
-    some: &[NodeId],
-    clock: &dyn Clock,
-    time: Duration,
-) -> Vec<Option<ClockSample>> {
-    let samples = nodes.iter().map(async |node| {
-        if !some.contains(node.id()) {
-            return None;
-        }
-        sample_clock(&**node, clock, time).await.ok()
-    });
-    futures_util::future::join_all(samples).await
-}
+    fn clock(&self) -> &dyn Clock {
+        &*self.maintenance.clock
+    }
 
-async fn sample_clock(
-    node: &dyn Node,
-    clock: &dyn Clock,
-    time: Duration,
-) -> Result<ClockSample, Fault> {
-    let sent = clock.now();
-    let state = within(time, node.mark(MarkerCommand::Read)).await?;
-    Ok(ClockSample::new(state, sent, clock.now()))
+    /// Reads the markers of all nodes that can be used.
+    async fn sample(&self, seen: &Admissions) -> Vec<Option<Marked>> {
+        self.maintenance.sample(&[&seen.members[..], &seen.new].concat()).await.markers
+    }
 }
 
 /// Waits for a node's response. After this time, the result is a timeout of the node.

@@ -224,8 +224,8 @@ impl AcquireOptions {
     /// Checks the bounds for a cluster with this maximum lease, which also limits the default lease.
     pub(crate) fn checked(mut self, max_lease: Duration) -> Result<Self, ConfigError> {
         let lease = *self.lease.get_or_insert(DEFAULT_LEASE.min(max_lease));
-        ConfigError::check("min_hold", self.min_hold, Duration::ZERO..=max_lease)?;
-        ConfigError::check("lease", lease, MIN_LEASE..=max_lease)?;
+        ConfigError::check_lease("min_hold", self.min_hold, Duration::ZERO..=max_lease)?;
+        ConfigError::check_lease("lease", lease, MIN_LEASE..=max_lease)?;
         ConfigError::check("delay", self.delay, Duration::ZERO..=MAX_DELAY)?;
         self.delay = self.delay.max(SHORTEST_DELAY);
         ConfigError::check("jitter", self.jitter, Duration::ZERO..=MAX_DELAY)?;

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use tokio::sync::Notify;
+
 use crate::background::Background;
 use crate::clock::Clock;
 use crate::config::{AcquireOptions, Settings};
@@ -15,6 +17,8 @@ pub(crate) struct Environment {
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) observer: Option<Arc<dyn Observer>>,
     pub(crate) background: Arc<Background>,
+    /// Notified when the markers of all nodes should be compared soon.
+    pub(crate) maintenance_due: Arc<Notify>,
 }
 
 impl Environment {

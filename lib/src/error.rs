@@ -47,7 +47,7 @@ pub enum Error {
     },
     /// No quorum of nodes responded in time and may vote. After a failed acquire, locks that single
     /// nodes may have granted are released in the background.
-    #[error("no quorum of nodes can grant locks: {report}")]
+    #[error("no quorum of nodes can grant locks: {report}{}", waiting(report))]
     Unavailable {
         /// Attempts made; zero unless this is the answer to an acquire.
         attempts: u32,
@@ -74,6 +74,16 @@ pub enum Error {
     /// An option is out of its bounds, or the nodes don't support it.
     #[error(transparent)]
     Config(#[from] ConfigError),
+}
+
+fn waiting(report: &Report) -> String {
+    report.votes_in().map_or_else(String::new, |left| {
+        format!(
+            ". Nodes may have lost data, and vote again in {} s. `everlock cluster status` shows why; \
+             if no lock is held, `everlock cluster resume` ends the wait",
+            left.as_millis().div_ceil(1_000)
+        )
+    })
 }
 
 fn try_again(retry_after: Option<Duration>) -> String {
@@ -205,7 +215,7 @@ pub enum ConfigError {
     /// [`RedlockBuilder::initialise`](crate::RedlockBuilder::initialise).
     #[error(
         "the nodes are not initialised: run `everlock cluster init` with all of them. If they have lost \
-         their data, wait for the maximum lease first"
+         their data, add `--unattended`, so that they wait until earlier leases have ended"
     )]
     NotInitialised,
     /// Nodes that don't answer are needed to initialise the cluster.
@@ -249,6 +259,20 @@ impl ConfigError {
         let (least, most) = (range.start().as_millis(), range.end().as_millis());
         let value = format!("{} ms", value.as_millis());
         Err(Self::out_of_bounds(field, &value, format!("{least} to {most} ms")))
+    }
+
+    /// The same for a time that the maximum lease bounds.
+    pub(crate) fn check_lease(
+        field: &'static str,
+        value: Duration,
+        range: RangeInclusive<Duration>,
+    ) -> Result<(), Self> {
+        let is_too_long = value > *range.end();
+        let mut checked = Self::check(field, value, range);
+        if let (Err(Self::OutOfBounds { bounds, .. }), true) = (&mut checked, is_too_long) {
+            bounds.push_str("; `everlock cluster set --max-lease` raises the cluster's maximum");
+        }
+        checked
     }
 
     /// The same for a number without a unit.

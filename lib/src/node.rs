@@ -6,6 +6,7 @@
 mod client_node;
 pub mod memory;
 mod receiver;
+mod recovery;
 pub mod redis;
 mod subscribers;
 
@@ -15,6 +16,8 @@ pub use crate::deprecated::node::{Ballot, BallotReader, Listening, ReplySlot};
 pub use crate::subscription::Subscription;
 pub(crate) use client_node::{ClientNode, LONGEST_DELAY};
 pub use receiver::{ReplyReceiver, ReplySender};
+pub(crate) use recovery::RecoveryClient;
+pub use recovery::{RecoveryReply, RecoveryRequest};
 pub use subscribers::OnRelease;
 
 /// A node with injected faults, as earlier releases had it.
@@ -72,6 +75,13 @@ pub trait Node: Send + Sync + fmt::Debug {
         let _ = resource;
         on_release(None);
         Subscription::none()
+    }
+
+    /// Executes a request of format 3, which adds generations and rebuilds. A node that wraps another one may pass
+    /// it on, if it also passes on the senders of [`submit`](Self::submit). Other nodes stay on format 2.
+    fn recover(&self, request: RecoveryRequest) -> NodeFuture<'_, RecoveryReply> {
+        let _ = request;
+        Box::pin(async { Ok(RecoveryReply(recovery::Response::Unsupported)) })
     }
 
     /// Direct access to the server, for upgrades. Only Redis nodes have it. Other nodes keep their format.

@@ -115,6 +115,32 @@ pub enum Event<'a> {
         /// The reason, if it is known.
         cause: Option<Cause>,
     },
+    /// This client rebuilds a node that has lost data. One event at the beginning, and about two each second.
+    #[non_exhaustive]
+    Rebuilding {
+        /// The node.
+        node: &'a NodeId,
+        /// The number of locks that were copied so far.
+        copied: u64,
+    },
+    /// This client has rebuilt a node, which votes again.
+    #[non_exhaustive]
+    Rebuilt {
+        /// The node.
+        node: &'a NodeId,
+        /// The number of locks that were copied.
+        locks: u64,
+        /// How long it took.
+        took: Duration,
+    },
+    /// A rebuild by this client has failed. It is tried again for as long as the node waits.
+    #[non_exhaustive]
+    RebuildFailed {
+        /// The node.
+        node: &'a NodeId,
+        /// The reason.
+        fault: &'a Fault,
+    },
     /// A node responded to a command, or failed to. One event for each command.
     Answered {
         /// The node.
@@ -153,6 +179,9 @@ impl Event<'_> {
             | Self::NodeUp { node, .. }
             | Self::NodeDown { node, .. }
             | Self::NodeGuarded { node, .. }
+            | Self::Rebuilding { node, .. }
+            | Self::Rebuilt { node, .. }
+            | Self::RebuildFailed { node, .. }
             | Self::Answered { node, .. } => Some(node),
             _ => None,
         }

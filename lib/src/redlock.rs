@@ -3,7 +3,6 @@
 mod acquire;
 mod builder;
 mod cleanup;
-mod clock_check;
 mod copies;
 mod extend;
 mod first_quorum;
@@ -20,15 +19,15 @@ mod shared_validity;
 mod status;
 mod ticket;
 mod under_token;
+mod upkeep;
 mod waiting;
 mod with_lock;
 
 use std::ops::Deref;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 pub use builder::RedlockBuilder;
 pub use extend::Extension;
@@ -40,12 +39,12 @@ pub use status::{Holder, LockStatus};
 pub use with_lock::Outcome;
 
 use crate::clock::{Clock, Moment, WallTime};
-use crate::cluster::{Admissions, Cluster, NodeStatus, within};
+use crate::cluster::{Admissions, Cluster, Maintenance, NodeStatus, within};
 use crate::config::Namespace;
-use crate::core::clock_monitor::ClockMonitor;
 use crate::core::command::Command;
-use crate::core::marker::{Cause, ClusterInfo, MAX_MAX_LEASE, MarkerCommand};
+use crate::core::marker::{Cause, MarkerCommand};
 use crate::core::names::{InvalidName, NodeId, Resource};
+use crate::core::settings::LONGEST_MAX_LEASE;
 use crate::core::time::median;
 use crate::core::token::TokenClock;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
@@ -74,14 +73,11 @@ pub(crate) struct Inner {
     nodes: Vec<Arc<dyn Node>>,
     namespace: Namespace,
     tokens: Arc<Mutex<TokenClock>>,
-    cluster: OnceLock<ClusterInfo>,
+    maintenance: Arc<Maintenance>,
     cleanup: Cleanup,
     copies: Copies,
     waiting: Waiting,
     first_quorum: FirstQuorum,
-    clocks: Mutex<ClockMonitor>,
-    /// Notified when the clocks of responses disagree, so that all clocks are compared soon.
-    clock_check: Arc<Notify>,
 }
 
 impl Deref for Inner {
@@ -160,7 +156,7 @@ impl Redlock {
     /// The longest lease that a request may have: the maximum of the cluster, or the lower one of this
     /// client. `None` until a quorum of nodes has reported the cluster's.
     pub fn max_lease(&self) -> Option<Duration> {
-        self.inner.cluster()?;
+        self.inner.maintenance.max_lease()?;
         Some(self.inner.max_lease())
     }
 
@@ -174,7 +170,7 @@ impl Redlock {
         Readiness {
             guards: inner.guards(&nodes).await,
             nodes,
-            clocks_disagree: inner.clocks.lock().disagree(),
+            clocks_disagree: inner.maintenance.clocks_disagree(),
             quorum: majority(inner.nodes.len()),
         }
     }
@@ -237,16 +233,6 @@ impl Inner {
         majority(self.nodes.len())
     }
 
-    /// The cluster; `None` until a quorum of nodes has reported it.
-    fn cluster(&self) -> Option<&ClusterInfo> {
-        if self.cluster.get().is_none() {
-            let named = Admissions::last(&self.nodes).cluster()?.clone();
-            // If another thread was first, it has set the same value.
-            let _ = self.cluster.set(named);
-        }
-        self.cluster.get()
-    }
-
     /// Asks the guarded nodes for the cause.
     async fn guards(&self, nodes: &[(NodeId, Vote)]) -> Vec<(NodeId, Cause)> {
         let time = self.settings.node_timeout;
@@ -262,7 +248,7 @@ impl Inner {
 
     /// The longest lease that any client of the cluster may have.
     fn cluster_max_lease(&self) -> Duration {
-        self.cluster().map_or(MAX_MAX_LEASE, |info| info.max_lease)
+        self.maintenance.max_lease().unwrap_or(LONGEST_MAX_LEASE)
     }
 
     fn max_lease(&self) -> Duration {

@@ -11,17 +11,13 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
-use super::{Admissions, Cluster, STEP_TIMEOUT, sample_clocks, within};
-use crate::core::clock_monitor::{ClockMonitor, ClockSample, ClockUpdate};
-use crate::core::clocks::ClockStep;
-use crate::core::marker::{
-    ClusterInfo, DEFAULT_MAX_LEASE, DataLoss, MAX_MAX_LEASE, MIN_MAX_LEASE, MarkerCommand,
-    NotVoting,
-};
+use super::{Admissions, Cluster, InitOptions, STEP_TIMEOUT};
+use crate::core::marker::change::Change;
+use crate::core::marker::stored::Marked;
+use crate::core::marker::{ClusterInfo, DEFAULT_MAX_LEASE, MarkerCommand, NotVoting};
 use crate::core::names::NodeId;
-use crate::core::time::median;
+use crate::core::recovery::Markers;
+use crate::core::settings::ClusterSettings;
 use crate::core::vote::{Fault, majority};
 use crate::entropy::uuid_v7;
 use crate::error::ConfigError;
@@ -44,42 +40,52 @@ pub struct Initialised {
     pub away: Vec<(NodeId, Fault)>,
 }
 
-/// The clock and the marker of each node that can be used and responds.
-type Samples = Vec<Option<ClockSample>>;
-
 impl Cluster {
-    /// Initialises new nodes, or finds them initialised. It is safe to call this at each start of a deployment,
-    /// by several processes at once, and again after a crash.
+    /// Initialises new nodes, or finds them initialised. Several processes may call it at once, and again after a
+    /// crash. If the future is dropped, the next call continues.
+    ///
+    /// **Nodes that have all lost their data look like new ones**, and would grant locks that are still held. So
+    /// use [`InitOptions::unattended`] where no operator knows that the nodes are new.
     ///
     /// New nodes are initialised only if all of them can be used. Otherwise, a minority may be missing:
-    /// see [`Initialised::away`]. A node without a marker does not vote until the maximum lease has passed.
-    /// `max_lease` must be the one of an existing cluster. `None` accepts that, or uses the default. If the
-    /// future is dropped, the next call continues.
+    /// see [`Initialised::away`]. A node without a marker does not vote until it is rebuilt, or has waited.
+    /// `max_lease` must be the present or the first one of an existing cluster. `None` accepts any, or uses the
+    /// default.
     pub async fn init(&self, max_lease: Option<Duration>) -> Result<Initialised, ConfigError> {
-        let bounds = MIN_MAX_LEASE..=MAX_MAX_LEASE;
-        if self.nodes.is_empty() {
+        self.init_with(InitOptions::with_max_lease(max_lease)).await
+    }
+
+    /// Like [`Cluster::init`], with more options.
+    pub async fn init_with(&self, options: InitOptions) -> Result<Initialised, ConfigError> {
+        if self.nodes().is_empty() {
             return Err(ConfigError::NoNodes);
         }
-        ConfigError::check("maximum lease", max_lease.unwrap_or(MAX_MAX_LEASE), bounds)?;
-        let (started, quorum) = (self.clock.now(), majority(self.nodes.len()));
-        let proposal = ClusterInfo {
-            id: uuid_v7(&*self.entropy, self.clock.wall()).to_string(),
-            nodes: self.nodes.len(),
-            max_lease: max_lease.unwrap_or(DEFAULT_MAX_LEASE),
-        };
+        options.check_format(options.format.unwrap_or(self.default_format))?;
+        let (max_lease, _) = options.limits.resolve((DEFAULT_MAX_LEASE, DEFAULT_MAX_LEASE))?;
+        let (started, quorum) = (self.clock().now(), majority(self.nodes().len()));
+        let id = uuid_v7(&*self.maintenance.entropy, self.clock().wall()).to_string();
+        let proposal = ClusterInfo { id, nodes: self.nodes().len(), max_lease };
         // When an active node was seen first. Slow clients have the whole time after that to activate the others.
         let mut begun = None;
-        // The nonces that this client has activated.
-        let mut activated = Vec::new();
+        // The changes with which this client has activated the nodes.
+        let (mut activations, mut is_new) = (Vec::new(), false);
         loop {
             // This also guards active nodes that may have lost data.
-            let seen = Admissions::check(&self.nodes, &*self.clock, STEP_TIMEOUT).await;
-            let samples = self.sample(&seen).await;
-            let now = self.clock.now();
+            let seen = Admissions::check(self.nodes(), self.clock(), STEP_TIMEOUT).await;
+            let mut markers = self.sample(&seen).await;
+            let now = self.clock().now();
             begun = begun.or(seen.largest.as_ref().map(|_| now));
             let waited = now.saturating_since(begun.unwrap_or(started));
-            if let Some(cluster) = &seen.largest {
-                agree_on_lease(cluster, max_lease)?;
+            if let Some(cluster) = seen.largest.clone() {
+                // Deployment files keep the first maximum lease after `cluster set`.
+                if options.max_lease() != Some(cluster.max_lease) {
+                    let present = Markers(&markers).settings().map(|settings| settings.max_lease);
+                    let max_lease = present.unwrap_or(cluster.max_lease);
+                    agree_on_lease(
+                        &ClusterInfo { max_lease, ..cluster.clone() },
+                        options.max_lease(),
+                    )?;
+                }
                 // New nodes complete a quorum only if no other node belongs elsewhere.
                 let joining = if seen.unfit.is_empty() { seen.new.len() } else { 0 };
                 if seen.members.len() + joining < quorum {
@@ -87,40 +93,36 @@ impl Cluster {
                 }
                 let has_quorum = seen.members.len() >= quorum;
                 if seen.new.is_empty() || (has_quorum && waited >= 2 * TIMEOUT) {
-                    self.set_baselines(&samples).await;
-                    let guarded = self.nodes.iter().zip(&samples).filter_map(|(node, sample)| {
-                        match sample.as_ref()?.state.not_voting()? {
-                            NotVoting::Guarded(left) => Some((node.id().clone(), left)),
-                            _ => None,
-                        }
-                    });
-                    return Ok(Initialised {
-                        cluster: cluster.clone(),
-                        is_new: !activated.is_empty(),
-                        guarded: guarded.collect(),
-                        away: seen.away(),
-                    });
+                    return Ok(self.initialised(cluster, seen, is_new).await);
+                }
+                if !has_quorum {
+                    self.require_known_addresses(&cluster, &markers)?;
                 }
                 if waited >= TIMEOUT {
-                    self.guard(cluster, &samples).await;
+                    self.guard(&cluster, None, &mut markers).await;
                 } else {
                     // This client has seen these nonces twice, so it is still safe to activate them.
-                    self.activate(&activated).await;
+                    self.maintenance
+                        .change(&mut markers, |_, node| activations.get(node).cloned())
+                        .await;
                 }
                 tokio::time::sleep(PAUSE).await;
             } else {
                 seen.require_all("new nodes are initialised only if all of them can be used")?;
-                if let Some(nonces) = common_nonces(&samples) {
-                    if common_nonces(&self.sample(&seen).await).as_ref() == Some(&nonces) {
-                        self.activate(&nonces).await;
-                        activated = nonces;
+                if let Some((cluster, nonces)) = common_nonces(&markers) {
+                    let again = common_nonces(&self.sample(&seen).await);
+                    if again.is_some_and(|(_, again)| again == nonces) {
+                        activations =
+                            self.activate(&cluster, nonces, options, &mut markers).await?;
+                        is_new = true;
                     }
                 } else {
-                    let markers = samples.iter().flatten().filter_map(ClockSample::marker);
-                    let clusters = markers.map(|marker| &marker.cluster);
-                    let lowest = clusters.min_by_key(|cluster| &cluster.id).unwrap_or(&proposal);
-                    agree_on_lease(lowest, max_lease)?;
-                    self.prepare(lowest, &samples).await;
+                    let clusters =
+                        markers.iter().flatten().filter_map(Marked::marker).map(|it| &it.cluster);
+                    let lowest =
+                        clusters.min_by_key(|cluster| &cluster.id).unwrap_or(&proposal).clone();
+                    agree_on_lease(&lowest, options.max_lease())?;
+                    self.prepare(&lowest, &mut markers).await;
                 }
             }
             if waited >= 2 * TIMEOUT {
@@ -131,71 +133,99 @@ impl Cluster {
         }
     }
 
-    /// Reads the markers and clocks of all nodes that can be used.
-    async fn sample(&self, seen: &Admissions) -> Samples {
-        let usable = [&seen.members[..], &seen.new].concat();
-        sample_clocks(&self.nodes, &usable, &*self.clock, STEP_TIMEOUT).await
-    }
-
-    /// Sends each node its command, if there is one.
-    async fn mark(&self, commands: impl Iterator<Item = Option<MarkerCommand>>) {
-        let all = self.nodes.iter().zip(commands);
-        let all = all.filter_map(|(node, command)| Some(node.mark(command?)));
-        join_all(all.map(|marked| within(STEP_TIMEOUT, marked))).await;
+    /// Gives the clocks their first baselines, and begins the waits of guarded nodes.
+    async fn initialised(
+        &self,
+        mut cluster: ClusterInfo,
+        seen: Admissions,
+        is_new: bool,
+    ) -> Initialised {
+        let mut markers = self.maintenance.round().await;
+        if seen.cluster().is_some() {
+            self.record_addresses(&mut markers).await;
+        }
+        if let Some(settings) = Markers(&markers).settings() {
+            cluster.max_lease = settings.max_lease;
+        }
+        let guarded = self.nodes().iter().zip(&markers).filter_map(|(node, marked)| {
+            match marked.as_ref()?.not_voting()? {
+                NotVoting::Guarded(left) => Some((node.id().clone(), left)),
+                _ => None,
+            }
+        });
+        Initialised { cluster, is_new, guarded: guarded.collect(), away: seen.away() }
     }
 
     /// Writes prepared markers.
-    async fn prepare(&self, cluster: &ClusterInfo, samples: &Samples) {
-        let prepare = |sample: &Option<ClockSample>| MarkerCommand::Prepare {
-            cluster: cluster.clone(),
-            nonce: format!("{:016x}", self.entropy.bits()),
-            over: sample.as_ref().and_then(|sample| sample.marker()?.nonce.clone()),
+    async fn prepare(&self, cluster: &ClusterInfo, markers: &mut [Option<Marked>]) {
+        let prepare = |all: Markers<'_>, node: usize| {
+            Some(Change::Command(MarkerCommand::Prepare {
+                cluster: cluster.clone(),
+                nonce: format!("{:016x}", self.maintenance.entropy.bits()),
+                over: all.0[node].as_ref()?.marker().and_then(|marker| marker.nonce.clone()),
+            }))
         };
-        self.mark(samples.iter().map(|sample| Some(prepare(sample)))).await;
+        self.maintenance.change(markers, prepare).await;
     }
 
-    /// Activates the nodes that still have these nonces.
-    async fn activate(&self, nonces: &[String]) {
-        let nonces = nonces.iter().cloned();
-        self.mark(nonces.map(|nonce| Some(MarkerCommand::Activate { nonce }))).await;
-    }
-
-    /// Guards the nodes that are not active, since they may have lost data.
-    async fn guard(&self, cluster: &ClusterInfo, samples: &Samples) {
-        let times = samples.iter().flatten().map(|sample| sample.state.time);
-        let nodes_time = median(times.collect());
-        let guard = |sample: &Option<ClockSample>| {
-            let reason = sample.as_ref()?.state.not_voting()?;
-            let (cluster, started) = (cluster.clone(), None);
-            let loss = DataLoss { cluster, started, durable: false, nodes_time };
-            let is_new = matches!(reason, NotVoting::Unmarked | NotVoting::Prepared);
-            is_new.then_some(MarkerCommand::Guard(loss))
+    /// Activates the nodes that still have these nonces. Returns the changes that can be repeated for that.
+    async fn activate(
+        &self,
+        cluster: &ClusterInfo,
+        nonces: Vec<String>,
+        options: InitOptions,
+        markers: &mut [Option<Marked>],
+    ) -> Result<Vec<Change>, ConfigError> {
+        agree_on_lease(cluster, options.max_lease())?;
+        // All clients see the same nonces, but their lists of nodes may have other orders.
+        let mut order: Vec<_> = (0..nonces.len()).collect();
+        order.sort_by_key(|node| &nonces[*node]);
+        let mut settings = None;
+        if options.format.unwrap_or(self.default_format) > 2 {
+            for node in 0..nonces.len() {
+                if self.maintenance.client(node).is_supported().await == Ok(false) {
+                    return Err(ConfigError::out_of_bounds(
+                        "format",
+                        &3,
+                        "2 with these implementations of `Node`",
+                    ));
+                }
+            }
+            let (max_lease, wait) =
+                options.limits.resolve((cluster.max_lease, cluster.max_lease))?;
+            let addresses = order.iter().map(|node| self.maintenance.address(*node)).collect();
+            settings = Some(ClusterSettings::new(max_lease, wait, addresses));
+        }
+        if options.unattended {
+            self.guard(cluster, settings, markers).await;
+            return Ok(Vec::new());
+        }
+        let activate = |(node, nonce): (usize, String)| match &settings {
+            Some(settings) => {
+                let position = order.iter().position(|ordered| *ordered == node).unwrap_or(node);
+                Change::Activate { nonce, position, settings: settings.clone() }
+            }
+            None => Change::Command(MarkerCommand::Activate { nonce }),
         };
-        self.mark(samples.iter().map(guard)).await;
-    }
-
-    /// Gives the clocks their first baselines. Clients renew them.
-    async fn set_baselines(&self, samples: &Samples) {
-        let mut monitor = ClockMonitor::new(majority(self.nodes.len()));
-        let updates = monitor.compare(samples, self.clock.now()).into_iter();
-        let is_first = |update: &ClockUpdate| update.step == ClockStep::First;
-        self.mark(updates.map(|update| update.filter(is_first).map(MarkerCommand::Clock))).await;
+        let changes: Vec<_> = nonces.into_iter().enumerate().map(activate).collect();
+        self.maintenance.change(markers, |_, node| changes.get(node).cloned()).await;
+        Ok(changes)
     }
 }
 
-/// The nonces of all nodes, if all are prepared for one cluster in their present runs.
-fn common_nonces(samples: &Samples) -> Option<Vec<String>> {
-    let first = samples.first()?.as_ref()?.marker()?;
-    let nonces = samples.iter().map(|sample| {
-        let sample = sample.as_ref()?;
-        let marker = sample.marker()?;
-        let is_common = marker.cluster == first.cluster && marker.run_id == sample.state.run_id;
+/// The cluster and the nonces of all nodes, if all are prepared for it in their present runs.
+fn common_nonces(markers: &[Option<Marked>]) -> Option<(ClusterInfo, Vec<String>)> {
+    let first = markers.first()?.as_ref()?.marker()?;
+    let nonces = markers.iter().map(|marked| {
+        let Marked { run, stored, .. } = marked.as_ref()?;
+        let marker = &stored.as_ref()?.marker;
+        let is_common = marker.cluster == first.cluster && *marker.run_id == *run.id;
         marker.nonce.clone().filter(|_| is_common)
     });
-    nonces.collect()
+    Some((first.cluster.clone(), nonces.collect::<Option<_>>()?))
 }
 
-/// Fails if `wanted` is not the maximum lease of an existing cluster, which can't change.
+/// Fails if `wanted` is not the maximum lease of an existing cluster.
 pub(crate) fn agree_on_lease(
     cluster: &ClusterInfo,
     wanted: Option<Duration>,
@@ -203,7 +233,10 @@ pub(crate) fn agree_on_lease(
     let Some(wanted) = wanted.filter(|wanted| *wanted != cluster.max_lease) else {
         return Ok(());
     };
-    let bounds = format!("{} ms, as this cluster has", cluster.max_lease.as_millis());
+    let bounds = format!(
+        "{} ms, as this cluster has; `everlock cluster set` changes it",
+        cluster.max_lease.as_millis()
+    );
     let wanted = format!("{} ms", wanted.as_millis());
     Err(ConfigError::out_of_bounds("maximum lease", &wanted, bounds))
 }

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::{Admissions, Cluster, STEP_TIMEOUT, sample_clock, within};
+use super::{Admissions, Cluster, STEP_TIMEOUT, within};
 use crate::core::admission::ServerFacts;
 use crate::core::clock_monitor::{ClockMonitor, ClockSample};
 use crate::core::clocks::Span;
 use crate::core::command::Command;
+use crate::core::marker::MarkerCommand;
 use crate::core::names::NodeId;
+use crate::core::recovery::Markers;
 use crate::core::time::Moment;
 use crate::core::vote::{Fault, Vote, majority};
 use crate::node::{Node, ReplyReceiver};
@@ -30,7 +32,8 @@ pub struct NodeStatus {
 impl NodeStatus {
     /// Whether the node votes now.
     pub fn votes(&self) -> bool {
-        self.used().is_some_and(|clock| clock.state.not_voting().is_none())
+        self.used()
+            .is_some_and(|clock| clock.state.not_voting().is_none() && clock.shift().is_some())
     }
 
     /// The clock and the marker, if clients use the server.
@@ -52,21 +55,33 @@ pub fn is_ready(nodes: &[NodeStatus]) -> bool {
 impl Cluster {
     /// The present status of each node. Like each client, this guards nodes that may have lost data.
     pub async fn status(&self) -> Vec<NodeStatus> {
-        self.status_within(STEP_TIMEOUT).await
+        let mut seen = self.members().await;
+        let markers = self.maintenance.round().await;
+        let outdated = (0..markers.len()).filter(|node| Markers(&markers).is_outdated(*node));
+        let replaced = |node: usize| {
+            (self.nodes()[node].id().clone(), "another server has replaced this one".to_owned())
+        };
+        seen.unfit.extend(outdated.map(replaced));
+        self.status_after(&seen, STEP_TIMEOUT).await
     }
 
-    /// Like [`Cluster::status`], with this timeout for each response. Without a quorum, it also waits a
-    /// few seconds for connections.
+    /// Like [`Cluster::status`], with this timeout for each response, but it does not compare the nodes'
+    /// generations. Without a quorum, it also waits a few seconds for connections.
     pub async fn status_within(&self, time: Duration) -> Vec<NodeStatus> {
-        let seen = Admissions::check(&self.nodes, &*self.clock, time).await;
-        let all = self.nodes.iter().map(async |node| {
+        self.status_after(&Admissions::check(self.nodes(), self.clock(), time).await, time).await
+    }
+
+    async fn status_after(&self, seen: &Admissions, time: Duration) -> Vec<NodeStatus> {
+        let all = self.nodes().iter().map(async |node| {
             let missing = seen.missing.iter().find(|(missing, _)| missing == node.id());
             let answer = async {
                 if let Some((_, fault)) = missing {
                     return Err(fault.clone());
                 }
                 let facts = within(time, node.facts()).await?;
-                Ok((facts, sample_clock(&**node, &*self.clock, time).await?))
+                let sent = self.clock().now();
+                let state = within(time, node.mark(MarkerCommand::Read)).await?;
+                Ok((facts, ClockSample::new(state, sent, self.clock().now())))
             };
             let answer = answer.await;
             let problem = seen.unfit.iter().find(|(unfit, _)| unfit == node.id());
@@ -75,8 +90,8 @@ impl Cluster {
                 (_, Some((_, problem))) => Some(problem.clone()),
                 _ => self.write_fault(&**node, time).await.map(|fault| fault.to_string()),
             };
-            let now = self.clock.now();
-            let own = Span::measured(self.clock.wall(), now, now).middle();
+            let now = self.clock().now();
+            let own = Span::measured(self.clock().wall(), now, now).middle();
             let ahead = |(_, clock): &(_, ClockSample)| clock.offset().saturating_sub(own);
             let clock_offset_us = answer.as_ref().ok().map(ahead);
             NodeStatus { id: node.id().clone(), answer, refused, clock_offset_us }
@@ -87,7 +102,7 @@ impl Cluster {
     /// Why a node that responds refuses writes; `None` if it accepts them.
     async fn write_fault(&self, node: &dyn Node, time: Duration) -> Option<Fault> {
         let mut receiver = ReplyReceiver::new();
-        let not_after = self.clock.now() + time;
+        let not_after = self.clock().now() + time;
         node.submit(Command::Ping, not_after, receiver.sender(0));
         match within(time, async { Ok(receiver.next().await.1.vote) }).await {
             Ok(Vote::Failed(fault)) | Err(fault) => Some(fault),

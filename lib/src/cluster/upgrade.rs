@@ -6,21 +6,23 @@
 //! Invariant: each node keeps its locks, tokens and guards. So any two quorums still share a node that refuses a
 //! second holder or a lower token, whichever nodes are upgraded.
 
+mod format2;
 mod plan;
 
 use futures_util::future::join_all;
 
 use super::{Cluster, STEP_TIMEOUT, within};
 use crate::core::admission::unfit;
-use crate::core::marker::{ClusterInfo, MarkerCommand};
+use crate::core::marker::ClusterInfo;
+use crate::core::marker::change::Change;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind};
 use crate::error::ConfigError;
-use crate::node::Node;
 use crate::node::redis::format::{Converted, Server, Stored};
+use crate::node::{Node, RecoveryClient};
 
 /// The format in which this version stores data on the nodes. It rises with later versions.
-pub const FORMAT: u32 = 2;
+pub const FORMAT: u32 = 3;
 
 /// The result of [`Cluster::upgrade`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +50,7 @@ pub enum NodeUpgrade {
     },
     /// It had the current format already.
     Current,
-    /// It had no data. It gets the current format, and votes after the maximum lease.
+    /// It had no data. It gets the current format, and votes after a rebuild or the recovery wait.
     Empty,
     /// It is not upgraded, for this reason. A later upgrade continues with it.
     Failed(Fault),
@@ -63,7 +65,7 @@ impl Upgrade {
 
 /// A node before the upgrade.
 struct Found {
-    /// `None` if the node is not a Redis server, and so always has the current format.
+    /// `None` if the node is not a Redis server, and so can't have format 1.
     server: Option<Server>,
     run_id: String,
     stored: Stored,
@@ -77,8 +79,8 @@ impl Cluster {
     /// the future is dropped, the next call continues. Clients of the earlier format can't use upgraded nodes.
     ///
     /// It fails without upgrading any node if no quorum can be upgraded, or if a node has a newer format.
-    /// Otherwise a minority may be left: see [`Upgrade::is_complete`]. The nodes' user needs the permission
-    /// `SCAN`.
+    /// Otherwise a minority may be left: see [`Upgrade::is_complete`]. The nodes' user needs the permissions
+    /// `SCAN` and `ZSCAN`.
     pub async fn upgrade(&self) -> Result<Upgrade, ConfigError> {
         let (cluster, found) = self.survey().await?;
         let outcomes = found.into_iter().map(async |found| {
@@ -89,7 +91,21 @@ impl Cluster {
             }
             Ok(found)
         });
-        let mut upgrade = self.outcome(cluster, join_all(outcomes).await);
+        let mut found: Vec<Result<Found, Fault>> = join_all(outcomes).await;
+        let is_old =
+            |found: &Found| matches!(found.stored, Stored::Marked(from, _) if from < FORMAT);
+        let old: Vec<_> =
+            (0..found.len()).filter(|node| found[*node].as_ref().is_ok_and(is_old)).collect();
+        for (node, indexed) in old.iter().zip(self.upgrade_format_2(&old).await) {
+            match (indexed, &mut found[*node]) {
+                (Err(fault), found) => *found = Err(fault),
+                (Ok(locks), Ok(Found { stored: Stored::Marked(2, _), counted, .. })) => {
+                    counted.locks = locks
+                }
+                _ => {}
+            }
+        }
+        let mut upgrade = self.outcome(cluster, found);
         self.add_empty_nodes(&mut upgrade).await;
         Ok(upgrade)
     }
@@ -103,8 +119,8 @@ impl Cluster {
 
     /// Reads all nodes. Those that must not be upgraded have a fault.
     async fn survey(&self) -> Result<(ClusterInfo, Vec<Result<Found, Fault>>), ConfigError> {
-        let found = join_all(self.nodes.iter().map(|node| read(&**node))).await;
-        let seen = self.nodes.iter().zip(&found).map(|(node, found)| {
+        let found = join_all(self.nodes().iter().map(|node| read(&**node))).await;
+        let seen = self.nodes().iter().zip(&found).map(|(node, found)| {
             let found = found.as_ref().map(|found| (found.run_id.as_str(), &found.stored));
             (node.id(), found)
         });
@@ -122,7 +138,7 @@ impl Cluster {
             }
             Ok(_) => NodeUpgrade::Current,
         });
-        let ids = self.nodes.iter().map(|node| node.id().clone());
+        let ids = self.nodes().iter().map(|node| node.id().clone());
         Upgrade { cluster, nodes: ids.zip(outcomes).collect() }
     }
 
@@ -155,8 +171,12 @@ async fn read(node: &dyn Node) -> Result<Found, Fault> {
     let stored = if let Some(server) = &mut server {
         server.stored().await?
     } else {
-        let marker = within(STEP_TIMEOUT, node.mark(MarkerCommand::Read)).await?.marker;
-        marker.map_or(Stored::Empty, |marker| Stored::Marked(FORMAT, Box::new(marker)))
+        let client = RecoveryClient { node, timeout: STEP_TIMEOUT, run_id: None };
+        if !client.is_supported().await? {
+            let problem = "this implementation of `Node` only knows format 2";
+            return Err(Fault::unsent(FaultKind::Unsuitable, problem));
+        }
+        client.mark(Change::READ).await?.stored.map_or(Stored::Empty, Stored::of)
     };
     let counted = match (&mut server, &stored) {
         (Some(server), Stored::Marked(from, _)) => server.count(*from).await?,

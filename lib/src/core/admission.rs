@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use super::marker::stored::Marked;
 use super::marker::{ClusterInfo, DataLoss, MarkerCommand, MarkerState, NotVoting};
 use super::time::WallTime;
 use super::vote::Fault;
@@ -57,8 +58,8 @@ impl ServerFacts {
         let persistence = match self.durable {
             Some(true) => None,
             Some(false) => Some(
-                "not every write is fsynced: after a restart this node waits for the cluster's \
-                 maximum lease before it votes",
+                "not every write is fsynced: after a restart this node votes only after a rebuild, or \
+                 after the cluster's recovery wait",
             ),
             None => Some("persistence can't be read: a restart counts as a loss of data"),
         };
@@ -128,6 +129,18 @@ pub fn admit(
     nodes: usize,
     nodes_time: Option<WallTime>,
 ) -> (Admission, Option<MarkerCommand>) {
+    let (admission, loss) = admit_marked(facts, &state.clone().into(), known, nodes, nodes_time);
+    (admission, loss.map(MarkerCommand::Guard))
+}
+
+/// Like [`admit`], for a marker of either format.
+pub(crate) fn admit_marked(
+    facts: &ServerFacts,
+    state: &Marked,
+    known: Option<&ClusterInfo>,
+    nodes: usize,
+    nodes_time: Option<WallTime>,
+) -> (Admission, Option<DataLoss>) {
     let guard = |cluster: &ClusterInfo| {
         // Both ends of the uptime are whole seconds, so it may be one too long.
         let uptime = Duration::from_secs(facts.uptime_secs.saturating_sub(1));
@@ -138,9 +151,9 @@ pub fn admit(
             durable: facts.survives_restart(),
             nodes_time,
         };
-        (Admission::Admitted(cluster.clone()), Some(MarkerCommand::Guard(loss)))
+        (Admission::Admitted(cluster.clone()), Some(loss))
     };
-    let Some(marker) = &state.marker else {
+    let Some(marker) = state.marker() else {
         return known.map_or((Admission::Uninitialised, None), guard);
     };
     if let Some(problem) = mismatch(&marker.cluster, known, nodes) {

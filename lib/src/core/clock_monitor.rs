@@ -42,7 +42,7 @@ impl ClockSample {
     }
 
     /// How far the clock has shifted from its baseline, if it has one.
-    fn shift(&self) -> Option<Span> {
+    pub(crate) fn shift(&self) -> Option<Span> {
         Some(self.marker()?.clock.baseline?.shift(self.offset, self.state.time))
     }
 
@@ -102,7 +102,9 @@ impl ClockMonitor {
             compared.retain(|shift| shift.is_accurate());
         }
         let agreement = Agreement::among(compared.iter().copied());
-        let agrees = compared.is_empty() || agreement.count >= self.quorum;
+        // If most nodes have lost their baselines, they follow the others. They wait for all leases after that.
+        let needed = self.quorum.min(compared.len());
+        let agrees = agreement.count >= needed;
         if agrees {
             self.disagree_since = None;
         } else {
@@ -115,7 +117,7 @@ impl ClockMonitor {
         let has_jumped = |own: Span| {
             let all = compared.iter();
             let agreeing = Agreement::among(all.map(|shift| shift.intersection(own)));
-            !agrees || agreeing.count < self.quorum
+            !agrees || agreeing.count < needed
         };
         let update = |sample: &Option<ClockSample>| {
             let sample = sample.as_ref()?;
@@ -127,7 +129,9 @@ impl ClockMonitor {
                 }
                 (Some(known), Some(own)) => {
                     let gained = known.uncertainty(baseline.at).saturating_sub(baseline.width);
-                    let renews = gained >= micros(WORTH_RENEWING) && agreement.includes(own);
+                    let renews = gained >= micros(WORTH_RENEWING)
+                        && agreement.includes(own)
+                        && needed == self.quorum;
                     renews.then_some(ClockStep::Refresh)?
                 }
                 _ => ClockStep::First,

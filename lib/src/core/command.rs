@@ -150,6 +150,11 @@ impl Command {
         matches!(self, Self::Acquire { .. } | Self::Extend { .. })
     }
 
+    /// Whether the node's marker decides if the answer counts.
+    pub(crate) const fn needs_marker(&self) -> bool {
+        self.can_grant() || matches!(self, Self::Ping | Self::RenewTicket { .. })
+    }
+
     /// The lock that the command is for; `None` for a ping.
     pub const fn resource(&self) -> Option<&Resource> {
         match self {

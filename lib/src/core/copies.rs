@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use super::names::OwnerId;
+use super::rebuild::PLACEHOLDER_SINCE;
 use super::vote::{Vote, majority};
 
 /// The time before the first try. Most locks are released sooner, and need no copies.
@@ -24,18 +25,19 @@ pub(crate) fn may_be_held<'a>(
     votes: impl IntoIterator<Item = Option<&'a Vote>>,
     owner: &OwnerId,
 ) -> Option<bool> {
-    let (mut nodes, mut own, mut pending, mut failed) = (0, 0, 0, 0);
+    let (mut nodes, mut own, mut hidden, mut pending, mut failed) = (0, 0, 0, 0, 0);
     for vote in votes {
         nodes += 1;
         match vote {
             Some(Vote::Holder { owner: holder, .. }) if **holder == *owner.as_str() => own += 1,
+            Some(Vote::Holder { since: Some(PLACEHOLDER_SINCE), .. }) => hidden += 1,
             Some(Vote::Failed(_)) => failed += 1,
             None => pending += 1,
             Some(_) => {}
         }
     }
     let quorum = majority(nodes);
-    if own + pending + failed < quorum {
+    if own + hidden + pending + failed < quorum {
         return Some(false);
     }
     // A minority that hangs must not delay the copies.

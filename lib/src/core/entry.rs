@@ -8,7 +8,12 @@
 //!
 //! Invariant: an undo deletes a lock only if its value is exactly that of the undone call.
 
+use std::fmt::Write as _;
+
 use super::names::OwnerId;
+
+/// The length of an entry and the space after it.
+const HEAD_BYTES: usize = 34;
 
 /// Identifies one round of an attempt to acquire a lock. It is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -77,16 +82,29 @@ impl Entry {
 
     /// The value of the lock's key.
     pub fn value(self, owner: &OwnerId) -> String {
-        let owner = owner.as_str();
-        match self {
-            Self::Call(Call { number, request }) => format!("{number:016}:{request:016x} {owner}"),
-            Self::Held { number, since } => format!("{number:016}+{since:016} {owner}"),
-        }
+        let mut value = String::with_capacity(HEAD_BYTES + owner.as_str().len());
+        self.write_head(&mut value);
+        value + owner.as_str()
+    }
+
+    /// The part of the value before the owner.
+    pub(crate) fn head(self) -> String {
+        let mut head = String::new();
+        self.write_head(&mut head);
+        head
+    }
+
+    fn write_head(self, to: &mut String) {
+        // A string takes all text.
+        let _ = match self {
+            Self::Call(Call { number, request }) => write!(to, "{number:016}:{request:016x} "),
+            Self::Held { number, since } => write!(to, "{number:016}+{since:016} "),
+        };
     }
 
     /// Reads the value of a lock's key. `None` if another client set it.
     pub fn parse(value: &str) -> Option<(Self, &str)> {
-        let (head, owner) = value.split_at_checked(34)?;
+        let (head, owner) = value.split_at_checked(HEAD_BYTES)?;
         let (number, rest) = (head.get(..16)?, head.get(17..33)?);
         let is_hex = |text: &str| text.bytes().all(|digit| digit.is_ascii_hexdigit());
         let number = number.parse().ok().filter(|_| is_hex(rest) && head.ends_with(' '))?;

@@ -20,6 +20,11 @@ pub(crate) struct Generations {
 }
 
 impl Generations {
+    /// The generations of a node in a new cluster.
+    pub(crate) fn first(position: usize, nodes: usize) -> Self {
+        Self { position, own: FIRST_GENERATION, known: vec![FIRST_GENERATION; nodes] }
+    }
+
     /// The highest generation that this node knows at a position.
     pub(crate) fn highest(&self, position: usize) -> u64 {
         self.known.get(position).copied().unwrap_or(FIRST_GENERATION)

@@ -1,7 +1,7 @@
 //! The marker: a key on each node that records the node's cluster, and from when on the node's votes count.
 //!
 //! Invariant: a node that may have forgotten locks and tokens, or let leases expire early, does not vote
-//! until the maximum lease has passed. New nodes get a *prepared* marker first. Otherwise, if several clients
+//! until the maximum lease has passed, or until it is rebuilt ([`stored`]). New nodes get a *prepared* marker first. Otherwise, if several clients
 //! initialise the nodes at once, a node that has voted and lost its data could vote again at once.
 //! `docs/protocol.md` has the reasons for each rule.
 //!
@@ -19,14 +19,18 @@
 //! - **Clock jumped or unknown**: its clock disagrees with those of the other nodes, or its baseline is missing
 //!   or old ([`clocks`](super::clocks)). The vote does not count. At the next comparison,
 //!   [`clock_monitor`](super::clock_monitor) guards the node or renews the baseline.
+//! - **Replaced**: another answer knows a higher [generation](super::generation) of the node.
 //! - **Outdated marker**: its clock has passed the marker's highest time, as the client knew it before the
 //!   command ([`Reading`](super::node_state::Reading)). The client raises the highest time.
 //! - **Not admitted**: it belongs to another cluster, is a replica, may evict keys, or can't be a node for
 //!   another reason ([`admission`](super::admission)). Clients send it no commands. They don't ask a node for
 //!   locks either until a quorum of nodes names the same cluster.
 
+pub(crate) mod change;
 mod command;
+pub(crate) mod stored;
 mod text;
+mod text3;
 
 use std::time::Duration;
 
@@ -35,7 +39,6 @@ use super::time::WallTime;
 use super::token::FencingToken;
 
 pub use command::{DataLoss, MarkerCommand, MarkerState};
-pub(crate) use text::parse;
 
 /// The properties of a cluster, on which all its nodes and clients agree.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,7 +113,7 @@ const CLOCK_BEHIND: Duration = Duration::from_secs(2);
 
 /// The shortest maximum lease a cluster can have.
 pub const MIN_MAX_LEASE: Duration = Duration::from_millis(100);
-/// The longest maximum lease a cluster can have. Tokens may be this far ahead of a node's clock.
+/// The longest maximum lease a cluster of format 2 can have. Tokens may be this far ahead of a node's clock.
 pub const MAX_MAX_LEASE: Duration = Duration::from_hours(12);
 /// The maximum lease of a new cluster, if none is given.
 pub const DEFAULT_MAX_LEASE: Duration = Duration::from_mins(5);
@@ -166,16 +169,15 @@ impl Marker {
     /// Whether the node has fenced `token`, if that was higher than all before it. `time` is the node's clock
     /// before the command. The marker must have been read after the command.
     pub fn fences(&self, time: WallTime, token: FencingToken) -> bool {
+        self.fences_within(time, token, self.cluster.max_lease)
+    }
+
+    /// The same, if tokens may be ahead of the node's clock by `lead`.
+    fn fences_within(&self, time: WallTime, token: FencingToken, lead: Duration) -> bool {
         let number = WallTime::from_micros(token.as_u64());
         self.floor_base < token
             && self.highest_time < number.plus(KEEP_TOKENS)
-            && number <= time.plus(self.cluster.max_lease)
-    }
-
-    /// The highest token that can have counted on this node.
-    pub(crate) fn highest_token(&self, now: WallTime) -> FencingToken {
-        let highest = self.highest_time.max(now).plus(self.cluster.max_lease);
-        FencingToken::new(highest.as_micros())
+            && number <= time.plus(lead)
     }
 
     /// Tokens up to this one can't count any more, so they may be deleted.

@@ -16,6 +16,8 @@
 //! - **Floor**: a node refuses this token and all lower ones.
 //! - **Marker**: a key on each node. It decides whether the node's votes count, see [`marker`].
 //! - **Guarded**: the node does not vote for a while, since it may have lost locks or let them expire early.
+//! - **Generation**: tells a node's present server from earlier ones, see [`generation`].
+//! - **Rebuild**: a client copies the held locks to a guarded node, which ends its wait, see [`recovery`].
 //! - **Baseline**: how far a node's clock is ahead of the others. A jump shows as a difference, see
 //!   [`clocks`].
 
@@ -32,9 +34,12 @@ pub(crate) mod lock_state;
 pub(crate) mod marker;
 pub(crate) mod names;
 pub(crate) mod node_state;
+pub(crate) mod rebuild;
+pub(crate) mod recovery;
 pub(crate) mod release_quorum;
 pub(crate) mod replies;
 pub(crate) mod schedule;
+pub(crate) mod settings;
 pub(crate) mod ticket_queue;
 pub(crate) mod time;
 pub(crate) mod token;

@@ -124,6 +124,11 @@ impl OwnerId {
         Ok(Self(id))
     }
 
+    /// The owner in a stored value, which may be that of a placeholder.
+    pub(crate) fn unchecked(id: &str) -> Self {
+        Self(id.into())
+    }
+
     /// Adds a note, which [`Redlock::status`](crate::Redlock::status) shows to others: for example the host and
     /// the purpose. The id becomes `id#note`. Returns an error if that is too long.
     pub fn with_note(&self, note: &str) -> Result<Self, InvalidName> {

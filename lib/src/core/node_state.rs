@@ -6,6 +6,7 @@
 //! Invariant: a node grants a lock to one owner at a time, and only with a token higher than all before it.
 
 mod reading;
+mod rebuilding;
 mod tokens;
 
 pub(crate) use reading::Reading;
@@ -15,6 +16,8 @@ use std::collections::HashMap;
 use self::tokens::Tokens;
 use super::command::{Command, Turn};
 use super::entry::{Call, Entry};
+use super::marker::change::Change;
+use super::marker::stored::{ServerRun, StoredMarker};
 use super::marker::{HEADROOM, Marker, MarkerCommand};
 use super::names::{OwnerId, Resource};
 use super::ticket_queue::{MAX_QUEUE, Queue, count};
@@ -28,7 +31,7 @@ const CLEAN_UP_AFTER: u32 = 1_024;
 /// The state of one node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeState {
-    marker: Option<Marker>,
+    marker: Option<StoredMarker>,
     locks: HashMap<Resource, Lock>,
     queues: HashMap<Resource, Queue>,
     /// The highest token of each lock.
@@ -50,6 +53,14 @@ struct Lock {
 impl NodeState {
     /// The marker, if the node has one.
     pub const fn marker(&self) -> Option<&Marker> {
+        match &self.marker {
+            Some(stored) => Some(&stored.marker),
+            None => None,
+        }
+    }
+
+    /// The marker of either format.
+    pub(crate) const fn stored_marker(&self) -> Option<&StoredMarker> {
         self.marker.as_ref()
     }
 
@@ -76,8 +87,19 @@ impl NodeState {
 
     /// Reads or changes the marker.
     pub fn mark(&mut self, now: WallTime, run_id: &str, command: MarkerCommand) -> Option<Marker> {
-        command.apply(&mut self.marker, run_id, now);
-        self.marker.clone()
+        let run = ServerRun::new(run_id);
+        self.change(now, &run, Change::Command(command)).map(|stored| stored.to_public(&run, now))
+    }
+
+    /// Reads or changes the marker of either format.
+    pub(crate) fn change(
+        &mut self,
+        now: WallTime,
+        run: &ServerRun,
+        change: Change,
+    ) -> Option<&StoredMarker> {
+        change.apply(&mut self.marker, run, now);
+        self.marker.as_ref()
     }
 
     fn lock(&self, resource: &Resource, now: WallTime) -> Option<&Lock> {
@@ -94,7 +116,7 @@ impl NodeState {
     fn clean_up(&mut self, now: WallTime) {
         self.commands = (self.commands + 1) % CLEAN_UP_AFTER;
         if self.commands == 0 {
-            let oldest = self.marker.as_ref().map(Marker::oldest_token);
+            let oldest = self.marker().map(Marker::oldest_token);
             self.locks.retain(|_, lock| lock.expires > now);
             self.queues.retain(|_, queue| queue.expire(now) > 0);
             self.tokens.trim(oldest);
@@ -105,21 +127,28 @@ impl NodeState {
 
     /// Executes one command when the node's clock shows `now`.
     pub fn apply(&mut self, now: WallTime, run_id: &str, command: &Command) -> Reply {
+        self.execute(now, &ServerRun::new(run_id), command)
+    }
+
+    /// Like [`NodeState::apply`].
+    pub(crate) fn execute(&mut self, now: WallTime, run: &ServerRun, command: &Command) -> Reply {
         self.clean_up(now);
         let mut marker = self.marker.take();
         // The marker is raised in the same step as the command, so no answer is discarded because of an
         // outdated marker.
-        if let Some(marker) = marker.as_mut().filter(|marker| marker.highest_time < now) {
+        if let Some(StoredMarker { marker, .. }) = &mut marker
+            && marker.highest_time < now
+        {
             marker.highest_time = now.plus(HEADROOM);
         }
         let reading = Reading {
             time: now,
             marker: marker.as_ref(),
-            run_id,
-            highest_time: marker.as_ref().map_or(now, |marker| marker.highest_time),
+            run,
+            highest_time: marker.as_ref().map_or(now, |stored| stored.marker.highest_time),
         };
         let (mut accepted, clock) = (false, reading.clock());
-        let vote = self.vote(&reading, command, &mut accepted);
+        let vote = reading.limit(command, self.vote(&reading, command, &mut accepted));
         self.marker = marker;
         Reply { accepted, ..Reply::at(clock, vote) }
     }
@@ -174,7 +203,7 @@ impl NodeState {
                     Some(lock) if lock.owner != *owner => lock.held(now),
                     Some(Lock { entry, expires, .. }) => {
                         let (entry, remaining) = (*entry, expires.saturating_since(now));
-                        let max_lease = reading.marker.map(|marker| marker.cluster.max_lease);
+                        let max_lease = reading.marker.map(StoredMarker::max_lease);
                         let remaining = lease.apply_to(remaining, max_lease.unwrap_or_default());
                         self.set(resource, entry.held_at(*number), owner, now.plus(remaining));
                         Vote::Extended { remaining, since: Some(entry.since()) }
@@ -184,7 +213,11 @@ impl NodeState {
             }
             // The same rules as in `repair.lua`.
             Command::Repair { owner, number, since, lease, .. } => {
-                let base = reading.marker.map_or(FencingToken::MAX, |marker| marker.floor_base);
+                let base = match reading.marker {
+                    None => FencingToken::MAX,
+                    Some(StoredMarker { marker, recovery: None }) => marker.floor_base,
+                    Some(_) => FencingToken::ZERO,
+                };
                 if base.max(self.releases.highest(resource)).as_u64() >= *number {
                     return Vote::Absent;
                 }

@@ -22,15 +22,13 @@ pub struct Replies {
     all: Vec<Option<(Reply, Span)>>,
     /// The generations of the replies that have them, with their nodes.
     generations: Vec<(usize, Arc<Generations>)>,
-    /// Whether a replaced server has answered.
-    has_outdated: bool,
 }
 
 impl Replies {
     /// No replies yet from this number of nodes. The command was sent at `sent` or later.
     pub fn new(nodes: usize, sent: Moment) -> Self {
         let all = vec![None; nodes];
-        Self { sent, all, generations: Vec::new(), has_outdated: false }
+        Self { sent, all, generations: Vec::new() }
     }
 
     /// Adds a node's reply, which was received at `now`. Only the first reply of each node counts.
@@ -72,7 +70,6 @@ impl Replies {
             if is_outdated && !matches!(reply.vote, Vote::Guarded { .. } | Vote::Failed(_)) {
                 reply.vote = Vote::Guarded { remaining: None, taken: reply.vote.may_be_taken() };
                 reply.accepted = false;
-                self.has_outdated = true;
             }
         }
     }
@@ -90,7 +87,8 @@ impl Replies {
 
     /// Whether the markers must be compared soon, since a vote did not count.
     pub(crate) fn needs_check(&self) -> bool {
-        self.has_outdated || self.has_deviating_clocks()
+        let is_unguarded = |vote| matches!(vote, Some(&Vote::Guarded { remaining: None, .. }));
+        self.votes().any(is_unguarded) || self.has_deviating_clocks()
     }
 
     /// Adds a timeout for each node that has not replied.

@@ -270,6 +270,19 @@ impl Report {
         };
         self.nodes.iter().filter_map(position).max()
     }
+
+    /// The time until enough guarded nodes vote again to complete a quorum. `None` if the quorum does not depend
+    /// on them, or needs nodes that have failed.
+    pub fn votes_in(&self) -> Option<Duration> {
+        let wait = |(_, vote): &(NodeId, Option<Vote>)| match vote {
+            Some(Vote::Guarded { remaining, .. }) => *remaining,
+            Some(Vote::Failed(_)) => None,
+            _ => Some(Duration::ZERO),
+        };
+        let mut waits: Vec<_> = self.nodes.iter().filter_map(wait).collect();
+        waits.sort_unstable();
+        waits.get(majority(self.nodes.len()) - 1).copied().filter(|wait| !wait.is_zero())
+    }
 }
 
 impl fmt::Display for Report {

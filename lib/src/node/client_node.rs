@@ -16,7 +16,10 @@ use std::time::Duration;
 
 use parking_lot::ReentrantMutex;
 
-use super::{Node, NodeFuture, OnRelease, ReplySender, Subscription, serves};
+use super::recovery::{Request, Response};
+use super::{
+    Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription, serves,
+};
 use crate::clock::Moment;
 use crate::core::admission::{Admission, ServerFacts};
 use crate::core::command::Command;
@@ -120,6 +123,7 @@ pub(super) struct Unanswered {
     pub(super) trace: Option<Box<dyn CommandTrace>>,
     /// Without a vote, the command timed out.
     pub(super) vote: Option<Vote>,
+    is_reported: bool,
 }
 
 impl Unanswered {
@@ -129,12 +133,15 @@ impl Unanswered {
         trace: Option<Box<dyn CommandTrace>>,
     ) -> Self {
         let started = by.environment.clock.now();
-        Self { by: Arc::clone(by), operation, started, trace, vote: None }
+        Self { by: Arc::clone(by), operation, started, trace, vote: None, is_reported: true }
     }
 }
 
 impl Drop for Unanswered {
     fn drop(&mut self) {
+        if !self.is_reported {
+            return;
+        }
         let timeout = || Vote::Failed(Fault::maybe_executed(FaultKind::Timeout, ""));
         let vote = &self.vote.take().unwrap_or_else(timeout);
         let Shared { node, environment, .. } = &*self.by;
@@ -148,8 +155,8 @@ impl Drop for Unanswered {
 }
 
 /// The node's answer to a ping, by its marker.
-fn as_vote(state: &Result<MarkerState, Fault>) -> Vote {
-    let remaining = match state.as_ref().map(MarkerState::not_voting) {
+fn as_vote(not_voting: Result<Option<NotVoting>, &Fault>) -> Vote {
+    let remaining = match not_voting {
         Err(fault) => return Vote::Failed(fault.clone()),
         Ok(None) => return Vote::Pong,
         Ok(Some(NotVoting::Guarded(left))) => Some(left),
@@ -206,8 +213,27 @@ impl Node for ClientNode {
         Box::pin(async move {
             let mut unanswered = Unanswered::new(&self.0, MARK, None);
             let state = self.0.node.mark(command).await;
-            unanswered.vote = Some(as_vote(&state));
+            unanswered.vote = Some(as_vote(state.as_ref().map(MarkerState::not_voting)));
             state
+        })
+    }
+
+    fn recover(&self, request: RecoveryRequest) -> NodeFuture<'_, RecoveryReply> {
+        if !matches!(request.request, Request::Mark(_)) {
+            return self.0.node.recover(request);
+        }
+        Box::pin(async move {
+            let mut unanswered = Unanswered::new(&self.0, MARK, None);
+            let reply = self.0.node.recover(request).await;
+            match &reply {
+                Ok(RecoveryReply(Response::Marked(marked))) => {
+                    unanswered.vote = Some(as_vote(Ok(marked.not_voting())));
+                }
+                Err(fault) => unanswered.vote = Some(as_vote(Err(fault))),
+                // The request is repeated with `mark`.
+                Ok(_) => unanswered.is_reported = false,
+            }
+            reply
         })
     }
 

@@ -13,11 +13,17 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::recovery::{Request, Response};
 use super::subscribers::Subscribers;
-use super::{Node, NodeFuture, OnRelease, ReplySender, Subscription};
+use super::{
+    Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription,
+};
 use crate::clock::{Clock, Moment, WallTime};
-use crate::core::admission::{Admission, ServerFacts, admit};
+use crate::core::admission::{Admission, ServerFacts, admit_marked};
 use crate::core::command::Command;
+use crate::core::generation::Generations;
+use crate::core::marker::change::Change;
+use crate::core::marker::stored::{Marked, ServerRun};
 use crate::core::marker::{MarkerCommand, MarkerState};
 use crate::core::names::{NodeId, Resource};
 use crate::core::node_state::NodeState;
@@ -35,13 +41,40 @@ pub struct MemoryNode {
 
 struct State {
     node: NodeState,
-    run_id: String,
+    run: ServerRun,
+}
+
+impl State {
+    /// The generations that go with the reply to a command.
+    fn generations(&self, command: &Command) -> Option<Arc<Generations>> {
+        self.node.stored_marker().filter(|_| command.needs_marker())?.generations().cloned()
+    }
+
+    fn mark(&mut self, change: Change, time: WallTime) -> Marked {
+        let stored = self.node.change(time, &self.run, change).cloned();
+        Marked { time, run: self.run.clone(), stored }
+    }
+
+    fn recover(&mut self, request: Request, now: WallTime) -> Response {
+        match request {
+            Request::Mark(change) => Response::Marked(Box::new(self.mark(change, now))),
+            Request::Scan(_) | Request::Index(_) => {
+                Response::Page { names: self.node.held_names(now), next: 0 }
+            }
+            Request::Read(names) => {
+                Response::Locks(names.iter().map(|name| self.node.stored_lock(name, now)).collect())
+            }
+            Request::Store { claim, locks } => Response::Done(self.node.store(claim, &locks, now)),
+            Request::HighestToken => Response::Token(self.node.highest_token()),
+            Request::LookUp | Request::Confirm(_) => Response::Done(true),
+        }
+    }
 }
 
 impl MemoryNode {
     /// A new node that uses `clock`'s wall clock. It is not initialised.
     pub fn new(name: &str, clock: Arc<dyn Clock>) -> Self {
-        let state = State { node: NodeState::default(), run_id: name.to_owned() };
+        let state = State { node: NodeState::default(), run: ServerRun::new(name) };
         Self {
             id: NodeId::new(name),
             clock,
@@ -52,22 +85,35 @@ impl MemoryNode {
 
     /// Executes one command, and calls the subscribers if it publishes a release.
     pub fn apply(&self, command: &Command) -> Reply {
+        self.execute(command).0
+    }
+
+    /// Delivers a reply of [`MemoryNode::apply`] together with the node's generations, as `submit` does.
+    #[cfg(feature = "test-util")]
+    #[doc(hidden)]
+    pub fn deliver(&self, command: &Command, reply: Reply, sender: ReplySender) {
+        let generations = self.state.lock().generations(command);
+        sender.reply_with(reply, generations);
+    }
+
+    fn execute(&self, command: &Command) -> (Reply, Option<Arc<Generations>>) {
         let now = self.clock.wall();
         let mut state = self.state.lock();
-        let State { node, run_id, .. } = &mut *state;
-        let mut reply = node.apply(now, run_id, command);
+        let State { node, run } = &mut *state;
+        let mut reply = node.execute(now, run, command);
+        let generations = state.generations(command);
         drop(state);
         if let Some((resource, release)) = published(command, &reply.vote) {
             let count = self.subscribers.notify(resource.as_str(), Some(release));
             reply.subscribers = u32::try_from(count).ok();
         }
-        reply
+        (reply, generations)
     }
 
     /// Restarts the node with its data, or with other data instead.
     pub fn restart(&self, data: Option<NodeState>) {
         let mut state = self.state.lock();
-        state.run_id.push('+');
+        state.run = ServerRun::new(&format!("{}+", state.run.id));
         state.node = data.unwrap_or_else(|| state.node.clone());
     }
 
@@ -76,17 +122,13 @@ impl MemoryNode {
         read(&self.state.lock().node, self.clock.wall())
     }
 
-    fn mark_now(&self, command: MarkerCommand) -> MarkerState {
-        let time = self.clock.wall();
-        let mut state = self.state.lock();
-        let run_id = state.run_id.clone();
-        let marker = state.node.mark(time, &run_id, command);
-        MarkerState { time, run_id, marker }
+    fn mark_now(&self, change: Change) -> Marked {
+        self.state.lock().mark(change, self.clock.wall())
     }
 
     fn facts_now(&self) -> ServerFacts {
         ServerFacts {
-            run_id: self.state.lock().run_id.clone(),
+            run_id: self.state.lock().run.id.to_string(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             product: "memory".to_owned(),
             eviction: Some("noeviction".to_owned()),
@@ -96,12 +138,11 @@ impl MemoryNode {
     }
 
     fn check_now(&self) -> Admission {
-        let state = self.mark_now(MarkerCommand::Read);
-        let marker = state.marker.as_ref();
-        let nodes = marker.map_or(0, |marker| marker.cluster.nodes);
-        let (admission, guard) = admit(&self.facts_now(), &state, None, nodes, None);
-        if let Some(guard) = guard {
-            self.mark_now(guard);
+        let state = self.mark_now(Change::READ);
+        let nodes = state.marker().map_or(0, |marker| marker.cluster.nodes);
+        let (admission, loss) = admit_marked(&self.facts_now(), &state, None, nodes, None);
+        if let Some(loss) = loss {
+            self.mark_now(Change::Command(MarkerCommand::Guard(loss)));
         }
         admission
     }
@@ -128,11 +169,20 @@ impl Node for MemoryNode {
     }
 
     fn submit(&self, command: Command, _not_after: Moment, sender: ReplySender) {
-        sender.reply(self.apply(&command));
+        let (reply, generations) = self.execute(&command);
+        sender.reply_with(reply, generations);
     }
 
     fn mark(&self, command: MarkerCommand) -> NodeFuture<'_, MarkerState> {
-        Box::pin(async move { Ok(self.mark_now(command)) })
+        Box::pin(async move { Ok(self.mark_now(Change::Command(command)).to_public()) })
+    }
+
+    fn recover(&self, request: RecoveryRequest) -> NodeFuture<'_, RecoveryReply> {
+        Box::pin(async move {
+            let mut state = self.state.lock();
+            let request = request.for_server(&state.run.id)?;
+            Ok(RecoveryReply(state.recover(request, self.clock.wall())))
+        })
     }
 
     fn facts(&self) -> NodeFuture<'_, ServerFacts> {

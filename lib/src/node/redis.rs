@@ -11,10 +11,12 @@ mod client_context;
 mod commands;
 mod connection;
 mod connector;
+mod discovery;
 mod errors;
 pub(crate) mod format;
 mod format1;
 mod marker;
+mod rebuilding;
 mod replies;
 mod scripts;
 mod session;
@@ -34,15 +36,21 @@ use tokio::sync::{Mutex, mpsc, watch};
 pub(crate) use self::client_context::ClientContext;
 use self::connection::Connection;
 pub(crate) use self::connector::{Connect, from_pool};
-use self::connector::{Connector, from_client};
+use self::connector::{Connector, LookUp, from_client};
+use self::discovery::Hints;
 use self::task::{NodeTask, QueuedCommand, Status};
 pub(crate) use self::url::address;
+use super::recovery::{Request, Response};
 use super::subscribers::Subscribers;
-use super::{Admission, Node, NodeFuture, OnRelease, ReplySender, Subscription};
+use super::{
+    Admission, Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender,
+    Subscription,
+};
 use crate::clock::Moment;
 use crate::config::NodeTls;
 use crate::core::admission::ServerFacts;
 use crate::core::command::Command;
+use crate::core::marker::change::Change;
 use crate::core::marker::{MarkerCommand, MarkerState};
 use crate::core::names::{NodeId, Resource};
 use crate::core::vote::{Fault, FaultKind};
@@ -60,6 +68,8 @@ pub struct RedisNode {
     /// The number of checks that were asked for.
     checks: watch::Sender<u64>,
     status: watch::Receiver<Status>,
+    look_up: LookUp,
+    hints: Arc<parking_lot::Mutex<Hints>>,
     /// The subscribers, and the locks that one was added to or removed from. `None` if the node can't subscribe.
     subscriptions: Option<(Subscribers, mpsc::UnboundedSender<Resource>)>,
 }
@@ -102,10 +112,13 @@ impl RedisNode {
         let (checks, checks_asked) = watch::channel(0);
         let (status_sender, status) = watch::channel(Status::default());
         let (change_sender, changed) = mpsc::unbounded_channel();
+        let connector = Connector::new(connect, context.environment.settings.node_timeout);
+        let (look_up, hints) = (connector.look_up(), Arc::default());
         let task = NodeTask {
             id: id.clone(),
             index,
-            connector: Connector::new(connect, context.environment.settings.node_timeout),
+            connector,
+            hints: Arc::clone(&hints),
             context: Arc::clone(context),
             requests: waiting,
             waiting: Vec::new(),
@@ -121,7 +134,7 @@ impl RedisNode {
             async move { task.lock().await.run().await }
         });
         let subscriptions = subscribers.map(|subscribers| (subscribers, change_sender));
-        Self { id, requests, checks, status, subscriptions }
+        Self { id, requests, checks, status, look_up, hints, subscriptions }
     }
 
     /// The present connection. During the first attempt to connect, it waits for the result.
@@ -155,7 +168,34 @@ impl Node for RedisNode {
     }
 
     fn mark(&self, command: MarkerCommand) -> NodeFuture<'_, MarkerState> {
-        Box::pin(async move { self.connection().await?.mark(&command).await })
+        let change = Change::Command(command);
+        Box::pin(async move { Ok(self.connection().await?.mark(&change).await?.to_public()) })
+    }
+
+    fn recover(&self, request: RecoveryRequest) -> NodeFuture<'_, RecoveryReply> {
+        Box::pin(async move {
+            let mut connection = self.connection().await?;
+            let response = match request.for_server(&connection.run_id)? {
+                Request::Mark(change) => {
+                    Response::Marked(Box::new(connection.mark(&change).await?))
+                }
+                Request::Scan(cursor) => connection.scan(cursor).await?,
+                Request::Index(cursor) => connection.index(cursor).await?,
+                Request::Read(names) => connection.read(&names).await?,
+                Request::Store { claim, locks } => connection.store(claim, &locks).await?,
+                Request::HighestToken => connection.highest_token().await?,
+                Request::LookUp => {
+                    let is_same = self.look_up.run_id().await? == connection.run_id;
+                    self.hints.lock().has_moved |= !is_same;
+                    Response::Done(is_same)
+                }
+                Request::Confirm(at) => {
+                    self.hints.lock().confirmed = Some((connection.run_id, at));
+                    Response::Done(true)
+                }
+            };
+            Ok(RecoveryReply(response))
+        })
     }
 
     fn facts(&self) -> NodeFuture<'_, ServerFacts> {

@@ -29,7 +29,7 @@ impl NodeHealth {
     /// The state after an event about this node.
     fn after(self, event: &Event<'_>) -> Self {
         match event {
-            Event::NodeUp { .. } => Self::Up,
+            Event::NodeUp { .. } | Event::Rebuilt { .. } => Self::Up,
             Event::NodeDown { .. } => Self::Down,
             Event::NodeGuarded { .. } => Self::Guarded,
             Event::Answered { operation, vote, .. } => match vote {

@@ -1,7 +1,7 @@
 //! Configures a client, and connects it.
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use derive_setters::Setters;
@@ -10,19 +10,18 @@ use parking_lot::Mutex;
 use redis::aio::MultiplexedConnection;
 
 use super::cleanup::Cleanup;
-use super::clock_check::monitor_clocks;
 use super::copies::Copies;
 use super::first_quorum::FirstQuorum;
 use super::waiting::Waiting;
-use super::{Inner, Redlock};
+use super::{Inner, Redlock, upkeep};
 use crate::background::Background;
 use crate::clock::{Clock, SystemClock};
-use crate::cluster::{Admissions, Cluster, agree_on_lease};
+use crate::cluster::{Admissions, Cluster, InitOptions, Maintenance, agree_on_lease};
 use crate::config::{
     DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY, DEFAULT_NODE_TIMEOUT, DEFAULT_PATIENCE,
     MAX_NODE_TIMEOUT, MIN_LEASE, MIN_NODE_TIMEOUT, Namespace, NodeTls, Settings,
 };
-use crate::core::clock_monitor::ClockMonitor;
+use crate::core::recovery::Markers;
 use crate::core::token::TokenClock;
 use crate::core::validity::{DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR};
 use crate::core::vote::majority;
@@ -70,11 +69,9 @@ pub struct RedlockBuilder {
     /// identity of the caller's API key.
     #[setters(into)]
     identity: String,
-    /// Whether `connect` initialises new nodes, and with which maximum lease.
+    /// How `connect` initialises new nodes, if it does.
     #[setters(skip)]
-    initialise: bool,
-    #[setters(skip)]
-    new_max_lease: Option<Duration>,
+    initialise: Option<InitOptions>,
     /// The source of time, for tests.
     clock: Arc<dyn Clock>,
     /// The source of random numbers, for tests.
@@ -110,8 +107,7 @@ impl Default for RedlockBuilder {
             allow_eviction: false,
             global_prefix: DEFAULT_GLOBAL_PREFIX.to_owned(),
             identity: DEFAULT_IDENTITY.to_owned(),
-            initialise: false,
-            new_max_lease: None,
+            initialise: None,
             clock: Arc::new(SystemClock),
             entropy: Arc::new(SystemEntropy),
             observer: None,
@@ -173,11 +169,18 @@ impl RedlockBuilder {
         self
     }
 
-    /// Makes `connect` initialise new nodes, as `everlock cluster init` does. It is safe to do so at each
-    /// start. `max_lease` must be the maximum lease of an initialised cluster. `None` accepts any, and sets
-    /// five minutes for a new cluster.
-    pub const fn initialise(mut self, max_lease: Option<Duration>) -> Self {
-        (self.initialise, self.new_max_lease) = (true, max_lease);
+    /// Makes `connect` initialise new nodes, as `everlock cluster init` does. `max_lease` must be the maximum lease
+    /// of an initialised cluster. `None` accepts any, and sets five minutes for a new cluster.
+    ///
+    /// This suits tests and development. If all nodes have lost their data, the next start makes them grant locks
+    /// that are still held. [`initialise_with`](Self::initialise_with) and [`InitOptions::unattended`] prevent that.
+    pub const fn initialise(self, max_lease: Option<Duration>) -> Self {
+        self.initialise_with(InitOptions::with_max_lease(max_lease))
+    }
+
+    /// Like [`initialise`](Self::initialise), with more options.
+    pub const fn initialise_with(mut self, options: InitOptions) -> Self {
+        self.initialise = Some(options);
         self
     }
 
@@ -220,35 +223,44 @@ impl RedlockBuilder {
         let nodes = cluster.nodes().to_vec();
         let in_memory = |source: &Source| matches!(source, Source::Memory);
         let mut seen = Admissions::check(&nodes, &*self.clock, EXTRA_TIME).await;
-        if self.initialise || self.sources.iter().all(in_memory) {
-            match seen.cluster() {
-                Some(own) if seen.new.is_empty() => agree_on_lease(own, self.new_max_lease)?,
-                _ => {
-                    cluster.init(self.new_max_lease).await?;
-                    seen = Admissions::check(&nodes, &*self.clock, EXTRA_TIME).await;
-                }
+        let for_memory = self.sources.iter().all(in_memory).then(InitOptions::new);
+        let is_changed = match (self.initialise.or(for_memory), seen.cluster()) {
+            (None, Some(_)) => false,
+            (None, None) => cluster.rejoin(&seen).await,
+            (Some(options), Some(own))
+                if seen.new.is_empty() && agree_on_lease(own, options.max_lease()).is_ok() =>
+            {
+                false
             }
+            (Some(options), _) => cluster.init_with(options).await.map(|_| true)?,
+        };
+        if is_changed {
+            seen = Admissions::check(&nodes, &*self.clock, EXTRA_TIME).await;
         }
         seen.require_quorum()?;
+        // No lock waits for these responses, so their timeout can be longer than the node timeout.
+        let timeout = self.node_timeout.max(DEFAULT_NODE_TIMEOUT);
+        let maintenance =
+            Maintenance::new(nodes.clone(), self.clock, self.entropy, self.observer, timeout);
         let inner = Arc::new(Inner {
             cleanup: Cleanup::new(&nodes, &environment),
-            clocks: Mutex::new(ClockMonitor::new(majority(nodes.len()))),
-            clock_check: Arc::default(),
+            maintenance: Arc::new(maintenance),
             environment,
             nodes,
             namespace,
             tokens,
-            cluster: OnceLock::new(),
             copies: Copies::default(),
             waiting: Waiting::default(),
             first_quorum: FirstQuorum::default(),
         });
+        let ((), markers) = tokio::join!(inner.learn_time(), inner.maintenance.round());
         let max_lease = inner.settings.max_lease.unwrap_or(MIN_LEASE);
         ConfigError::check("maximum lease", max_lease, MIN_LEASE..=inner.cluster_max_lease())?;
-        tokio::join!(inner.learn_time(), inner.compare_clocks());
+        if Markers(&markers).is_recovering() {
+            inner.maintenance_due.notify_one();
+        }
         let client = Arc::downgrade(&inner);
-        let monitor = move || monitor_clocks(Weak::clone(&client));
-        inner.background.spawn(monitor);
+        inner.background.spawn(move || upkeep::run(Weak::clone(&client)));
         Ok(Redlock { inner })
     }
 
@@ -282,6 +294,7 @@ impl RedlockBuilder {
             entropy: Arc::clone(&self.entropy),
             observer: self.observer.clone().map(with_old_events),
             background: Background::new(self.sources.iter().all(survives)),
+            maintenance_due: Arc::default(),
         });
         let tokens = TokenClock::new(self.clock.now(), self.clock.wall());
         let tokens = Arc::new(Mutex::new(tokens));
@@ -308,6 +321,12 @@ impl RedlockBuilder {
         environment.event(&Event::Opened { nodes: &ids, quorum: majority(count) });
         let nodes = nodes.into_iter().map(|node| ClientNode::wrap(node, &environment)).collect();
         let (clock, entropy) = (Arc::clone(&self.clock), Arc::clone(&self.entropy));
-        Ok((environment, tokens, Cluster::of(nodes, clock, entropy)))
+        let is_own = |source: &Source| matches!(source, Source::Ready(_));
+        let format = if self.sources.iter().any(is_own) { 2 } else { 3 };
+        Ok((
+            environment,
+            tokens,
+            Cluster::new(nodes, clock, entropy, self.observer.clone(), format),
+        ))
     }
 }

@@ -72,7 +72,7 @@ impl Redlock {
             NewLease::LongerBy(by) => ("extension", by, Duration::from_millis(1)),
         };
         let max_lease = inner.max_lease();
-        ConfigError::check(field, time, shortest..=max_lease)?;
+        ConfigError::check_lease(field, time, shortest..=max_lease)?;
         let held = self.find(held, false).await?;
         if held.has_expired(inner.clock.now()) {
             return Err(Error::Lost);
@@ -145,7 +145,7 @@ impl Inner {
             |replies: &Replies| unless_not_a_lock(Counts::of(replies.counted()).extend()?, replies);
         let outcome = driver.outcome(&*self.clock, &mut replies, verdict).await;
         if replies.needs_check() {
-            self.clock_check.notify_one();
+            self.maintenance_due.notify_one();
         }
         let outcome = outcome.unwrap_or(HoldOutcome::Unavailable);
         ExtendRound { started, outcome, replies, copier, _driver: driver }

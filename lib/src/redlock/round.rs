@@ -66,7 +66,7 @@ impl Round {
             started,
             token,
             drift: inner.settings.drift,
-            max_lease: inner.max_lease(),
+            max_lease: inner.maintenance.token_lead().unwrap_or_else(|| inner.max_lease()),
             new_ticket: turn.is_some_and(|turn| !turn.accepted),
         });
         let not_after = (started + inner.settings.node_timeout).min(votes.valid_until());
@@ -152,7 +152,7 @@ impl Round {
             inner.align(median);
         }
         if replies.needs_check() {
-            inner.clock_check.notify_one();
+            inner.maintenance_due.notify_one();
         }
         self.outcome = match result {
             Ok(_) => AttemptOutcome::Won,

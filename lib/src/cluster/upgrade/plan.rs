@@ -82,13 +82,15 @@ fn refusal(need: &'static str, nodes: &[Seen<'_>], faults: &[Option<Fault>]) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::marker::parse;
+    use crate::core::marker::stored::StoredMarker;
 
     /// Decides for one node of each letter: `o`ld, `c`urrent, `n`ewer, `e`mpty, `d`own, of a `f`oreign cluster,
     /// `p`repared for a foreign cluster, or the `s`ame server as the first. Returns `x` for nodes that are left out.
     fn decided(letters: &str) -> Result<String, String> {
         let marked = |format, nonce: &str, id: &str| {
-            let marker = parse(&format!("2 1 60000 0 0 {nonce} run 0 {id} 5 - - -")).unwrap();
+            let marker = StoredMarker::parse(&format!("2 1 60000 0 0 {nonce} run 0 {id} 5 - - -"))
+                .unwrap()
+                .marker;
             Ok(Stored::Marked(format, Box::new(marker)))
         };
         let nodes = letters.char_indices().map(|(index, letter)| {
@@ -97,7 +99,7 @@ mod tests {
                 'c' => marked(2, "-", "own"),
                 'f' => marked(1, "-", "foreign"),
                 'p' => marked(1, "nonce", "foreign"),
-                'n' => Ok(Stored::Newer(3)),
+                'n' => Ok(Stored::Newer(4)),
                 'e' => Ok(Stored::Empty),
                 _ => Err(Fault::unsent(FaultKind::Timeout, "")),
             };
@@ -130,7 +132,7 @@ mod tests {
     #[test]
     fn nothing_is_upgraded_without_a_quorum_or_beside_a_newer_format() {
         for (nodes, problem) in [
-            ("oooon", "4: it has format 3"),
+            ("oooon", "4: it has format 4"),
             ("ooddd", "a quorum is needed: 2: timeout"),
             ("ossss", "the same server as node 1"),
             ("ooo", "its cluster has 5 nodes, but 3 are configured"),

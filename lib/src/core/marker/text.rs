@@ -13,49 +13,56 @@ use crate::core::token::FencingToken;
 
 const VERSION: &str = "2";
 /// Stands for a missing value.
-const NONE: &str = "-";
+pub(super) const NONE: &str = "-";
 
 impl fmt::Display for Marker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let micros = WallTime::as_micros;
-        let word = |word: Option<String>| word.unwrap_or_else(|| NONE.to_owned());
-        let baseline = |baseline: Baseline| {
-            let Baseline { offset, width, at } = baseline;
-            format!("{offset}:{width}:{}", micros(at))
-        };
-        let cause = |cause| match cause {
-            Cause::Lost => "lost".to_owned(),
-            Cause::Restarted => "restarted".to_owned(),
-            Cause::SteppedBack => "stepped-back".to_owned(),
-            Cause::Jumped { by } => format!("jumped:{by}"),
-        };
-        write!(
-            f,
-            "{VERSION} {} {} {} {} {} {} {} {} {} {} {} {}",
-            micros(self.highest_time),
-            millis_ceil(self.cluster.max_lease),
-            self.floor_base,
-            micros(self.voting_from),
-            word(self.nonce.clone()),
-            self.run_id,
-            u8::from(self.durable),
-            self.cluster.id,
-            self.cluster.nodes,
-            word(self.clock.first.map(baseline)),
-            word(self.clock.baseline.map(baseline)),
-            word(self.cause.map(cause)),
-        )
+        write(f, VERSION, self)
     }
 }
 
-/// Reads the value of `everlock~marker`. `None` if another version of everlock wrote it.
-pub(crate) fn parse(text: &str) -> Option<Marker> {
+/// Writes the words that both formats have.
+pub(super) fn write(f: &mut fmt::Formatter<'_>, version: &str, marker: &Marker) -> fmt::Result {
+    let micros = WallTime::as_micros;
+    let word = |word: Option<String>| word.unwrap_or_else(|| NONE.to_owned());
+    let baseline = |baseline: Baseline| {
+        let Baseline { offset, width, at } = baseline;
+        format!("{offset}:{width}:{}", micros(at))
+    };
+    let cause = |cause| match cause {
+        Cause::Lost => "lost".to_owned(),
+        Cause::Restarted => "restarted".to_owned(),
+        Cause::SteppedBack => "stepped-back".to_owned(),
+        Cause::Jumped { by } => format!("jumped:{by}"),
+    };
+    write!(
+        f,
+        "{version} {} {} {} {} {} {} {} {} {} {} {} {}",
+        micros(marker.highest_time),
+        millis_ceil(marker.cluster.max_lease),
+        marker.floor_base,
+        micros(marker.voting_from),
+        word(marker.nonce.clone()),
+        marker.run_id,
+        u8::from(marker.durable),
+        marker.cluster.id,
+        marker.cluster.nodes,
+        word(marker.clock.first.map(baseline)),
+        word(marker.clock.baseline.map(baseline)),
+        word(marker.cause.map(cause)),
+    )
+}
+
+/// Reads the value of `everlock~marker`. `None` unless it has format 2.
+pub(super) fn parse(text: &str) -> Option<Marker> {
     let mut words = text.split(' ');
+    (words.next()? == VERSION).then(|| read(&mut words))?
+}
+
+/// Reads the words that both formats have, after the version.
+pub(super) fn read<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Marker> {
     let mut word = || words.next();
     let time = |word: &str| word.parse().ok().map(WallTime::from_micros);
-    if word()? != VERSION {
-        return None;
-    }
     // Fields are evaluated in the order in which they are written here.
     let highest_time = time(word()?)?;
     let max_lease = Duration::from_millis(word()?.parse().ok()?);

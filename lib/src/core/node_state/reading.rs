@@ -4,7 +4,10 @@
 //! that was read before the command. So a loss of data in between is noticed.
 
 use crate::core::clocks::NodeClock;
-use crate::core::marker::{Marker, NotVoting, not_voting};
+use crate::core::command::Command;
+use crate::core::marker::NotVoting;
+use crate::core::marker::stored::{ServerRun, StoredMarker};
+use crate::core::rebuild::PLACEHOLDER_SINCE;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
@@ -13,9 +16,9 @@ use crate::core::vote::Vote;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reading<'a> {
     pub(crate) time: WallTime,
-    pub(crate) marker: Option<&'a Marker>,
+    pub(crate) marker: Option<&'a StoredMarker>,
     /// The run of the server that answered.
-    pub(crate) run_id: &'a str,
+    pub(crate) run: &'a ServerRun,
     /// The marker's highest time, as the client knew it before the command.
     pub(crate) highest_time: WallTime,
 }
@@ -25,12 +28,13 @@ impl Reading<'_> {
     pub(crate) fn clock(&self) -> NodeClock {
         NodeClock {
             time: self.time,
-            baseline: self.marker.and_then(|marker| marker.clock.baseline),
+            baseline: self.marker.and_then(|stored| stored.marker.clock.baseline),
         }
     }
 
     fn not_voting(&self) -> Option<NotVoting> {
-        not_voting(self.marker, self.run_id, self.time)
+        self.marker
+            .map_or(Some(NotVoting::Unmarked), |stored| stored.not_voting(self.run, self.time))
     }
 
     /// Whether a client must guard the node or raise its highest time before answers can count again.
@@ -63,9 +67,28 @@ impl Reading<'_> {
         if is_highest && self.fences(token) {
             return Vote::Granted;
         }
-        let least = self.marker.map(|marker| marker.floor_base.max(marker.oldest_token()));
+        let marker = self.marker.map(|stored| &stored.marker);
+        let least = marker.map(|marker| marker.floor_base.max(marker.oldest_token()));
         let floor = floor.max(least).filter(|floor| *floor >= token);
         Vote::Unfenced { floor }
+    }
+
+    /// The vote as it counts in format 3. The maximum lease may have been lowered since the client read it, and a
+    /// placeholder may stand for the owner of an extension.
+    pub(crate) fn limit(&self, command: &Command, vote: Vote) -> Vote {
+        let Some(settings) = self.marker.and_then(StoredMarker::settings) else { return vote };
+        match (command, vote) {
+            (Command::Acquire { lease, .. }, Vote::Granted) if *lease > settings.max_lease => {
+                Vote::Guarded { remaining: None, taken: true }
+            }
+            (_, Vote::Extended { remaining, since }) => {
+                Vote::Extended { remaining: remaining.min(settings.max_lease), since }
+            }
+            (Command::Extend { .. }, Vote::Held { remaining, since: Some(PLACEHOLDER_SINCE) }) => {
+                Vote::Guarded { remaining, taken: false }
+            }
+            (_, vote) => vote,
+        }
     }
 
     /// Whether the node has accepted a ticket.

@@ -17,6 +17,10 @@ impl Tokens {
         token.unwrap_or(FencingToken::ZERO)
     }
 
+    pub(super) fn highest_of_all(&self) -> FencingToken {
+        self.0.values().copied().max().unwrap_or(FencingToken::ZERO)
+    }
+
     /// Returns whether the token is higher than all before it.
     pub(super) fn raise(&mut self, resource: &Resource, token: FencingToken) -> bool {
         let is_highest = token > self.highest(resource);

@@ -7,13 +7,16 @@ use std::sync::Arc;
 
 use futures_util::future::{FusedFuture, FutureExt};
 
-use super::client_context::ClientContext;
+use super::client_context::{ClientContext, Named};
 use super::connection::Connection;
 use super::marker::CachedMarker;
 use super::session::Session;
 use super::task::QueuedCommand;
-use crate::core::admission::{ServerFacts, admit, unfit};
-use crate::core::marker::{Marker, MarkerCommand, MarkerState};
+use crate::core::admission::{ServerFacts, admit_marked, unfit};
+use crate::core::command::Command;
+use crate::core::marker::change::Change;
+use crate::core::marker::stored::Marked;
+use crate::core::marker::{MarkerCommand, NotVoting};
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::Admission;
 use crate::observer::Event;
@@ -23,7 +26,7 @@ pub(super) struct Check {
     facts: ServerFacts,
     admission: Admission,
     /// The marker of an admitted server.
-    state: Option<MarkerState>,
+    state: Option<Marked>,
 }
 
 /// Checks the server. An error means that the connection can't be used any more.
@@ -38,7 +41,7 @@ async fn check(
     if let Some(problem) = problem.or_else(|| unfit(&facts, allow_eviction)) {
         return Ok(Check { facts, admission: Admission::Refused(problem), state: None });
     }
-    let state = match connection.mark(&MarkerCommand::Read).await {
+    let state = match connection.mark(&Change::READ).await {
         // The node has another format. The connection stays open for an upgrade.
         Err(Fault { kind: FaultKind::Unsuitable, detail, .. }) => {
             let admission = Admission::Refused(detail.to_string());
@@ -47,21 +50,24 @@ async fn check(
         state => state?,
     };
     let (nodes, nodes_time) = (context.nodes(), context.nodes_time());
-    let (admission, guard) = if state.marker.is_none() && context.is_dropped() {
+    context.set_cluster(node, state.stored.as_ref());
+    let known = context.cluster();
+    let (admission, loss) = if state.stored.is_none() && context.is_dropped() {
         // The address may belong to a new server, which other clients have not initialised yet.
         (Admission::Uninitialised, None)
     } else {
-        admit(&facts, &state, context.cluster(), nodes, nodes_time)
+        admit_marked(&facts, &state, known.as_ref().map(|known| &known.cluster), nodes, nodes_time)
     };
-    let Admission::Admitted(cluster) = &admission else {
+    if admission.cluster().is_none() {
         return Ok(Check { facts, admission, state: None });
-    };
-    let state = match guard {
-        Some(guard) => connection.mark(&guard).await?,
-        None => state,
+    }
+    let state = match (loss, known.and_then(|known| known.settings.clone())) {
+        (Some(loss), Some(settings)) => connection.mark(&Change::Guard(loss, settings)).await?,
+        (Some(loss), None) => connection.mark(&Change::Command(MarkerCommand::Guard(loss))).await?,
+        (None, _) => state,
     };
     let state = connection.raise(state).await?;
-    context.set_cluster(node, cluster);
+    context.set_cluster(node, state.stored.as_ref());
     Ok(Check { facts, admission, state: Some(state) })
 }
 
@@ -85,7 +91,9 @@ impl Session<'_> {
             environment.event(&Event::NodeDown { node, fault: &refused(problem) });
             self.reported = None;
         }
-        let (version, warnings) = (&*facts.version, &*facts.warnings());
+        let warnings: Vec<_> =
+            facts.warnings().into_iter().chain(self.discovery.warning()).collect();
+        let (version, warnings) = (&*facts.version, &*warnings);
         if state.is_some() && self.reported.as_deref() != Some(warnings) {
             environment.event(&Event::NodeUp { node, version, warnings });
             self.reported = Some(warnings.to_owned());
@@ -93,32 +101,46 @@ impl Session<'_> {
         if state.is_some() {
             self.trim = self.connection.clone().trim().boxed().fuse();
         }
-        let (time, marker) = state.map(|state| (state.time, state.marker)).unwrap_or_default();
-        if let Some(Marker { voting_from, cause, .. }) = marker
-            && time < voting_from
-        {
-            let remaining = Some(voting_from.saturating_since(time));
-            environment.event(&Event::NodeGuarded { node, remaining, cause });
+        let mut is_due = self.marker.has_news;
+        if let Some(state @ Marked { stored: Some(stored), .. }) = &state {
+            if let Some(NotVoting::Guarded(left)) = state.not_voting() {
+                let (remaining, cause) = (Some(left), stored.marker.cause);
+                environment.event(&Event::NodeGuarded { node, remaining, cause });
+                is_due = true;
+            }
+            is_due |= self.marker.is_news(Some(stored));
+            self.discovery.time = stored.discovery_time();
         }
-        self.marker = CachedMarker::new(marker, environment.clock.now());
+        self.marker =
+            CachedMarker::new(state.and_then(|state| state.stored), environment.clock.now());
         self.task.status.send_modify(|status| {
             status.admission = Some(admission);
             status.checked = self.check_number;
         });
+        if is_due {
+            environment.maintenance_due.notify_one();
+        }
     }
 
-    /// Why a command is not sent to the server; `None` if it is.
-    pub(super) fn refusal(&self, request: &QueuedCommand) -> Option<Fault> {
+    /// Why a command is not sent to the server; `None` if it is. `own` is the client's cluster.
+    pub(super) fn refusal(
+        &mut self,
+        request: &QueuedCommand,
+        own: Option<&Named>,
+    ) -> Option<Fault> {
         if self.last_sent_at >= request.not_after {
             return Some(Fault::unsent(FaultKind::Timeout, "waited too long to be sent"));
         }
         match &self.task.status.borrow().admission {
             Some(Admission::Refused(problem)) => Some(refused(problem)),
             Some(Admission::Admitted(cluster))
-                if request.command.can_grant() && self.task.context.cluster() != Some(cluster) =>
+                if request.command.can_grant() && own.is_none_or(|own| own.cluster != *cluster) =>
             {
                 let why = "it answers, but too few other nodes do";
                 Some(Fault::unsent(FaultKind::UnknownCluster, why))
+            }
+            _ if request.command.can_grant() || request.command == Command::Ping => {
+                self.discovery.refusal(self.last_sent_at)
             }
             _ => None,
         }
@@ -130,7 +152,7 @@ impl Session<'_> {
         let status = self.task.status.borrow();
         let named = status.admission.as_ref().and_then(Admission::cluster);
         let own = self.task.context.cluster();
-        named.is_some() && (own.is_none() || named == own)
+        named.is_some_and(|named| own.is_none_or(|own| own.cluster == *named))
     }
 }
 

@@ -1,14 +1,16 @@
 //! The state that all nodes of one client share.
 //!
-//! Invariant: the client's cluster is the one that a quorum of its nodes named. The first node to answer may
+//! Invariant: the client's cluster is the one that a quorum of its nodes named last. The first node to answer may
 //! belong to another cluster, and its grants must not count together with those of the others.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
 use crate::clock::WallTime;
 use crate::core::marker::ClusterInfo;
+use crate::core::marker::stored::StoredMarker;
+use crate::core::settings::ClusterSettings;
 use crate::core::token::TokenClock;
 use crate::core::vote::majority;
 use crate::environment::Environment;
@@ -18,8 +20,8 @@ pub(crate) struct ClientContext {
     pub(super) environment: Arc<Environment>,
     /// Exists as long as the client.
     tokens: Weak<Mutex<TokenClock>>,
-    /// Set once, and never changed.
-    cluster: OnceLock<ClusterInfo>,
+    /// It changes only if the nodes are initialised again.
+    cluster: Mutex<Option<Arc<Named>>>,
     servers: Mutex<Vec<Server>>,
 }
 
@@ -27,8 +29,15 @@ pub(crate) struct ClientContext {
 #[derive(Clone, Default)]
 struct Server {
     run_id: Option<String>,
-    /// The cluster that its marker names.
-    cluster: Option<ClusterInfo>,
+    named: Option<Named>,
+}
+
+/// The cluster that a marker names.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Named {
+    pub(super) cluster: ClusterInfo,
+    /// `None` in format 2.
+    pub(super) settings: Option<ClusterSettings>,
 }
 
 impl ClientContext {
@@ -40,7 +49,7 @@ impl ClientContext {
         Arc::new(Self {
             environment: Arc::clone(environment),
             tokens: Arc::downgrade(tokens),
-            cluster: OnceLock::new(),
+            cluster: Mutex::default(),
             servers: Mutex::new(vec![Server::default(); nodes]),
         })
     }
@@ -51,8 +60,8 @@ impl ClientContext {
     }
 
     /// The client's cluster, once a quorum of nodes has named it.
-    pub(super) fn cluster(&self) -> Option<&ClusterInfo> {
-        self.cluster.get()
+    pub(super) fn cluster(&self) -> Option<Arc<Named>> {
+        self.cluster.lock().clone()
     }
 
     /// The median of the nodes' clocks, if it is known.
@@ -67,14 +76,24 @@ impl ClientContext {
         self.tokens.strong_count() == 0
     }
 
-    /// Notes the cluster that a node's server belongs to.
-    pub(super) fn set_cluster(&self, node: usize, cluster: &ClusterInfo) {
+    /// Notes the cluster that a node's server belongs to, by its marker.
+    pub(super) fn set_cluster(&self, node: usize, stored: Option<&StoredMarker>) {
         let mut servers = self.servers.lock();
-        servers[node].cluster = Some(cluster.clone());
-        let named = servers.iter().filter_map(|server| server.cluster.as_ref());
-        if named.filter(|named| *named == cluster).count() >= majority(servers.len()) {
-            // No other cluster can have a quorum.
-            let _ = self.cluster.set(cluster.clone());
+        let nodes = servers.len();
+        let stored =
+            stored.filter(|it| it.marker.nonce.is_none() && it.marker.cluster.nodes == nodes);
+        servers[node].named = stored.map(|stored| Named {
+            cluster: stored.marker.cluster.clone(),
+            settings: stored.settings().cloned(),
+        });
+        let Some(cluster) = stored.map(|stored| &stored.marker.cluster) else { return };
+        let mut own = self.cluster.lock();
+        let is_same = |named: &&Named| named.cluster == *cluster;
+        let before = own.as_deref().filter(is_same);
+        let named = servers.iter().filter_map(|server| server.named.as_ref()).filter(is_same);
+        if before.is_some() || named.clone().count() >= majority(nodes) {
+            let settings = named.chain(before).filter_map(|named| named.settings.clone()).max();
+            *own = Some(Arc::new(Named { cluster: cluster.clone(), settings }));
         }
     }
 

@@ -145,7 +145,11 @@ fn begin<'a>(write: &'a mut Pipeline, name: &str) -> &'a mut Pipeline {
 }
 
 /// Adds a call of a script, without its arguments.
-fn script<'a>(write: &'a mut Pipeline, script: &Script, keys: &[&str]) -> &'a mut Pipeline {
+pub(super) fn script<'a>(
+    write: &'a mut Pipeline,
+    script: &Script,
+    keys: &[&str],
+) -> &'a mut Pipeline {
     let call = begin(write, "EVALSHA").arg(script.get_hash());
     call.arg(keys.len()).arg(keys)
 }

@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -14,12 +15,15 @@ use redis::{Pipeline, RedisResult, Script, Value, from_redis_value};
 use super::connector::Connect;
 use super::{errors, scripts};
 use crate::core::admission::ServerFacts;
+use crate::core::marker::stored::ServerRun;
 use crate::core::vote::Fault;
 
 #[derive(Clone)]
 pub(super) struct Connection {
     redis: MultiplexedConnection,
     pub(super) run_id: Arc<str>,
+    /// Whether the server has or had replicas, or was one. `REPLICAOF` leaves connections open.
+    replicates: Arc<AtomicBool>,
 }
 
 impl Connection {
@@ -30,16 +34,35 @@ impl Connection {
             redis.set_response_timeout(response_timeout);
             // If the server refuses the connection, its first answer is the reason.
             let info = redis.send_packed_command(&redis::cmd("INFO")).await?;
-            RedisResult::Ok((redis, read_info(&text(info)?).run_id.into()))
+            RedisResult::Ok((redis, text(info)?))
         };
-        let (redis, run_id) = opened.await.map_err(|error| errors::of_connect(&error))?;
-        Ok(Self { redis, run_id })
+        let (redis, info) = opened.await.map_err(|error| errors::of_connect(&error))?;
+        let replicates = Arc::new(AtomicBool::new(replicates(&info)));
+        Ok(Self { redis, run_id: read_info(&info).run_id.into(), replicates })
+    }
+
+    /// Whether the server may fail over and back, so that each vote needs its replication history.
+    pub(super) fn replicates(&self) -> bool {
+        self.replicates.load(Ordering::Relaxed)
+    }
+
+    /// The run of the server, by its answer to `INFO replication` if that was asked for.
+    pub(super) fn run(&self, replication: Option<&Value>) -> RedisResult<ServerRun> {
+        let id = Arc::clone(&self.run_id);
+        let Some(info) = replication else { return Ok(ServerRun { id, promotion: None }) };
+        let info = text(info.clone())?;
+        self.replicates.fetch_or(replicates(&info), Ordering::Relaxed);
+        Ok(ServerRun { id, promotion: promotion(&info).map(Arc::from) })
     }
 
     /// Sends commands in one write. There is one value for each; errors of the server are values.
     pub(super) async fn send(&mut self, pipeline: &Pipeline) -> RedisResult<Vec<Value>> {
         let count = pipeline.len();
         self.redis.send_packed_commands(pipeline, 0, count).await
+    }
+
+    pub(super) async fn load(&mut self, script: &Script) -> RedisResult<()> {
+        script.load_async(&mut self.redis).await.map(drop)
     }
 
     /// Loads the scripts into the server.
@@ -58,6 +81,7 @@ impl Connection {
         }
         let mut answers = self.send(&commands).await?.into_iter();
         let info = text(answers.next().unwrap_or(Value::Nil))?;
+        self.replicates.fetch_or(replicates(&info), Ordering::Relaxed);
         let value =
             |pair| from_redis_value::<HashMap<String, String>>(pair).ok()?.into_values().next();
         let settings: Option<Vec<_>> = answers.map(value).collect();
@@ -70,10 +94,29 @@ fn text(answer: Value) -> RedisResult<String> {
     Ok(from_redis_value(answer.extract_error()?)?)
 }
 
+/// The value of a field in an answer to `INFO`.
+fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.trim_end().strip_prefix(name)?.strip_prefix(':'))
+}
+
+/// The replication id that the server got when it was promoted from a replica. It remembers the one of its former
+/// primary then. The id also changes when the first replica attaches, which loses nothing.
+fn promotion(info: &str) -> Option<&str> {
+    let is_promoted = field(info, "master_replid2")
+        .is_some_and(|id| id.contains(|digit| digit != '0'))
+        && field(info, "second_repl_offset").is_some_and(|offset| offset != "-1");
+    let id =
+        field(info, "master_replid").filter(|id| id.bytes().all(|it| it.is_ascii_alphanumeric()));
+    is_promoted.then(|| id.filter(|id| !id.is_empty()).unwrap_or("unknown"))
+}
+
+fn replicates(info: &str) -> bool {
+    let is_set = |name| field(info, name).is_some_and(|value| value != "0");
+    is_set("repl_backlog_active") || is_set("connected_slaves") || promotion(info).is_some()
+}
+
 fn read_info(info: &str) -> ServerFacts {
-    let lines = info.lines();
-    let fields: HashMap<_, _> = lines.filter_map(|line| line.trim_end().split_once(':')).collect();
-    let field = |name: &str| fields.get(name).copied();
+    let field = |name: &str| field(info, name);
     let number = |name: &str| field(name).and_then(|value| value.parse().ok());
     let valkey = field("valkey_version");
     let version = valkey.or(field("redis_version"));
@@ -87,9 +130,7 @@ fn read_info(info: &str) -> ServerFacts {
         eviction: field("maxmemory_policy").map(ToOwned::to_owned),
         durable: None,
         replicas: number("connected_slaves").unwrap_or(0),
-        // A server that was promoted remembers the replication id of its former master.
-        promoted: field("master_replid2").is_some_and(|id| id.contains(|digit| digit != '0'))
-            && field("second_repl_offset").is_some_and(|offset| offset != "-1"),
+        promoted: promotion(info).is_some(),
     }
 }
 

@@ -107,14 +107,30 @@ impl Connector {
             connection.load_scripts().await?;
             Ok(connection)
         };
-        let timeout = |_| Err(Fault::unsent(FaultKind::Timeout, "no connection in time"));
+        let timeout = |_| Err(too_slow());
         tokio::time::timeout(self.connect_timeout, connected).await.unwrap_or_else(timeout)
     }
 
-    /// The run id of the server that the address leads to now; `None` if there is no answer.
-    pub(super) fn look_up(&self) -> BoxFuture<'static, Option<Arc<str>>> {
-        let opened = Connection::open(Arc::clone(&self.connect), self.response_timeout);
-        let opened = tokio::time::timeout(self.connect_timeout, opened);
-        Box::pin(async { Some(opened.await.ok()?.ok()?.run_id) })
+    pub(super) fn look_up(&self) -> LookUp {
+        LookUp { connect: Arc::clone(&self.connect), timeout: self.connect_timeout }
     }
+}
+
+/// Finds the server that a node's address leads to, with a new connection.
+#[derive(Clone)]
+pub(super) struct LookUp {
+    connect: Connect,
+    timeout: Duration,
+}
+
+impl LookUp {
+    pub(super) fn run_id(&self) -> BoxFuture<'static, Result<Arc<str>, Fault>> {
+        let opened = Connection::open(Arc::clone(&self.connect), self.timeout);
+        let opened = tokio::time::timeout(self.timeout, opened);
+        Box::pin(async { Ok(opened.await.unwrap_or_else(|_| Err(too_slow()))?.run_id) })
+    }
+}
+
+fn too_slow() -> Fault {
+    Fault::unsent(FaultKind::Timeout, "no connection in time")
 }

@@ -6,7 +6,7 @@
 //! For a new format, raise [`FORMAT`], give the old one a module like [`format1`], and add it to
 //! [`Server::stored`], [`Server::count`] and [`Server::upgrade`].
 //!
-//! Invariant: clients only use nodes of the current format.
+//! Invariant: clients only use nodes of formats 2 and 3. `cluster/upgrade/format2.rs` has the step between these.
 
 use std::cmp::Ordering;
 
@@ -15,7 +15,8 @@ use redis::Value;
 use super::connection::Connection;
 use super::{commands, format1, replies};
 use crate::cluster::FORMAT;
-use crate::core::marker::{Marker, parse};
+use crate::core::marker::Marker;
+use crate::core::marker::stored::StoredMarker;
 use crate::core::vote::{Fault, FaultKind};
 
 /// The first word of the marker during an upgrade.
@@ -35,6 +36,14 @@ pub(crate) enum Stored {
     Marked(u32, Box<Marker>),
     /// It has this format, which is newer than the current one.
     Newer(u32),
+}
+
+impl Stored {
+    /// The content by a marker of format 2 or 3. Without its index, the upgrade from format 2 is not finished.
+    pub(crate) fn of(stored: StoredMarker) -> Self {
+        let is_current = stored.recovery.is_some_and(|recovery| recovery.is_indexed);
+        Self::Marked(if is_current { FORMAT } else { 2 }, Box::new(stored.marker))
+    }
 }
 
 /// The data that an upgrade converts.
@@ -65,9 +74,9 @@ impl Server {
             marker => {
                 let text = replies::text(&marker).ok_or_else(damaged)?;
                 match format_of(text).ok_or_else(damaged)? {
-                    (_, Some(from)) if from < FORMAT => (from, format1::parse_stopped(text)),
+                    (_, Some(1)) => (1, format1::parse_stopped(text)),
                     (format, _) if format > FORMAT => return Ok(Stored::Newer(format)),
-                    (format, _) => (format, parse(text)),
+                    _ => return StoredMarker::parse(text).map(Stored::of).ok_or_else(damaged),
                 }
             }
         };
@@ -77,13 +86,21 @@ impl Server {
     /// Counts what [`Server::upgrade`] would convert, and changes nothing. It fails if the user may not read
     /// all of it.
     pub(crate) async fn count(&mut self, from: u32) -> Result<Converted, Fault> {
+        if from < FORMAT {
+            let mut scans = redis::pipe();
+            scans.cmd("SCAN").arg(&["0", "COUNT", "1"]);
+            scans.cmd("ZSCAN").arg(&[commands::TOKENS_KEY, "0", "COUNT", "1"]);
+            for answer in self.0.send(&scans).await? {
+                answer.extract_error()?;
+            }
+        }
         match from {
             1 => format1::count(&mut self.0).await,
             _ => Ok(Converted::default()),
         }
     }
 
-    /// Brings a node of this cluster from an old format to the current one. If the future is dropped, the next
+    /// Brings a node of this cluster from format 1 to format 2. If the future is dropped, the next
     /// call continues.
     pub(crate) async fn upgrade(&mut self, from: u32, cluster: &str) -> Result<Converted, Fault> {
         let mut converted = Converted::default();
@@ -154,8 +171,9 @@ mod tests {
     fn each_marker_that_clients_refuse_has_its_remedy() {
         for (text, remedy) in [
             ("upgrading 1\nphase\nactive", "everlock cluster upgrade"),
-            ("upgrading 2 and more", "it has format 3"),
-            ("3 1 1 1", "it has format 3"),
+            ("upgrading 3 and more", "it has format 4"),
+            ("4 1 1 1", "it has format 4"),
+            ("3 1 1", "replace the node"),
             ("2 1 1", "replace the node"),
             ("1", "replace the node"),
             ("upgrading", "replace the node"),

@@ -24,7 +24,8 @@ use redis::{FromRedisValue, Pipeline, Script, Value};
 use super::commands::{MARKER_KEY, TOKENS_KEY};
 use super::connection::Connection;
 use super::format::{Converted, UPGRADING, damaged, unreadable};
-use crate::core::marker::{Marker, parse};
+use crate::core::marker::Marker;
+use crate::core::marker::stored::StoredMarker;
 use crate::core::vote::{Fault, FaultKind};
 
 /// A copy of the marker that clients of format 1 use for a second.
@@ -81,7 +82,7 @@ pub(super) async fn upgrade(
         converted = convert_all(connection, &text).await?;
         text = call(connection, FINISH, &keys, &[&text, &marker.to_string()]).await?;
     }
-    if parse(&text).is_some_and(|marker| marker.cluster.id == cluster) {
+    if StoredMarker::parse(&text).is_some_and(|stored| stored.marker.cluster.id == cluster) {
         return Ok(converted);
     }
     Err(Fault::maybe_executed(FaultKind::Unexpected, "its marker has changed during the upgrade"))

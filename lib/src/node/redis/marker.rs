@@ -11,7 +11,9 @@ use super::connection::Connection;
 use super::format::{self, unreadable};
 use super::{commands, replies};
 use crate::clock::Moment;
-use crate::core::marker::{Marker, MarkerCommand, MarkerState, parse};
+use crate::core::marker::change::Change;
+use crate::core::marker::stored::{Marked, StoredMarker};
+use crate::core::marker::{Marker, MarkerCommand};
 use crate::core::time::WallTime;
 use crate::core::vote::{Fault, FaultKind};
 
@@ -26,13 +28,24 @@ const MAX_TRIES: usize = 8;
 pub(super) struct CachedMarker {
     /// `None` if it was not read together with commands.
     text: Option<Vec<u8>>,
-    pub(super) marker: Option<Marker>,
+    pub(super) marker: Option<StoredMarker>,
     pub(super) read_at: Moment,
+    /// Whether the cluster, its settings or its generations have changed since the last check.
+    pub(super) has_news: bool,
 }
 
 impl CachedMarker {
-    pub(super) fn new(marker: Option<Marker>, now: Moment) -> Self {
-        Self { text: None, marker, read_at: now }
+    pub(super) fn new(marker: Option<StoredMarker>, now: Moment) -> Self {
+        Self { text: None, marker, read_at: now, has_news: false }
+    }
+
+    /// Whether a marker differs from this one in a way that the client must follow.
+    pub(super) fn is_news(&self, new: Option<&StoredMarker>) -> bool {
+        self.marker.as_ref().zip(new).is_some_and(|(old, new)| {
+            old.marker.cluster != new.marker.cluster
+                || old.settings() != new.settings()
+                || old.generations() != new.generations()
+        })
     }
 
     /// Reads the marker after some commands, and returns the server's time before them.
@@ -44,7 +57,13 @@ impl CachedMarker {
         };
         // It changes every few seconds only.
         if self.text.as_deref() != Some(text) {
-            self.marker = std::str::from_utf8(text).ok().and_then(parse);
+            let mut new = std::str::from_utf8(text).ok().and_then(StoredMarker::parse);
+            self.has_news |= self.is_news(new.as_ref());
+            if let Some(old) = &self.marker {
+                // The node was initialised again. It does not vote before its next check.
+                new = new.filter(|new| new.marker.cluster == old.marker.cluster);
+            }
+            self.marker = new;
             self.text = Some(text.to_owned());
         }
         self.read_at = now;
@@ -54,11 +73,16 @@ impl CachedMarker {
 
 impl Connection {
     /// Reads or changes the marker.
-    pub(super) async fn mark(&mut self, command: &MarkerCommand) -> Result<MarkerState, Fault> {
+    pub(super) async fn mark(&mut self, change: &Change) -> Result<Marked, Fault> {
         let mut read = Pipeline::new();
         // The time is read after the marker, since a change counts from that time on.
         read.cmd("GET").arg(commands::MARKER_KEY).cmd("TIME");
+        let replicates = self.replicates();
+        if replicates {
+            read.cmd("INFO").arg("replication");
+        }
         let mut answers = self.send(&read).await?;
+        let run = self.run(replicates.then(|| answers.pop()).flatten().as_ref())?;
         let mut written = None;
         let mut allowance = SHORTEST_ALLOWANCE;
         for _ in 0..=MAX_TRIES {
@@ -69,13 +93,13 @@ impl Connection {
             let time = replies::time(time).ok_or_else(unreadable)?;
             let marker = match &*before {
                 "" => None,
-                text => Some(parse(text).ok_or_else(|| format::refusal(text))?),
+                text => Some(StoredMarker::parse(text).ok_or_else(|| format::refusal(text))?),
             };
             let latest = time.plus(allowance);
             let mut changed = marker.clone();
-            command.clone().apply(&mut changed, &self.run_id, latest);
+            change.clone().apply(&mut changed, &run, latest);
             if changed == marker || written.as_ref() == Some(&before) {
-                return Ok(MarkerState { time, run_id: self.run_id.to_string(), marker });
+                return Ok(Marked { time, run, stored: marker });
             }
             let after = changed.map(|marker| marker.to_string()).unwrap_or_default();
             let write = commands::mark(&before, &after, latest);
@@ -98,12 +122,12 @@ impl Connection {
     }
 
     /// Raises the marker's highest time if it is due.
-    pub(super) async fn raise(&mut self, state: MarkerState) -> Result<MarkerState, Fault> {
+    pub(super) async fn raise(&mut self, state: Marked) -> Result<Marked, Fault> {
         let is_due = |marker: &Marker| marker.needs_raise(state.time);
-        if !state.marker.as_ref().is_some_and(is_due) {
+        if !state.marker().is_some_and(is_due) {
             return Ok(state);
         }
-        self.mark(&MarkerCommand::Raise).await
+        self.mark(&Change::Command(MarkerCommand::Raise)).await
     }
 
     /// Deletes all old tokens. If the server refuses, they only use memory.

@@ -9,6 +9,8 @@ use redis::Value;
 
 use crate::core::command::Command;
 use crate::core::entry::Entry;
+#[cfg(feature = "test-util")]
+use crate::core::marker::stored::{ServerRun, StoredMarker};
 use crate::core::node_state::Reading;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
@@ -32,7 +34,14 @@ pub(super) fn reply(command: &Command, values: &[Value], reading: Option<&Readin
             Reply::failed(Fault::maybe_executed(FaultKind::Unexpected, detail))
         }),
     };
-    Reply { clock: reading.map(Reading::clock), ..reply }
+    match reading {
+        Some(reading) => Reply {
+            clock: Some(reading.clock()),
+            vote: reading.limit(command, reply.vote),
+            ..reply
+        },
+        None => reply,
+    }
 }
 
 /// Reads a server's answer to a write with one command: the time, the replies and the marker, as a list in
@@ -51,9 +60,8 @@ pub fn read_answer(
     let [at, values @ .., marker] = &values[..] else {
         return reply(command, &values, None);
     };
-    let marker = text(marker).and_then(crate::core::marker::parse);
-    let reading =
-        time(at).map(|time| Reading { time, marker: marker.as_ref(), run_id, highest_time });
+    let (marker, run) = (text(marker).and_then(StoredMarker::parse), &ServerRun::new(run_id));
+    let reading = time(at).map(|time| Reading { time, marker: marker.as_ref(), run, highest_time });
     reply(command, values, reading.as_ref())
 }
 

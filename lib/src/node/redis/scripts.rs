@@ -13,8 +13,6 @@ macro_rules! scripts {
     ($($name:ident = $file:literal;)+) => {
         $(pub(super) static $name: LazyLock<Script> =
             LazyLock::new(|| Script::new(&code(include_str!(concat!("../scripts/", $file)))));)+
-
-        pub(super) static ALL: &[&LazyLock<Script>] = &[$(&$name),+];
     };
 }
 
@@ -39,4 +37,12 @@ scripts! {
     LEAVE_QUEUE = "leave_queue.lua";
     MARK = "mark.lua";
     TRIM = "trim.lua";
+    SCAN = "scan.lua";
+    READ = "read.lua";
+    STORE = "store.lua";
+    INDEX = "index.lua";
 }
+
+/// The scripts that each connection loads. The others are loaded when they are needed.
+pub(super) static ALL: [&LazyLock<Script>; 8] =
+    [&ACQUIRE, &EXTEND, &REPAIR, &RELEASE, &UNDO, &LEAVE_QUEUE, &MARK, &TRIM];

@@ -7,11 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::client_context::ClientContext;
 use super::connection::Connection;
 use super::connector::Connector;
+use super::discovery::Hints;
 use super::session::Session;
 use crate::clock::Moment;
 use crate::core::command::Command;
@@ -49,6 +51,7 @@ pub(super) struct NodeTask {
     pub(super) id: NodeId,
     pub(super) index: usize,
     pub(super) connector: Connector,
+    pub(super) hints: Arc<Mutex<Hints>>,
     pub(super) context: Arc<ClientContext>,
     pub(super) requests: mpsc::Receiver<QueuedCommand>,
     /// Requests that were taken from the channel and not sent yet.

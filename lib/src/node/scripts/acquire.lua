@@ -18,10 +18,10 @@ local now = clock[1] * 1000000 + clock[2]
 local function raise(member, number)
   if call('ZADD', KEYS[2], 'GT', 'CH', number, member) == 1 then return 1 end
   local floor = tonumber(call('ZSCORE', KEYS[2], member))
-  local highest, max_lease = string.match(call('GET', KEYS[3]) or '', '^2 (%d+) (%d+)')
+  local highest, lead = string.match(call('GET', KEYS[3]) or '', '^[23] (%d+) (%d+)')
   if not highest then return 0, floor end
   -- No higher number has counted. Without this, a client with a wrong clock could block the lock.
-  highest = math.max(highest, now) + max_lease * 1000
+  highest = math.max(highest, now) + lead * 1000
   if floor <= highest then return 0, floor end
   call('ZADD', KEYS[2], string.format('%.0f', highest), member)
   return call('ZADD', KEYS[2], 'GT', 'CH', number, member), highest

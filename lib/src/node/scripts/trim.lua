@@ -3,10 +3,18 @@
 -- ARGV[1]  how long tokens are kept, in microseconds   ARGV[2]  the most tokens that one call deletes
 -- Replies  the number of old tokens that are left
 
-local highest = string.match(redis.call('GET', KEYS[1]) or '', '^2 (%d+)')
+local format, highest = string.match(redis.call('GET', KEYS[1]) or '', '^([23]) (%d+)')
 if not highest then return 0 end
 local oldest = string.format('%.0f', highest - ARGV[1])
-local old = redis.call('ZCOUNT', KEYS[2], '-inf', oldest)
-local going = math.min(old, ARGV[2])
-if going > 0 then redis.call('ZREMRANGEBYRANK', KEYS[2], 0, going - 1) end
-return old - going
+local names = redis.call('ZRANGEBYSCORE', KEYS[2], '-inf', oldest, 'LIMIT', 0, ARGV[2])
+if #names == 0 then return 0 end
+-- A full server only lets scripts write that have written before.
+redis.call('ZREMRANGEBYRANK', KEYS[2], 0, #names - 1)
+-- A rebuild finds locks by their names in this set, so held ones stay. So do those that the user may not read.
+if format == '3' and redis.pcall('EXISTS', unpack(names)) ~= 0 then
+  local later = string.format('%.0f', highest - ARGV[1] / 2)
+  for _, name in ipairs(names) do
+    if redis.pcall('EXISTS', name) ~= 0 then redis.call('ZADD', KEYS[2], later, name) end
+  end
+end
+return redis.call('ZCOUNT', KEYS[2], '-inf', oldest)

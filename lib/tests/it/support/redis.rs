@@ -1,7 +1,7 @@
 //! Real servers, their clients, and the locks on them.
 
 use everlock::NodeTls;
-use everlock::cluster::Cluster;
+use everlock::cluster::{Cluster, InitOptions, Limits};
 use everlock_testkit::TlsFiles;
 
 use super::prelude::*;
@@ -25,6 +25,17 @@ pub(crate) fn builder(cluster: &RedisCluster) -> RedlockBuilder {
 /// A client of these servers, which are initialised if they were not.
 pub(crate) async fn client(cluster: &RedisCluster, max_lease: Duration) -> Redlock {
     let builder = builder(cluster).initialise(Some(max_lease));
+    builder.connect().await.unwrap()
+}
+
+/// The options for a new cluster of this format.
+pub(crate) fn with_format(format: u32, max_lease: Duration) -> InitOptions {
+    InitOptions::new().format(format).limits(Limits::new().max_lease(max_lease))
+}
+
+/// Like [`client`], but new servers get format 2, which has no rebuilds.
+pub(crate) async fn format_2_client(cluster: &RedisCluster, max_lease: Duration) -> Redlock {
+    let builder = builder(cluster).initialise_with(with_format(2, max_lease));
     builder.connect().await.unwrap()
 }
 

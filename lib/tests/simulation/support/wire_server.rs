@@ -132,7 +132,7 @@ impl Server {
                 })
             }
             ["CLIENT", ..] => Answer::Ok,
-            ["INFO"] => Answer::text(self.info(&state, now)),
+            ["INFO"] | ["INFO", "replication"] => Answer::text(self.info(&state, now)),
             ["CONFIG", "GET", directive] => {
                 let value = match *directive {
                     "appendonly" if self.durable => "yes",

@@ -15,7 +15,8 @@ use std::time::Duration;
 use crate::Dice;
 use everlock::clock::Moment;
 use everlock::node::{
-    Admission, Node, NodeFuture, OnRelease, ReplyReceiver, ReplySender, Subscription,
+    Admission, Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplyReceiver,
+    ReplySender, Subscription,
 };
 use everlock::protocol::{Command, MarkerCommand, MarkerState, ServerFacts};
 use everlock::{Fault, FaultKind, NodeId, Reply, Resource};
@@ -430,6 +431,10 @@ impl Node for FaultyNode {
 
     fn mark(&self, command: MarkerCommand) -> NodeFuture<'_, MarkerState> {
         Box::pin(self.meddle(self.inner.mark(command)))
+    }
+
+    fn recover(&self, request: RecoveryRequest) -> NodeFuture<'_, RecoveryReply> {
+        Box::pin(self.meddle(self.inner.recover(request)))
     }
 
     fn facts(&self) -> NodeFuture<'_, ServerFacts> {

@@ -1,0 +1,288 @@
+//! One round of care for the nodes, which every client makes every few seconds.
+//!
+//! It reads all markers and clocks, lets `core/clock_monitor.rs` and `core/recovery.rs` decide, and writes their
+//! changes. Failures of a step are ignored: they show in the next round.
+//!
+//! Invariant: a round may be dropped at any await point, and several clients may make one at once.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use super::Admissions;
+use crate::clock::{Clock, Moment};
+use crate::core::clock_monitor::{ClockMonitor, ClockSample, ClockUpdate};
+use crate::core::clocks::ClockStep;
+use crate::core::marker::change::Change;
+use crate::core::marker::stored::Marked;
+use crate::core::marker::{MarkerCommand, NotVoting};
+use crate::core::names::NodeId;
+use crate::core::recovery::Markers;
+use crate::core::settings::{ClusterSettings, TOKEN_LEAD, address_hash};
+use crate::core::time::{median, micros};
+use crate::core::vote::majority;
+use crate::entropy::Entropy;
+use crate::node::{Node, RecoveryClient};
+use crate::observer::{Event, Observer};
+
+/// The nodes of one client, and what it has learnt about them.
+pub(crate) struct Maintenance {
+    pub(super) nodes: Vec<Arc<dyn Node>>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) entropy: Arc<dyn Entropy>,
+    observer: Option<Arc<dyn Observer>>,
+    /// The timeout of each response.
+    timeout: Duration,
+    clocks: Mutex<ClockMonitor>,
+    memory: Mutex<Memory>,
+    /// The maximum lease and the allowed lead of a token, in microseconds. Zero until they are known.
+    max_lease: AtomicU64,
+    token_lead: AtomicU64,
+}
+
+/// Knowledge that nodes may lose.
+#[derive(Default)]
+struct Memory {
+    /// The id of the cluster that the other fields are for.
+    cluster: String,
+    settings: Option<ClusterSettings>,
+    /// The last position of each node.
+    positions: Vec<Option<usize>>,
+}
+
+/// The markers and clocks of all nodes at one time.
+pub(super) struct Sample {
+    pub(super) markers: Vec<Option<Marked>>,
+    pub(super) clocks: Vec<Option<ClockSample>>,
+}
+
+impl Maintenance {
+    pub(crate) fn new(
+        nodes: Vec<Arc<dyn Node>>,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+        observer: Option<Arc<dyn Observer>>,
+        timeout: Duration,
+    ) -> Self {
+        let clocks = Mutex::new(ClockMonitor::new(majority(nodes.len())));
+        let (max_lease, token_lead) = (AtomicU64::new(0), AtomicU64::new(0));
+        let memory = Mutex::default();
+        Self { nodes, clock, entropy, observer, timeout, clocks, memory, max_lease, token_lead }
+    }
+
+    /// The cluster's maximum lease; `None` until a quorum of nodes has named the cluster.
+    pub(crate) fn max_lease(&self) -> Option<Duration> {
+        match self.max_lease.load(Ordering::Relaxed) {
+            0 => Some(Admissions::last(&self.nodes).cluster()?.max_lease),
+            known => Some(Duration::from_micros(known)),
+        }
+    }
+
+    /// How far a token may be ahead of the clocks; `None` if that is the maximum lease.
+    pub(crate) fn token_lead(&self) -> Option<Duration> {
+        let lead = self.token_lead.load(Ordering::Relaxed);
+        (lead > 0).then(|| Duration::from_micros(lead))
+    }
+
+    /// Whether too many clocks have jumped, so that no quorum of votes can count.
+    pub(crate) fn clocks_disagree(&self) -> bool {
+        self.clocks.lock().disagree()
+    }
+
+    pub(super) fn event(&self, event: &Event<'_>) {
+        if let Some(observer) = &self.observer {
+            observer.event(event);
+        }
+    }
+
+    pub(super) fn client(&self, node: usize) -> RecoveryClient<'_> {
+        RecoveryClient { node: &*self.nodes[node], timeout: self.timeout, run_id: None }
+    }
+
+    /// A client for the server of a node that gave this answer.
+    pub(super) fn client_of<'a>(&'a self, node: usize, marked: &'a Marked) -> RecoveryClient<'a> {
+        RecoveryClient { run_id: Some(&marked.run.id), ..self.client(node) }
+    }
+
+    pub(super) fn address(&self, node: usize) -> u32 {
+        address_hash(self.nodes[node].id())
+    }
+
+    /// Reads the markers and clocks of some nodes concurrently.
+    pub(super) async fn sample(&self, some: &[NodeId]) -> Sample {
+        let samples = (0..self.nodes.len()).map(async |node| {
+            if !some.contains(self.nodes[node].id()) {
+                return None;
+            }
+            let sent = self.clock.now();
+            let marked = self.client(node).mark(Change::READ).await.ok()?;
+            let clock = ClockSample::new(marked.to_public(), sent, self.clock.now());
+            Some((marked, clock))
+        });
+        let (markers, clocks) = join_all(samples).await.into_iter().map(Option::unzip).unzip();
+        Sample { markers, clocks }
+    }
+
+    /// Sends each node its change, if it has one, and updates the markers by the replies.
+    pub(super) async fn change(
+        &self,
+        markers: &mut [Option<Marked>],
+        change: impl Fn(Markers<'_>, usize) -> Option<Change>,
+    ) {
+        let changes: Vec<_> =
+            (0..markers.len()).map(|node| change(Markers(markers), node)).collect();
+        let all = markers.iter_mut().zip(changes).enumerate();
+        let all = all.map(async |(node, (marked, change))| {
+            if let (Some(change), Some(seen)) = (change, &*marked) {
+                *marked = self.client_of(node, seen).mark(change).await.ok();
+            }
+        });
+        join_all(all).await;
+    }
+
+    /// Makes one round. Returns the markers after it.
+    pub(crate) async fn round(&self) -> Vec<Option<Marked>> {
+        let started = self.clock.now();
+        let (mut markers, updates) = self.compare_clocks().await;
+        let settings = self.remember(&markers);
+        if let Some(settings) = &settings {
+            self.renew(&mut markers, settings).await;
+        }
+        let update = |node: usize| Some(Change::Command(MarkerCommand::Clock(updates[node]?)));
+        self.change(&mut markers, |_, node| update(node)).await;
+        self.report_jumps(&markers, &updates);
+        if let Some(settings) = &settings {
+            self.number(&mut markers, settings).await;
+            self.change(&mut markers, |all, node| all.announcement(node, settings)).await;
+            self.change(&mut markers, |all, node| all.wait(node)).await;
+            self.confirm(&markers, started).await;
+        }
+        markers
+    }
+
+    /// Samples all members of the cluster, and returns their markers and the updates of their baselines.
+    async fn compare_clocks(&self) -> (Vec<Option<Marked>>, Vec<Option<ClockUpdate>>) {
+        let (markers, before) = self.sample_clocks().await;
+        if !before.iter().flatten().any(has_jumped) {
+            return (markers, before);
+        }
+        // If this process is suspended between two responses, it looks like a jump. So two samples must show it.
+        let (markers, mut updates) = self.sample_clocks().await;
+        for (update, before) in updates.iter_mut().zip(&before) {
+            let had_jumped = before.as_ref().is_some_and(has_jumped);
+            *update = update.filter(|update| had_jumped || !has_jumped(update));
+        }
+        (markers, updates)
+    }
+
+    async fn sample_clocks(&self) -> (Vec<Option<Marked>>, Vec<Option<ClockUpdate>>) {
+        // Nodes of other clusters have other baselines.
+        let seen = Admissions::last(&self.nodes);
+        let Sample { mut markers, mut clocks } = self.sample(&seen.members).await;
+        for (marked, clock) in markers.iter_mut().zip(&mut clocks) {
+            // The node may have been initialised again since its last check.
+            let named = marked.as_ref().and_then(Marked::marker).map(|marker| &marker.cluster.id);
+            if named.is_some() && named != seen.largest.as_ref().map(|cluster| &cluster.id) {
+                (*marked, *clock) = (None, None);
+            }
+        }
+        let mut monitor = self.clocks.lock();
+        let updates = monitor.compare(&clocks, self.clock.now());
+        let disagree = monitor.disagree();
+        drop(monitor);
+        // How far each clock is ahead of the median.
+        if let Some(median) = median(clocks.iter().flatten().map(ClockSample::offset).collect()) {
+            let ahead = |sample: &ClockSample| sample.offset().saturating_sub(median);
+            let nodes = self.nodes.iter().zip(&clocks);
+            let offsets = nodes.map(|(node, sample)| (node.id(), sample.as_ref().map(ahead)));
+            let offsets: Vec<_> = offsets.collect();
+            self.event(&Event::ClocksSeen { offsets: &offsets, disagree });
+        }
+        (markers, updates)
+    }
+
+    fn report_jumps(&self, markers: &[Option<Marked>], updates: &[Option<ClockUpdate>]) {
+        for ((node, marked), update) in self.nodes.iter().zip(markers).zip(updates) {
+            if let (Some(marked), Some(update)) = (marked, update.filter(has_jumped))
+                && let Some(marker) = marked.marker()
+                && marker.clock.baseline == Some(update.baseline)
+                && let Some(NotVoting::Guarded(left)) = marked.not_voting()
+            {
+                let (remaining, cause) = (Some(left), marker.cause);
+                self.event(&Event::NodeGuarded { node: node.id(), remaining, cause });
+            }
+        }
+    }
+
+    /// Notes the settings and positions in the markers. Returns the settings, unless the cluster has format 2.
+    fn remember(&self, markers: &[Option<Marked>]) -> Option<ClusterSettings> {
+        let mut memory = self.memory.lock();
+        let named = markers.iter().flatten().filter_map(Marked::marker);
+        if let Some(cluster) = named.clone().next().map(|marker| &marker.cluster) {
+            if memory.cluster != cluster.id {
+                let positions = vec![None; markers.len()];
+                *memory = Memory { cluster: cluster.id.clone(), settings: None, positions };
+            }
+            memory.settings = memory.settings.take().max(Markers(markers).settings().cloned());
+            for (known, marked) in memory.positions.iter_mut().zip(markers) {
+                let position = marked.as_ref().and_then(Marked::generations).map(|it| it.position);
+                *known = position.or(*known);
+            }
+            if named.count() >= majority(markers.len()) {
+                let settings = memory.settings.as_ref();
+                let max_lease = settings.map_or(cluster.max_lease, |settings| settings.max_lease);
+                self.max_lease.store(micros(max_lease), Ordering::Relaxed);
+                self.token_lead
+                    .store(settings.map_or(0, |_| micros(TOKEN_LEAD)), Ordering::Relaxed);
+            }
+        }
+        memory.settings.clone()
+    }
+
+    /// Treats replaced servers as ones that have lost data, if their addresses lead to them again.
+    async fn renew(&self, markers: &mut [Option<Marked>], settings: &ClusterSettings) {
+        let all = Markers(markers);
+        let changes = markers.iter().enumerate().map(async |(node, marked)| {
+            let change = all.renewal(node, self.address(node), settings)?;
+            // A new connection takes several round trips.
+            let client = self.client_of(node, marked.as_ref()?);
+            RecoveryClient { timeout: self.timeout * 4, ..client }.look_up().await.then_some(change)
+        });
+        let changes = join_all(changes).await;
+        self.change(markers, |_, node| changes[node].clone()).await;
+    }
+
+    /// Gives new generations to the servers that have lost data.
+    async fn number(&self, markers: &mut [Option<Marked>], settings: &ClusterSettings) {
+        let all = Markers(markers);
+        let times = markers.iter().flatten().map(|marked| marked.time);
+        let now = median(times.collect()).unwrap_or_default();
+        let remembered = self.memory.lock().positions.clone();
+        let hints = |node: usize| {
+            let recovery = markers[node].as_ref().and_then(Marked::recovery);
+            let listed = settings.addresses.iter().position(|it| *it == self.address(node));
+            [recovery.map(|it| it.generations.position), remembered[node], listed]
+        };
+        // Any position is safe. A wrong one costs a rebuild of the node that had it.
+        let mut changes = vec![None; markers.len()];
+        for (node, position) in all.positions(&all.lost(), hints, true) {
+            let generation = all.next_generation(position, now, self.entropy.bits());
+            changes[node] = Some(Change::Number { position, generation });
+        }
+        self.change(markers, |_, node| changes[node].clone()).await;
+    }
+
+    async fn confirm(&self, markers: &[Option<Marked>], at: Moment) {
+        let confirmed =
+            markers.iter().enumerate().filter(|(node, _)| Markers(markers).confirm(*node));
+        let confirmed = confirmed.filter_map(|(node, marked)| Some((node, marked.as_ref()?)));
+        join_all(confirmed.map(|(node, marked)| self.client_of(node, marked).confirm(at))).await;
+    }
+}
+
+const fn has_jumped(update: &ClockUpdate) -> bool {
+    matches!(update.step, ClockStep::Jumped { .. })
+}

@@ -1,0 +1,143 @@
+//! An operator repairs nodes, ends their wait, or changes the limits of a cluster in service.
+//!
+//! Invariant: each operation can be repeated, and may be dropped at any await point.
+
+use std::time::Duration;
+
+use super::{Admissions, Cluster, Limits, Overview, Recovery, STEP_TIMEOUT};
+use crate::core::marker::change::Change;
+use crate::core::marker::stored::Marked;
+use crate::core::recovery::Markers;
+use crate::core::settings::{ClusterSettings, TOKEN_LEAD};
+use crate::core::vote::FaultKind;
+use crate::error::ConfigError;
+
+const PAUSE: Duration = Duration::from_millis(100);
+/// `repair` waits for nodes that vote within this time.
+const SOON: Duration = TOKEN_LEAD.saturating_add(PAUSE);
+/// `repair` gives up after this many rebuilds that failed.
+const MAX_FAILURES: u32 = 3;
+
+impl Cluster {
+    /// Checks all nodes, and lets empty ones return.
+    pub(super) async fn members(&self) -> Admissions {
+        let check = || Admissions::check(self.nodes(), self.clock(), STEP_TIMEOUT);
+        let seen = check().await;
+        if self.rejoin(&seen).await { check().await } else { seen }
+    }
+
+    /// Rebuilds the nodes that have lost data, as running clients do. If one of them is at work, it waits for it.
+    ///
+    /// It returns when no more can be done now, or after about the time `within`. [`Overview::is_complete`] says
+    /// whether all nodes vote. Then the next one may be restarted.
+    pub async fn repair(&self, within: Duration) -> Result<Overview, ConfigError> {
+        let deadline = self.clock().now() + within;
+        let (mut failures, mut failed) = (Vec::new(), 0);
+        loop {
+            let seen = self.members().await;
+            let markers = self.maintenance.round().await;
+            let overview = self.describe(seen, &markers, &failures)?;
+            let left = deadline.saturating_since(self.clock().now());
+            let is_hopeless =
+                failures.iter().any(|(_, fault)| fault.kind == FaultKind::NoPermission);
+            if left.is_zero() || is_hopeless || failed >= MAX_FAILURES {
+                return Ok(overview);
+            }
+            let is_busy = |recovery: &Recovery| match recovery {
+                Recovery::Rebuilding { .. } => true,
+                Recovery::Waiting { votes_in, .. } => votes_in.is_some_and(|left| left <= SOON),
+                _ => false,
+            };
+            if (0..markers.len()).any(|node| Markers(&markers).can_rebuild(node)) {
+                let rebuilt = tokio::time::timeout(left, self.maintenance.rebuild(markers)).await;
+                failures = rebuilt.unwrap_or_default();
+                failed += u32::from(!failures.is_empty());
+            } else if !self.maintenance.clocks_disagree()
+                && !overview.nodes.iter().any(|node| is_busy(&node.recovery))
+            {
+                return Ok(overview);
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Ends the wait of the nodes that can't be rebuilt, and rebuilds the others. It takes about two seconds.
+    ///
+    /// **Call it only if no lock is held.** These nodes may have forgotten locks, and would grant them again.
+    pub async fn resume(&self) -> Result<Overview, ConfigError> {
+        self.members().await;
+        let mut markers = self.maintenance.round().await;
+        self.require_format_3(&markers, false)?;
+        let resume = |all: Markers<'_>, node: usize| {
+            let generation = all.0[node].as_ref()?.generations()?.own;
+            (!all.votes(node) && all.peers(node).is_none()).then_some(Change::Resume { generation })
+        };
+        self.maintenance.change(&mut markers, resume).await;
+        self.repair(Duration::from_mins(1)).await
+    }
+
+    /// Changes the limits while clients run. They follow within a few seconds. All nodes must answer.
+    ///
+    /// Leases that were granted before stay as they are, and keep the protection of the old recovery wait.
+    pub async fn set(&self, limits: Limits) -> Result<Overview, ConfigError> {
+        let seen = self.members().await;
+        let mut markers = self.maintenance.round().await;
+        let present = self.require_format_3(&markers, true)?;
+        let (max_lease, wait) = limits.resolve((present.max_lease, present.recovery_wait))?;
+        if (max_lease, wait) != (present.max_lease, present.recovery_wait) {
+            let first = present.before(max_lease, wait);
+            self.store_settings(&mut markers, &first).await?;
+            let now = markers.iter().flatten().map(|marked| marked.time).max().unwrap_or_default();
+            self.store_settings(&mut markers, &first.with_limits(max_lease, wait, now)).await?;
+        }
+        self.describe(seen, &markers, &[])
+    }
+
+    async fn store_settings(
+        &self,
+        markers: &mut Vec<Option<Marked>>,
+        settings: &ClusterSettings,
+    ) -> Result<(), ConfigError> {
+        self.maintenance.change(markers, |all, node| all.announcement(node, settings)).await;
+        // A node that has lost its data meanwhile may have got the old settings from another one.
+        *markers = self.maintenance.round().await;
+        let all = Markers(markers);
+        let has_them =
+            |marked: &Marked| marked.recovery().is_some_and(|it| it.settings == *settings);
+        let problem = "it failed, or another operator changed the limits at the same time";
+        let failed = (0..markers.len())
+            .filter(|node| !all.0[*node].as_ref().is_some_and(has_them) || all.is_outdated(*node));
+        let nodes: Vec<_> =
+            failed.map(|node| (self.nodes()[node].id().clone(), problem.to_owned())).collect();
+        let need = "the limits were changed in part, which is safe: try again";
+        if nodes.is_empty() { Ok(()) } else { Err(ConfigError::UnfitNodes { need, nodes }) }
+    }
+
+    /// The settings, if the nodes that answer have format 3, and `all` do if that is needed.
+    fn require_format_3(
+        &self,
+        markers: &[Option<Marked>],
+        all: bool,
+    ) -> Result<ClusterSettings, ConfigError> {
+        let away = Admissions::last(self.nodes()).away();
+        let problem = |(node, marked): (usize, &Option<Marked>)| {
+            let id = self.nodes()[node].id().clone();
+            let problem = match (marked, away.iter().find(|(away, _)| *away == id)) {
+                (Some(marked), _) if marked.recovery().is_some() => return None,
+                (Some(_), _) => "it has format 2: run `everlock cluster upgrade`".to_owned(),
+                (None, _) if !all && markers.iter().any(Option::is_some) => return None,
+                (None, Some((_, fault))) => fault.to_string(),
+                (None, None) => "it does not answer".to_owned(),
+            };
+            Some((id, problem))
+        };
+        let nodes: Vec<_> = markers.iter().enumerate().filter_map(problem).collect();
+        let need = if all {
+            "nothing was changed, since all nodes are needed"
+        } else {
+            "nothing was changed"
+        };
+        let settings = Markers(markers).settings().filter(|_| nodes.is_empty());
+        settings.cloned().ok_or(ConfigError::UnfitNodes { need, nodes })
+    }
+}

@@ -1,0 +1,105 @@
+//! The options of an operator who initialises a cluster or changes its limits.
+
+use std::time::Duration;
+
+use derive_setters::Setters;
+
+use crate::core::marker::{MAX_MAX_LEASE, MIN_MAX_LEASE};
+use crate::core::settings::LONGEST_MAX_LEASE;
+use crate::error::ConfigError;
+
+/// The limits of a cluster. Those that are not set keep their values, or get their defaults in a new cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Setters)]
+#[setters(strip_option)]
+#[must_use]
+pub struct Limits {
+    /// The longest lease that clients may ask for: up to [`LONGEST_MAX_LEASE`], by default five minutes.
+    pub(super) max_lease: Option<Duration>,
+    /// How long a node waits after a loss of data if it can't be rebuilt from the others. By default it is the
+    /// maximum lease. A shorter one protects only leases up to its length from such a loss.
+    pub(super) recovery_wait: Option<Duration>,
+}
+
+impl Limits {
+    /// No limit is set.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// The maximum lease and the recovery wait after a change from the `present` ones. A wait that was the
+    /// maximum lease follows it.
+    pub(super) fn resolve(
+        self,
+        (max_lease, wait): (Duration, Duration),
+    ) -> Result<(Duration, Duration), ConfigError> {
+        let new_lease = self.max_lease.unwrap_or(max_lease);
+        ConfigError::check("maximum lease", new_lease, MIN_MAX_LEASE..=LONGEST_MAX_LEASE)?;
+        let kept = if wait >= max_lease { new_lease } else { wait.min(new_lease) };
+        let wait = self.recovery_wait.unwrap_or(kept);
+        ConfigError::check("recovery wait", wait, Duration::ZERO..=new_lease)?;
+        Ok((new_lease, wait))
+    }
+}
+
+/// The options of [`Cluster::init_with`](super::Cluster::init_with). They only affect a new cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Setters)]
+#[setters(strip_option)]
+#[must_use]
+pub struct InitOptions {
+    /// The limits of the cluster.
+    pub(crate) limits: Limits,
+    /// The format of the nodes, 2 or 3. Format 2 has no rebuilds, but older clients can use it. The default is 3,
+    /// unless the application has given its own [`Node`](crate::node::Node)s.
+    pub(super) format: Option<u32>,
+    /// Whether the new cluster begins with the recovery wait. Nodes that have all lost their data look like new
+    /// ones, so programs and deployment files that initialise them at each start need this.
+    pub(crate) unattended: bool,
+}
+
+impl InitOptions {
+    /// The defaults.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// The defaults, with this maximum lease if there is one.
+    pub(crate) const fn with_max_lease(max_lease: Option<Duration>) -> Self {
+        Self { limits: Limits { max_lease, recovery_wait: None }, format: None, unattended: false }
+    }
+
+    pub(crate) const fn max_lease(&self) -> Option<Duration> {
+        self.limits.max_lease
+    }
+
+    /// Fails unless a cluster of this format can have these limits.
+    pub(super) fn check_format(&self, format: u32) -> Result<(), ConfigError> {
+        ConfigError::check_number("format", format, 2..=3)?;
+        if format > 2 {
+            return Ok(());
+        }
+        if let Some(wait) = self.limits.recovery_wait {
+            let wait = format!("{} ms", wait.as_millis());
+            return Err(ConfigError::out_of_bounds("recovery wait", &wait, "no value in format 2"));
+        }
+        let max_lease = self.limits.max_lease.unwrap_or(MAX_MAX_LEASE);
+        ConfigError::check("maximum lease", max_lease, MIN_MAX_LEASE..=MAX_MAX_LEASE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_follows_the_maximum_lease_unless_it_was_shortened() {
+        let seconds = Duration::from_secs;
+        let to = |lease, (old_lease, old_wait)| {
+            let limits = Limits::new().max_lease(seconds(lease));
+            limits.resolve((seconds(old_lease), seconds(old_wait))).unwrap().1.as_secs()
+        };
+        assert_eq!([to(900, (300, 300)), to(900, (300, 30)), to(10, (300, 30))], [900, 30, 10]);
+        let too_long =
+            Limits::new().recovery_wait(seconds(301)).resolve((seconds(300), seconds(300)));
+        assert!(too_long.unwrap_err().to_string().contains("0 to 300000 ms"));
+    }
+}

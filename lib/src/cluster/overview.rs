@@ -1,0 +1,149 @@
+//! The limits of a cluster, and how far each node has recovered from a loss of data.
+
+use std::time::Duration;
+
+use super::{Admissions, Cluster};
+use crate::core::marker::stored::{Marked, Phase};
+use crate::core::marker::{Cause, NotVoting};
+use crate::core::names::NodeId;
+use crate::core::recovery::Markers;
+use crate::core::vote::{Fault, FaultKind, majority};
+use crate::error::ConfigError;
+
+/// The limits of a cluster, and the recovery of its nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Overview {
+    /// The longest lease that clients may ask for.
+    pub max_lease: Duration,
+    /// How long a node waits after a loss of data if it can't be rebuilt. In format 2 it is the maximum lease.
+    pub recovery_wait: Duration,
+    /// The nodes, in the order of the configuration.
+    pub nodes: Vec<NodeOverview>,
+}
+
+/// The recovery of one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeOverview {
+    /// The node.
+    pub id: NodeId,
+    /// The format of its data; `None` if it is not used.
+    pub format: Option<u32>,
+    /// Whether it votes.
+    pub recovery: Recovery,
+}
+
+/// Whether a node votes, or when it will.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Recovery {
+    /// It votes.
+    Votes,
+    /// A client copies the held locks to it.
+    #[non_exhaustive]
+    Rebuilding {
+        /// The number of locks that were copied so far.
+        copied: u64,
+    },
+    /// It may have lost data, and no client rebuilds it.
+    #[non_exhaustive]
+    Waiting {
+        /// The time until it votes without a rebuild; `None` if the wait has not begun.
+        votes_in: Option<Duration>,
+        /// How it lost its data, if that is known.
+        cause: Option<Cause>,
+        /// Why it is not rebuilt, and what to do.
+        reason: String,
+    },
+    /// It does not answer, or can't be used.
+    Away(Fault),
+}
+
+impl Overview {
+    /// Whether all nodes vote.
+    pub fn is_complete(&self) -> bool {
+        self.nodes.iter().all(|node| node.recovery == Recovery::Votes)
+    }
+
+    /// Whether a quorum of the nodes votes.
+    pub fn has_quorum(&self) -> bool {
+        let voting = self.nodes.iter().filter(|node| node.recovery == Recovery::Votes);
+        voting.count() >= majority(self.nodes.len())
+    }
+}
+
+impl Cluster {
+    /// The limits of the cluster, and the recovery of each node. Like each client, this guards nodes that may have
+    /// lost data, but it rebuilds none.
+    pub async fn overview(&self) -> Result<Overview, ConfigError> {
+        let seen = self.members().await;
+        let markers = self.maintenance.round().await;
+        self.describe(seen, &markers, &[])
+    }
+
+    /// The overview by these markers. `failures` are those of the last rebuilds.
+    pub(super) fn describe(
+        &self,
+        seen: Admissions,
+        markers: &[Option<Marked>],
+        failures: &[(usize, Fault)],
+    ) -> Result<Overview, ConfigError> {
+        let Some(first) = markers.iter().flatten().find_map(|marked| marked.stored.as_ref()) else {
+            seen.require_all("a node of the cluster is needed")?;
+            return Err(ConfigError::NotInitialised);
+        };
+        let (all, away) = (Markers(markers), seen.away());
+        let limits = all.settings().map(|settings| (settings.max_lease, settings.recovery_wait));
+        let (max_lease, recovery_wait) = limits.unwrap_or((first.max_lease(), first.max_lease()));
+        let node = |(index, marked): (usize, &Option<Marked>)| {
+            let id = self.nodes()[index].id().clone();
+            let fault = away.iter().find(|(away, _)| *away == id).map(|(_, fault)| fault.clone());
+            let failure = failures.iter().find(|(node, _)| *node == index).map(|(_, fault)| fault);
+            let recovery = match marked {
+                Some(marked) => recovery(all, index, marked, failure),
+                None => {
+                    Recovery::Away(fault.unwrap_or(Fault::maybe_executed(FaultKind::Timeout, "")))
+                }
+            };
+            let format = marked.as_ref().and_then(|marked| Some(marked.stored.as_ref()?.format()));
+            NodeOverview { id, format, recovery }
+        };
+        Ok(Overview {
+            max_lease,
+            recovery_wait,
+            nodes: markers.iter().enumerate().map(node).collect(),
+        })
+    }
+}
+
+fn recovery(all: Markers<'_>, node: usize, marked: &Marked, failure: Option<&Fault>) -> Recovery {
+    if all.votes(node) {
+        return Recovery::Votes;
+    }
+    let claim = marked.recovery().and_then(|recovery| recovery.claim(marked.time));
+    if let Some(claim) = claim.filter(|claim| claim.until > marked.time) {
+        return Recovery::Rebuilding { copied: claim.copied };
+    }
+    let has_begun = marked.recovery().is_none_or(|it| matches!(it.phase, Phase::VotesFrom { .. }));
+    let votes_in = match marked.not_voting() {
+        Some(NotVoting::Guarded(left)) if has_begun && marked.has_baseline() => Some(left),
+        _ => None,
+    };
+    let is_upgraded = |other: &Marked| other.recovery().is_some_and(|it| it.is_indexed);
+    let reason = if let Some(fault) = failure {
+        format!("its rebuild failed: {fault}")
+    } else if all.is_outdated(node) {
+        "another server has replaced this one: use its address, or start the other nodes".to_owned()
+    } else if votes_in.is_none() {
+        "its wait begins once a quorum of nodes answers, and their clocks agree".to_owned()
+    } else if all.peers(node).is_some() && marked.recovery().is_some() {
+        "running clients rebuild it, and so does `everlock cluster repair`".to_owned()
+    } else if !all.0.iter().flatten().all(is_upgraded) {
+        "a rebuild needs format 3: run `everlock cluster upgrade`".to_owned()
+    } else {
+        "too few other nodes vote to rebuild it; if no lock is held, `everlock cluster resume` ends the wait"
+            .to_owned()
+    };
+    Recovery::Waiting { votes_in, cause: marked.marker().and_then(|marker| marker.cause), reason }
+}

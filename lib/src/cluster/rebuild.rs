@@ -1,0 +1,326 @@
+//! Rebuilds a node that has lost data: copies the held locks from its peers, and lets it vote.
+//!
+//! `core/rebuild.rs` decides the value of each lock, and `docs/protocol.md` has the argument. The node does not vote
+//! before the last step, and each write checks the claim. So a rebuild may stall or be dropped at any await point.
+//!
+//! Invariant: the peers are read only after they have the node's new generation, and checked after the last read.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+
+use super::STEP_TIMEOUT;
+use super::maintenance::Maintenance;
+use crate::clock::Moment;
+use crate::core::clock_monitor::ClockSample;
+use crate::core::clocks::Agreement;
+use crate::core::marker::change::{CLAIM_LIFE, Change};
+use crate::core::marker::stored::{Marked, StoredMarker};
+use crate::core::names::Resource;
+use crate::core::rebuild::{Candidate, StoredLock, candidates, copy, remaining};
+use crate::core::recovery::Markers;
+use crate::core::token::FencingToken;
+use crate::core::vote::{Fault, FaultKind, majority};
+use crate::node::RecoveryClient;
+use crate::observer::Event;
+
+/// The time between the two passes. Attempts that fail are undone within it, so their copies can be deleted.
+const SETTLE_TIME: Duration = Duration::from_millis(300);
+/// Locks with several owners are read again this often, after this pause. Then they keep their placeholders.
+const CONFLICT_ROUNDS: u32 = 8;
+const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
+/// The most locks with several owners that are remembered. Others keep their placeholders.
+const MAX_CONFLICTS: usize = 2_000;
+/// The memory for the names of copied locks. Beyond it, locks that several peers have are copied again.
+const NAMES_MEMORY: usize = 16 << 20;
+/// The memory of one name, besides its text.
+const NAME_OVERHEAD: usize = 48;
+
+/// Why a rebuild ended early.
+enum Stop {
+    /// Another client rebuilds the node, it has lost data again, or it votes by now.
+    NotClaimed,
+    Failed(Fault),
+}
+
+/// One client's rebuild of one node.
+struct Rebuild<'a> {
+    maintenance: &'a Maintenance,
+    /// The markers before the rebuild. All requests go to the servers that these came from.
+    first: &'a [Option<Marked>],
+    target: usize,
+    peers: Vec<usize>,
+    claim: u64,
+    renewed_at: Moment,
+    copied: u64,
+    /// The locks that got a placeholder, with the owners that were in all witnesses.
+    conflicts: BTreeMap<Resource, Vec<Candidate>>,
+}
+
+impl Maintenance {
+    /// Rebuilds the nodes that wait and have enough peers, by the markers after a round. Returns the nodes that
+    /// failed, with the reasons.
+    pub(crate) async fn rebuild(&self, markers: Vec<Option<Marked>>) -> Vec<(usize, Fault)> {
+        let mut failures = Vec::new();
+        for target in (0..markers.len()).filter(|node| Markers(&markers).can_rebuild(*node)) {
+            let (node, started) = (self.nodes[target].id(), self.clock.now());
+            match self.rebuild_node(target, &markers).await {
+                Ok(locks) => {
+                    let took = self.clock.now().saturating_since(started);
+                    self.event(&Event::Rebuilt { node, locks, took });
+                }
+                Err(Stop::NotClaimed) => {}
+                Err(Stop::Failed(fault)) => {
+                    self.event(&Event::RebuildFailed { node, fault: &fault });
+                    failures.push((target, fault));
+                }
+            }
+        }
+        failures
+    }
+
+    /// Returns the number of copied locks.
+    async fn rebuild_node(&self, target: usize, markers: &[Option<Marked>]) -> Result<u64, Stop> {
+        let own = markers[target].as_ref().and_then(Marked::generations).ok_or(Stop::NotClaimed)?;
+        let mut peers = Markers(markers).peers(target).unwrap_or_default();
+        peers.retain(|peer| {
+            let known = markers[*peer].as_ref().and_then(Marked::generations);
+            known.is_some_and(|known| known.highest(own.position) == own.own)
+        });
+        if peers.len() < majority(markers.len()) {
+            return Err(Stop::NotClaimed);
+        }
+        let mut rebuild = Rebuild {
+            maintenance: self,
+            first: markers,
+            target,
+            peers,
+            claim: self.entropy.bits(),
+            renewed_at: self.clock.now(),
+            copied: 0,
+            conflicts: BTreeMap::new(),
+        };
+        rebuild.mark(Change::Claim { generation: own.own, id: rebuild.claim }).await?;
+        let result = rebuild.run().await;
+        if let Err(Stop::Failed(_)) = result {
+            // If this fails, the claim expires.
+            let _ = rebuild.client(target).mark(Change::Abandon { id: rebuild.claim }).await;
+        }
+        result.map(|()| rebuild.copied)
+    }
+}
+
+impl Rebuild<'_> {
+    fn client(&self, node: usize) -> RecoveryClient<'_> {
+        let run_id = self.first[node].as_ref().map(|marked| &marked.run.id);
+        RecoveryClient { timeout: STEP_TIMEOUT, run_id, ..self.maintenance.client(node) }
+    }
+
+    async fn run(&mut self) -> Result<(), Stop> {
+        self.copy_locks().await?;
+        if self.copied > 0 {
+            self.pause(SETTLE_TIME).await?;
+        }
+        self.delete_ended().await?;
+        self.resolve_conflicts().await?;
+        self.finish().await
+    }
+
+    /// Names the node of a fault.
+    fn failed(&self, node: usize) -> impl Fn(Fault) -> Stop + '_ {
+        move |fault| {
+            let (id, detail) = (self.maintenance.nodes[node].id(), &fault.detail);
+            let remedy = match fault.kind {
+                FaultKind::NoPermission => "; a rebuild needs ZSCAN, and the keys of all locks",
+                _ => "",
+            };
+            Stop::Failed(Fault { detail: format!("on {id}: {detail}{remedy}").into(), ..fault })
+        }
+    }
+
+    /// Claims the node or renews the claim, and reports the progress.
+    async fn mark(&mut self, change: Change) -> Result<(), Stop> {
+        self.renewed_at = self.maintenance.clock.now();
+        let marked =
+            self.client(self.target).mark(change).await.map_err(self.failed(self.target))?;
+        let claim = marked.recovery().and_then(|recovery| recovery.claim(marked.time));
+        claim.filter(|claim| claim.id == self.claim).ok_or(Stop::NotClaimed)?;
+        let node = self.maintenance.nodes[self.target].id();
+        self.maintenance.event(&Event::Rebuilding { node, copied: self.copied });
+        Ok(())
+    }
+
+    async fn keep_claim(&mut self) -> Result<(), Stop> {
+        if self.maintenance.clock.now() < self.renewed_at + CLAIM_LIFE / 4 {
+            return Ok(());
+        }
+        self.mark(Change::Progress { id: self.claim, copied: self.copied }).await
+    }
+
+    async fn pause(&mut self, time: Duration) -> Result<(), Stop> {
+        tokio::time::sleep(time).await;
+        self.keep_claim().await
+    }
+
+    /// Reads one witness of each lock, and returns its candidates.
+    async fn witness(&self, names: &Arc<[Resource]>) -> Result<Vec<Vec<Candidate>>, Stop> {
+        let read =
+            async |peer: &usize| self.client(*peer).read(names).await.map_err(self.failed(*peer));
+        let all = try_join_all(self.peers.iter().map(read)).await?;
+        let of_lock = |index: usize| {
+            let witness: Vec<_> = all.iter().map(|locks| locks[index].as_ref()).collect();
+            candidates(&witness, self.maintenance.nodes.len())
+        };
+        Ok((0..names.len()).map(of_lock).collect())
+    }
+
+    async fn store(&self, locks: Vec<(Resource, Option<StoredLock>)>) -> Result<(), Stop> {
+        if locks.is_empty() {
+            return Ok(());
+        }
+        let stored = self.client(self.target).store(self.claim, locks).await;
+        stored.map_err(self.failed(self.target))?.then_some(()).ok_or(Stop::NotClaimed)
+    }
+
+    /// The next held locks of a node. The cursor is `None` after the last ones.
+    async fn page(
+        &mut self,
+        node: usize,
+        cursor: &mut Option<u64>,
+    ) -> Result<Option<Vec<Resource>>, Stop> {
+        let Some(next) = *cursor else { return Ok(None) };
+        self.keep_claim().await?;
+        let (names, next) = self.client(node).scan(next).await.map_err(self.failed(node))?;
+        *cursor = next;
+        Ok(Some(names))
+    }
+
+    /// The first pass: copies each lock that any peer has.
+    async fn copy_locks(&mut self) -> Result<(), Stop> {
+        let (mut done, mut memory) = (HashSet::new(), 0);
+        for peer in self.peers.clone() {
+            let mut cursor = Some(0);
+            while let Some(names) = self.page(peer, &mut cursor).await? {
+                let names: Arc<[_]> =
+                    names.into_iter().filter(|name| !done.contains(name)).collect();
+                if names.is_empty() {
+                    continue;
+                }
+                let mut locks = Vec::new();
+                for (name, owners) in names.iter().zip(self.witness(&names).await?) {
+                    locks.extend(copy(&owners).map(|lock| (name.clone(), Some(lock))));
+                    self.conflicts.remove(name);
+                    if owners.len() > 1 && self.conflicts.len() < MAX_CONFLICTS {
+                        self.conflicts.insert(name.clone(), owners);
+                    }
+                    if memory < NAMES_MEMORY {
+                        memory += name.as_str().len() + NAME_OVERHEAD;
+                        done.insert(name.clone());
+                    }
+                }
+                self.copied += locks.len() as u64;
+                self.store(locks).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The second pass: deletes the locks on the node that the peers don't have any more. Their releases and undos
+    /// may have come before their copies, and old data may have locks, too.
+    async fn delete_ended(&mut self) -> Result<(), Stop> {
+        let mut cursor = Some(0);
+        while let Some(mut names) = self.page(self.target, &mut cursor).await? {
+            names.retain(|name| !self.conflicts.contains_key(name));
+            if names.is_empty() {
+                continue;
+            }
+            let names: Arc<[_]> = names.into();
+            let own =
+                self.client(self.target).read(&names).await.map_err(self.failed(self.target))?;
+            let mut changes = Vec::new();
+            for ((name, own), owners) in names.iter().zip(own).zip(self.witness(&names).await?) {
+                let Some(own) = own.as_ref().map(Candidate::of).filter(|own| !own.is_foreign())
+                else {
+                    continue;
+                };
+                if own.is_placeholder() {
+                    changes.push((name.clone(), copy(&owners)));
+                } else if remaining(&[own], owners).is_empty() {
+                    changes.push((name.clone(), None));
+                }
+            }
+            self.store(changes).await?;
+        }
+        Ok(())
+    }
+
+    /// Replaces placeholders once at most one of their owners is left. A lock is done after a witness that changes
+    /// nothing, since a release does not delete a placeholder.
+    async fn resolve_conflicts(&mut self) -> Result<(), Stop> {
+        for round in 0..CONFLICT_ROUNDS {
+            if self.conflicts.is_empty() {
+                break;
+            }
+            if round > 0 {
+                self.pause(CONFLICT_PAUSE).await?;
+            }
+            let names: Arc<[_]> = self.conflicts.keys().cloned().collect();
+            let mut changes = Vec::new();
+            for (name, owners) in names.iter().zip(self.witness(&names).await?) {
+                let earlier = self.conflicts.remove(name).unwrap_or_default();
+                let owners = remaining(&earlier, owners);
+                let has_changed = owners.len() < earlier.len();
+                if has_changed {
+                    changes.push((name.clone(), copy(&owners)));
+                }
+                if owners.len() > 1 || has_changed && !owners.is_empty() {
+                    self.conflicts.insert(name.clone(), owners);
+                }
+            }
+            self.store(changes).await?;
+        }
+        Ok(())
+    }
+
+    /// Lets the node vote, if the peers have kept their data and their clocks since the first markers.
+    async fn finish(&mut self) -> Result<(), Stop> {
+        // The markers must be read after the tokens, since they bound the tokens that were deleted.
+        let highest = async |peer: &usize| {
+            self.client(*peer).highest_token().await.map_err(self.failed(*peer))
+        };
+        let tokens = try_join_all(self.peers.iter().map(highest)).await?;
+        let used: Vec<_> = self.peers.iter().copied().chain([self.target]).collect();
+        let ids: Vec<_> =
+            used.iter().map(|node| self.maintenance.nodes[*node].id().clone()).collect();
+        let last = self.maintenance.sample(&ids).await;
+        let markers = Markers(&last.markers);
+        let server = |all: &[Option<Marked>], node: usize| {
+            let marked = all[node].as_ref()?;
+            marked.generations().map(|it| (marked.run.id.clone(), it.position, it.own))
+        };
+        let is_same = |node: &usize| server(self.first, *node) == server(&last.markers, *node);
+        let shifts = last.clocks.iter().flatten().filter_map(ClockSample::shift);
+        if !(used.iter().all(is_same)
+            && self.peers.iter().all(|peer| markers.votes(*peer))
+            && !markers.is_outdated(self.target)
+            && Agreement::of_votes(shifts).count == used.len())
+        {
+            let detail = "a node has failed, lost data or changed its clock meanwhile";
+            return Err(Stop::Failed(Fault::unsent(FaultKind::Unexpected, detail)));
+        }
+        let floor = |(peer, token): (&usize, FencingToken)| {
+            let marked = last.markers[*peer].as_ref()?;
+            let stored @ StoredMarker { marker, .. } = marked.stored.as_ref()?;
+            let counted = token.min(stored.highest_token(marked.time));
+            Some(counted.max(marker.floor_base).max(marker.oldest_token()))
+        };
+        let floor_base = self.peers.iter().zip(tokens).filter_map(floor).max().unwrap_or_default();
+        let finish = Change::Finish { id: self.claim, known: markers.known(), floor_base };
+        let marked =
+            self.client(self.target).mark(finish).await.map_err(self.failed(self.target))?;
+        let is_done = marked.marker().is_some_and(|marker| marker.floor_base == floor_base);
+        is_done.then_some(()).ok_or(Stop::NotClaimed)
+    }
+}

@@ -1,0 +1,266 @@
+//! The changes of a marker of either format. Each is a pure function, like those of `command.rs`.
+//!
+//! Invariant: a change that depends on an earlier reading names the generation or the claim that it has seen. So
+//! it has no effect after another loss of data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::stored::{Claim, NO_POSITION, Phase, Recovery, ServerRun, StoredMarker};
+use super::{Cause, DataLoss, MarkerCommand, NotVoting};
+use crate::core::generation::Generations;
+use crate::core::settings::{ClusterSettings, TOKEN_LEAD};
+use crate::core::time::WallTime;
+use crate::core::token::FencingToken;
+
+/// A client must renew its claim within this time. Otherwise another one takes over.
+pub(crate) const CLAIM_LIFE: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// A command that both formats have.
+    Command(MarkerCommand),
+    /// Guards the node, and gives it format 3 if it has lost data.
+    Guard(DataLoss, ClusterSettings),
+    /// Activates a prepared node with format 3.
+    Activate { nonce: String, position: usize, settings: ClusterSettings },
+    /// Brings an active node from format 2 to format 3.
+    Upgrade { position: usize, settings: ClusterSettings },
+    /// Records that the names of all held locks were added during this run of the server.
+    Indexed(ServerRun),
+    /// Treats a replaced server as one that has lost data. `generation` is `None` for format 2.
+    Renew { generation: Option<u64>, settings: ClusterSettings },
+    /// Gives a server that has lost data its new generation.
+    Number { position: usize, generation: u64 },
+    /// Adds the generations and settings that other nodes know.
+    Announce { known: Vec<u64>, settings: ClusterSettings },
+    /// Begins the wait, after the generation was announced on a quorum.
+    Wait { generation: u64, wait: Duration },
+    /// Begins a rebuild, unless another client is at work.
+    Claim { generation: u64, id: u64 },
+    /// Renews a claim.
+    Progress { id: u64, copied: u64 },
+    /// Gives up a claim, so that another client can begin at once.
+    Abandon { id: u64 },
+    /// Ends a rebuild: the node votes.
+    Finish { id: u64, known: Vec<u64>, floor_base: FencingToken },
+    /// Ends the wait without a rebuild.
+    Resume { generation: u64 },
+}
+
+impl Change {
+    pub(crate) const READ: Self = Self::Command(MarkerCommand::Read);
+
+    /// Applies the change to the marker of a server. It is written by `now` at the latest.
+    pub(crate) fn apply(self, stored: &mut Option<StoredMarker>, run: &ServerRun, now: WallTime) {
+        match self {
+            Self::Command(command) => apply_command(command, stored, None, run, now),
+            Self::Guard(loss, settings) => {
+                apply_command(MarkerCommand::Guard(loss), stored, Some(settings), run, now);
+            }
+            Self::Activate { nonce, position, settings } => {
+                let is_prepared = |it: &StoredMarker| it.marker.nonce.is_some();
+                let was_prepared = stored.as_ref().is_some_and(is_prepared);
+                apply_command(MarkerCommand::Activate { nonce }, stored, None, run, now);
+                if let Some(stored) = stored.as_mut().filter(|it| was_prepared && !is_prepared(it))
+                {
+                    stored.recovery = Some(Recovery::new(position, settings, run));
+                }
+            }
+            change => {
+                // A loss of data must be recorded first.
+                let is_current = |stored: &&mut StoredMarker| {
+                    matches!(stored.not_voting(run, now), None | Some(NotVoting::Guarded(_)))
+                };
+                if let Some(stored) = stored.as_mut().filter(is_current) {
+                    change.apply_to_current(stored, run, now);
+                }
+            }
+        }
+    }
+
+    fn apply_to_current(self, stored: &mut StoredMarker, run: &ServerRun, now: WallTime) {
+        let generation = stored.generations().map(|generations| generations.own);
+        let lead = stored.token_lead();
+        let StoredMarker { marker, recovery } = stored;
+        match (self, recovery) {
+            (Self::Upgrade { position, settings }, recovery @ None) => {
+                let recovery = recovery.insert(Recovery::new(position, settings, run));
+                // The time of the change may be later than the node's clock, so a guard must have ended long ago.
+                if std::mem::take(&mut marker.voting_from).plus(CLAIM_LIFE) > now {
+                    recovery.lose(None, run);
+                } else {
+                    recovery.is_indexed = false;
+                }
+            }
+            (Self::Renew { generation: None, settings }, recovery @ None) => {
+                recovery.insert(Recovery::new(NO_POSITION, settings, run)).lose(None, run);
+                marker.voting_from = WallTime::default();
+                marker.floor_base = marker.floor_base.max(token_at(now.plus(TOKEN_LEAD)));
+                marker.cause = marker.cause.or(Some(Cause::Restarted));
+            }
+            (Self::Renew { generation: seen @ Some(_), .. }, Some(recovery))
+                if seen == generation =>
+            {
+                recovery.lose(None, run);
+                marker.floor_base = marker.floor_base.max(token_at(now.plus(lead)));
+                marker.cause = Some(Cause::Restarted);
+            }
+            (Self::Finish { id, known, floor_base }, Some(recovery))
+                if recovery.is_claimed(id, now) =>
+            {
+                recovery.learn(&known);
+                recovery.phase = Phase::VotesFrom { time: now, claim: None };
+                marker.floor_base = floor_base;
+            }
+            (Self::Resume { generation: seen }, Some(recovery)) if Some(seen) == generation => {
+                // Tokens that the node has forgotten may be ahead of the clocks.
+                let soon = now.plus(TOKEN_LEAD);
+                if matches!(recovery.phase, Phase::VotesFrom { time, .. } if time > soon) {
+                    recovery.phase = Phase::VotesFrom { time: soon, claim: None };
+                    marker.floor_base = marker.floor_base.min(token_at(now.plus(lead)));
+                }
+            }
+            (change, Some(recovery)) => recovery.apply(change, run, now),
+            _ => {}
+        }
+    }
+}
+
+impl Recovery {
+    /// The state of a node that has lost nothing.
+    fn new(position: usize, settings: ClusterSettings, run: &ServerRun) -> Self {
+        Self {
+            generations: Arc::new(Generations::first(position, settings.addresses.len())),
+            phase: Phase::VotesFrom { time: WallTime::default(), claim: None },
+            settings,
+            is_indexed: true,
+            promotion: run.promotion.clone(),
+        }
+    }
+
+    /// Records a loss of data.
+    fn lose(&mut self, restarted: Option<WallTime>, run: &ServerRun) {
+        // The wait for an earlier loss may not have begun.
+        let must_announce = matches!(
+            self.phase,
+            Phase::Lost { restarted: None } | Phase::Numbered { restarted: None }
+        );
+        self.phase = Phase::Lost { restarted: restarted.filter(|_| !must_announce) };
+        // After a rebuild or the wait, all locks that matter have their names in the index.
+        self.is_indexed = true;
+        self.promotion.clone_from(&run.promotion);
+    }
+
+    fn learn(&mut self, known: &[u64]) {
+        for (own, other) in Arc::make_mut(&mut self.generations).known.iter_mut().zip(known) {
+            *own = (*own).max(*other);
+        }
+    }
+
+    fn is_claimed(&self, id: u64, now: WallTime) -> bool {
+        self.claim(now).is_some_and(|claim| claim.id == id)
+    }
+
+    /// Applies a change that affects no other part of the marker.
+    fn apply(&mut self, change: Change, run: &ServerRun, now: WallTime) {
+        let (own, until) = (self.generations.own, now.plus(CLAIM_LIFE));
+        match (change, self.phase) {
+            (Change::Indexed(seen), _) if seen == *run => self.is_indexed = true,
+            (Change::Number { position, generation }, Phase::Lost { restarted }) => {
+                let generations = Arc::make_mut(&mut self.generations);
+                if let Some(known) =
+                    generations.known.get_mut(position).filter(|it| **it < generation)
+                {
+                    *known = generation;
+                    (generations.position, generations.own) = (position, generation);
+                    self.phase = Phase::Numbered { restarted };
+                }
+            }
+            (Change::Announce { known, settings }, _) => {
+                self.learn(&known);
+                if settings > self.settings {
+                    self.settings = settings;
+                }
+            }
+            (Change::Wait { generation, wait }, Phase::Numbered { restarted })
+                if generation == own =>
+            {
+                let time = restarted.unwrap_or(now).plus(wait).max(now);
+                self.phase = Phase::VotesFrom { time, claim: None };
+            }
+            (Change::Claim { generation, id }, Phase::VotesFrom { time, claim })
+                if generation == own && now < time && claim.is_none_or(|it| it.until <= now) =>
+            {
+                self.phase = Phase::VotesFrom { time, claim: Some(Claim { id, until, copied: 0 }) };
+            }
+            (Change::Progress { id, copied }, Phase::VotesFrom { time, .. })
+                if self.is_claimed(id, now) =>
+            {
+                self.phase = Phase::VotesFrom { time, claim: Some(Claim { id, until, copied }) };
+            }
+            (Change::Abandon { id }, Phase::VotesFrom { time, .. }) if self.is_claimed(id, now) => {
+                self.phase = Phase::VotesFrom { time, claim: None };
+            }
+            _ => {}
+        }
+    }
+}
+
+fn token_at(time: WallTime) -> FencingToken {
+    FencingToken::new(time.as_micros())
+}
+
+/// Applies a command of format 2. In format 3, a new guard becomes a loss of data. `settings` are for a node that
+/// has no marker of format 3 yet.
+fn apply_command(
+    mut command: MarkerCommand,
+    stored: &mut Option<StoredMarker>,
+    settings: Option<ClusterSettings>,
+    run: &ServerRun,
+    now: WallTime,
+) {
+    let (mut marker, mut recovery) = stored.take().map(|it| (it.marker, it.recovery)).unzip();
+    let mut recovery = recovery.take().flatten();
+    let is_new = marker.as_ref().is_none_or(|marker| marker.nonce.is_some());
+    let settings = recovery.as_ref().map(|it| it.settings.clone()).or(settings.filter(|_| is_new));
+    let Some(settings) = settings else {
+        command.apply(&mut marker, &run.id, now);
+        *stored = marker.map(StoredMarker::from);
+        return;
+    };
+    // The command puts the floor base one maximum lease after the loss. Tokens from before an upgrade may be that
+    // far ahead, but the floor base must be over when the wait is.
+    let mut ended = false;
+    let mut cluster = marker.as_ref().filter(|_| !is_new).map(|marker| marker.cluster.clone());
+    if let MarkerCommand::Guard(loss) = &mut command {
+        cluster = cluster.or_else(|| Some(loss.cluster.clone()));
+        if let (Some(marker), Some(recovery)) = (&mut marker, &recovery)
+            && recovery.is_promoted(run)
+        {
+            marker.run_id.clear();
+            (loss.started, loss.durable) = (None, false);
+        }
+        ended = loss.started.is_some();
+    }
+    let first_lease = cluster.as_ref().map_or(settings.max_lease, |cluster| cluster.max_lease);
+    let horizon = first_lease.min(settings.recovery_wait).max(TOKEN_LEAD);
+    if let MarkerCommand::Guard(loss) = &mut command {
+        loss.cluster.max_lease = horizon;
+    }
+    if let Some(marker) = &mut marker {
+        marker.cluster.max_lease = horizon;
+    }
+    command.apply(&mut marker, &run.id, now);
+    *stored = marker.map(|mut marker| {
+        marker.cluster.max_lease = first_lease;
+        let guard = std::mem::take(&mut marker.voting_from);
+        if guard != WallTime::default() {
+            let restarted = ended && marker.cause == Some(Cause::Restarted);
+            let recovery =
+                recovery.get_or_insert_with(|| Recovery::new(NO_POSITION, settings, run));
+            recovery.lose(restarted.then(|| guard.minus(horizon)), run);
+        }
+        StoredMarker { marker, recovery }
+    });
+}

@@ -1,0 +1,51 @@
+//! The rules of one node for rebuilds: the same as in `scan.lua`, `read.lua` and `store.lua`.
+
+use super::NodeState;
+use crate::core::entry::Entry;
+use crate::core::names::{OwnerId, Resource};
+use crate::core::rebuild::StoredLock;
+use crate::core::time::WallTime;
+use crate::core::token::FencingToken;
+
+impl NodeState {
+    /// The names of all held locks, in their order.
+    pub(crate) fn held_names(&self, now: WallTime) -> Vec<Resource> {
+        let held = self.locks.iter().filter(|(_, lock)| lock.expires > now);
+        let mut names: Vec<_> = held.map(|(name, _)| name.clone()).collect();
+        names.sort_unstable();
+        names
+    }
+
+    pub(crate) fn stored_lock(&self, name: &Resource, now: WallTime) -> Option<StoredLock> {
+        let lock = self.lock(name, now)?;
+        let value = lock.entry.value(&lock.owner).into_bytes();
+        Some(StoredLock { value, lease: lock.expires.saturating_since(now) })
+    }
+
+    /// The highest token or ticket of any lock.
+    pub(crate) fn highest_token(&self) -> FencingToken {
+        self.tokens.highest_of_all().max(self.tickets.highest_of_all())
+    }
+
+    /// Writes or deletes locks, if this claim rebuilds the node. Returns whether it does.
+    pub(crate) fn store(
+        &mut self,
+        claim: u64,
+        locks: &[(Resource, Option<StoredLock>)],
+        now: WallTime,
+    ) -> bool {
+        let present = self.marker.as_ref().and_then(|stored| stored.recovery.as_ref()?.claim(now));
+        if present.is_none_or(|present| present.id != claim) {
+            return false;
+        }
+        for (name, lock) in locks {
+            self.locks.remove(name);
+            if let Some(StoredLock { value, lease }) = lock
+                && let Some((entry, owner)) = std::str::from_utf8(value).ok().and_then(Entry::parse)
+            {
+                self.set(name, entry, &OwnerId::unchecked(owner), now.plus(*lease));
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,167 @@
+//! Decides which value a rebuilt node gets for a lock, from the values on its peers.
+//!
+//! A *witness* is one read of the lock from each peer, after the new generation was announced there. The peers
+//! share a node with every quorum. So a lock that is valid by a vote of the old server is in every witness.
+//!
+//! Invariant: the node keeps each lock that was in all witnesses, for at least the rest of its lease.
+
+use std::time::Duration;
+
+use super::entry::Entry;
+use super::vote::majority;
+
+/// The owner of a placeholder. It is too long for an owner id, so no client can extend or release it.
+pub(crate) const PLACEHOLDER: &str = "everlock placeholder: other nodes had different owners of this lock while \
+    this node was rebuilt, so it is blocked until the longest of their leases ends";
+
+/// The `since` of a placeholder, by which votes show it. No call has this number.
+pub(crate) const PLACEHOLDER_SINCE: u64 = 0;
+
+/// The value of a lock's key on one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct StoredLock {
+    pub(crate) value: Vec<u8>,
+    /// The rest of its lease.
+    pub(crate) lease: Duration,
+}
+
+/// An owner that may hold the lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Candidate {
+    /// The owner id, or the value of another Redlock client.
+    owner: Vec<u8>,
+    /// The earliest `since` and the highest number of its entries; `None` for another Redlock client.
+    numbers: Option<(u64, u64)>,
+    lease: Duration,
+}
+
+impl Candidate {
+    pub(crate) fn of(lock: &StoredLock) -> Self {
+        let entry = std::str::from_utf8(&lock.value).ok().and_then(Entry::parse);
+        Self {
+            owner: entry.map_or(&*lock.value, |(_, owner)| owner.as_bytes()).to_vec(),
+            numbers: entry.map(|(entry, _)| (entry.since(), entry.number())),
+            lease: lock.lease,
+        }
+    }
+
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.owner == PLACEHOLDER.as_bytes()
+    }
+
+    /// Whether another Redlock client wrote the value.
+    pub(crate) const fn is_foreign(&self) -> bool {
+        self.numbers.is_none()
+    }
+
+    fn has_owner_of(&self, other: &Self) -> bool {
+        self.owner == other.owner && self.is_foreign() == other.is_foreign()
+    }
+
+    /// Whether this may be the same acquisition as an earlier candidate. A later attempt of the owner is not.
+    fn continues(&self, earlier: &Self) -> bool {
+        let numbers = self.numbers.zip(earlier.numbers);
+        self.has_owner_of(earlier) && numbers.is_none_or(|((since, _), (_, last))| since <= last)
+    }
+}
+
+/// The owners in a witness that may have had the lock on a quorum of the cluster's `nodes`.
+pub(crate) fn candidates(witness: &[Option<&StoredLock>], nodes: usize) -> Vec<Candidate> {
+    let seen: Vec<_> = witness.iter().flatten().map(|lock| Candidate::of(lock)).collect();
+    // The old server and the peers that were not read may have had any lock.
+    let unread = nodes - witness.len();
+    let mut owners: Vec<Candidate> = Vec::new();
+    for one in &seen {
+        let support = seen.iter().filter(|other| other.has_owner_of(one) || other.is_placeholder());
+        if support.count() + unread < majority(nodes) {
+            continue;
+        }
+        let Some(known) = owners.iter_mut().find(|known| known.has_owner_of(one)) else {
+            owners.push(one.clone());
+            continue;
+        };
+        known.lease = known.lease.max(one.lease);
+        let both = known.numbers.zip(one.numbers);
+        known.numbers = both.map(|(known, one)| (known.0.min(one.0), known.1.max(one.1)));
+    }
+    owners
+}
+
+/// The candidates of a later witness that were in the earlier ones, too.
+pub(crate) fn remaining(earlier: &[Candidate], mut later: Vec<Candidate>) -> Vec<Candidate> {
+    later.retain(|one| earlier.iter().any(|earlier| one.continues(earlier)));
+    later
+}
+
+/// The value for the rebuilt node. A copy is always held, since an undo may still be under way for a call that
+/// has acquired the lock.
+pub(crate) fn copy(candidates: &[Candidate]) -> Option<StoredLock> {
+    let lease = candidates.iter().map(|candidate| candidate.lease).max()?;
+    let (owner, numbers) = match candidates {
+        [one] => (&*one.owner, one.numbers),
+        _ => (PLACEHOLDER.as_bytes(), Some((PLACEHOLDER_SINCE, 0))),
+    };
+    let head = numbers.map(|(since, number)| Entry::Held { number, since }.head());
+    Some(StoredLock { value: [head.unwrap_or_default().as_bytes(), owner].concat(), lease })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::entry::Call;
+    use crate::core::names::MAX_OWNER_BYTES;
+
+    fn lock(entry: Entry, owner: &str, seconds: u64) -> StoredLock {
+        let value = format!("{}{owner}", entry.head()).into_bytes();
+        StoredLock { value, lease: Duration::from_secs(seconds) }
+    }
+
+    fn call(owner: &str, number: u64, seconds: u64) -> StoredLock {
+        lock(Entry::Call(Call::new(number, 1)), owner, seconds)
+    }
+
+    fn held(owner: &str, (since, number): (u64, u64), seconds: u64) -> StoredLock {
+        lock(Entry::Held { number, since }, owner, seconds)
+    }
+
+    fn placeholder(seconds: u64) -> StoredLock {
+        held(PLACEHOLDER, (0, 0), seconds)
+    }
+
+    #[test]
+    fn no_owner_id_can_be_that_of_a_placeholder() {
+        assert!(PLACEHOLDER.len() > MAX_OWNER_BYTES);
+    }
+
+    #[test]
+    fn the_copy_covers_each_owner_that_may_have_had_a_quorum() {
+        let (a, later_a, b) = (call("a", 5, 9), held("a", (5, 8), 3), call("b", 6, 20));
+        let (blocked, foreign) =
+            (placeholder(30), StoredLock { value: b"a".to_vec(), ..b.clone() });
+        let (a, later_a, b, blocked) = (Some(&a), Some(&later_a), Some(&b), Some(&blocked));
+        for (witness, nodes, expected) in [
+            (vec![None, None], 3, None),
+            (vec![a, None], 3, Some(held("a", (5, 5), 9))),
+            (vec![a, later_a], 3, Some(held("a", (5, 8), 9))),
+            (vec![a, b], 3, Some(placeholder(20))),
+            (vec![a, blocked], 3, Some(placeholder(30))),
+            (vec![Some(&foreign), None], 3, Some(foreign.clone())),
+            (vec![Some(&foreign), a], 3, Some(placeholder(20))),
+            (vec![a, None, None], 5, Some(held("a", (5, 5), 9))),
+            (vec![a, None, None, None], 5, None),
+            (vec![a, a, b, None], 5, Some(held("a", (5, 5), 9))),
+            (vec![a, blocked, None, None], 5, Some(held("a", (5, 5), 9))),
+            (vec![blocked, blocked, None, None], 5, Some(placeholder(30))),
+        ] {
+            assert_eq!(copy(&candidates(&witness, nodes)), expected, "{witness:?}");
+        }
+    }
+
+    #[test]
+    fn a_rival_that_tries_again_is_not_in_every_witness() {
+        let witness = |locks: [StoredLock; 2]| candidates(&locks.each_ref().map(Some), 3);
+        let first = witness([call("holder", 5, 9), call("rival", 6, 9)]);
+        let second = witness([held("holder", (5, 8), 9), call("rival", 7, 9)]);
+        assert_eq!(copy(&remaining(&first, second)), Some(held("holder", (5, 8), 9)));
+    }
+}

@@ -1,0 +1,174 @@
+//! The requests of format 3: changes of the marker, and the steps of a rebuild.
+//!
+//! Their content is private, so that the format can change. A node that wraps another one passes them on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Node;
+use crate::clock::Moment;
+use crate::core::marker::MarkerCommand;
+use crate::core::marker::change::Change;
+use crate::core::marker::stored::Marked;
+use crate::core::names::Resource;
+use crate::core::rebuild::StoredLock;
+use crate::core::token::FencingToken;
+use crate::core::vote::{Fault, FaultKind};
+
+/// A request for [`Node::recover`].
+#[derive(Clone, Debug)]
+pub struct RecoveryRequest {
+    pub(super) request: Request,
+    /// The run of the server that it is for, if it must not reach another one.
+    run_id: Option<Arc<str>>,
+}
+
+impl RecoveryRequest {
+    /// The request, unless it is for another server than the one with this run id.
+    pub(super) fn for_server(self, run_id: &str) -> Result<Request, Fault> {
+        if self.run_id.is_some_and(|wanted| *wanted != *run_id) {
+            return Err(Fault::unsent(FaultKind::Disconnected, "another server answers now"));
+        }
+        Ok(self.request)
+    }
+}
+
+/// The reply of [`Node::recover`].
+#[derive(Debug)]
+pub struct RecoveryReply(pub(super) Response);
+
+#[derive(Clone, Debug)]
+pub(super) enum Request {
+    Mark(Change),
+    /// Lists the next held locks. The cursor is zero for the first ones.
+    Scan(u64),
+    /// Adds the next held locks of the whole server to the index, after an upgrade.
+    Index(u64),
+    Read(Arc<[Resource]>),
+    Store {
+        claim: u64,
+        locks: Vec<(Resource, Option<StoredLock>)>,
+    },
+    HighestToken,
+    /// Checks now that the node's address leads to this server.
+    LookUp,
+    /// Records that all other nodes confirmed this server at that time.
+    Confirm(Moment),
+}
+
+#[derive(Debug)]
+pub(super) enum Response {
+    /// The node only knows format 2.
+    Unsupported,
+    Marked(Box<Marked>),
+    /// The next cursor is zero at the end.
+    Page {
+        names: Vec<Resource>,
+        next: u64,
+    },
+    Locks(Vec<Option<StoredLock>>),
+    Token(FencingToken),
+    Done(bool),
+}
+
+/// Sends the requests of format 3 to one node, each with a timeout.
+#[derive(Clone, Copy)]
+pub(crate) struct RecoveryClient<'a> {
+    pub(crate) node: &'a dyn Node,
+    pub(crate) timeout: Duration,
+    /// The run of the server that all requests are for; `None` for any server.
+    pub(crate) run_id: Option<&'a Arc<str>>,
+}
+
+impl RecoveryClient<'_> {
+    async fn within<T>(self, step: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
+        let done = tokio::time::timeout(self.timeout, step).await;
+        done.unwrap_or_else(|_| Err(Fault::maybe_executed(FaultKind::Timeout, "")))
+    }
+
+    async fn send(self, request: Request) -> Result<Response, Fault> {
+        let request = RecoveryRequest { request, run_id: self.run_id.cloned() };
+        Ok(self.within(self.node.recover(request)).await?.0)
+    }
+
+    /// Whether the node can have format 3.
+    pub(crate) async fn is_supported(self) -> Result<bool, Fault> {
+        Ok(!matches!(self.send(Request::Mark(Change::READ)).await?, Response::Unsupported))
+    }
+
+    /// Reads or changes the marker, also of a node that only knows format 2.
+    pub(crate) async fn mark(self, change: Change) -> Result<Marked, Fault> {
+        match (self.send(Request::Mark(change.clone())).await?, change) {
+            (Response::Marked(marked), _) => Ok(*marked),
+            (Response::Unsupported, Change::Command(command)) => self.mark_format_2(command).await,
+            _ => Err(unsupported()),
+        }
+    }
+
+    async fn mark_format_2(self, command: MarkerCommand) -> Result<Marked, Fault> {
+        self.within(self.node.mark(command)).await.map(Marked::from)
+    }
+
+    /// The names of some held locks, and the next cursor unless these are the last.
+    pub(crate) async fn scan(self, cursor: u64) -> Result<(Vec<Resource>, Option<u64>), Fault> {
+        self.page(Request::Scan(cursor)).await
+    }
+
+    /// Adds the names of all held locks to the index. Returns their number.
+    pub(crate) async fn index(self) -> Result<u64, Fault> {
+        let (mut cursor, mut locks) = (Some(0), 0);
+        while let Some(next) = cursor {
+            let (names, next) = self.page(Request::Index(next)).await?;
+            (cursor, locks) = (next, locks + names.len() as u64);
+        }
+        Ok(locks)
+    }
+
+    async fn page(self, request: Request) -> Result<(Vec<Resource>, Option<u64>), Fault> {
+        match self.send(request).await? {
+            Response::Page { names, next } => Ok((names, (next != 0).then_some(next))),
+            _ => Err(unsupported()),
+        }
+    }
+
+    pub(crate) async fn read(
+        self,
+        names: &Arc<[Resource]>,
+    ) -> Result<Vec<Option<StoredLock>>, Fault> {
+        match self.send(Request::Read(Arc::clone(names))).await? {
+            Response::Locks(locks) if locks.len() == names.len() => Ok(locks),
+            _ => Err(unsupported()),
+        }
+    }
+
+    /// Writes or deletes locks. Returns `false` if this claim does not rebuild the node any more.
+    pub(crate) async fn store(
+        self,
+        claim: u64,
+        locks: Vec<(Resource, Option<StoredLock>)>,
+    ) -> Result<bool, Fault> {
+        Ok(matches!(self.send(Request::Store { claim, locks }).await?, Response::Done(true)))
+    }
+
+    pub(crate) async fn highest_token(self) -> Result<FencingToken, Fault> {
+        match self.send(Request::HighestToken).await? {
+            Response::Token(token) => Ok(token),
+            _ => Err(unsupported()),
+        }
+    }
+
+    /// Whether the node's address leads to the server now.
+    pub(crate) async fn look_up(self) -> bool {
+        matches!(self.send(Request::LookUp).await, Ok(Response::Done(true)))
+    }
+
+    /// Records that all other nodes confirmed the server at that time.
+    pub(crate) async fn confirm(self, at: Moment) {
+        // A node that fails here is not confirmed, which is safe.
+        let _ = self.send(Request::Confirm(at)).await;
+    }
+}
+
+fn unsupported() -> Fault {
+    Fault::unsent(FaultKind::Unsuitable, "this implementation of `Node` only knows format 2")
+}

@@ -1,0 +1,129 @@
+//! Checks that a node's address still leads to the server of its connection.
+//!
+//! The address may move to a new server while the old one runs. The new server waits for the discovery time, or is
+//! announced, before it votes.
+//!
+//! Invariant: a command that can grant a lock is sent only within the discovery time after a look-up, or after all
+//! other nodes have confirmed the server's generation.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
+use parking_lot::Mutex;
+
+use super::connector::LookUp;
+use crate::clock::Moment;
+use crate::core::settings::discovery_time;
+use crate::core::vote::{Fault, FaultKind};
+
+/// A look-up that failed is repeated after this time.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// What the node's other users have learnt about its server.
+#[derive(Default)]
+pub(super) struct Hints {
+    /// The run id that all other nodes have confirmed last, and when.
+    pub(super) confirmed: Option<(Arc<str>, Moment)>,
+    /// Whether the address was seen to lead to another server.
+    pub(super) has_moved: bool,
+}
+
+/// The look-ups for one connection.
+pub(super) struct Discovery {
+    look_up: LookUp,
+    hints: Arc<Mutex<Hints>>,
+    run_id: Arc<str>,
+    /// The server counts for this long after a confirmation.
+    pub(super) time: Duration,
+    confirmed_at: Moment,
+    started: Moment,
+    /// Why the last look-up failed.
+    failure: Option<Fault>,
+    pub(super) running: Fuse<BoxFuture<'static, Result<Arc<str>, Fault>>>,
+}
+
+impl Discovery {
+    /// For a connection that was opened at `now`.
+    pub(super) fn new(
+        look_up: LookUp,
+        hints: Arc<Mutex<Hints>>,
+        run_id: Arc<str>,
+        now: Moment,
+    ) -> Self {
+        Self {
+            look_up,
+            hints,
+            run_id,
+            time: discovery_time(Duration::MAX),
+            confirmed_at: now,
+            started: now,
+            failure: None,
+            running: Fuse::terminated(),
+        }
+    }
+
+    fn begin(&mut self, now: Moment) {
+        if self.running.is_terminated() {
+            self.started = now;
+            self.running = self.look_up.run_id().fuse();
+        }
+    }
+
+    /// Begins a look-up if one is due.
+    pub(super) fn tick(&mut self, now: Moment) {
+        let pause = if self.failure.is_some() { RETRY_AFTER } else { self.time * 2 / 3 };
+        if std::mem::take(&mut self.hints.lock().has_moved) || self.started + pause <= now {
+            self.begin(now);
+        }
+    }
+
+    /// Handles the result of a look-up. An error means that the connection must end.
+    pub(super) fn ended(&mut self, run_id: Result<Arc<str>, Fault>) -> Result<(), Fault> {
+        self.failure = run_id.as_ref().err().cloned();
+        match run_id {
+            Ok(run_id) if run_id != self.run_id => {
+                // Clients that connect later would count that server as this node.
+                let why = "its address leads to another server now";
+                return Err(Fault::maybe_executed(FaultKind::Disconnected, why));
+            }
+            Ok(_) => self.confirmed_at = self.confirmed_at.max(self.started),
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    fn is_confirmed(&mut self, now: Moment) -> bool {
+        if now >= self.confirmed_at + self.time
+            && let Some((run_id, at)) = &self.hints.lock().confirmed
+            && *run_id == self.run_id
+        {
+            self.confirmed_at = self.confirmed_at.max(*at);
+        }
+        now < self.confirmed_at + self.time
+    }
+
+    /// Whether commands must wait for a look-up, which begins now. That happens after the process was suspended.
+    pub(super) fn must_wait(&mut self, now: Moment) -> bool {
+        let must_wait = !self.is_confirmed(now) && self.failure.is_none();
+        if must_wait {
+            self.begin(now);
+        }
+        must_wait
+    }
+
+    /// Why the server's votes don't count; `None` if they do.
+    pub(super) fn refusal(&mut self, now: Moment) -> Option<Fault> {
+        let problem = (!self.is_confirmed(now)).then(|| self.warning())?;
+        Some(Fault::unsent(FaultKind::Unreachable, problem.unwrap_or_default()))
+    }
+
+    /// The problem, while look-ups fail.
+    pub(super) fn warning(&self) -> Option<String> {
+        let fault = self.failure.as_ref()?;
+        Some(format!(
+            "new connections fail, so its address may lead to another server: check its name and \
+             password ({fault})"
+        ))
+    }
+}

@@ -1,0 +1,185 @@
+//! Hazard: a node that lost its data votes again without the locks that are held, or does not return for long.
+
+use everlock::cluster::Recovery;
+
+use crate::support::prelude::*;
+
+/// Waits until the server has a marker with a new generation, and all nodes vote.
+async fn rebuilt(server: &RedisServer, client: &Redlock) {
+    let is_marked = async || server.get("everlock~marker").is_some();
+    assert!(eventually(SLOW_STEP, is_marked).await);
+    assert!(all_vote(client, SLOW_STEP).await, "{:?}", client.readiness().await);
+}
+
+/// A lock of a client that has ended, so that only a rebuild can copy it.
+async fn left_behind(cluster: &RedisCluster, name: &str, options: AcquireOptions) -> Grant {
+    let client = client(cluster, MAX_LEASE).await;
+    let grant = client.acquire(name, options).await.unwrap();
+    assert!(client.drained(SETTLED).await);
+    grant
+}
+
+fn empty(cluster: &RedisCluster, node: usize) {
+    cluster.kill(node);
+    cluster.restart(node);
+    assert_eq!(cluster[node].keys(), [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn locks_of_all_kinds_survive_the_loss_of_each_node_in_turn() {
+    let (cluster, client) = real(3).await;
+    let names: Vec<_> = (0..50).map(|number| format!("r{number}")).collect();
+    let ended = crate::support::redis::client(&cluster, MAX_LEASE).await;
+    let grants = join_all(names.iter().map(|name| ended.acquire(&**name, once()))).await;
+    assert!(ended.drained(SETTLED).await);
+    drop(ended);
+    left_behind(&cluster, "permit", once().permits(1)).await;
+    let released = client.acquire("released", once()).await.unwrap();
+    client.release(&released).await.unwrap();
+    for node in 0..3 {
+        empty(&cluster, node);
+        rebuilt(&cluster[node], &client).await;
+    }
+    for grant in grants {
+        let grant = grant.unwrap();
+        assert_eq!(cluster.count(grant.resource().as_str(), grant.owner().as_str()), 3);
+        assert_contended(&client.acquire(grant.resource(), once()).await);
+        client.extend(&grant, MINUTE).await.unwrap();
+    }
+    assert_contended(&client.acquire("permit", once().permits(1)).await);
+    let next = client.acquire("released", once()).await.unwrap();
+    assert!(next.token() > released.token());
+}
+
+#[tokio::test]
+async fn a_lock_on_a_bare_quorum_is_copied_with_the_rest_of_its_lease() {
+    let cluster = RedisCluster::start(5);
+    let grant = left_behind(&cluster, "r", once()).await;
+    for node in [3, 4] {
+        cluster[node].command(&["DEL", "r"]);
+    }
+    cluster.kill(1);
+    empty(&cluster, 0);
+    let overview = operator(cluster.urls()).repair(SLOW_STEP).await.unwrap();
+    assert_eq!(overview.nodes[0].recovery, Recovery::Votes);
+    assert!(matches!(overview.nodes[1].recovery, Recovery::Away(_)) && !overview.is_complete());
+    let (copy, original) = (cluster[0].ttl_ms("r"), cluster[2].ttl_ms("r"));
+    assert!((original..original + 5_000).contains(&copy), "{copy} and {original}");
+    cluster.kill(2);
+    // These three have never had the lock, or have lost it.
+    let rival = builder(&cluster).connect().await.unwrap();
+    assert!(rival.acquire("r", once()).await.is_err() && grant.is_valid());
+}
+
+#[tokio::test]
+async fn tokens_rise_above_one_that_was_ahead_of_the_clocks() {
+    let (cluster, client) = real(3).await;
+    let first = client.acquire("other", once()).await.unwrap().token().as_u64();
+    let ahead = (first + 9_000_000).to_string();
+    cluster[1].command(&["ZADD", "everlock~tokens", &ahead, "r"]);
+    empty(&cluster, 0);
+    rebuilt(&cluster[0], &client).await;
+    cluster.kill(1);
+    let grant = client.acquire("r", once().retries(400).delay(ms(50))).await.unwrap();
+    assert!(grant.token().as_u64() > first + 9_000_000);
+}
+
+#[tokio::test]
+async fn different_owners_on_the_peers_block_the_lock_until_one_is_left() {
+    let cluster = RedisCluster::start(3);
+    for name in ["stays", "ends"] {
+        left_behind(&cluster, name, once()).await;
+    }
+    let rival = "1797546840123456:00c0ffee00c0ffee rival";
+    cluster[2].command(&["SET", "stays", rival, "PX", "100000"]);
+    empty(&cluster, 0);
+    cluster[2].command(&["SET", "ends", rival, "PX", "700"]);
+    assert!(operator(cluster.urls()).repair(SLOW_STEP).await.unwrap().is_complete());
+    assert!(cluster[0].get("stays").unwrap().contains("placeholder"));
+    assert!(cluster[0].ttl_ms("stays") > 70_000, "the longer lease");
+    let owner = |node: usize| cluster[node].get("ends").unwrap()[34..].to_owned();
+    assert_eq!(owner(0), owner(1));
+}
+
+#[tokio::test]
+async fn old_data_does_not_bring_a_released_lock_back() {
+    let (cluster, client) = real(3).await;
+    let grant = client.acquire("r", once()).await.unwrap();
+    held_everywhere(&cluster, &grant).await;
+    cluster[0].command(&["SAVE"]);
+    client.release(&grant).await.unwrap();
+    nothing_left(&cluster).await;
+    drop(client);
+    cluster.kill(0);
+    cluster.restart(0);
+    assert_eq!(locks_on(&cluster[0]), ["r"]);
+    assert!(operator(cluster.urls()).repair(SLOW_STEP).await.unwrap().is_complete());
+    assert_eq!(locks_left(&cluster), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_lock_that_is_older_than_its_token_is_found() {
+    let (cluster, client) = real(3).await;
+    left_behind(&cluster, "r", once()).await;
+    for server in cluster.servers() {
+        server.command(&["ZADD", "everlock~tokens", "5", "r", "5", "released"]);
+    }
+    let is_trimmed = |server: &RedisServer| {
+        server.command(&["ZSCORE", "everlock~tokens", "released"]) == "(nil)"
+    };
+    assert!(eventually(SLOW_STEP, async || cluster.servers().iter().all(is_trimmed)).await);
+    empty(&cluster, 0);
+    rebuilt(&cluster[0], &client).await;
+    assert_eq!(locks_on(&cluster[0]), ["r"]);
+}
+
+#[tokio::test]
+async fn another_client_takes_over_from_one_that_died_halfway() {
+    let cluster = RedisCluster::start(3);
+    left_behind(&cluster, "r", once()).await;
+    empty(&cluster, 0);
+    let first = operator(cluster.urls());
+    let is_copied = eventually(SLOW_STEP, async || cluster[0].get("r").is_some());
+    tokio::select! {
+        biased;
+        is_copied = is_copied => assert!(is_copied),
+        overview = first.repair(SLOW_STEP) => panic!("{overview:?}"),
+    }
+    let second = operator(cluster.urls());
+    let seen = second.overview().await.unwrap().nodes.remove(0).recovery;
+    assert!(matches!(seen, Recovery::Rebuilding { .. } | Recovery::Waiting { .. }), "{seen:?}");
+    assert!(second.repair(SLOW_STEP).await.unwrap().is_complete());
+    assert_eq!(locks_on(&cluster[0]), ["r"]);
+}
+
+#[tokio::test]
+async fn a_user_without_the_permission_learns_why_the_node_waits() {
+    let cluster = RedisCluster::start(3);
+    left_behind(&cluster, "r", once()).await;
+    empty(&cluster, 0);
+    cluster[1].command(&["ACL", "SETUSER", "default", "-zscan"]);
+    let overview = operator(cluster.urls()).repair(SLOW_STEP).await.unwrap();
+    let Recovery::Waiting { reason, votes_in, .. } = &overview.nodes[0].recovery else {
+        panic!("{overview:?}");
+    };
+    assert!(reason.contains("needs ZSCAN") && *votes_in > Some(MINUTE), "{overview:?}");
+}
+
+#[tokio::test]
+async fn a_node_without_enough_peers_is_rebuilt_when_they_return() {
+    let cluster = RedisCluster::start_with(
+        3,
+        |node, server| if node == 2 { server.durable() } else { server },
+    );
+    let client = client(&cluster, MAX_LEASE).await;
+    left_behind(&cluster, "r", once()).await;
+    cluster.kill(2);
+    empty(&cluster, 0);
+    let wait = async || client.acquire("free", once()).await.unwrap_err().report()?.votes_in();
+    assert!(eventually(SLOW_STEP, async || wait().await > Some(MINUTE)).await);
+    let error = client.acquire("free", once()).await.unwrap_err().to_string();
+    assert!(error.contains("vote again in") && error.contains("cluster resume"), "{error}");
+    cluster.restart(2);
+    rebuilt(&cluster[0], &client).await;
+    assert_eq!(locks_on(&cluster[0]), ["r"]);
+}
