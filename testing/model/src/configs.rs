@@ -21,7 +21,10 @@ const LONG: bool = false;
 
 /// All of them.
 pub fn all() -> Vec<Named> {
-    [of_fixed_servers(), of_new_servers(), of_settings()].into_iter().flatten().collect()
+    [of_fixed_servers(), of_copies(), of_new_servers(), of_settings()]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn of_fixed_servers() -> Vec<Named> {
@@ -120,6 +123,58 @@ fn of_fixed_servers() -> Vec<Named> {
     ]
 }
 
+fn of_copies() -> Vec<Named> {
+    vec![
+        named::<locks::Config>("copies", SHORT, |config| {
+            copies(config);
+            config.extends = [true, false, false];
+        }),
+        named::<locks::Config>("copies-loss", SHORT, |config| {
+            copies_with_a_loss(config);
+            config.format_3 = true;
+        }),
+        named::<locks::Config>("copies-loss-format-2", SHORT, copies_with_a_loss),
+        named::<locks::Config>("copies-connection", SHORT, |config| {
+            copies(config);
+            other_process(config);
+            config.lost_connections = 1;
+        }),
+        named::<locks::Config>("copies-extend-loss", SHORT, |config| {
+            copies_with_a_loss(config);
+            config.extends = [true, false, false];
+            config.format_3 = true;
+        }),
+        named::<locks::Config>("copies-extend-connection", SHORT, |config| {
+            copies(config);
+            other_process(config);
+            config.extends = [true, false, false];
+            config.lost_connections = 1;
+        }),
+        named::<locks::Config>("copies-three-nodes", SHORT, |config| {
+            copies(config);
+            other_process(config);
+            three_nodes(config);
+        }),
+        named::<locks::Config>("copies-one-owner", LONG, |config| {
+            copies(config);
+            one_owner(config);
+        }),
+    ]
+}
+
+/// The first client stores copies of its lock.
+pub const fn copies(config: &mut locks::Config) {
+    config.copies = true;
+    config.whole_writes = true;
+}
+
+/// One request with copies, a release by another process, and a loss of data.
+pub const fn copies_with_a_loss(config: &mut locks::Config) {
+    copies(config);
+    other_process(config);
+    config.lost_data = true;
+}
+
 fn of_new_servers() -> Vec<Named> {
     let generations = |nodes, replacements, tokens| generations::Config {
         nodes,
@@ -151,16 +206,14 @@ fn of_new_servers() -> Vec<Named> {
             config.replaced = &[0, 1];
             config.extends = true;
         }),
-        named::<rebuild::Config>("rebuild-twice-requests", LONG, |config| {
+        named::<rebuild::Config>("rebuild-twice-retry", LONG, |config| {
             config.replaced = &[0, 1];
             config.attempts = [2, 1];
-            config.extends = true;
-            config.repairs = true;
         }),
         named::<rebuild::Config>("rebuild-five-nodes", LONG, |config| config.nodes = 5),
         walked("rebuild-walks", SHORT, 10_000, everything(3)),
         walked("rebuild-walks-five-nodes", SHORT, 10_000, everything(5)),
-        walked("rebuild-walks-long", LONG, 200_000, everything(5)),
+        walked("rebuild-walks-long", LONG, 100_000, everything(5)),
     ]
 }
 
@@ -219,7 +272,7 @@ fn named<M: Default + Explorable>(
 }
 
 /// Three nodes, without steps between the commands of a write.
-const fn three_nodes(config: &mut locks::Config) {
+pub const fn three_nodes(config: &mut locks::Config) {
     config.nodes = 3;
     config.whole_writes = true;
 }

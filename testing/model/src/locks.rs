@@ -8,11 +8,13 @@
 //!
 //! **Tokens** are the subject of [`super::tokens`]. Here, any reply to `ZADD` may mean that another
 //! client has proposed a higher token. So each owner has a separate token clock and a separate floor.
+//! It also has a separate release number, since the releases of others could only refuse more repairs.
 //!
 //! **Time.** A lease may end at any moment after the validities that it outlasts. Clients may pause
 //! between any two steps, and read replies late where this makes a difference.
 
 mod client;
+mod copies;
 mod forgetting;
 mod promises;
 mod rules;
@@ -22,7 +24,7 @@ mod state;
 use stateright::{Model, Property};
 
 pub use promises::{NOTHING_LEFT, ONE_HOLDER};
-pub use rules::{Kill, Rules};
+pub use rules::{Kill, Limit, Rules};
 pub use state::{Action, State, When};
 use state::{Answer, Command, Confirmation, Node, Phase};
 
@@ -47,6 +49,13 @@ pub struct Config {
     pub attempts: [u8; CLIENTS],
     /// Which clients extend their lock once.
     pub extends: [bool; CLIENTS],
+    /// Whether the first client stores copies within its validity: after an inspection, and after an
+    /// extension that is not confirmed. It does not notice if another process releases its lock.
+    pub copies: bool,
+    /// Whether the nodes have format 3, in which the floor base refuses no repairs.
+    pub format_3: bool,
+    /// A limit of P4 that counts as a broken promise.
+    pub forbidden: Option<Limit>,
     /// The maximum number of lost connections.
     pub lost_connections: u8,
     /// Whether a node may lose its data, once.
@@ -70,6 +79,9 @@ impl Default for Config {
             owners: [0, 1, 2],
             attempts: [1, 1, 0],
             extends: [false; CLIENTS],
+            copies: false,
+            format_3: false,
+            forbidden: None,
             lost_connections: 0,
             lost_data: false,
             full: false,
@@ -115,7 +127,7 @@ impl Config {
     fn client_actions(&self, state: &State, client: usize, actions: &mut Vec<Action>) {
         let one = &state.clients[client];
         let taken = || state.quorum(|node| node.links[client].answer == Answer::Taken);
-        let is_extended = |node: &Node| node.links[client].confirmation == Confirmation::Extended;
+        let is_extended = |node: &Node| node.links[client].confirmation == Confirmation::Own;
         match one.phase {
             Phase::Idle if self.may_begin(state, client) => {
                 actions.extend([false, true].map(|script| Action::Begin { client, script }));
@@ -133,6 +145,9 @@ impl Config {
         }
         if one.follows_extension() && !one.extended && state.quorum(is_extended) {
             actions.push(Action::Extended { client });
+        }
+        if self.copies && client == 0 {
+            self.copy_actions(state, client, actions);
         }
         if self.may_release(state, client) {
             actions.push(Action::Release { client });
@@ -222,6 +237,9 @@ impl Model for Config {
             Action::TakeBack { node, client } => state.take_back(state.node(node), client),
             Action::Extend { client } => state.extend(self, client),
             Action::Extended { client } => state.extended(client),
+            Action::Inspect { client } => state.inspect(self, client),
+            Action::Copy { client } => state.copy(client),
+            Action::Refill { client } => state.refill(self, client),
             Action::EndValidity { client } => state.clients[client].over += 1,
             Action::Release { client } => state.release(self, client),
             Action::Execute { node, client, when } => {
@@ -238,7 +256,7 @@ impl Model for Config {
                 let node = state.node(node);
                 state.nodes[node].delete();
             }
-            Action::LoseData { node } => state.lose_data(&self.rules, state.node(node)),
+            Action::LoseData { node } => state.lose_data(self, state.node(node)),
             Action::EndGuard { node } => {
                 let node = state.node(node);
                 state.nodes[node].guard = None;

@@ -60,6 +60,8 @@ pub struct Key {
     pub lock: Option<Lock>,
     /// The highest token that was proposed to this node.
     pub floor: Floor,
+    /// The *release number*: the highest number of a release that raised the floor, by any owner.
+    pub released: Floor,
     /// Waiters with FIFO.
     pub queue: Queue,
 }
@@ -125,6 +127,17 @@ pub enum Extended {
         /// Whether another owner has the lock.
         held: bool,
     },
+}
+
+/// The reply to a repair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Repaired {
+    /// The owner has the lock on this node.
+    Stored,
+    /// Another owner has the lock.
+    Other,
+    /// The lock may have been released.
+    Refused,
 }
 
 /// How an extension changes a lease.
@@ -204,14 +217,14 @@ impl Key {
                 }
                 // Another process may extend the lock at the same time, and must not repair it later.
                 if matches!(lock.entry, Entry::Held(_)) {
-                    self.floor.raise_if_greater(up_to);
+                    self.record_release(up_to);
                 }
                 self.lock = None;
                 Released::Deleted
             }
             _ => {
                 // A `SET` that arrives later is not fenced, so its sender undoes it.
-                self.floor.raise_if_greater(up_to);
+                self.record_release(up_to);
                 Released::Nothing
             }
         }
@@ -241,26 +254,35 @@ impl Key {
         }
     }
 
-    /// Takes a lock again that this node lost, after a quorum extended it at this number.
+    /// Stores a copy of the owner's lock, unless the lock may have been released since this number.
     ///
-    /// A release raises the floor, so that a released lock is not taken again. If the node lost its
-    /// floors since, the floor base has the same effect. After the validity, a release raises the floor
-    /// to the number of the grant's last extension.
+    /// `floor_base` stands in for release numbers that the node lost. It is zero in format 3, where a
+    /// rebuilt node must take copies at once.
     pub fn repair(
         &mut self,
         now: Time,
-        marker: &Marker,
+        floor_base: Token,
         owner: usize,
         number: u64,
         lease: Time,
-    ) -> bool {
+    ) -> Repaired {
         self.expire(now);
-        let floor = self.floor.0.max(marker.floor_base);
-        let lost = self.lock.is_none() && floor < number;
-        if lost {
-            self.lock = Some(Lock { entry: Entry::Held(number), owner, expires: now + lease });
+        if self.released.0.max(floor_base) >= number {
+            return Repaired::Refused;
         }
-        lost
+        let expires = now + lease;
+        let lock = self.lock.get_or_insert(Lock { entry: Entry::Held(number), owner, expires });
+        if lock.owner != owner {
+            return Repaired::Other;
+        }
+        lock.entry = Entry::Held(lock.entry.number().max(number));
+        lock.expires = lock.expires.max(expires);
+        Repaired::Stored
+    }
+
+    fn record_release(&mut self, number: u64) {
+        self.floor.raise_if_greater(number);
+        self.released.raise_if_greater(number);
     }
 
     fn expire(&mut self, now: Time) {

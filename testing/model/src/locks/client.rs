@@ -1,6 +1,6 @@
 //! The steps of the clients.
 
-use super::rules::{Kill, Rules};
+use super::rules::{Kill, Limit, Rules};
 use super::server::Reply;
 use super::state::{
     Answer, Command, Confirmation, Heard, Link, Node, Number, Phase, State, Validities, When,
@@ -52,7 +52,8 @@ impl State {
         running
     }
 
-    fn next_number(&mut self, config: &Config, client: usize) -> Number {
+    pub(super) fn next_number(&mut self, config: &Config, client: usize) -> Number {
+        self.note_crossed_release(config, client);
         let clock = &mut self.clocks[config.owners[client]];
         *clock += 1;
         *clock
@@ -133,8 +134,10 @@ impl State {
         for node in &mut self.nodes {
             let link = &mut node.links[client];
             match link.confirmation {
-                Confirmation::Extended => link.counted |= 2,
-                Confirmation::Absent => link.sent.push(Command::Repair(one.extension)),
+                Confirmation::Own => link.counted |= 2,
+                Confirmation::Absent | Confirmation::Other => {
+                    link.sent.push(Command::Repair(one.extension));
+                }
                 Confirmation::None => {}
             }
         }
@@ -218,7 +221,13 @@ impl State {
 
     fn run(&mut self, config: &Config, node: usize, client: usize, command: Command) -> Reply {
         let one = (client, &self.clients[client]);
-        self.nodes[node].run(&config.rules, one, config.owners[client], command)
+        let had = self.nodes[node].lock;
+        let reply = self.nodes[node].run(config, one, command);
+        let had_call = had.is_some_and(|lock| matches!(lock.entry, Entry::Call(_)));
+        if had_call && matches!(reply, Reply::Released(Released::Deleted)) {
+            self.note_missed_release(config, node, Limit::ReleasedCall);
+        }
+        reply
     }
 
     fn read_reply(
@@ -239,13 +248,18 @@ impl State {
                     return;
                 }
                 link.confirmation = match extended {
-                    Extended::For(_) if votes => Confirmation::Extended,
+                    Extended::For(_) if votes => Confirmation::Own,
                     Extended::Nothing { held: false } => Confirmation::Absent,
-                    _ => Confirmation::None,
+                    Extended::Nothing { held: true } => Confirmation::Other,
+                    Extended::For(_) => Confirmation::None,
                 };
-                if one.extended && link.confirmation == Confirmation::Absent {
+                if one.extended && matches!(extended, Extended::Nothing { .. }) {
                     link.sent.push(Command::Repair(one.extension));
                 }
+                return;
+            }
+            Reply::Inspected(shown) => {
+                link.inspection = if votes { shown } else { Confirmation::None };
                 return;
             }
             Reply::Released(Released::Newer(number)) => {
@@ -319,13 +333,17 @@ impl State {
         }
     }
 
-    pub(super) fn lose_data(&mut self, rules: &Rules, node: usize) {
+    pub(super) fn lose_data(&mut self, config: &Config, node: usize) {
+        if config.format_3 && self.nodes[node].released.iter().any(|number| *number > 0) {
+            self.note_missed_release(config, node, Limit::LostReleaseNumber);
+        }
         let running = self.running();
         self.lost_data = true;
         let node = &mut self.nodes[node];
         node.delete();
         node.floors = Default::default();
-        if rules.guard {
+        node.released = Default::default();
+        if config.rules.guard {
             node.guard = Some(running);
             node.floor_bases = self.clocks;
         }

@@ -12,11 +12,15 @@ impl State {
             self.forget_client(config, client);
         }
         for node in &mut self.nodes {
+            if !config.copies && !config.extends.contains(&true) {
+                node.released = Default::default();
+            }
             node.outlasts &= running;
             node.guard = node.guard.map(|guard| guard & running);
             for owner in 0..node.floors.len() {
                 let lowest = lowest_number(config, &self.clients, node, owner);
-                for floor in [&mut node.floors[owner], &mut node.floor_bases[owner]] {
+                let floors = [&mut node.floors, &mut node.floor_bases, &mut node.released];
+                for floor in floors.map(|floors| &mut floors[owner]) {
                     if *floor < lowest {
                         *floor = 0;
                     }
@@ -48,6 +52,9 @@ impl State {
             if !one.follows_extension() {
                 link.confirmation = Confirmation::None;
             }
+            if one.copied || !one.relies() {
+                link.inspection = Confirmation::None;
+            }
             if one.phase != Phase::Holding {
                 link.counted = 0;
             }
@@ -66,7 +73,8 @@ fn lowest_number(config: &Config, clients: &[Client], node: &Node, owner: usize)
     let of_client = |client: usize| {
         let link = &node.links[client];
         let commands = link.lost.iter().flatten().chain(&link.sent);
-        let repairs = Some(clients[client].extension).filter(|number| *number > 0);
+        let repairs = [clients[client].extension, clients[client].copy];
+        let repairs = repairs.into_iter().filter(|number| *number > 0);
         let sent = commands.filter_map(|command| match command {
             Command::Repair(number) => Some(*number),
             command => command.acquires(),

@@ -4,6 +4,7 @@ use stateright::Property;
 
 use super::Config;
 use super::state::{Answer, Command, Link, Node, Phase, State};
+use crate::node::{Entry, Lock};
 
 /// The name of P1 in the output.
 pub const ONE_HOLDER: &str = "P1: no node votes for two holders within their validity";
@@ -31,6 +32,19 @@ pub(super) fn of(config: &Config) -> Vec<Property<Config>> {
         properties.push(Property::sometimes("a node is repaired", |_, state| {
             let repairs = |command: &Command| matches!(command, Command::Repair(_));
             any_link(state, |link| link.sent.iter().any(repairs))
+        }));
+    }
+    if config.copies {
+        properties.push(Property::sometimes("a holder's copy is stored", |_, state: &State| {
+            let holder = &state.clients[0];
+            let is_copy = |lock: Lock| lock.entry == Entry::Held(holder.copy);
+            holder.is_valid() && state.nodes.iter().filter_map(|node| node.lock).any(is_copy)
+        }));
+    }
+    if config.copies && config.extends[0] {
+        properties.push(Property::sometimes("a copy confirms an extension", |_, state: &State| {
+            let holder = &state.clients[0];
+            holder.refilled && any_link(state, |link| link.counted == 2)
         }));
     }
     if config.lost_data {
@@ -75,6 +89,7 @@ fn nothing_is_left(config: &Config, state: &State) -> bool {
             return true;
         };
         let overlapped = state.overlapped && config.of_owner(lock.owner).count() > 1;
-        node.may_stay || overlapped || !config.of_owner(lock.owner).all(is_done)
+        let is_limit = node.may_stay || overlapped || state.crossed_release;
+        is_limit || !config.of_owner(lock.owner).all(is_done)
     })
 }

@@ -43,10 +43,20 @@ rules! {
     release_repeats_end,
     /// A release raises the floor on nodes that don't have the lock.
     release_raises_floor,
-    /// A lock is repaired only on nodes whose floor allows it.
-    repair_checks_floor,
-    /// The floor must be below the extension's number, not equal to it.
-    repair_needs_lower_floor,
+    /// A lock is repaired only on nodes whose release number allows it.
+    repair_checks_release,
+    /// The release number must be below the repair's number, not equal to it.
+    repair_needs_lower_release,
+    /// In format 2, the floor base must be below it, too.
+    repair_checks_floor_base,
+    /// A repair leaves the key of another owner alone.
+    repair_spares_others,
+    /// A repair never shortens the lease of the owner's key.
+    repair_keeps_lease,
+    /// A copy with a new number is sent only if the nodes show that the lock may be on a quorum.
+    copy_needs_evidence,
+    /// The grant's last number is at least that of its last copy.
+    copy_counts_when_sent,
     /// Undos and releases are sent again on a new connection.
     resend,
 }
@@ -60,4 +70,18 @@ pub enum Kill {
     Last,
     /// None: the server forbids `CLIENT KILL`.
     None,
+}
+
+/// The cases in which a copy may stay until its lease ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Limit {
+    /// Another process has begun a release. Then the holder takes a number, while a node still has the key
+    /// or will get it.
+    UnfinishedRelease,
+    /// Another process releases a call entry, which does not raise the release number. Then the copy
+    /// arrives.
+    ReleasedCall,
+    /// A node of format 3 loses the release number with its data. Then a copy arrives that was sent by
+    /// another process than the release, or after it.
+    LostReleaseNumber,
 }

@@ -1,9 +1,10 @@
 //! Executes commands on a node by the rules of [`crate::node`]. Some of them may be switched off.
 
+use super::Config;
 use super::rules::Rules;
-use super::state::{Answer, Client, Command, Node, Number, Phase, validities};
+use super::state::{Answer, Client, Command, Confirmation, Node, Number, validities};
 use crate::node::{
-    Acquired, Call, Entry, Extended, Extension, Floor, Key, Lock, Marker, Released, Time,
+    Acquired, Call, Entry, Extended, Extension, Floor, Key, Lock, Marker, Released, Repaired, Time,
 };
 
 /// The time of the nodes does not change: the end of a lease is a separate step.
@@ -18,6 +19,7 @@ pub(super) enum Reply {
     Acquired(Acquired),
     Votes(bool),
     Extended(Extended),
+    Inspected(Confirmation),
     Released(Released),
     Done,
 }
@@ -42,15 +44,16 @@ const fn call(client: usize, number: Number) -> Call {
 impl Node {
     pub(super) fn run(
         &mut self,
-        rules: &Rules,
+        config: &Config,
         (client, one): (usize, &Client),
-        owner: usize,
         command: Command,
     ) -> Reply {
+        let (rules, owner) = (&config.rules, config.owners[client]);
         let marker = marker(self.floor_bases[owner]);
         let (attempt, extension) = validities(client);
         let before = self.lock;
-        let mut key = Key { lock: before, floor: Floor(self.floors[owner]), ..Key::default() };
+        let (floor, released) = (Floor(self.floors[owner]), Floor(self.released[owner]));
+        let mut key = Key { lock: before, floor, released, ..Key::default() };
         // The validity that the lease outlasts from now on.
         let mut outlasts = 0;
         let mut crossed = false;
@@ -105,20 +108,20 @@ impl Node {
                 rules.change_entry(before, &mut key.lock, number, rules.extension_holds);
                 Reply::Extended(extended)
             }
+            Command::Inspect => Reply::Inspected(match before {
+                Some(lock) if lock.owner == owner => Confirmation::Own,
+                Some(_) => Confirmation::Other,
+                None => Confirmation::Absent,
+            }),
             Command::Repair(number) => {
-                if !rules.repair_needs_lower_floor && key.floor.0 == number {
-                    key.floor.0 -= 1;
+                let floor_base = if config.format_3 { 0 } else { marker.floor_base };
+                if rules.repair(&mut key, floor_base, owner, number) == Repaired::Stored {
+                    let replaced = before.is_some_and(|lock| lock.owner != owner);
+                    if replaced || !rules.repair_keeps_lease {
+                        self.outlasts = 0;
+                    }
+                    crossed = self.missed_release;
                 }
-                let repaired = if rules.repair_checks_floor {
-                    key.repair(NOW, &marker, owner, number, LEASE)
-                } else {
-                    key.set_if_absent(NOW, call(client, number), owner, LEASE)
-                };
-                if repaired && one.extension == number {
-                    outlasts = extension;
-                }
-                // Another process released the lock here before the extension arrived.
-                crossed = repaired && one.phase == Phase::Released;
                 Reply::Done
             }
             Command::Kill(connections) => {
@@ -137,6 +140,7 @@ impl Node {
         self.may_stay |= crossed;
         self.lock = key.lock;
         self.floors[owner] = key.floor.0;
+        self.released[owner] = key.released.0;
         reply
     }
 
@@ -163,6 +167,21 @@ impl Rules {
             key.lock = before;
         }
         released
+    }
+
+    fn repair(&self, key: &mut Key, floor_base: Number, owner: usize, number: Number) -> Repaired {
+        let released = key.released;
+        let is_equal = released.0 == number;
+        if !self.repair_checks_release || is_equal && !self.repair_needs_lower_release {
+            key.released = Floor(0);
+        }
+        if !self.repair_spares_others {
+            key.lock.take_if(|lock| lock.owner != owner);
+        }
+        let floor_base = if self.repair_checks_floor_base { floor_base } else { 0 };
+        let repaired = key.repair(NOW, floor_base, owner, number, LEASE);
+        key.released = released;
+        repaired
     }
 
     /// Changes the entry if a rule about retries is off. Returns whether another attempt of the same

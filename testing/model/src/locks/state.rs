@@ -25,7 +25,9 @@ pub(super) enum Command {
     Release(Number),
     /// Extends the owner's lock.
     Extend(Number),
-    /// Takes the lock again on a node that lost it, after an extension.
+    /// Reads the lock's owner.
+    Inspect,
+    /// Stores a copy of the owner's lock.
     Repair(Number),
     /// `CLIENT KILL ID` for these lost connections, a bit each.
     Kill(u8),
@@ -77,14 +79,16 @@ pub(super) enum Answer {
     Unwanted,
 }
 
-/// The reply of a node to an extension.
+/// The reply of a node to an extension or an inspection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Confirmation {
     /// No reply that counts.
     #[default]
     None,
-    /// The lease is extended.
-    Extended,
+    /// The owner has the lock.
+    Own,
+    /// Another owner has the lock.
+    Other,
     /// The node does not have the lock.
     Absent,
 }
@@ -101,6 +105,7 @@ pub(super) struct Link {
     pub(super) heard: Heard,
     pub(super) answer: Answer,
     pub(super) confirmation: Confirmation,
+    pub(super) inspection: Confirmation,
     /// Whether the node counts for the client: for its attempt (1), for its extension (2).
     pub(super) counted: u8,
 }
@@ -127,6 +132,10 @@ pub(super) struct Node {
     pub(super) floors: [Number; CLIENTS],
     /// The floor base for each owner, by the owner's token clock.
     pub(super) floor_bases: [Number; CLIENTS],
+    /// The release number for each owner.
+    pub(super) released: [Number; CLIENTS],
+    /// Whether the release number lacks a release, in a case that is a known limit.
+    pub(super) missed_release: bool,
     /// The validities that the lock's lease outlasts.
     pub(super) outlasts: Validities,
     /// Set after the node lost its data: the validities that must end before it votes again.
@@ -162,6 +171,7 @@ pub(super) enum Phase {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[allow(clippy::struct_excessive_bools, reason = "the steps are independent of each other")]
 pub(super) struct Client {
     pub(super) phase: Phase,
     /// The number of attempts so far.
@@ -172,6 +182,12 @@ pub(super) struct Client {
     pub(super) extension: Number,
     /// Whether a quorum confirmed the extension.
     pub(super) extended: bool,
+    /// Whether it has repeated the extension.
+    pub(super) refilled: bool,
+    /// The number of its inspection and the copies that follow it, or zero.
+    pub(super) copy: Number,
+    /// Whether it has sent these copies.
+    pub(super) copied: bool,
     /// How many of its validities have ended: first the attempt's, then the extension's.
     pub(super) over: u8,
     /// Whether a caller waits for the result of a release.
@@ -193,11 +209,10 @@ impl Client {
 
     /// The last number under which the client took or extended its lock.
     pub(super) fn last_number(&self, rules: &Rules) -> Number {
-        if self.extended || rules.extension_counts_when_sent {
-            self.call.max(self.extension)
-        } else {
-            self.call
-        }
+        let extension = self.extended || rules.extension_counts_when_sent;
+        let copy = self.copied && rules.copy_counts_when_sent;
+        let numbers = [(self.extension, extension), (self.copy, copy)];
+        numbers.iter().filter(|(_, counts)| *counts).fold(self.call, |last, one| last.max(one.0))
     }
 
     /// Whether the client still holds the lock after its validity.
@@ -223,6 +238,8 @@ pub struct State {
     /// Whether two requests of one owner overlapped: one began while another was in progress, held the
     /// lock, or had commands that a node had not executed.
     pub(super) overlapped: bool,
+    /// Whether [`super::Limit::UnfinishedRelease`] applies.
+    pub(super) crossed_release: bool,
 }
 
 /// The circumstances in which a node executes a command.
@@ -252,6 +269,12 @@ pub enum Action {
     Extend { client: usize },
     /// A quorum confirmed the extension.
     Extended { client: usize },
+    /// A holder takes a new number, and asks all nodes for the lock's owner.
+    Inspect { client: usize },
+    /// A holder sends copies with that number to the nodes that have not confirmed its lock.
+    Copy { client: usize },
+    /// A holder sends copies after an extension that is not confirmed, and repeats the extension.
+    Refill { client: usize },
     /// A client's validity ends.
     EndValidity { client: usize },
     /// A client releases its owner's lock, which another process may have acquired.

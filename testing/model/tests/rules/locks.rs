@@ -133,7 +133,7 @@ fn a_release_after_the_validity_misses_an_unconfirmed_extension() {
 #[test]
 fn a_repair_restores_a_lock_released_after_the_validity() {
     breaks(NOTHING_LEFT, |config| {
-        config.rules.repair_needs_lower_floor = false;
+        config.rules.repair_needs_lower_release = false;
         config.attempts = [1, 0, 0];
         config.extends = [true, false, false];
     });
@@ -193,7 +193,7 @@ fn a_lock_whose_reply_was_lost_stays_after_its_release() {
 fn a_repair_restores_a_released_lock() {
     breaks(NOTHING_LEFT, |config| {
         other_process(config);
-        config.rules.repair_checks_floor = false;
+        config.rules.repair_checks_release = false;
         config.extends = [true, false, false];
     });
 }

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic when something is missing")]
 
+mod copies;
 mod generations;
 mod locks;
 mod node;

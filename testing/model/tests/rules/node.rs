@@ -13,7 +13,8 @@ use everlock::protocol::{
 };
 use everlock::{FencingToken, OwnerId, Resource, Vote};
 use everlock_model::node::{
-    Acquired, Call, Extended, Extension, HEADROOM, Key, Marker, Released, TICKET_LIFE, Time,
+    Acquired, Call, Extended, Extension, HEADROOM, Key, Marker, Released, Repaired, TICKET_LIFE,
+    Time,
 };
 use everlock_testkit::Dice;
 
@@ -84,6 +85,7 @@ impl Both {
         }
         let oldest = self.marker.oldest_token();
         self.key.floor.trim(oldest);
+        self.key.released.trim(oldest);
         self.key.queue.floor.trim(oldest);
         self.key.queue.expire(self.now);
     }
@@ -190,10 +192,10 @@ impl Both {
             }
             6 => {
                 let (number, lease) = (terms.call.number, terms.lease);
-                if self.key.repair(now, &marker, owner, number, lease) {
-                    Vote::Granted
-                } else {
-                    Vote::Absent
+                match self.key.repair(now, marker.floor_base, owner, number, lease) {
+                    Repaired::Stored => Vote::Granted,
+                    Repaired::Other => Vote::Exists,
+                    Repaired::Refused => Vote::Absent,
                 }
             }
             7 => match self.key.release(now, owner, terms.call.number) {
@@ -304,7 +306,7 @@ fn the_library_replies_like_the_model() {
         }
     }
     // Each kind of command had each of its possible replies.
-    assert_eq!(seen.len(), 37, "{seen:#?}");
+    assert_eq!(seen.len(), 38, "{seen:#?}");
 }
 
 #[test]
