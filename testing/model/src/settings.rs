@@ -23,6 +23,8 @@ rules! {
     first_phase,
     /// The second phase begins only after another read has shown the first one on all nodes.
     read_again,
+    /// That read checks the command's nonce, since another command may have chosen the same version.
+    check_nonce,
     /// A node takes only settings of a higher version.
     versions_rise,
     /// A lowered wait stays in force for the length of the old one.
@@ -57,6 +59,8 @@ impl Default for Config {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Settings {
     version: u8,
+    /// The command that stored them.
+    nonce: usize,
     max_lease: u8,
     wait: u8,
     /// How long an earlier, longer wait stays in force.
@@ -96,9 +100,9 @@ struct Change {
     done: u8,
 }
 
+/// A lock with a long lease. Every wait outlasts a short one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Lock {
-    lease: u8,
     validity: u8,
     /// The nodes that have granted it, a bit each.
     votes: u8,
@@ -143,7 +147,7 @@ pub enum Action {
     /// A `cluster set` completes its current phase on a node.
     Change { change: usize, node: usize },
     /// A client begins an attempt.
-    Acquire { lease: u8 },
+    Acquire,
     /// A node grants the lock.
     Grant { node: usize },
     /// A node returns to its first settings, without the lock.
@@ -158,31 +162,36 @@ pub enum Action {
 
 impl Config {
     const fn first_settings(&self) -> Settings {
-        Settings { version: 0, max_lease: self.first, wait: self.first, old_wait: 0 }
+        Settings { version: 0, nonce: 0, max_lease: self.first, wait: self.first, old_wait: 0 }
     }
 
     /// `None` if the node refuses.
     fn change(&self, state: &mut State, change: usize, node: usize) -> Option<()> {
         let (one, length) = (&mut state.changes[change], self.changes[change]);
         let settings = state.nodes[node].settings.as_mut()?;
-        let Settings { version, max_lease, wait, mut old_wait } = *settings;
+        let Settings { version, nonce, max_lease, wait, mut old_wait } = *settings;
         if length < wait && one.phase == Phase::Second && self.rules.old_wait_stays {
             old_wait = old_wait.max(wait);
         }
         *settings = match one.phase {
             Phase::First => Settings {
                 version: one.version,
+                nonce: change,
                 max_lease: max_lease.min(length),
                 wait: wait.max(length),
                 old_wait,
             },
             Phase::Read => *settings,
-            Phase::Second => {
-                Settings { version: one.version + 1, max_lease: length, wait: length, old_wait }
-            }
+            Phase::Second => Settings {
+                version: one.version + 1,
+                nonce: change,
+                max_lease: length,
+                wait: length,
+                old_wait,
+            },
         };
         let agrees = match one.phase {
-            Phase::Read => version == one.version,
+            Phase::Read => version == one.version && (nonce == change || !self.rules.check_nonce),
             _ => version < settings.version || !self.rules.versions_rise,
         };
         one.done |= 1 << node;
@@ -197,7 +206,7 @@ impl Config {
     fn grant(&self, state: &mut State, node: usize) -> Option<()> {
         let (lock, settings) = (state.lock.as_mut()?, state.nodes[node].voting_settings()?);
         lock.votes |= 1 << node;
-        (lock.lease <= settings.max_lease || !self.rules.lease_within_maximum).then_some(())
+        (LONG <= settings.max_lease || !self.rules.lease_within_maximum).then_some(())
     }
 }
 
@@ -216,12 +225,15 @@ impl Model for Config {
             actions.push(Action::BeginChange);
         }
         if state.lock.is_none() {
-            actions.extend([SHORT, LONG].map(|lease| Action::Acquire { lease }));
+            actions.push(Action::Acquire);
         }
         let all_have_settings = state.nodes.iter().all(|node| node.settings.is_some());
         for (node, one) in state.nodes.iter().enumerate() {
             for (change, begun) in state.changes.iter().enumerate() {
-                if begun.done & 1 << node == 0 {
+                // The nodes are alike, so one order is enough for the very first phase.
+                let is_ordered = change == 0 && begun.phase == Phase::First;
+                let is_next = !is_ordered || begun.done + 1 == 1 << node;
+                if is_next && begun.done & 1 << node == 0 {
                     actions.push(Action::Change { change, node });
                 }
             }
@@ -250,8 +262,8 @@ impl Model for Config {
                 state.changes.push(Change { version, phase, done: 0 });
             }
             Action::Change { change, node } => self.change(&mut state, change, node)?,
-            Action::Acquire { lease } => {
-                state.lock = Some(Lock { lease, validity: lease, votes: 0, forgotten: 0 });
+            Action::Acquire => {
+                state.lock = Some(Lock { validity: LONG, votes: 0, forgotten: 0 });
             }
             Action::Grant { node } => self.grant(&mut state, node)?,
             Action::LoseData { node } => {
@@ -285,7 +297,7 @@ impl Model for Config {
                 (0..NODES).all(|node| forgotten & 1 << node == 0 || waits(node))
             }),
             Property::sometimes("a node waits for a long lease", |_, state: &State| {
-                state.held().is_some_and(|lock| lock.lease == LONG && lock.forgotten != 0)
+                state.held().is_some_and(|lock| lock.forgotten != 0)
                     && state.nodes.iter().any(|node| node.guard == LONG)
             }),
             Property::sometimes("the last change takes effect", |config: &Self, state: &State| {

@@ -37,7 +37,7 @@ fn a_late_change_overwrites_a_newer_one() {
     assert_eq!(config.next_state(&follow(&config, &steps), late), None);
 
     config.rules.versions_rise = false;
-    steps.extend([late, Action::Change { change: 0, node: 1 }, Action::Acquire { lease: LONG }]);
+    steps.extend([late, Action::Change { change: 0, node: 1 }, Action::Acquire]);
     steps.extend([Action::Grant { node: 0 }, Action::Grant { node: 1 }]);
     steps.extend([Action::LoseData { node: 0 }, Action::ReadSettings { node: 0, peer: 2 }]);
     steps.extend([Action::Guard { node: 0 }, Action::Tick]);
@@ -65,4 +65,22 @@ fn a_node_waits_by_its_old_settings() {
 #[test]
 fn a_late_write_gives_a_node_an_old_wait() {
     breaks(|config| config.rules.read_after_loss = false);
+}
+
+/// A search would need too many states.
+#[test]
+fn another_change_with_the_same_version_hides_a_forgotten_phase() {
+    let change = |change, node| Action::Change { change, node };
+    let mut steps = vec![Action::BeginChange, Action::BeginChange, change(0, 0), change(0, 1)];
+    steps.extend([Action::LoseData { node: 1 }, Action::ReadSettings { node: 1, peer: 2 }]);
+    steps.extend([Action::Guard { node: 1 }, Action::Tick, change(1, 1), change(0, 2)]);
+    let mut config = Config { changes: &[LONG, SHORT], ..Config::default() };
+    assert_eq!(config.next_state(&follow(&config, &steps), change(0, 1)), None);
+
+    config.rules.check_nonce = false;
+    steps.extend([change(0, 1), change(0, 0), change(0, 2), change(0, 0), change(0, 2)]);
+    steps.extend([Action::Acquire, Action::Grant { node: 0 }, Action::Grant { node: 2 }]);
+    steps.extend([Action::LoseData { node: 0 }, Action::ReadSettings { node: 0, peer: 1 }]);
+    steps.extend([Action::Guard { node: 0 }, Action::Tick]);
+    assert!(!(config.property(ONE_HOLDER).condition)(&config, &follow(&config, &steps)));
 }
