@@ -1,38 +1,39 @@
-//! The admin listener: health, metrics, settings and the console. It changes nothing.
+//! The admin listener: health, metrics, settings and the console. It changes nothing, unless
+//! `--allow-force-release` is set.
 //!
 //! Invariant: it never delays the API, and responds while the API is overloaded or draining. It has its
 //! own thread, runtime and limit on connections.
-//!
-//! With a token, every request except health checks and files must contain it. Without a token, the
-//! listener is on loopback or in a trusted network. Pages of other sites in the operator's browser could
-//! then send requests to it, under a host name that resolves to this address (DNS rebinding). So on
-//! loopback the host must be `localhost` or an IP address.
 
+mod access;
 mod advice;
+mod events;
+mod force_release;
+mod inspect;
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::Full;
+use http_body_util::{Either, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::http::uri::Authority;
-use hyper::{HeaderMap, Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use serde_json::json;
-use subtle::ConstantTimeEq as _;
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use self::access::Access;
+use self::events::{Events, Stream};
+use self::inspect::{Inspection, Subject};
 use crate::app::App;
+use crate::body;
 use crate::config::{Settings, ShownSetting};
 use crate::connections::{ConnectionPermit, Service};
 use crate::handlers::health;
 use crate::metrics;
 use crate::middleware::catch_panics;
-use crate::middleware::headers::{self, bearer};
+use crate::middleware::headers;
 use crate::problem::{Answer, Code, Handled, Problem};
 use crate::server::Server;
 
@@ -46,6 +47,7 @@ const UPKEEP: Duration = Duration::from_secs(5);
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
+const EVENTS: &str = "text/event-stream";
 const SVG: &str = "image/svg+xml";
 /// The content type of Prometheus' text format.
 const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -65,8 +67,9 @@ const HEADERS: [(HeaderName, &str); 4] = [
 /// The state that all requests to the admin listener share.
 pub struct AdminState {
     app: Arc<App>,
-    listen: SocketAddr,
-    token: Option<String>,
+    access: Access,
+    allow_force_release: bool,
+    events: Arc<Events>,
     settings: Vec<ShownSetting>,
     drift_factor: f64,
 }
@@ -76,23 +79,35 @@ impl AdminState {
     pub fn new(app: &Arc<App>, settings: &Settings) -> Option<Self> {
         Some(Self {
             app: Arc::clone(app),
-            listen: settings.admin_listen?,
-            token: settings.admin_token.clone(),
+            access: Access { listen: settings.admin_listen?, token: settings.admin_token.clone() },
+            allow_force_release: settings.allow_force_release,
+            events: Events::new(app, settings.allow_force_release),
             settings: settings.shown.clone(),
             drift_factor: settings.client.drift_factor,
         })
     }
 
-    async fn respond(&self, parts: &Parts, permit: &ConnectionPermit) -> Handled {
-        self.check_host(&parts.headers)?;
+    /// If the response is a stream of events, its body is put into `stream`.
+    async fn respond(
+        &self,
+        parts: &Parts,
+        body: &mut Incoming,
+        permit: &ConnectionPermit,
+        stream: &mut Option<Stream>,
+    ) -> Handled {
+        self.access.check_host(&parts.headers)?;
         let path = parts.uri.path();
         let is_health = matches!(path, "/healthz" | "/readyz");
         if !is_health && !permit.is_within_limit() {
             let message = "too many connections to the admin listener are open";
             return Err(Problem::new(Code::TooManyRequests, message));
         }
-        let token = self.check_token(&parts.headers);
+        let token = self.access.check_token(&parts.headers);
         let is_operator = token.is_ok();
+        if matches!(path, "/console/inspect" | "/console/force-release") {
+            token?;
+            return self.lock_request(parts, body).await;
+        }
         // The files of the console contain no data.
         if !is_health && path != "/" && !path.starts_with("/console/") {
             token?;
@@ -122,52 +137,51 @@ impl AdminState {
             "/insights" => {
                 Answer::json(StatusCode::OK, &advice::response(&app.insights, self.drift_factor))
             }
+            "/events" => file(EVENTS, ""),
             _ => return Err(Problem::no_such_path()),
         };
         if ![Method::GET, Method::HEAD].contains(&parts.method) {
             return Err(Problem::method_not_allowed(path, "GET, HEAD"));
         }
+        if path == "/events" && parts.method == Method::GET {
+            *stream = Some(self.events.stream()?);
+        }
         Ok(answer)
     }
 
-    fn check_token(&self, headers: &HeaderMap) -> Result<(), Problem> {
-        let Some(token) = &self.token else {
-            return Ok(());
-        };
-        let given = bearer(headers).unwrap_or_default();
-        if bool::from(given.as_bytes().ct_eq(token.as_bytes())) {
-            return Ok(());
+    /// Inspects a lock, or releases it by force.
+    async fn lock_request(&self, parts: &Parts, body: &mut Incoming) -> Handled {
+        let (app, path) = (&self.app, parts.uri.path());
+        if parts.method != Method::POST {
+            return Err(Problem::method_not_allowed(path, "POST"));
         }
-        let message = "the admin token is needed: Authorization: Bearer <token>";
-        Err(Problem::new(Code::Unauthenticated, message))
-    }
-
-    fn check_host(&self, headers: &HeaderMap) -> Result<(), Problem> {
-        let mut hosts = headers.get_all(header::HOST).iter();
-        let (host, more) = (hosts.next(), hosts.next());
-        let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
-        if more.is_some() {
-            return Err(Problem::invalid("a request has one Host header"));
+        self.access.check_same_origin(&parts.headers)?;
+        if path == "/console/inspect" {
+            let subject: Subject = body::json(&parts.headers, body, &app.limits).await?;
+            let inspection = Inspection::of(app, &subject.check(app)?.1).await?;
+            return Ok(Answer::json(StatusCode::OK, &inspection.response()));
         }
-        let local = self.listen.ip().to_canonical().is_loopback();
-        if self.token.is_some() || !local || is_local_or_address(host) {
-            return Ok(());
+        if !self.allow_force_release {
+            let message = "this proxy does not release locks by force: see --allow-force-release";
+            return Err(Problem::new(Code::Forbidden, message));
         }
-        let message = "without a token the admin listener answers for localhost and addresses only";
-        Err(Problem::invalid(message))
+        force_release::release(app, body::json(&parts.headers, body, &app.limits).await?).await
     }
 }
 
 impl Service for AdminState {
+    type Body = Either<Full<Bytes>, Stream>;
+
     async fn serve(
         &self,
         request: Request<Incoming>,
         _tls: bool,
         permit: &ConnectionPermit,
-    ) -> Response<Full<Bytes>> {
-        let (parts, _) = request.into_parts();
+    ) -> Response<Self::Body> {
+        let (parts, mut body) = request.into_parts();
         let id = headers::request_id(&parts.headers);
-        let responding = self.respond(&parts, permit);
+        let mut stream = None;
+        let responding = self.respond(&parts, &mut body, permit, &mut stream);
         let answer = catch_panics(&id, responding).await;
         let answer = answer.unwrap_or_else(|problem| problem.answer(None));
         let mut response = answer.into_response();
@@ -178,7 +192,7 @@ impl Service for AdminState {
         }
         let status = response.status().as_u16();
         tracing::debug!(path = parts.uri.path(), status, "admin request");
-        response
+        response.map(|whole| stream.map_or(Either::Left(whole), Either::Right))
     }
 }
 
@@ -231,37 +245,4 @@ async fn listen(listener: TcpListener, state: Arc<AdminState>, stop: Cancellatio
         () = stop.cancelled() => {}
     }
     server.close(STOP_TIMEOUT).await;
-}
-
-/// Whether the host of a request is an address, `localhost` or empty.
-fn is_local_or_address(host: &str) -> bool {
-    let Ok(authority) = host.parse::<Authority>() else {
-        return host.is_empty();
-    };
-    let name = authority.host().trim_matches(['[', ']']);
-    name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn host_names_of_other_sites_are_recognised() {
-        for ours in
-            ["", "localhost", "LocalHost:9090", "127.0.0.1:1", "10.0.0.1", "[::1]:9", "[::1]"]
-        {
-            assert!(is_local_or_address(ours), "{ours}");
-        }
-        for other in [
-            "evil.example",
-            "evil.example:9090",
-            "localhost.evil.example",
-            "127.0.0.1.evil.example:1",
-            "[evil]",
-            "127.0.0.1:80:x",
-        ] {
-            assert!(!is_local_or_address(other), "{other}");
-        }
-    }
 }

@@ -25,7 +25,7 @@ use crate::problem::Problem;
 pub(crate) const MAX_KEY_BYTES: usize = 512;
 
 /// Returns an error if a string is empty or has more than `most` bytes.
-fn check_length(field: &str, text: &str, most: usize) -> Result<(), Problem> {
+pub(crate) fn check_length(field: &str, text: &str, most: usize) -> Result<(), Problem> {
     if (1..=most).contains(&text.len()) {
         return Ok(());
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::clock::Moment;
+use everlock::observer::{Event, Observer, Trace};
 use everlock::protocol::MAX_MAX_LEASE;
 use everlock::{ConfigError, Readiness, Redlock, Resource};
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
@@ -163,6 +164,23 @@ pub(crate) fn resource(prefix: &str, identity: &Identity, key: &str) -> Resource
         .expect("prefix, identity and key are bounded, and the prefix has no '~'")
 }
 
+/// Passes the events of the library on to telemetry and insights.
+struct Observers {
+    events: Events,
+    insights: Arc<Insights>,
+}
+
+impl Observer for Observers {
+    fn event(&self, event: &Event<'_>) {
+        self.events.event(event);
+        self.insights.node_event(event);
+    }
+
+    fn follow(&self) -> Option<Arc<dyn Trace>> {
+        self.events.follow()
+    }
+}
+
 /// Connects to the nodes, and passes their events to `recorders`. Nodes that don't respond cause no error. A
 /// cluster that was never initialised does.
 pub async fn connect(settings: &Settings, recorders: &Recorders) -> Result<Redlock, ConfigError> {
@@ -171,7 +189,10 @@ pub async fn connect(settings: &Settings, recorders: &Recorders) -> Result<Redlo
         .nodes
         .builder()
         .global_prefix("")
-        .observer(Arc::new(Events::new(recorders.metrics.locks())))
+        .observer(Arc::new(Observers {
+            events: Events::new(recorders.metrics.locks()),
+            insights: Arc::clone(&recorders.insights),
+        }))
         .node_timeout(settings.client.node_timeout)
         .drift_factor(settings.client.drift_factor);
     if let Some(max_lease) = settings.limits.max_lease {

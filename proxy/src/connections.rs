@@ -5,10 +5,10 @@
 //! closes.
 
 use std::collections::VecDeque;
+use std::error::Error;
 use std::sync::{Arc, OnceLock, Weak};
 
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
+use hyper::body::{Body, Bytes, Incoming};
 use hyper::{Request, Response};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -20,6 +20,9 @@ pub(crate) const MAX_EXTRA: usize = 32;
 
 /// Responds to the requests of a listener.
 pub(crate) trait Service: Send + Sync + 'static {
+    /// The body of a response.
+    type Body: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static;
+
     /// `permit` is that of the connection. If the future is dropped, the client has disconnected. Then the
     /// request is cancelled, and a lock that it acquired is released.
     fn serve(
@@ -27,7 +30,7 @@ pub(crate) trait Service: Send + Sync + 'static {
         request: Request<Incoming>,
         tls: bool,
         permit: &ConnectionPermit,
-    ) -> impl Future<Output = Response<Full<Bytes>>> + Send;
+    ) -> impl Future<Output = Response<Self::Body>> + Send;
 }
 
 /// Counts a listener's connections.

@@ -14,7 +14,7 @@ use crate::api::{
 };
 use crate::app::App;
 use crate::identity::Caller;
-use crate::insights::Outcome;
+use crate::insights::{Outcome, TroubleKind};
 use crate::millis::{millis, millis_up};
 use crate::problem::{Answer, Code, Handled, Problem};
 use crate::telemetry;
@@ -31,7 +31,7 @@ pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -
         }
         Err(_) => {}
     }
-    let extension = extended.map_err(|error| failure("extend", &error, held.soft_fail))?;
+    let extension = extended.map_err(|error| failure(app, "extend", &error, held.soft_fail))?;
     let valid_from = SystemClock.now();
     let body = ExtendResponse {
         extended: true,
@@ -55,7 +55,7 @@ pub(crate) async fn release(app: &App, caller: &Caller, request: ReleaseRequest)
         }
         Err(_) => {}
     }
-    released.map_err(|error| failure("release", &error, held.soft_fail))?;
+    released.map_err(|error| failure(app, "release", &error, held.soft_fail))?;
     let body = ReleaseResponse { released: true, ..ReleaseResponse::default() };
     Ok(Answer::json(StatusCode::OK, &body))
 }
@@ -63,7 +63,7 @@ pub(crate) async fn release(app: &App, caller: &Caller, request: ReleaseRequest)
 /// `POST /lock/status`
 pub(crate) async fn status(app: &App, caller: &Caller, request: StatusRequest) -> Handled {
     let status = linked::status(app, caller, &request.check()?).await;
-    let status = status.map_err(|error| failure("status", &error, false))?;
+    let status = status.map_err(|error| failure(app, "status", &error, false))?;
     Ok(Answer::json(StatusCode::OK, &StatusResponse::from(status)))
 }
 
@@ -98,7 +98,7 @@ pub(crate) async fn usage(app: &App, caller: &Caller) -> Handled {
 
 /// Converts the error of a lock operation. `softFail` applies to errors of the lock, not to errors of the
 /// request or the proxy. Messages of the nodes are only logged, since they contain addresses.
-fn failure(operation: &'static str, error: &Error, soft_fail: bool) -> Problem {
+fn failure(app: &App, operation: &'static str, error: &Error, soft_fail: bool) -> Problem {
     let (code, message) = match error {
         Error::Contended { .. } => (Code::Contended, "the lock is held by others"),
         Error::QueueFull { .. } => (Code::QueueFull, "too many requests wait for the lock"),
@@ -112,6 +112,7 @@ fn failure(operation: &'static str, error: &Error, soft_fail: bool) -> Problem {
         }
         Error::Unavailable { report, .. } => {
             telemetry::log_outage(operation, report);
+            app.insights.trouble(TroubleKind::Unavailable, "nodes", "a request found no quorum");
             (Code::Unavailable, "no quorum of nodes can grant locks")
         }
         // The maximum lease was not known before the first node responded.
@@ -180,12 +181,12 @@ pub(crate) async fn acquire(
             answer.valid_from = Some(valid_from);
             Ok(answer)
         }
-        Err(error) => refused(config, &error),
+        Err(error) => refused(app, config, &error),
     }
 }
 
-fn refused(config: Config, error: &Error) -> Handled {
-    let problem = failure("acquire", error, config.soft_fail);
+fn refused(app: &App, config: Config, error: &Error) -> Handled {
+    let problem = failure(app, "acquire", error, config.soft_fail);
     if matches!(problem.code, Code::InvalidRequest | Code::Internal) {
         return Err(problem);
     }

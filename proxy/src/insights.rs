@@ -6,12 +6,15 @@
 //! Invariant: memory is bounded, whatever clients send. Each request locks one mutex for a few
 //! microseconds.
 
+mod activity;
 mod busiest;
 mod group_name;
 mod groups;
 mod samples;
+mod troubles;
 
 pub use self::samples::{Highest, Samples, Suggestion};
+pub(crate) use self::troubles::TroubleKind;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -23,9 +26,11 @@ use everlock::clock::{Clock as _, Moment, SystemClock};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use self::activity::{Activity, Counts};
 use self::busiest::Busiest;
-use self::groups::Groups;
+use self::groups::{Groups, group_of};
 use self::samples::Window;
+use self::troubles::Troubles;
 use crate::advisor::{Group, Setting};
 use crate::millis::millis;
 
@@ -50,8 +55,10 @@ pub struct Insights(Option<Mutex<State>>);
 #[derive(Debug)]
 struct State {
     load: Window,
-    keys: Busiest<Name, Window>,
+    keys: Busiest<Name, (Window, Counts)>,
     groups: Groups,
+    activity: Activity,
+    troubles: Troubles,
     requests: u64,
     /// The start of each acquire that has not ended, by its number.
     waiting: BTreeMap<u64, Moment>,
@@ -158,6 +165,8 @@ impl Insights {
             load: Window::new(LOAD_PERIOD, SystemClock.now()),
             keys: Busiest::new(MAX_KEYS),
             groups: Groups::new(),
+            activity: Activity::new(),
+            troubles: Troubles::default(),
             requests: 0,
             waiting: BTreeMap::new(),
             waiters: HashMap::new(),
@@ -205,7 +214,7 @@ impl Insights {
     pub(crate) fn late_release(&self, identity: &str, key: &str, owner: &str) {
         self.update(identity, key, |state, name, now| {
             state.record(name, Samples { late: 1, ..Samples::default() }, now);
-            state.groups.not_held(name, owner, now);
+            state.not_held(name, owner, now);
         });
     }
 
@@ -215,9 +224,7 @@ impl Insights {
 
     /// Records an extension that did not find the lock.
     pub(crate) fn late_extension(&self, identity: &str, key: &str, owner: &str) {
-        self.update(identity, key, |state, name, now| {
-            state.groups.not_held(name, owner, now);
-        });
+        self.update(identity, key, |state, name, now| state.not_held(name, owner, now));
     }
 
     fn update(&self, identity: &str, key: &str, update: impl FnOnce(&mut State, &Name, Moment)) {
@@ -231,7 +238,7 @@ impl Insights {
     pub fn report(&self) -> Option<Report> {
         let state = &mut *self.0.as_ref()?.lock();
         let now = SystemClock.now();
-        let keys = state.keys.sorted().into_iter().map(|(name, _, window)| {
+        let keys = state.keys.sorted().into_iter().map(|(name, _, (window, _))| {
             let samples = window.samples(now);
             BusyKey {
                 identity: name.0.to_string(),
@@ -272,21 +279,34 @@ impl State {
             lease_ms: Highest(end.setting.lease_ms),
             ..Samples::default()
         };
-        self.record(name, samples, now);
+        self.record(name, samples, now).count(end);
         self.groups.acquire_ended(name, end, now);
+        self.activity.acquire_ended(&name.0, end, now);
     }
 
-    /// Adds to the samples of a key and of the whole load.
-    fn record(&mut self, name: &Name, samples: Samples, now: Moment) {
+    fn not_held(&mut self, name: &Name, owner: &str, now: Moment) {
+        if self.groups.not_held(name, owner, now) {
+            let (identity, group) = group_of(name);
+            let what = "a lease ended before its release or extension".to_owned();
+            self.troubles.add(TroubleKind::Lapsed, format!("{identity} {group}"), what);
+        }
+    }
+
+    /// Adds to the samples of a key and of the whole load. Returns the counts of the key.
+    fn record(&mut self, name: &Name, samples: Samples, now: Moment) -> &mut Counts {
         self.requests += 1;
         if self.requests.is_multiple_of(HALVE_AFTER) {
             self.keys.halve();
             self.groups.busiest.halve();
+            self.activity.identities.halve();
         }
         // A key is recorded from the start of its first request, so that no hold is longer than the window.
         let began = now - Duration::from_millis(samples.wait_ms + samples.held_ms);
         *self.load.present(now) += samples;
-        *self.keys.count(name, 1, || Window::new(KEY_PERIOD, began)).present(now) += samples;
+        let new = || (Window::new(KEY_PERIOD, began), Counts::default());
+        let (window, counts) = self.keys.count(name, 1, new);
+        *window.present(now) += samples;
+        counts
     }
 }
 

@@ -34,6 +34,8 @@ use crate::{body, handlers, openapi, telemetry};
 const TIMING: HeaderName = HeaderName::from_static("server-timing");
 
 impl Service for App {
+    type Body = Full<Bytes>;
+
     async fn serve(
         &self,
         request: Request<Incoming>,

@@ -62,16 +62,16 @@ struct Body<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Node<'a> {
+pub(crate) struct Node<'a> {
     #[serde(rename = "node")]
-    id: &'a str,
-    state: &'static str,
+    pub(crate) id: &'a str,
+    pub(crate) state: &'static str,
     /// Milliseconds until a guarded node votes again, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
-    votes_in: Option<u64>,
+    pub(crate) votes_in: Option<u64>,
     /// The reason why it does not vote.
     #[serde(skip_serializing_if = "Option::is_none")]
-    why: Option<String>,
+    pub(crate) why: Option<String>,
 }
 
 pub(crate) fn alive() -> Answer {
@@ -89,7 +89,16 @@ pub(crate) async fn ready(app: &App, is_operator: bool) -> Answer {
         code: problem.as_ref().map(|problem| problem.code),
         message: problem.as_ref().map(|problem| problem.message.clone()),
     };
-    let nodes = seen.nodes.iter().map(|(id, vote)| {
+    let body = Body { readiness, nodes: is_operator.then(|| nodes(&seen).collect()) };
+    match problem {
+        None => Answer::json(StatusCode::OK, &body),
+        Some(problem) => problem.with_body(&body),
+    }
+}
+
+/// The state of each node.
+pub(crate) fn nodes(seen: &everlock::Readiness) -> impl Iterator<Item = Node<'_>> {
+    seen.nodes.iter().map(|(id, vote)| {
         let guard = seen.guards.iter().find(|(guarded, _)| guarded == id);
         let (state, votes_in, why) = match vote {
             Vote::Pong => ("up", None, None),
@@ -100,12 +109,7 @@ pub(crate) async fn ready(app: &App, is_operator: bool) -> Answer {
             _ => ("down", None, Some(vote.to_string())),
         };
         Node { id: id.as_str(), state, votes_in, why }
-    });
-    let body = Body { readiness, nodes: is_operator.then(|| nodes.collect()) };
-    match problem {
-        None => Answer::json(StatusCode::OK, &body),
-        Some(problem) => problem.with_body(&body),
-    }
+    })
 }
 
 /// The reason if locks can't be served.

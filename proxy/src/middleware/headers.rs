@@ -70,7 +70,7 @@ const EXPOSED: &str = "retry-after, server-timing, x-request-id";
 /// The seconds for which browsers may cache the response to a preflight request.
 const MAX_AGE: &str = "7200";
 /// How the origin of the page relates to that of the proxy. Only browsers send it.
-const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+pub(crate) const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// The value of `Access-Control-Allow-Origin`, if the request is from an allowed origin.
 fn allowed(origins: &[String], request: &HeaderMap) -> Option<HeaderValue> {

@@ -4,7 +4,9 @@ mod access;
 mod config;
 mod console;
 mod deployed;
+mod events;
 pub(crate) mod exposition;
+mod force_release;
 mod metrics;
 mod pages;
 

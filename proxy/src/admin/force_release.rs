@@ -1,0 +1,80 @@
+//! `POST /console/force-release`: releases a lock under its holder's own uuid.
+//!
+//! The holder does not notice until its next extension fails. Until then, only storage that checks fencing
+//! tokens is safe from it.
+//!
+//! Invariant: only the holder that the operator has inspected is released. The log records each attempt before
+//! it is sent, without key and uuid.
+
+use everlock::{Error, FencingToken, LockRef, OwnerId};
+use hyper::StatusCode;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::inspect::{Inspection, Subject, fingerprint};
+use crate::app::App;
+use crate::insights::TroubleKind;
+use crate::problem::{Answer, Code, Handled, Problem};
+
+#[derive(Deserialize)]
+pub(super) struct Request {
+    #[serde(flatten)]
+    subject: Subject,
+    /// The key again.
+    confirm: Option<String>,
+    /// These two are from the response of `/console/inspect`.
+    holder: Option<String>,
+    token: Option<u64>,
+}
+
+pub(super) async fn release(app: &App, request: Request) -> Handled {
+    let (identity, resource) = request.subject.check(app)?;
+    let (identity, key) = (identity.as_str(), &request.subject.key);
+    if request.confirm.as_ref() != Some(key) {
+        return Err(Problem::invalid("confirm must be the same as key: nothing was released"));
+    }
+    let inspection = Inspection::of(app, &resource).await?;
+    let holder = inspection.holder().ok_or_else(changed)?;
+    let (shown, token) = (fingerprint(holder.owner), holder.token);
+    if (request.holder.as_ref(), request.token) != (Some(&shown), token) {
+        return Err(changed());
+    }
+    let owner = OwnerId::new(holder.owner).map_err(|_| changed())?;
+    let lock = match token {
+        Some(token) => LockRef::under(&resource, &owner, FencingToken::new(token)),
+        None => LockRef::from((&resource, &owner)),
+    };
+    // The key may contain the name of a customer.
+    let key_sha256 = fingerprint(key);
+    let log = |what: &str| {
+        tracing::warn!(
+            identity,
+            key_sha256,
+            holder_sha256 = shown,
+            token,
+            "a lock {what}, from the console"
+        );
+    };
+    // The release continues if the client disconnects, but this function does not.
+    log("is being ended by force");
+    let released = app.redlock.release(lock).await;
+    log(if released.is_ok() { "was ended by force" } else { "could not be ended by force" });
+    released.map_err(|error| match error {
+        Error::Unavailable { .. } => {
+            let message = "no quorum of nodes responded: the lock may be held until its lease ends";
+            Problem::new(Code::Unavailable, message)
+        }
+        _ => changed(),
+    })?;
+    let what = format!("was released by force from holder {shown}");
+    app.insights.trouble(TroubleKind::Forced, &format!("{identity} {key}"), &what);
+    app.insights.released(identity, key, holder.owner, None);
+    let message = "The lock is released. Its holder may work on until its next extension fails.";
+    Ok(Answer::json(StatusCode::OK, &json!({"released": true, "message": message})))
+}
+
+fn changed() -> Problem {
+    let message = "no quorum of nodes has this holder and token, so nothing was released: \
+                   inspect the lock again";
+    Problem::new(Code::HeldByAnother, message)
+}
