@@ -40,7 +40,8 @@ impl Candidate {
         let entry = std::str::from_utf8(&lock.value).ok().and_then(Entry::parse);
         Self {
             owner: entry.map_or(&*lock.value, |(_, owner)| owner.as_bytes()).to_vec(),
-            numbers: entry.map(|(entry, _)| (entry.since(), entry.number())),
+            // A client whose clock is behind may have written a copy with a number below its `since`.
+            numbers: entry.map(|(entry, _)| (entry.since(), entry.number().max(entry.since()))),
             lease: lock.lease,
         }
     }

@@ -131,10 +131,12 @@ impl Session<'_> {
         if self.last_sent_at >= request.not_after {
             return Some(Fault::unsent(FaultKind::Timeout, "waited too long to be sent"));
         }
+        let takes_lock =
+            request.command.can_grant() || matches!(request.command, Command::Repair { .. });
         match &self.task.status.borrow().admission {
             Some(Admission::Refused(problem)) => Some(refused(problem)),
             Some(Admission::Admitted(cluster))
-                if request.command.can_grant() && own.is_none_or(|own| own.cluster != *cluster) =>
+                if takes_lock && own.is_none_or(|own| own.cluster != *cluster) =>
             {
                 let why = "it answers, but too few other nodes do";
                 Some(Fault::unsent(FaultKind::UnknownCluster, why))
