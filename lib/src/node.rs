@@ -86,7 +86,7 @@ pub trait Node: Send + Sync + fmt::Debug {
 
     /// Direct access to the server, for upgrades. Only Redis nodes have it. Other nodes keep their format.
     #[doc(hidden)]
-    fn server(&self) -> NodeFuture<'_, Option<redis::format::Server>> {
+    fn server(&self) -> NodeFuture<'_, Option<crate::node::redis::format::Server>> {
         Box::pin(async { Ok(None) })
     }
 }

@@ -1,6 +1,7 @@
 //! Hazard: a clock jump that lets in a second holder, or a guard without a jump.
 
 use everlock::Cause;
+use everlock::cluster::InitOptions;
 
 use crate::support::prelude::*;
 
@@ -9,9 +10,9 @@ const MAX_LEASE: Duration = Duration::from_secs(8);
 const FAR: i64 = 60_000;
 
 /// A client, and a count of the guards that it has set or seen.
-async fn observed(cluster: &RedisCluster, max_lease: Duration) -> (Redlock, Arc<Counter>) {
+async fn observed(cluster: &RedisCluster, options: InitOptions) -> (Redlock, Arc<Counter>) {
     let guards = Counter::of(|event| matches!(event, Event::NodeGuarded { .. }));
-    let builder = builder(cluster).initialise(Some(max_lease));
+    let builder = builder(cluster).initialise_with(options);
     let client = builder.observer(guards.clone()).connect().await;
     (client.unwrap(), guards)
 }
@@ -82,10 +83,10 @@ async fn a_backward_jump_of_a_minority_makes_no_second_holder() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_jump_guards_the_node_for_the_maximum_lease() {
+async fn a_jump_guards_a_node_of_format_2_for_the_maximum_lease() {
     let max_lease = Duration::from_secs(4);
     let cluster = RedisCluster::start_with_clocks(5);
-    let (client, guards) = observed(&cluster, max_lease).await;
+    let (client, guards) = observed(&cluster, with_format(2, max_lease)).await;
     cluster.set_clock_offset(2, FAR);
     let jumped = Instant::now();
     let short = || once().lease(SECOND);
@@ -116,12 +117,29 @@ async fn a_jump_guards_the_node_for_the_maximum_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_clock_has_jumped_is_rebuilt_and_counts_again() {
+    for by in [10 * FAR, -10 * FAR] {
+        let cluster = RedisCluster::start_with_clocks(3);
+        let (client, guards) = observed(&cluster, with_format(3, 5 * MINUTE)).await;
+        let grant = client.acquire("r", once()).await.unwrap();
+        held_everywhere(&cluster, &grant).await;
+        cluster.set_clock_offset(2, by);
+        assert!(eventually(SLOW_STEP, async || guards.count() > 0).await);
+        let is_complete = async || operator(cluster.urls()).overview().await.unwrap().is_complete();
+        assert!(eventually(SLOW_STEP, is_complete).await);
+        cluster.kill(0);
+        client.acquire("other", once().retries(20)).await.unwrap();
+        client.extend((grant.resource(), grant.owner()), MINUTE).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_with_clocks_hours_ahead_work_from_the_first_acquire() {
     let cluster = RedisCluster::start_with_clocks(5);
     for (node, apart) in (0..5).enumerate() {
         cluster.set_clock_offset(node, 5 * 3_600_000 + apart * 1_000);
     }
-    let (client, guards) = observed(&cluster, MAX_LEASE).await;
+    let (client, guards) = observed(&cluster, with_format(3, MAX_LEASE)).await;
     for _ in 0..5 {
         let grant = client.acquire("r", once().lease(SECOND)).await.unwrap();
         assert_eq!(grant.attempts(), 1);

@@ -38,9 +38,9 @@ fn with_last_replaced(cluster: &RedisCluster, by: &RedisServer) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_new_node_does_not_vote_until_the_old_leases_end() {
+async fn a_new_node_of_format_2_does_not_vote_until_the_old_leases_end() {
     let cluster = RedisCluster::start(5);
-    let first = client(&cluster, MAX_LEASE).await;
+    let first = format_2_client(&cluster, MAX_LEASE).await;
     // The old quorum and the new one share only the replaced node.
     let grant = held_except_on(&cluster, &first, [0, 1]).await;
     cluster.kill(4);
@@ -156,14 +156,14 @@ async fn a_running_client_prevents_the_init_of_another_set() {
 }
 
 /// A node's name moves to a new server while the old one still runs. Clients that connected before and after
-/// must not count the two servers as one node.
+/// must not count the two servers as one node. `failover.rs` tests format 3.
 #[tokio::test]
 async fn clients_leave_the_old_server_before_the_new_one_votes() {
     let max_lease = 15 * SECOND;
     let cluster = RedisCluster::start(3);
     let name = FaultProxy::in_front_of(&cluster[2]).await;
     let urls = vec![cluster[0].url(), cluster[1].url(), name.url()];
-    operator(urls.clone()).init(Some(max_lease)).await.unwrap();
+    operator(urls.clone()).init_with(with_format(2, max_lease)).await.unwrap();
     let before = connect_to(&urls).await;
     voting_but(&before, 0).await;
     let moved = RedisServer::start();

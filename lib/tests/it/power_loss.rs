@@ -3,6 +3,7 @@
 //! The cluster has a single node, so every lost write has an effect. To test more power losses:
 //! `EVERLOCK_POWER_LOSSES=1000 cargo test -p everlock --test it power_loss -- --nocapture`.
 
+use everlock::cluster::InitOptions;
 use everlock::entropy::{Entropy as _, SystemEntropy};
 use everlock::protocol::Entry;
 use everlock_testkit::RedisBuilder;
@@ -34,11 +35,11 @@ struct Lane {
 }
 
 impl Lane {
-    async fn start(builder: RedisBuilder, max_lease: Duration) -> Self {
+    async fn start(builder: RedisBuilder, options: InitOptions) -> Self {
         let server = tokio::task::spawn_blocking(|| builder.with_power().start());
         let server = Arc::new(server.await.unwrap());
         let client = bare().node_urls([server.url()]).node_timeout(PATIENT);
-        let client = client.initialise(Some(max_lease));
+        let client = client.initialise_with(options);
         Self { server, client: client.connect().await.unwrap(), losses: 0 }
     }
 
@@ -138,13 +139,13 @@ fn options(lease: Duration) -> AcquireOptions {
 
 /// Tests several nodes in parallel, each with several power losses. Returns their number, and all counts.
 async fn run(
-    max_lease: Duration,
+    options: InitOptions,
     node: impl Fn(u64) -> RedisBuilder,
     round: impl AsyncFn(&mut Lane) -> Counts,
 ) -> (usize, Counts) {
     let losses = number_in("EVERLOCK_POWER_LOSSES").unwrap_or(LOSSES);
     let lanes = (0..LANES).map(async |lane| {
-        let mut at = Lane::start(node(lane), max_lease).await;
+        let mut at = Lane::start(node(lane), options).await;
         // The marker must be on the disk, however the node syncs.
         sleep(3 * SECOND).await;
         let mut counts = Vec::new();
@@ -162,7 +163,7 @@ async fn run(
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_that_syncs_each_write_loses_no_lock() {
     let durable = |_| RedisServer::builder().durable();
-    let (losses, (grants, forgotten)) = run(LONG, durable, Lane::survive).await;
+    let (losses, (grants, forgotten)) = run(with_format(3, LONG), durable, Lane::survive).await;
     assert!(grants > losses, "{grants} grants");
     assert_eq!(forgotten, 0);
 }
@@ -173,7 +174,8 @@ async fn a_node_that_may_lose_locks_does_not_vote_until_old_leases_end() {
         0 => RedisServer::builder(),
         _ => RedisServer::builder().durable().config("appendfsync", "everysec"),
     };
-    let (losses, (_, forgotten)) = run(SHORT, forgetful, Lane::wait_out).await;
+    // In format 3, each wait would take five seconds longer.
+    let (losses, (_, forgotten)) = run(with_format(2, SHORT), forgetful, Lane::wait_out).await;
     // Otherwise the test proves nothing.
     assert!(forgotten > losses, "{forgotten} locks lost");
 }

@@ -5,10 +5,10 @@ use crate::support::prelude::*;
 const MAX_LEASE: Duration = Duration::from_secs(2);
 
 #[tokio::test]
-async fn a_node_that_lost_its_data_votes_after_the_maximum_lease() {
+async fn a_node_of_format_2_that_lost_its_data_votes_after_the_maximum_lease() {
     for restart in [true, false] {
         let cluster = RedisCluster::start(3);
-        let client = client(&cluster, MAX_LEASE).await;
+        let client = format_2_client(&cluster, MAX_LEASE).await;
         let lost = Instant::now();
         if restart {
             cluster.restart(1);
@@ -189,4 +189,23 @@ async fn an_even_number_of_nodes_works_with_a_warning() {
     assert_eq!(client.warnings().len(), 1);
     let grant = client.acquire("r", once()).await.unwrap();
     client.release(&grant).await.unwrap();
+}
+
+#[tokio::test]
+async fn nodes_that_all_restart_with_old_data_vote_after_the_recovery_wait() {
+    let cluster = RedisCluster::start(3);
+    let client = client(&cluster, MAX_LEASE).await;
+    for server in cluster.servers() {
+        server.command(&["SAVE"]);
+    }
+    let grant = client.acquire("r", once().lease(MAX_LEASE)).await.unwrap();
+    (0..3).for_each(|node| cluster.kill(node));
+    (0..3).for_each(|node| cluster.restart(node));
+    let mut next = None;
+    while next.is_none() {
+        assert!(grant.valid_until() + SLOW_STEP > SystemClock.now(), "locks don't return");
+        next = client.acquire("r", once().lease(SECOND)).await.ok();
+        sleep(ms(50)).await;
+    }
+    assert!(!grant.is_valid() && next.unwrap().token() > grant.token());
 }
