@@ -149,6 +149,10 @@ impl Maintenance {
         let (mut markers, updates) = self.compare_clocks().await;
         let settings = self.remember(&markers);
         if let Some(settings) = &settings {
+            // A node that an upgrade has left out would lose its vote with the next new generation.
+            if Markers(&markers).is_upgraded() {
+                self.upgrade(&mut markers, 0..self.nodes.len(), settings).await;
+            }
             self.renew(&mut markers, settings).await;
         }
         let update = |node: usize| Some(Change::Command(MarkerCommand::Clock(updates[node]?)));
@@ -157,7 +161,7 @@ impl Maintenance {
         if let Some(settings) = &settings {
             self.number(&mut markers, settings).await;
             self.change(&mut markers, |all, node| all.announcement(node, settings)).await;
-            self.change(&mut markers, |all, node| all.wait(node)).await;
+            self.change(&mut markers, |all, node| all.wait(node, settings)).await;
             self.confirm(&markers, started).await;
         }
         markers
@@ -240,6 +244,18 @@ impl Maintenance {
             }
         }
         memory.settings.clone()
+    }
+
+    /// Brings the `chosen` nodes from format 2 to format 3, without their index.
+    pub(super) async fn upgrade(
+        &self,
+        markers: &mut [Option<Marked>],
+        chosen: impl Iterator<Item = usize>,
+        settings: &ClusterSettings,
+    ) {
+        let addresses: Vec<_> = (0..self.nodes.len()).map(|node| self.address(node)).collect();
+        let changes = Markers(markers).upgrades(chosen, &addresses, settings);
+        self.change(markers, |_, node| changes[node].clone()).await;
     }
 
     /// Treats replaced servers as ones that have lost data, if their addresses lead to them again.

@@ -230,7 +230,7 @@ impl Rebuild<'_> {
     /// The second pass: deletes the locks on the node that the peers don't have any more. Their releases and undos
     /// may have come before their copies, and old data may have locks, too.
     async fn delete_ended(&mut self) -> Result<(), Stop> {
-        let mut cursor = Some(0);
+        let (mut cursor, mut unsettled) = (Some(0), Vec::new());
         while let Some(mut names) = self.page(self.target, &mut cursor).await? {
             names.retain(|name| !self.conflicts.contains_key(name));
             if names.is_empty() {
@@ -247,11 +247,19 @@ impl Rebuild<'_> {
                 };
                 if own.is_placeholder() {
                     changes.push((name.clone(), copy(&owners)));
+                    if !owners.is_empty() && unsettled.len() + self.conflicts.len() < MAX_CONFLICTS
+                    {
+                        unsettled.push((name.clone(), owners));
+                    }
                 } else if remaining(&[own], owners).is_empty() {
                     changes.push((name.clone(), None));
                 }
             }
             self.store(changes).await?;
+        }
+        if !unsettled.is_empty() {
+            self.conflicts.extend(unsettled);
+            self.pause(SETTLE_TIME).await?;
         }
         Ok(())
     }
@@ -301,9 +309,14 @@ impl Rebuild<'_> {
             marked.generations().map(|it| (marked.run.id.clone(), it.position, it.own))
         };
         let is_same = |node: &usize| server(self.first, *node) == server(&last.markers, *node);
+        let target = self.first[self.target].as_ref().and_then(Marked::generations);
+        let is_informed = |peer: &usize| {
+            let known = last.markers[*peer].as_ref().and_then(Marked::generations);
+            known.zip(target).is_some_and(|(known, it)| known.highest(it.position) == it.own)
+        };
         let shifts = last.clocks.iter().flatten().filter_map(ClockSample::shift);
         if !(used.iter().all(is_same)
-            && self.peers.iter().all(|peer| markers.votes(*peer))
+            && self.peers.iter().all(|peer| markers.votes(*peer) && is_informed(peer))
             && !markers.is_outdated(self.target)
             && Agreement::of_votes(shifts).count == used.len())
         {

@@ -100,7 +100,7 @@ impl Cluster {
             match (indexed, &mut found[*node]) {
                 (Err(fault), found) => *found = Err(fault),
                 (Ok(locks), Ok(Found { stored: Stored::Marked(2, _), counted, .. })) => {
-                    counted.locks = locks
+                    counted.locks = locks;
                 }
                 _ => {}
             }

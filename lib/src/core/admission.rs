@@ -65,7 +65,7 @@ impl ServerFacts {
         };
         let replicas = (self.replicas > 0).then(|| {
             let replicas = self.replicas;
-            format!("{replicas} replica(s) follow this node: a failover counts as a loss of data")
+            format!("{replicas} replica(s) follow this node: a failover or a restart counts as a loss of data")
         });
         let all = [eviction, persistence.map(ToOwned::to_owned), replicas];
         all.into_iter().flatten().collect()
@@ -141,6 +141,8 @@ pub(crate) fn admit_marked(
     nodes: usize,
     nodes_time: Option<WallTime>,
 ) -> (Admission, Option<DataLoss>) {
+    // A replica gets the marker. If it is restarted as the primary, it must not take that for a mere restart.
+    let durable = facts.survives_restart() && (facts.replicas == 0 || state.recovery().is_none());
     let guard = |cluster: &ClusterInfo| {
         // Both ends of the uptime are whole seconds, so it may be one too long.
         let uptime = Duration::from_secs(facts.uptime_secs.saturating_sub(1));
@@ -148,7 +150,7 @@ pub(crate) fn admit_marked(
             cluster: cluster.clone(),
             // The data of a former replica may have been outdated at any time.
             started: (!facts.promoted).then(|| state.time.minus(uptime)),
-            durable: facts.survives_restart(),
+            durable,
             nodes_time,
         };
         (Admission::Admitted(cluster.clone()), Some(loss))
@@ -161,7 +163,7 @@ pub(crate) fn admit_marked(
     }
     match state.not_voting() {
         Some(NotVoting::Prepared) => (Admission::Uninitialised, None),
-        None | Some(NotVoting::Guarded(_)) if marker.durable == facts.survives_restart() => {
+        None | Some(NotVoting::Guarded(_)) if marker.durable == durable => {
             (Admission::Admitted(marker.cluster.clone()), None)
         }
         _ => guard(&marker.cluster),

@@ -211,26 +211,10 @@ impl NodeState {
                 };
                 reading.guarded(false).unwrap_or(vote)
             }
-            // The same rules as in `repair.lua`.
             Command::Repair { owner, number, since, lease, .. } => {
-                let base = match reading.marker {
-                    None => FencingToken::MAX,
-                    Some(StoredMarker { marker, recovery: None }) => marker.floor_base,
-                    Some(_) => FencingToken::ZERO,
-                };
-                if base.max(self.releases.highest(resource)).as_u64() >= *number {
-                    return Vote::Absent;
-                }
-                let mut entry = Entry::Held { number: *number, since: *since };
-                let mut expires = now.plus(*lease);
-                if let Some(lock) = self.lock(resource, now) {
-                    if lock.owner != *owner {
-                        return Vote::Exists;
-                    }
-                    (entry, expires) = (lock.entry.held_at(*number), expires.max(lock.expires));
-                }
-                self.set(resource, entry, owner, expires);
-                Vote::Granted
+                let entry = Entry::Held { number: *number, since: *since };
+                let copy = Lock { entry, owner: owner.clone(), expires: now.plus(*lease) };
+                self.repair(reading, resource, copy)
             }
             Command::Release { owner, up_to, .. } => self.release(now, resource, owner, *up_to),
             // The same rules as in `undo.lua`.
@@ -262,6 +246,27 @@ impl NodeState {
             }
             Command::Ping => Vote::Pong,
         }
+    }
+
+    /// The same rules as in `repair.lua`.
+    fn repair(&mut self, reading: &Reading<'_>, resource: &Resource, mut copy: Lock) -> Vote {
+        let base = match reading.marker {
+            None => FencingToken::MAX,
+            Some(StoredMarker { marker, recovery: None }) => marker.floor_base,
+            Some(_) => FencingToken::ZERO,
+        };
+        if base.max(self.releases.highest(resource)).as_u64() >= copy.entry.number() {
+            return Vote::Absent;
+        }
+        if let Some(lock) = self.lock(resource, reading.time) {
+            if lock.owner != copy.owner {
+                return Vote::Exists;
+            }
+            copy.entry = lock.entry.held_at(copy.entry.number());
+            copy.expires = copy.expires.max(lock.expires);
+        }
+        self.locks.insert(resource.clone(), copy);
+        Vote::Granted
     }
 
     /// The same rules as in `release.lua`.

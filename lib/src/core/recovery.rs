@@ -9,8 +9,9 @@ use super::generation::Generations;
 use super::marker::NotVoting;
 use super::marker::change::Change;
 use super::marker::stored::{Marked, Phase, Recovery};
-use super::settings::ClusterSettings;
-use super::time::WallTime;
+use super::settings::{ClusterSettings, TOKEN_LEAD};
+use super::time::{WallTime, median};
+use super::token::FencingToken;
 use super::vote::majority;
 
 /// The low bits of a generation are random, so that two servers don't get the same one.
@@ -129,6 +130,32 @@ impl<'a> Markers<'a> {
         chosen
     }
 
+    /// The changes that bring those of the `chosen` nodes to format 3 whose positions are certain. `addresses` are
+    /// those of all nodes.
+    pub(crate) fn upgrades(
+        self,
+        chosen: impl Iterator<Item = usize>,
+        addresses: &[u32],
+        settings: &ClusterSettings,
+    ) -> Vec<Option<Change>> {
+        let is_old = |node: &usize| {
+            let stored = self.0[*node].as_ref().and_then(|marked| marked.stored.as_ref());
+            stored.is_some_and(|stored| stored.recovery.is_none()) && !self.is_outdated(*node)
+        };
+        let old: Vec<_> = chosen.filter(is_old).collect();
+        let listed = |node: usize| settings.addresses.iter().position(|it| *it == addresses[node]);
+        let mut changes = vec![None; self.0.len()];
+        for (node, position) in self.positions(&old, |node| [listed(node), None, None], false) {
+            changes[node] = Some(Change::Upgrade { position, settings: settings.clone() });
+        }
+        changes
+    }
+
+    /// Whether a quorum of nodes has format 3, so that no client of format 2 can grant locks.
+    pub(crate) fn is_upgraded(self) -> bool {
+        self.answered().filter(|(_, marked)| marked.recovery().is_some()).count() >= self.quorum()
+    }
+
     /// The servers that can get a new generation now. A new baseline would count as another loss, so it comes first.
     pub(crate) fn lost(self) -> Vec<usize> {
         let is_lost = |marked: &Marked| marked.recovery().is_some_and(|it| it.numbered().is_none());
@@ -148,22 +175,33 @@ impl<'a> Markers<'a> {
     /// The change for a node that does not know all generations, or has old settings.
     pub(crate) fn announcement(self, node: usize, settings: &ClusterSettings) -> Option<Change> {
         let (recovery, known) = (self.0[node].as_ref()?.recovery()?, self.known());
-        let is_behind = recovery.generations.known != known || recovery.settings < *settings;
+        let is_behind =
+            recovery.generations.known != known || recovery.settings.version < settings.version;
         is_behind.then(|| Change::Announce { known, settings: settings.clone() })
     }
 
     /// The change that begins a node's wait, once a quorum knows its generation. So their settings were read after
     /// the loss.
-    pub(crate) fn wait(self, node: usize) -> Option<Change> {
+    pub(crate) fn wait(self, node: usize, remembered: &ClusterSettings) -> Option<Change> {
         let recovery = self.0[node].as_ref()?.recovery()?;
         let Generations { position, own, .. } = *recovery.generations;
         let all = self.answered().filter_map(|(_, marked)| marked.recovery());
         let informed = all.filter(|other| other.generations.highest(position) == own).count();
         let Phase::Numbered { restarted } = recovery.phase else { return None };
+        // A server that was started from a copy of another one's data looks restarted, too. So the time since then
+        // counts only if all nodes have stopped.
+        let is_stopped = |node: usize| self.0[node].is_some() && !self.votes(node);
+        let restarted = restarted.filter(|_| (0..self.0.len()).all(is_stopped));
         // The node's own clock may have jumped ahead.
-        let lost_at = self.answered().map(|(_, marked)| marked.time).chain(restarted).min()?;
-        let wait = self.settings()?.wait(lost_at);
-        (informed >= self.quorum()).then_some(Change::Wait { generation: own, wait })
+        let times = self.answered().map(|(_, marked)| marked.time);
+        let (lost_at, settings) =
+            (times.clone().chain(restarted).min()?, self.settings()?.max(remembered));
+        // The old server may count for the discovery time.
+        let last_vote = restarted.or(median(times.collect()))?.plus(settings.discovery_time());
+        let floor_base = FencingToken::new(last_vote.plus(TOKEN_LEAD).as_micros());
+        let (generation, wait) = (own, settings.wait(lost_at));
+        let change = Change::Wait { generation, from: restarted, wait, floor_base };
+        (informed >= self.quorum()).then_some(change)
     }
 
     /// Whether a node of a cluster of format 3 answers, but does not vote.

@@ -27,8 +27,8 @@ pub(crate) fn address_hash(node: &NodeId) -> u32 {
     node.to_string().to_lowercase().bytes().fold(0x811c_9dc5, step)
 }
 
-/// One version of the settings. Operators who act at once may write the same version. Then the longer wait is
-/// valid, by the order of the fields.
+/// One version of the settings. Operators who act at once may write the same version. A node keeps the first
+/// one, and clients choose the longer wait, by the order of the fields.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ClusterSettings {
     pub(crate) version: u64,

@@ -26,7 +26,7 @@ use crate::core::replies::Replies;
 use crate::core::vote::Vote;
 use crate::node::serves;
 
-/// The most locks in the table. Others get their copies with their next extension.
+/// The most locks that wait for nodes that are down. Others get their copies with their next extension.
 const MAX_LOCKS: usize = 65_536;
 /// The most inspections at once.
 const MAX_INSPECTIONS: usize = 256;
@@ -180,7 +180,9 @@ impl Inner {
         let (now, key) = (self.clock.now(), lock.key.clone());
         let is_up = serves(&*self.nodes[node]);
         let mut table = self.copies.table.lock();
-        if lock.remaining(now).is_zero() || table.locks.len() >= MAX_LOCKS {
+        // Locks that wait for a node that is down must leave room for others.
+        let most = if is_up { 2 * MAX_LOCKS } else { MAX_LOCKS };
+        if lock.remaining(now).is_zero() || table.locks.len() >= most {
             return;
         }
         let (phase, nodes) = (Phase::Parked, BTreeSet::new());

@@ -1,5 +1,7 @@
 //! Hazard: two servers act as one node, or one returns with older data, and a second owner gets a lock.
 
+use everlock::cluster::{InitOptions, Limits};
+
 use crate::support::prelude::*;
 
 /// A client of these addresses.
@@ -119,4 +121,40 @@ async fn servers_of_format_3_count_for_as_long_as_all_others_confirm_them() {
     client.acquire("r", AcquireOptions::new()).await.unwrap();
     cluster.kill(0);
     assert!(eventually(SLOW_STEP, async || missing_votes(&client).await == 3).await);
+}
+
+#[tokio::test]
+async fn a_durable_replica_that_is_restarted_as_the_primary_is_rebuilt() {
+    let (cluster, replica) =
+        (RedisCluster::start_durable(3), RedisServer::builder().durable().start());
+    follow(&replica, &cluster[0]).await;
+    let holder = client(&cluster, MAX_LEASE).await;
+    let is_replicated =
+        async || replica.get("everlock~marker") == cluster[0].get("everlock~marker");
+    operator(cluster.urls()).status().await;
+    assert!(eventually(SLOW_STEP, is_replicated).await);
+    replica.kill();
+    holder.acquire("r", once()).await.unwrap();
+    assert!(holder.drained(SETTLED).await);
+    drop(holder);
+    replica.restart();
+    let moved = [replica.url(), cluster[1].url(), cluster[2].url()];
+    assert!(operator(moved).repair(SLOW_STEP).await.unwrap().is_complete());
+    assert_eq!(locks_on(&replica), ["r"]);
+}
+
+#[tokio::test]
+async fn a_spare_server_with_old_data_is_rebuilt_however_long_it_has_run() {
+    let (cluster, spare) = (RedisCluster::start(3), RedisServer::start());
+    let limits = Limits::new().recovery_wait(Duration::ZERO);
+    operator(cluster.urls()).init_with(InitOptions::new().limits(limits)).await.unwrap();
+    spare.command(&["SET", "everlock~marker", &cluster[0].get("everlock~marker").unwrap()]);
+    let holder = connect_to(cluster.urls()).await;
+    holder.acquire("r", once()).await.unwrap();
+    // Longer than the wait, which is the discovery time.
+    sleep(7 * SECOND).await;
+    drop(holder);
+    let moved = [spare.url(), cluster[1].url(), cluster[2].url()];
+    assert!(operator(moved).repair(SLOW_STEP).await.unwrap().is_complete());
+    assert_eq!(locks_on(&spare), ["r"]);
 }

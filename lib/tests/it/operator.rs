@@ -165,3 +165,30 @@ async fn running_clients_follow_an_upgrade_from_format_2() {
     assert!(operator.repair(SLOW_STEP).await.unwrap().is_complete());
     assert!(cluster[0].get("old").unwrap().ends_with(old.owner().as_str()));
 }
+
+#[tokio::test]
+async fn a_node_that_an_upgrade_left_out_keeps_its_vote_when_another_one_is_emptied() {
+    let cluster = RedisCluster::start_durable(3);
+    let client = format_2_client(&cluster, MAX_LEASE).await;
+    let grant = client.acquire("r", once()).await.unwrap();
+    held_everywhere(&cluster, &grant).await;
+    cluster.kill(1);
+    assert!(!operator(cluster.urls()).upgrade().await.unwrap().is_complete());
+    cluster.restart(1);
+    let is_upgraded = async || cluster[1].get("everlock~marker").unwrap().starts_with("3 ");
+    assert!(eventually(SLOW_STEP, is_upgraded).await);
+    flush(&cluster.servers()[2..]);
+    assert!(operator(cluster.urls()).repair(SECOND).await.unwrap().has_quorum());
+    client.extend(&grant, MINUTE).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_upgrade_waits_for_a_token_that_is_ahead_of_the_clocks() {
+    let cluster = RedisCluster::start(3);
+    let client = format_2_client(&cluster, MAX_LEASE).await;
+    let now = client.acquire("other", once()).await.unwrap().token().as_u64();
+    cluster[0].command(&["ZADD", "everlock~tokens", &(now + 60_000_000).to_string(), "r"]);
+    let upgrade = operator(cluster.urls()).upgrade().await.unwrap();
+    assert!(format!("{upgrade:?}").contains("try again in"), "{upgrade:?}");
+    assert!(cluster.get("everlock~marker").iter().flatten().all(|marker| marker.starts_with("2 ")));
+}

@@ -5,13 +5,16 @@
 //!
 //! Invariant: a node keeps its votes only at a position that no other node can have.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 
 use crate::cluster::Cluster;
 use crate::core::marker::change::Change;
 use crate::core::marker::stored::Marked;
 use crate::core::recovery::Markers;
-use crate::core::settings::ClusterSettings;
+use crate::core::settings::{ClusterSettings, TOKEN_LEAD};
+use crate::core::time::WallTime;
 use crate::core::vote::{Fault, FaultKind};
 
 impl Cluster {
@@ -28,23 +31,30 @@ impl Cluster {
             addresses.sort_unstable();
             Some(ClusterSettings::new(max_lease, max_lease, addresses))
         });
+        if all.settings().is_none()
+            && let Some(left) = self.tokens_ahead(&markers).await
+        {
+            let seconds = left.as_secs() + 1;
+            let why = format!("a fencing token is ahead of the clocks: try again in {seconds} s");
+            return vec![Err(Fault::unsent(FaultKind::Unsuitable, why)); chosen.len()];
+        }
         if let Some(settings) = settings {
-            let is_old = |node: &usize| {
-                markers[*node].as_ref().is_some_and(|it| it.recovery().is_none())
-                    && !all.is_outdated(*node)
-            };
-            let old: Vec<_> = chosen.iter().copied().filter(is_old).collect();
-            let listed = |node| {
-                settings.addresses.iter().position(|it| *it == self.maintenance.address(node))
-            };
-            let positions = all.positions(&old, |node| [listed(node), None, None], false);
-            let upgrade = |_: Markers<'_>, node: usize| {
-                let (_, position) = *positions.iter().find(|(of, _)| *of == node)?;
-                Some(Change::Upgrade { position, settings: settings.clone() })
-            };
-            self.maintenance.change(&mut markers, upgrade).await;
+            self.maintenance.upgrade(&mut markers, chosen.iter().copied(), &settings).await;
         }
         join_all(chosen.iter().map(|node| self.index(*node, markers[*node].as_ref()))).await
+    }
+
+    /// The time until the clocks have reached all tokens that may have counted. Format 3 allows a shorter lead,
+    /// and would lower them.
+    async fn tokens_ahead(&self, markers: &[Option<Marked>]) -> Option<Duration> {
+        let allowed = markers.iter().flatten().map(|marked| marked.time).max()?.plus(TOKEN_LEAD);
+        let ahead = markers.iter().enumerate().map(async |(node, marked)| {
+            let marked = marked.as_ref()?;
+            let token = self.maintenance.client_of(node, marked).highest_token().await.ok()?;
+            let has_counted = token <= marked.stored.as_ref()?.highest_token(marked.time);
+            has_counted.then(|| WallTime::from_micros(token.as_u64()).saturating_since(allowed))
+        });
+        join_all(ahead).await.into_iter().flatten().max().filter(|left| !left.is_zero())
     }
 
     async fn index(&self, node: usize, marked: Option<&Marked>) -> Result<u64, Fault> {

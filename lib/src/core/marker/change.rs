@@ -34,8 +34,8 @@ pub(crate) enum Change {
     Number { position: usize, generation: u64 },
     /// Adds the generations and settings that other nodes know.
     Announce { known: Vec<u64>, settings: ClusterSettings },
-    /// Begins the wait, after the generation was announced on a quorum.
-    Wait { generation: u64, wait: Duration },
+    /// Begins the wait, now or `from` an earlier time, after the generation was announced on a quorum.
+    Wait { generation: u64, from: Option<WallTime>, wait: Duration, floor_base: FencingToken },
     /// Begins a rebuild, unless another client is at work.
     Claim { generation: u64, id: u64 },
     /// Renews a claim.
@@ -113,6 +113,13 @@ impl Change {
                 recovery.phase = Phase::VotesFrom { time: now, claim: None };
                 marker.floor_base = floor_base;
             }
+            (Self::Wait { generation: seen, from, wait, floor_base }, Some(recovery))
+                if Some(seen) == generation && matches!(recovery.phase, Phase::Numbered { .. }) =>
+            {
+                let time = from.unwrap_or(now).plus(wait).max(now);
+                recovery.phase = Phase::VotesFrom { time, claim: None };
+                marker.floor_base = marker.floor_base.max(floor_base);
+            }
             (Self::Resume { generation: seen }, Some(recovery)) if Some(seen) == generation => {
                 // Tokens that the node has forgotten may be ahead of the clocks.
                 let soon = now.plus(TOKEN_LEAD);
@@ -179,15 +186,9 @@ impl Recovery {
             }
             (Change::Announce { known, settings }, _) => {
                 self.learn(&known);
-                if settings > self.settings {
+                if settings.version > self.settings.version {
                     self.settings = settings;
                 }
-            }
-            (Change::Wait { generation, wait }, Phase::Numbered { restarted })
-                if generation == own =>
-            {
-                let time = restarted.unwrap_or(now).plus(wait).max(now);
-                self.phase = Phase::VotesFrom { time, claim: None };
             }
             (Change::Claim { generation, id }, Phase::VotesFrom { time, claim })
                 if generation == own && now < time && claim.is_none_or(|it| it.until <= now) =>

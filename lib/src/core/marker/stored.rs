@@ -54,8 +54,8 @@ pub(crate) struct Recovery {
 /// The position of a server that does not know which node it is.
 pub(crate) const NO_POSITION: usize = usize::MAX;
 
-/// The steps from a loss of data to the next vote. `restarted` is the time of the loss if the old server is known
-/// to have ended then.
+/// The steps from a loss of data to the next vote. `restarted` is the start of a server that has the data of
+/// an earlier run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The server needs a new generation.

@@ -16,7 +16,7 @@ use super::connector::Connect;
 use super::{errors, scripts};
 use crate::core::admission::ServerFacts;
 use crate::core::marker::stored::ServerRun;
-use crate::core::vote::Fault;
+use crate::core::vote::{Fault, FaultKind};
 
 #[derive(Clone)]
 pub(super) struct Connection {
@@ -53,6 +53,15 @@ impl Connection {
         let info = text(info.clone())?;
         self.replicates.fetch_or(replicates(&info), Ordering::Relaxed);
         Ok(ServerRun { id, promotion: promotion(&info).map(Arc::from) })
+    }
+
+    /// Fails if an answer to `INFO replication` is that of a replica.
+    pub(super) fn require_primary(&self, replication: Value) -> Result<(), Fault> {
+        self.run(Some(&replication))?;
+        if read_info(&text(replication)?).replica {
+            return Err(Fault::unsent(FaultKind::ReadOnly, "it has become a replica"));
+        }
+        Ok(())
     }
 
     /// Sends commands in one write. There is one value for each; errors of the server are values.

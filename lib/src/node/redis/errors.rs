@@ -17,7 +17,7 @@ const MAX_DETAIL: usize = 200;
 /// - `observer/health.rs`: whether the node is down.
 /// - `redlock/cleanup.rs`: whether the node can't be reached, or has refused the command.
 /// - `cluster/admissions.rs`: whether the administrator must change a setting.
-const KINDS: [(&str, FaultKind); 13] = [
+const KINDS: [(&str, FaultKind); 15] = [
     ("-LOADING ", FaultKind::Loading),
     ("-READONLY ", FaultKind::ReadOnly),
     ("-MISCONF ", FaultKind::WritesDisabled),
@@ -32,6 +32,8 @@ const KINDS: [(&str, FaultKind); 13] = [
     ("-CLUSTERDOWN ", FaultKind::Unsuitable),
     // Redis 7 returns this instead of NOPERM if a script's command is not permitted.
     ("can't run this command or subcommand", FaultKind::NoPermission),
+    ("can't access at least one of the keys", FaultKind::NoPermission),
+    ("ACL failure in script", FaultKind::NoPermission),
     ("max number of clients reached", FaultKind::Refused),
 ];
 

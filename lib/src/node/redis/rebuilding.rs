@@ -81,11 +81,16 @@ impl Connection {
         self.call(&STORE, &write).await.map(Response::Done)
     }
 
+    /// The highest token of any lock. This is the last read of a rebuild, so it also checks the server's role.
     pub(super) async fn highest_token(&mut self) -> Result<Response, Fault> {
         let mut write = Pipeline::new();
         write.cmd("ZRANGE").arg(TOKENS_KEY).arg(&["(+inf", "-inf", "BYSCORE", "REV"]);
         write.arg(&["LIMIT", "0", "1", "WITHSCORES"]);
-        let answer = self.send(&write).await?.pop().ok_or_else(unreadable)?.extract_error()?;
+        write.cmd("INFO").arg("replication");
+        let mut answers = self.send(&write).await?;
+        // A replica answers reads, but its data may be those of another server.
+        self.require_primary(answers.pop().ok_or_else(unreadable)?)?;
+        let answer = answers.pop().ok_or_else(unreadable)?.extract_error()?;
         let highest: Vec<(Vec<u8>, f64)> =
             redis::from_redis_value(answer).map_err(|_| unreadable())?;
         let highest = highest.first().map_or(0.0, |(_, score)| score.ceil());
