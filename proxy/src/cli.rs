@@ -55,6 +55,25 @@ Exit codes: that of the command, or 128 plus the number of the signal that ended
 or refused, 2 invalid arguments, 75 another owner held the lock until the wait ended, 76 the lock
 was lost, 126 the command can't be executed, 127 the command was not found.";
 
+const INIT_AFTER: &str = "\
+It can be repeated, also by several processes at once. But nodes that have all lost their data look
+like new ones, and would grant locks that are still held. So add --unattended unless you know that
+no lock is held.";
+const REPAIR_AFTER: &str = "\
+A rebuild copies the held locks from a quorum of the other nodes. Running clients do the same. Run
+this command between the restarts of two nodes: after exit code 0, the next one may be restarted.
+A rebuild gets one minute, or the time of --wait if that is longer.";
+const RESUME_AFTER: &str = "\
+These nodes may have forgotten locks, and grant them again: a lock that is still held can get a
+second holder. Use it for the first start after `cluster init --unattended`, or after all holders
+have stopped. Exits with 0 if a quorum of the nodes votes.";
+const SET_AFTER: &str = "\
+All nodes must answer. Clients follow within five seconds.
+
+The recovery wait applies if a node has lost its data, and too few others vote to rebuild it. A wait
+shorter than the maximum lease protects only leases up to its length from a second holder. A long
+wait is the outage if no quorum is left.";
+
 /// The longest wait for a lock. Longer ones count as unlimited.
 const MAX_WAIT: Duration = Duration::from_hours(24 * 365 + 6);
 
@@ -74,7 +93,7 @@ enum Commands {
     Release(Box<steps::HeldArgs>),
     /// Show whether a lock is held, by which holder and for how long
     Status(Box<steps::StatusArgs>),
-    /// Initialise the Redis nodes, and show their state
+    /// Initialise the Redis nodes, show their state, repair them and change their limits
     #[command(subcommand)]
     Cluster(ClusterCommands),
     /// Create and delete API keys
@@ -101,10 +120,20 @@ enum Commands {
 
 #[derive(Subcommand)]
 enum ClusterCommands {
-    /// Initialise new Redis nodes; it may run at every deployment, also several times at once
+    /// Initialise new Redis nodes; deployment files need --unattended
+    #[command(after_help = INIT_AFTER)]
     Init(cluster::InitArgs),
     /// Show the state of each Redis node; exits with 0 if a quorum of them votes
     Status(cluster::StatusArgs),
+    /// Rebuild nodes that have lost data; exits with 0 if all nodes vote
+    #[command(after_help = REPAIR_AFTER)]
+    Repair(cluster::RepairArgs),
+    /// End the wait of nodes that can't be rebuilt; run it only if no lock is held
+    #[command(after_help = RESUME_AFTER)]
+    Resume(cluster::ResumeArgs),
+    /// Change the maximum lease or the recovery wait, while clients run
+    #[command(after_help = SET_AFTER)]
+    Set(cluster::SetArgs),
     /// Upgrade Redis nodes of an earlier format, with all their data; it may be repeated
     Upgrade(cluster::UpgradeArgs),
 }
@@ -155,6 +184,9 @@ impl Commands {
             Self::Status(args) => args.status(matches).await,
             Self::Cluster(ClusterCommands::Init(args)) => args.run().await,
             Self::Cluster(ClusterCommands::Status(args)) => args.run().await,
+            Self::Cluster(ClusterCommands::Repair(args)) => args.run().await,
+            Self::Cluster(ClusterCommands::Resume(args)) => args.run().await,
+            Self::Cluster(ClusterCommands::Set(args)) => args.run().await,
             Self::Cluster(ClusterCommands::Upgrade(args)) => args.run().await,
             Self::Keys(KeysCommands::Create(args)) => args.run().await,
             Self::Keys(KeysCommands::Delete(args)) => args.run().await,

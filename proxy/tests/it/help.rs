@@ -3,7 +3,7 @@
 use crate::support::run;
 
 /// Each command and the start of its description.
-const COMMANDS: [(&[&str], &str); 20] = [
+const COMMANDS: [(&[&str], &str); 23] = [
     (&["serve"], "Run the lock service"),
     (&["lock"], "Run a command while holding a lock"),
     (&["acquire"], "Acquire a lock"),
@@ -13,6 +13,9 @@ const COMMANDS: [(&[&str], &str); 20] = [
     (&["cluster"], "Initialise the Redis nodes"),
     (&["cluster", "init"], "Initialise new Redis nodes"),
     (&["cluster", "status"], "Show the state"),
+    (&["cluster", "repair"], "Rebuild nodes"),
+    (&["cluster", "resume"], "End the wait"),
+    (&["cluster", "set"], "Change the maximum lease"),
     (&["cluster", "upgrade"], "Upgrade Redis nodes"),
     (&["keys"], "Create and delete API keys"),
     (&["keys", "create"], "Create an API key from a licence"),

@@ -33,9 +33,11 @@ impl UpgradeArgs {
         let upgrade =
             if self.dry_run { cluster.upgrade_dry_run().await? } else { cluster.upgrade().await? };
         print(&upgrade, self.dry_run);
-        // Only nodes that had the current format can have been used by release bc491ef.
-        let was_current = upgrade.nodes.iter().any(|(_, outcome)| *outcome == NodeUpgrade::Current);
-        if was_current
+        // Release bc491ef can't have used nodes of format 1.
+        let has_usage = |outcome: &NodeUpgrade| {
+            matches!(outcome, NodeUpgrade::Current | NodeUpgrade::Upgraded { from: 2, .. })
+        };
+        if upgrade.nodes.iter().any(|(_, outcome)| has_usage(outcome))
             && !self.dry_run
             && reindex(&Store::new(&nodes.node, &nodes.tls)?).await.is_err()
         {
@@ -74,7 +76,7 @@ impl Row {
                 ("upgraded", format!("{verb} from format {from} ({kept})"))
             }
             NodeUpgrade::Empty => {
-                ("empty", "has no data, and votes after the maximum lease".to_owned())
+                ("empty", "has no data, and votes after a rebuild or the recovery wait".to_owned())
             }
             NodeUpgrade::Failed(fault) => {
                 row.why = Some(reason(fault));

@@ -1,0 +1,140 @@
+//! `everlock cluster init`.
+//!
+//! It waits only for nodes that do not respond. It returns other errors at once.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use everlock::cluster::{Cluster, InitOptions, Initialised, Limits, Overview, Recovery};
+use everlock::{ConfigError, FaultKind, NodeId};
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::{WaitArg, Waiting, notes};
+use crate::cli::output::{Failure, JsonArg, Result, show_result};
+use crate::config::{NodeAccess, shown};
+use crate::millis::{millis, millis_up};
+
+#[derive(Args)]
+pub(in crate::cli) struct InitArgs {
+    #[command(flatten)]
+    nodes: NodeAccess,
+    /// The longest lease that clients can request, up to 7d. `cluster set` changes it later
+    /// [default: 5m for a new cluster]
+    #[arg(long, value_name = "TIME", env = "EVERLOCK_CLUSTER_MAX_LEASE")]
+    #[arg(value_parser = humantime::parse_duration)]
+    max_lease: Option<Duration>,
+    /// How long a node of a new cluster does not vote if it has lost its data and can't be rebuilt.
+    /// Only leases up to this length are protected then [default: the maximum lease]
+    #[arg(long, value_name = "TIME", env = "EVERLOCK_CLUSTER_RECOVERY_WAIT")]
+    #[arg(value_parser = humantime::parse_duration)]
+    recovery_wait: Option<Duration>,
+    /// The format of a new cluster. Release bc491ef needs 2, which has no rebuilds and no
+    /// `cluster set` [default: 3]
+    #[arg(long, value_name = "N", env = "EVERLOCK_CLUSTER_FORMAT")]
+    #[arg(value_parser = clap::value_parser!(u32).range(2..=3))]
+    format: Option<u32>,
+    /// Let a new cluster begin with the recovery wait, since its nodes may have lost locks.
+    /// `cluster resume` ends the wait
+    #[arg(long, env = "EVERLOCK_CLUSTER_UNATTENDED")]
+    unattended: bool,
+    #[command(flatten)]
+    wait: WaitArg,
+    #[command(flatten)]
+    json: JsonArg,
+}
+
+impl InitArgs {
+    pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
+        let limits = self.max_lease.into_iter().fold(Limits::new(), Limits::max_lease);
+        let limits = self.recovery_wait.into_iter().fold(limits, Limits::recovery_wait);
+        let options = InitOptions::new().limits(limits).unattended(self.unattended);
+        let options = self.format.into_iter().fold(options, InitOptions::format);
+        let cluster = self.nodes.checked()?.builder().cluster()?;
+        let done = init_within(&cluster, options, self.wait.wait).await;
+        let done = done.map_err(Failure::internal)?;
+        // The nodes are initialised, also if they fail now.
+        let overview = cluster.overview().await.ok();
+        let (mut lines, mut object) = (lines(&done, overview.as_ref()), object(&done));
+        if let Some(overview) = overview {
+            let format = overview.nodes.iter().filter_map(|node| node.format).max();
+            let wait = overview.recovery_wait;
+            let mut notes = if done.is_new { notes(overview.max_lease, wait) } else { Vec::new() };
+            if self.recovery_wait.is_some_and(|wanted| millis_up(wanted) != millis(wait)) {
+                notes.push("the recovery wait stays: `everlock cluster set` changes it".to_owned());
+            }
+            if self.format.is_some_and(|wanted| Some(wanted) != format) {
+                notes.push("the format stays: `everlock cluster upgrade` raises it".to_owned());
+            }
+            let has = |format| format!("format {format}, recovery wait {}", shown(wait));
+            lines.splice(1..1, format.map(has));
+            lines.extend(notes.iter().map(|note| format!("note: {note}")));
+            object["format"] = json!(format);
+            object["recoveryWait"] = json!(millis(wait));
+            object["notes"] = json!(notes);
+        }
+        Ok(show_result(&object, &lines.join("\n")))
+    }
+}
+
+/// Initialises the cluster as soon as enough nodes answer.
+async fn init_within(
+    cluster: &Cluster,
+    options: InitOptions,
+    wait: Duration,
+) -> Result<Initialised, ConfigError> {
+    let (deadline, mut waiting) = (Instant::now() + wait, Waiting::default());
+    loop {
+        let error = match cluster.init_with(options).await {
+            Err(error @ ConfigError::CannotInitialise { .. }) => error,
+            done => return done,
+        };
+        let left = deadline.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return Err(error);
+        }
+        waiting.pause(error.to_string(), left).await;
+    }
+}
+
+fn object(done: &Initialised) -> serde_json::Value {
+    let guarded = done.guarded.iter();
+    let guarded =
+        guarded.map(|(node, left)| json!({"node": node.as_str(), "votesIn": millis_up(*left)}));
+    let away = done.away.iter();
+    let away = away.map(|(node, fault)| json!({"node": node.as_str(), "why": fault.to_string()}));
+    json!({
+        "cluster": done.cluster.id,
+        "nodes": done.cluster.nodes,
+        "new": done.is_new,
+        "maxLease": millis(done.cluster.max_lease),
+        "guarded": guarded.collect::<Vec<_>>(),
+        "away": away.collect::<Vec<_>>(),
+    })
+}
+
+fn lines(done: &Initialised, overview: Option<&Overview>) -> Vec<String> {
+    let cluster = &done.cluster;
+    let (id, count) = (&cluster.id, cluster.nodes);
+    let state = if done.is_new { "initialised now" } else { "initialised before" };
+    let lease = shown(cluster.max_lease);
+    let mut lines =
+        vec![format!("cluster {id} of {count} nodes: {state}; its leases last up to {lease}")];
+    let reason = |id: &NodeId| match &overview?.nodes.iter().find(|node| node.id == *id)?.recovery {
+        Recovery::Waiting { reason, .. } => Some(format!(" ({reason})")),
+        _ => None,
+    };
+    for (node, left) in &done.guarded {
+        let (seconds, reason) = (left.as_secs() + 1, reason(node).unwrap_or_default());
+        lines.push(format!("node {node} may have lost grants: it votes in {seconds} s{reason}"));
+    }
+    for (node, fault) in &done.away {
+        lines.push(if fault.kind == FaultKind::Unsuitable {
+            format!("node {node} is not used: {}", fault.detail)
+        } else {
+            format!("node {node} does not answer: {fault}")
+        });
+    }
+    lines
+}

@@ -1,0 +1,181 @@
+//! `everlock cluster repair`, `resume` and `set`. Each prints the state of the nodes after it.
+
+use std::collections::HashSet;
+use std::convert::Infallible;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use everlock::ConfigError;
+use everlock::cluster::{Cluster, LONGEST_MAX_LEASE, Limits, Overview, Recovery};
+use everlock::observer::{Event, Observer};
+use everlock::protocol::MIN_MAX_LEASE;
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::status::State;
+use super::{WaitArg, Waiting, failure, notes};
+use crate::cli::output::{JsonArg, Result, is_json, print_stderr};
+use crate::config::{NodeAccess, duration};
+use crate::millis::millis;
+
+/// Rebuilds get this time, also with a shorter `--wait`.
+const REBUILD_TIME: Duration = Duration::from_mins(1);
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Args)]
+pub(in crate::cli) struct RepairArgs {
+    #[command(flatten)]
+    nodes: NodeAccess,
+    #[command(flatten)]
+    wait: WaitArg,
+    #[command(flatten)]
+    json: JsonArg,
+}
+
+#[derive(Args)]
+pub(in crate::cli) struct ResumeArgs {
+    #[command(flatten)]
+    nodes: NodeAccess,
+    #[command(flatten)]
+    json: JsonArg,
+}
+
+#[derive(Args)]
+pub(in crate::cli) struct SetArgs {
+    #[command(flatten)]
+    nodes: NodeAccess,
+    /// The longest lease that clients can request, up to 7d. A recovery wait that was equal to it
+    /// changes with it
+    #[arg(long, value_name = "TIME", env = "EVERLOCK_CLUSTER_MAX_LEASE")]
+    #[arg(value_parser = duration(MIN_MAX_LEASE, LONGEST_MAX_LEASE))]
+    max_lease: Option<Duration>,
+    /// How long a node does not vote if it has lost its data and can't be rebuilt, up to the
+    /// maximum lease
+    #[arg(long, value_name = "TIME", env = "EVERLOCK_CLUSTER_RECOVERY_WAIT")]
+    #[arg(value_parser = duration(Duration::ZERO, LONGEST_MAX_LEASE))]
+    recovery_wait: Option<Duration>,
+    #[command(flatten)]
+    json: JsonArg,
+}
+
+impl RepairArgs {
+    pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
+        let cluster = observed(self.nodes)?;
+        let (deadline, mut waiting) = (Instant::now() + self.wait.wait, Waiting::default());
+        let left = || deadline.saturating_duration_since(Instant::now());
+        loop {
+            let repaired = with_progress(&cluster, cluster.repair(left().max(REBUILD_TIME))).await;
+            let why = match repaired {
+                Ok(overview) => {
+                    let state = State::read(&cluster, Some(overview)).await;
+                    if state.is_complete() || left().is_zero() {
+                        print(&state, &[]);
+                        return Ok(ExitCode::from(u8::from(!state.is_complete())));
+                    }
+                    state.missing()
+                }
+                Err(error) if left().is_zero() || error == ConfigError::NotInitialised => {
+                    return Err(failure(error));
+                }
+                Err(error) => failure(error).to_string(),
+            };
+            waiting.pause(why, left()).await;
+        }
+    }
+}
+
+impl ResumeArgs {
+    pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
+        let cluster = observed(self.nodes)?;
+        let overview = cluster.resume().await.map_err(failure)?;
+        let state = State::read(&cluster, Some(overview)).await;
+        print(&state, &[]);
+        Ok(ExitCode::from(u8::from(!state.is_ready)))
+    }
+}
+
+impl SetArgs {
+    pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
+        let limits = self.max_lease.into_iter().fold(Limits::new(), Limits::max_lease);
+        let limits = self.recovery_wait.into_iter().fold(limits, Limits::recovery_wait);
+        if limits == Limits::new() {
+            return Err("give --max-lease, --recovery-wait or both".to_owned().into());
+        }
+        let cluster = self.nodes.checked()?.builder().cluster()?;
+        let overview = cluster.set(limits).await.map_err(failure)?;
+        let notes = notes(overview.max_lease, overview.recovery_wait);
+        print(&State::read(&cluster, Some(overview)).await, &notes);
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// A cluster that reports its own rebuilds on standard error.
+fn observed(nodes: NodeAccess) -> Result<Cluster> {
+    Ok(nodes.checked()?.builder().observer(Arc::new(Rebuilds::default())).cluster()?)
+}
+
+#[derive(Default)]
+struct Rebuilds {
+    /// A rebuild is tried again, and each failure is reported once.
+    failures: Mutex<HashSet<String>>,
+}
+
+impl Observer for Rebuilds {
+    fn event(&self, event: &Event<'_>) {
+        match event {
+            Event::Rebuilt { node, locks, took, .. } => {
+                let took = millis(*took);
+                print_stderr(&format!("node {node} is rebuilt: {locks} locks in {took} ms"));
+            }
+            Event::RebuildFailed { node, fault, .. } => {
+                let line = format!("the rebuild of node {node} failed: {fault}");
+                if self.failures.lock().insert(line.clone()) {
+                    print_stderr(&line);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Reports the progress of rebuilds during the work. It asks the nodes, since another client may rebuild them.
+async fn with_progress<T>(cluster: &Cluster, work: impl Future<Output = T>) -> T {
+    tokio::select! {
+        done = work => done,
+        never = report_progress(cluster) => match never {},
+    }
+}
+
+async fn report_progress(cluster: &Cluster) -> Infallible {
+    loop {
+        tokio::time::sleep(PROGRESS_EVERY).await;
+        let Ok(Overview { nodes, .. }) = cluster.overview().await else { continue };
+        for node in nodes {
+            if let Recovery::Rebuilding { copied, .. } = node.recovery {
+                print_stderr(&format!("node {} is being rebuilt: {copied} locks so far", node.id));
+            }
+        }
+    }
+}
+
+fn print(state: &State, notes: &[String]) {
+    if is_json() {
+        let object = json!({
+            "ready": state.is_ready,
+            "complete": state.is_complete(),
+            "maxLease": state.overview.as_ref().map(|overview| millis(overview.max_lease)),
+            "recoveryWait": state.overview.as_ref().map(|overview| millis(overview.recovery_wait)),
+            "notes": notes,
+            "nodes": state.rows,
+        });
+        println!("{object}");
+        return;
+    }
+    state.print_table();
+    for note in notes {
+        println!("note: {note}");
+    }
+}
