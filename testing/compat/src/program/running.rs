@@ -41,8 +41,9 @@ pub fn list(program: &Program, hints: &Lines) -> Result<Lines> {
         "serve {nodes} --listen {api} --admin-listen {admin} --auth keys --node-timeout 10s \
          --log-level error"
     ));
-    // Some metrics only exist with traces. This collector never responds.
+    // Some metrics only exist with traces. None is sampled, so the collector needs no answers.
     let collector = TcpListener::bind("127.0.0.1:0")?;
+    serve.env("OTEL_TRACES_SAMPLER", "always_off");
     serve.env("OTEL_EXPORTER_OTLP_ENDPOINT", format!("http://{}", collector.local_addr()?));
     let mut proxy = Server::start(serve.envs([SECRETS, ("EVERLOCK_ADMIN_TOKEN", TOKEN)]))?;
     proxy.wait_for(api)?;
@@ -51,6 +52,7 @@ pub fn list(program: &Program, hints: &Lines) -> Result<Lines> {
 
     session.use_locks("through a proxy", &format!("--base-url http://{api}"))?;
     session.use_locks("on nodes", &format!("{nodes} --node-timeout 10s"))?;
+    session.environment(&nodes)?;
     session.fail_in_each_way()?;
     session.send_requests()?;
     session.run("tune", &format!("--json --url http://{admin}"))?;
@@ -106,6 +108,19 @@ impl Session<'_> {
         Ok(())
     }
 
+    /// Lists the variables that the command under a lock gets.
+    fn environment(&mut self, nodes: &str) -> Result<()> {
+        for lock in ["env", "env --also other", "env-permits --permits 2"] {
+            let text = self
+                .program
+                .text(&format!("lock {nodes} --node-timeout 10s {lock} -- /usr/bin/env"))?;
+            let names = text.lines().filter_map(|line| Some(line.split_once('=')?.0));
+            let names = names.filter(|name| name.starts_with("EVERLOCK_"));
+            self.lines.extend(names.map(|name| format!("environment everlock lock {name}")));
+        }
+        Ok(())
+    }
+
     /// Causes errors that only the command line has.
     fn fail_in_each_way(&mut self) -> Result<()> {
         let silent = TcpListener::bind("127.0.0.1:0")?;
@@ -125,7 +140,11 @@ impl Session<'_> {
         request(self.api, "POST /lock/acquire", "wrong", lock)?;
         for route in ["GET /usage", "GET /healthz", "GET /readyz"] {
             let (_, body) = request(self.api, route, &self.key, "")?;
-            add_fields(&mut self.lines, &format!("body {route} "), &serde_json::from_str(&body)?);
+            add_fields(
+                &mut self.lines,
+                &format!("public body {route} "),
+                &serde_json::from_str(&body)?,
+            );
         }
         Ok(())
     }
