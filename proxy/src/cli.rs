@@ -48,8 +48,8 @@ lock until the wait ended, 76 the lock is not held.";
 const LOCK_AFTER: &str = "\
 The environment of the command has EVERLOCK_KEY, EVERLOCK_UUID and EVERLOCK_TOKEN (the fencing
 token), with --also EVERLOCK_TOKENS (the token of each key), and with --permits
-or --shared EVERLOCK_PERMIT (its number). If the lock can't be renewed, the command's process group
-gets SIGTERM, and SIGKILL before the lock can expire.
+or --shared EVERLOCK_PERMIT (its number). If the lock can't be renewed, the command's processes
+get SIGTERM, and SIGKILL before the lock can expire.
 
 Exit codes: that of the command, or 128 plus the number of the signal that ended it; 1 no response
 or refused, 2 invalid arguments, 75 another owner held the lock until the wait ended, 76 the lock
@@ -124,8 +124,10 @@ enum KeysCommands {
 /// Runs the command that the process was started with.
 pub fn run() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
-    if arguments.next().is_some_and(|command| command == lock::STAGE) {
-        return lock::stage(arguments);
+    match arguments.next().as_ref().and_then(|command| command.to_str()) {
+        Some(lock::STAGE) => return lock::stage(arguments),
+        Some(lock::WARDEN) => return finish(Some(1), lock::warden(arguments)),
+        _ => {}
     }
     let matches = command().try_get_matches().unwrap_or_else(|error| output::exit_with(&error));
     if wants_json(&matches) {

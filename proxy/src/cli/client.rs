@@ -230,11 +230,10 @@ async fn acquire(
     let request = options.request(lock, Some(lease), wait.min(MAX_WAIT));
     let request: AcquireRequest = serde_json::from_value(request).expect("all fields have values");
     let (_, request) = request.check(MAX_WAIT, most)?;
-    let keys = std::iter::once(&lock.key).chain(&lock.also);
     let acquired = if lock.also.is_empty() {
         redlock.acquire(lock.key.as_str(), request).await
     } else {
-        redlock.acquire_all(keys.map(String::as_str), request).await
+        redlock.acquire_all(lock.keys(), request).await
     };
     match acquired {
         Ok(grant) => {
@@ -253,6 +252,16 @@ async fn acquire(
 }
 
 impl Lock {
+    /// All keys of the lock.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&self.key).chain(&self.also).map(String::as_str)
+    }
+
+    /// Whether several owners can hold the lock.
+    pub(super) fn is_shared(&self) -> bool {
+        self.permits.is_some_and(|permits| permits > 1)
+    }
+
     /// The fields that all requests for the lock have.
     fn request(&self) -> Value {
         json!({

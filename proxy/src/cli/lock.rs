@@ -2,9 +2,15 @@
 //!
 //! Invariant: the command starts under a valid lock, and `supervise` ends it before the lock expires.
 
+mod descendants;
 mod job;
+mod leftovers;
+mod link;
+mod nesting;
+mod processes;
 mod signals;
 mod supervise;
+mod warden;
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt as _;
@@ -17,9 +23,10 @@ use everlock::clock::{Clock as _, SystemClock};
 use everlock::protocol::MAX_MAX_LEASE;
 use everlock::{Error, OwnerId};
 
-pub(super) use self::job::{STAGE, stage};
+use self::processes::Program;
 pub(super) use self::signals::{Signals, end_by, wait_for};
 use self::supervise::{HeldLock, supervise};
+pub(super) use self::warden::{STAGE, WARDEN, run as warden, stage};
 use super::client::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, Options, RetryArgs, note};
 use super::output::{Result, print_stderr};
 use crate::config::{duration, shown};
@@ -118,15 +125,19 @@ impl LockArgs {
         acquired.lease = acquired.lease.min(lease);
         let kill_after = self.kill_after.unwrap_or(DEFAULT_KILL_AFTER.min(acquired.lease / 3));
         let kill_after = kill_after.min(acquired.lease / 2);
-        let mut command = job::command(&self.command)?;
-        command.env("EVERLOCK_KEY", self.keys.key).env("EVERLOCK_UUID", client.lock.uuid.as_str());
+        let mut variables = vec![
+            ("EVERLOCK_KEY", self.keys.key),
+            ("EVERLOCK_UUID", client.lock.uuid.as_str().to_owned()),
+            (nesting::VARIABLE, nesting::with(&client.lock)),
+        ];
         for (variable, field) in VARIABLES {
             if let Some(value) = acquired.answer.get(field) {
-                command.env(variable, value.to_string());
+                variables.push((variable, value.to_string()));
             }
         }
         let held = HeldLock::new(&client, &acquired);
-        let ended = supervise(command, &held, kill_after, &mut signals).await;
+        let program = Program { command: self.command, variables };
+        let ended = supervise(program, &held, kill_after, &mut signals).await;
         // A command that can't run here may run on another machine.
         let has_run = matches!(&ended, Ok(status) if !matches!(status.code(), Some(126 | 127)));
         let must_stay = has_run && SystemClock.now().saturating_since(acquired_at) < min_hold;

@@ -3,10 +3,12 @@
 //! The tests run `everlock lock`, `acquire`, `extend` and `release` with a proxy and without one.
 
 mod contended;
+mod descendants;
 mod endings;
 mod gateway;
 mod losses;
 mod names;
+mod nested;
 mod outages;
 mod renewals;
 mod steps;

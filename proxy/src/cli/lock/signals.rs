@@ -8,16 +8,18 @@ use std::process::ExitCode;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use rustix::process::{Signal, getpid};
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 
-use crate::cli::client::{Acquired, LockClient, Options};
+use super::nesting;
+use crate::cli::client::{Acquired, Lock, LockClient, Options};
 use crate::cli::output::{Failure, Result, print_stderr};
 
 /// A shorter wait is not shown.
 const SHOW_AFTER: Duration = Duration::from_millis(700);
 /// The signals that end the wait for a lock.
-const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
+pub(super) const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 /// The signals that are meant for the command. They must not end everlock while it waits for the lock.
 pub(super) const OF_USERS: [Signal; 2] = [Signal::USR1, Signal::USR2];
 /// The additional signals that are handled while a command runs.
@@ -58,6 +60,12 @@ impl Signals {
         }
     }
 
+    /// A signal that has arrived and ends a wait, if there is one.
+    pub(super) fn pending_ending(&mut self) -> Option<Signal> {
+        let mut streams = self.0.iter_mut().filter(|(number, _)| ENDING.contains(number));
+        streams.find_map(|(number, stream)| stream.recv().now_or_never().map(|_| *number))
+    }
+
     /// The next signal. Dropping the future loses no signal.
     pub(super) async fn next(&mut self) -> Signal {
         std::future::poll_fn(|context| {
@@ -83,18 +91,23 @@ pub(in crate::cli) async fn wait_for(
         biased;
         signal = signals.next_ending() => signal,
         acquired = client.acquire(options) => return Ok(acquired),
-        never = show_wait(&client.lock.key) => match never {},
+        never = show_wait(&client.lock) => match never {},
     };
     client.abandon().await;
     Err(signal)
 }
 
-/// Shows on a terminal that the command waits.
-async fn show_wait(key: &str) -> Infallible {
-    if stderr().is_terminal() {
-        tokio::time::sleep(SHOW_AFTER).await;
-        // The quotes escape characters that control terminals.
-        print_stderr(&format!("waiting for the lock {key:?}"));
+/// Shows on a terminal that the command waits. A wait for itself is shown everywhere.
+async fn show_wait(lock: &Lock) -> Infallible {
+    tokio::time::sleep(SHOW_AFTER).await;
+    // The quotes escape characters that control terminals.
+    if let Some(key) = nesting::conflict(lock) {
+        print_stderr(&format!(
+            "warning: this command runs under `everlock lock` with the key {key:?}. If that is the \
+             same lock, it waits for itself: remove one of the two, or set --wait"
+        ));
+    } else if stderr().is_terminal() {
+        print_stderr(&format!("waiting for the lock {:?}", lock.key));
     }
     std::future::pending().await
 }

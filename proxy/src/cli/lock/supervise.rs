@@ -1,10 +1,11 @@
 //! Runs the command, and ends it if the lock can't be renewed.
 //!
-//! Invariant: the command never runs after the validity of the lock. Its process group gets SIGTERM when
-//! the remaining validity is `kill_after`, and SIGKILL when the validity ends.
+//! Invariant: the command never runs after the validity of the lock. Its processes get SIGTERM when the
+//! remaining validity is `kill_after`, and SIGKILL when the validity ends. After a signal, the lock is kept
+//! until all of them have ended.
 
 use std::cell::RefCell;
-use std::process::{Command, ExitStatus};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use everlock::LossReason;
@@ -13,18 +14,15 @@ use everlock::renewing::{Renewal, Renewed};
 use rustix::process::Signal;
 
 use super::job::Job;
-use super::signals::{OF_COMMAND, Signals};
+use super::leftovers::Leftovers;
+use super::processes::{Processes, Program, TERMINATE};
+use super::signals::{ENDING, OF_COMMAND, Signals};
+use super::warden::{KILL_EVERY, KILLED_WITHIN, READ_CLOCK_EVERY};
 use crate::cli::client::{Acquired, LockClient};
 use crate::cli::output::{Failure, Result};
 
-/// How often the clock is read. Timers stop while the machine is suspended.
-const READ_CLOCK_EVERY: Duration = Duration::from_millis(100);
 /// After a longer time between two readings, everlock or the machine was suspended.
 const SUSPENDED: Duration = Duration::from_secs(1);
-/// How often to check whether the process group has ended. No signal reports this.
-const CHECK_GROUP_EVERY: Duration = Duration::from_millis(10);
-/// How long to wait after SIGKILL. Processes that still exist hang in the kernel, or belong to another user.
-const KILLED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The longest timeout of a renewal, which is also at most half of the remaining validity. The next
 /// renewal may reach another proxy behind the load balancer.
@@ -90,10 +88,9 @@ impl<'a> HeldLock<'a> {
     }
 }
 
-/// Runs the command, and ends it if the lock is lost. Must be polled on the main thread. Dropping the
-/// future kills the command.
+/// Runs the command, and ends it if the lock is lost. Dropping the future kills the command.
 pub(super) async fn supervise(
-    command: Command,
+    program: Program,
     held: &HeldLock<'_>,
     kill_after: Duration,
     signals: &mut Signals,
@@ -102,15 +99,29 @@ pub(super) async fn supervise(
         return Err(Failure::new("lost", format!("the lock is lost: {why}")));
     }
     signals.add(&OF_COMMAND)?;
-    let mut job = Job::start(command)?;
     let renewing = held.until_lost();
     tokio::pin!(renewing);
     let (mut lost, mut signal) = (None, None);
+    let starting = Job::start(program, held.valid_until());
+    tokio::pin!(starting);
+    let mut job = loop {
+        tokio::select! {
+            job = &mut starting => break job?,
+            reason = &mut renewing, if lost.is_none() => lost = Some(reason),
+        }
+    };
+    let (mut was_signalled, mut was_terminated, mut leftovers) = (false, false, None);
+    let grace = kill_after;
     let (mut checked, mut renews_until) = (SystemClock.now(), Moment::default());
     let why = loop {
         // This comes before reading the clock, since everlock may be stopped in here together with the
         // command.
         job.collect();
+        job.processes.allow_until(held.valid_until());
+        if job.processes.has_expired {
+            let why = held.why_to_stop(Duration::ZERO, lost);
+            break why.unwrap_or_else(|| "its validity ended".to_owned());
+        }
         let now = SystemClock.now();
         if now.saturating_since(checked) >= SUSPENDED {
             // The lock was not renewed meanwhile. There is time for that, and less to end the command.
@@ -118,16 +129,27 @@ pub(super) async fn supervise(
         }
         checked = now;
         let kill_after = if now < renews_until { Duration::ZERO } else { kill_after };
-        if let Some(status) = job.status
+        if let Some(status) = job.processes.status
             && now < held.valid_until()
         {
-            job.give_back_terminal();
-            return Ok(status);
+            // A signal for all processes of a service may end the command before everlock has read its own.
+            signal = signal.or_else(|| signals.pending_ending());
+            was_signalled |= signal.is_some_and(|signal| ENDING.contains(&signal));
+            if job.processes.is_empty || !(was_signalled || is_by_signal(status)) {
+                job.give_back_terminal();
+                job.processes.leave().await;
+                return Ok(status);
+            }
+            let grace = (!was_terminated).then_some(grace);
+            let leftovers = leftovers.get_or_insert_with(|| Leftovers::new(now, grace));
+            leftovers.terminate(&job.processes, now);
         }
         if let Some(why) = held.why_to_stop(kill_after, lost) {
             break why;
         }
         if let Some(signal) = signal.take() {
+            was_signalled |= ENDING.contains(&signal);
+            was_terminated |= signal == Signal::TERM;
             job.forward(signal);
         }
         let stop_in = (held.valid_until() - kill_after).saturating_since(now);
@@ -135,10 +157,11 @@ pub(super) async fn supervise(
             biased;
             reason = &mut renewing, if lost.is_none() => lost = Some(reason),
             received = signals.next() => signal = Some(received),
+            () = job.processes.changed() => {}
             () = tokio::time::sleep(stop_in.min(READ_CLOCK_EVERY)) => {}
         }
     };
-    let outcome = if stop(&mut job, held, kill_after).await {
+    let outcome = if stop(&mut job.processes, held, kill_after).await {
         "the command was ended"
     } else {
         "processes of the command could not be ended, and run without the lock"
@@ -147,26 +170,30 @@ pub(super) async fn supervise(
     Err(Failure::new("lost", format!("the lock is lost: {why}; {outcome}")))
 }
 
-/// Ends the process group. Returns whether all of its processes have ended.
-async fn stop(job: &mut Job, held: &HeldLock<'_>, kill_after: Duration) -> bool {
+/// Whether a signal has ended the command. Shells and other wrappers report that as 128 plus its number.
+fn is_by_signal(status: ExitStatus) -> bool {
+    let is_reported = |code| ENDING.iter().any(|signal| code == 128 + signal.as_raw());
+    status.code().is_none_or(is_reported)
+}
+
+/// Ends all processes of the command. Returns whether they have ended.
+async fn stop(processes: &mut Processes, held: &HeldLock<'_>, kill_after: Duration) -> bool {
     let now = SystemClock.now();
     let kill_at = held.valid_until().min(now + kill_after);
     if now < kill_at {
-        job.signal(Signal::TERM);
-        // A stopped process does not handle SIGTERM.
-        job.signal(Signal::CONT);
+        processes.signal_all(&TERMINATE);
     }
-    while SystemClock.now() < kill_at {
-        if job.is_group_gone() {
-            return true;
-        }
-        tokio::time::sleep(CHECK_GROUP_EVERY).await;
-    }
-    let killed = async {
-        while !job.is_group_gone() {
-            job.signal(Signal::KILL);
-            tokio::time::sleep(CHECK_GROUP_EVERY).await;
+    let ended = async {
+        loop {
+            while processes.update().is_some() {}
+            if processes.is_empty {
+                break;
+            }
+            if SystemClock.now() >= kill_at {
+                processes.signal_all(&[Signal::KILL]);
+            }
+            tokio::time::sleep(KILL_EVERY).await;
         }
     };
-    tokio::time::timeout(KILLED_WITHIN, killed).await.is_ok()
+    tokio::time::timeout(kill_after + KILLED_WITHIN, ended).await.is_ok()
 }

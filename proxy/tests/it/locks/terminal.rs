@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use everlock_testkit::{SETTLED, Terminal};
 
+use super::descendants::write_worker;
 use super::{Bench, MODES, Mode, runs, until_gone};
 use crate::support::{BINARY, SOON, words};
 
@@ -40,6 +41,23 @@ async fn ctrl_c_reaches_the_command_and_the_lock_is_released() {
         terminal.until_shown("after=130", SOON).await;
         assert!(bench.until_free(SETTLED).await, "{mode:?}");
     }
+}
+
+#[tokio::test]
+async fn after_ctrl_c_the_lock_is_kept_until_a_worker_has_ended() {
+    let bench = Bench::start(Mode::Nodes).await;
+    write_worker(&bench);
+    let mut terminal = shell(&bench).await;
+    terminal.type_keys("everlock lock k -- sh -c 'timeout 60 sh $DIR/worker & wait'\r");
+    bench.until_exists("pid").await;
+    terminal.type_keys("\x03");
+    bench.until_exists("term").await;
+    assert!(bench.held_on() >= 2);
+    std::fs::write(bench.path("go"), "").unwrap();
+    terminal.type_keys("echo after=$?\r");
+    terminal.until_shown("after=130", SOON).await;
+    assert!(bench.path("done").exists());
+    assert!(bench.until_free(SETTLED).await);
 }
 
 #[tokio::test]
