@@ -22,7 +22,8 @@ use crate::telemetry;
 /// `POST /lock/extend`
 pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -> Handled {
     let (held, lease) = request.check(caller.max_lease(app.max_lease()))?;
-    let extended = linked::extend(app, caller, &held, lease).await;
+    let namespaces = app.authenticator.namespaces_to_extend(caller).await?;
+    let extended = linked::extend(app, caller, namespaces, &held, lease).await;
     let (identity, owner) = (caller.identity.as_str(), held.owner.as_str());
     match &extended {
         Ok(_) => app.insights.extended(identity, &held.key),
@@ -152,11 +153,12 @@ pub(crate) async fn acquire(
     }
     // The attempts are counted until this is dropped, also if the client disconnects.
     let _metered = app.authenticator.meter(caller, attempts).await?;
+    let namespaces = app.authenticator.namespaces_to_acquire(caller).await?;
     let options = options.count_attempts(attempts.clone());
     let (who, key) = (caller.identity.as_str(), &config.key);
     let mut pending =
         app.insights.begin_acquire(who, key, &config.uuid, config.setting(), attempts);
-    let acquiring = linked::acquire(app, caller, &config, options);
+    let acquiring = linked::acquire(app, caller, namespaces, &config, options);
     let acquired = tokio::select! {
         biased;
         acquired = acquiring => acquired,

@@ -9,6 +9,7 @@ mod authenticator;
 mod caller;
 mod licences;
 mod limits;
+mod links;
 mod polar;
 mod prefixes;
 mod revocations;

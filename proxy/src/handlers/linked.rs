@@ -2,23 +2,21 @@
 //!
 //! API keys of the first release have Polar's `user_id` as their identity, and later ones have its
 //! `customer_id`. If these differ, one key of a client has two names on the nodes. Every acquire takes the
-//! customer's name first, so waiters, permits and fencing tokens are in one place. Then:
-//!
-//! - A client with the `user_id` also takes the user's name, which earlier releases use for it.
-//! - A client with the `customer_id` takes the user's name only if that is not free. So it waits for locks
-//!   that earlier releases have granted.
+//! customer's name first, so waiters, permits and fencing tokens are in one place. Then it takes the user's name,
+//! under which earlier releases may have granted the lock. Only an acquire shows that a name is free: a node that
+//! has lost its data reports a free lock, but does not vote.
 //!
 //! Invariant: a client holds a lock under its own identity, so proxies of earlier releases can extend and
 //! release it. If a future is dropped or the nodes fail between the two names, the first stays locked until its
 //! lease ends.
 
+use std::cmp::min_by_key;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::config::MIN_LEASE;
 use everlock::protocol::NewLease;
 use everlock::{AcquireOptions, Error, Extension, Grant, LockStatus, Released};
-use futures_util::future::join_all;
 
 use crate::api::{Config, Held};
 use crate::app::App;
@@ -58,12 +56,6 @@ impl<'a> Names<'a> {
         redlock.acquire_all(self.resources(), options).await
     }
 
-    /// Whether all names are known to be free. Unlike a failed release, this is no event for the metrics.
-    async fn are_free(self) -> bool {
-        let statuses = self.resources().into_iter().map(|name| self.app.redlock.status(name));
-        join_all(statuses).await.iter().all(|status| status.as_ref().is_ok_and(is_free))
-    }
-
     async fn extend(self, held: &Held, lease: NewLease) -> Result<Extension, Error> {
         let lock = held.holding(|key| self.app.resource(self.identity, key));
         match lease {
@@ -85,28 +77,25 @@ const fn is_free(status: &LockStatus) -> bool {
 pub(super) async fn acquire(
     app: &App,
     caller: &Caller,
+    namespaces: Namespaces,
     config: &Config,
     options: AcquireOptions,
 ) -> Result<Grant, Error> {
     let own = Names { app, identity: &caller.identity, key: &config.key, also: &config.also };
     let wait = config.longest_wait();
     // The boxes keep the future of other clients small.
-    match app.authenticator.namespaces(caller).await {
+    match namespaces {
         Namespaces::One => own.acquire(options).await,
-        Namespaces::User { customer } => {
-            Box::pin(acquire_both(own.under(&customer), own, true, options, wait)).await
-        }
-        Namespaces::Customer { user } => {
-            Box::pin(acquire_both(own, own.under(&user), false, options, wait)).await
+        Namespaces::Two { customer, user } => {
+            Box::pin(acquire_both(own.under(&customer), own.under(&user), options, wait)).await
         }
     }
 }
 
-/// Acquires the customer's name, and then the user's name if it `needs_user` or is not free.
+/// Acquires the customer's name, and then the user's name.
 async fn acquire_both(
     customer: Names<'_>,
     user: Names<'_>,
-    needs_user: bool,
     mut options: AcquireOptions,
     wait: Duration,
 ) -> Result<Grant, Error> {
@@ -115,9 +104,6 @@ async fn acquire_both(
     let left = || deadline.saturating_since(SystemClock.now());
     loop {
         let first = customer.acquire(options.clone()).await?;
-        if !needs_user && user.are_free().await && first.is_valid() {
-            return Ok(first);
-        }
         let error = match user.acquire(options.clone().wait(left().min(TURN))).await {
             Ok(second) if second.attempts() == 1 && first.is_valid() => return Ok(first),
             // The wait has used a part of the first lease, or all of it.
@@ -142,26 +128,20 @@ async fn acquire_both(
     }
 }
 
-/// Extends a lock. It never waits for Polar, since the lease is running.
+/// Extends a lock under each name that it has.
 pub(super) async fn extend(
     app: &App,
     caller: &Caller,
+    namespaces: Namespaces,
     held: &Held,
     lease: NewLease,
 ) -> Result<Extension, Error> {
     let own = Names::of_held(app, &caller.identity, held);
-    match caller.namespaces() {
+    match namespaces {
         Namespaces::One => own.extend(held, lease).await,
-        Namespaces::User { customer } => {
-            Box::pin(extend_both(own.under(&customer), own, held, lease)).await
+        Namespaces::Two { customer, user } => {
+            Box::pin(extend_both(own.under(&customer), own.under(&user), held, lease)).await
         }
-        Namespaces::Customer { user } => match own.extend(held, lease).await {
-            // The client may have acquired it with another API key.
-            Err(error @ Error::NotHeld { .. }) if !own.under(&user).are_free().await => {
-                Box::pin(extend_both(own, own.under(&user), held, lease)).await.or(Err(error))
-            }
-            extended => extended,
-        },
     }
 }
 
@@ -183,6 +163,9 @@ async fn extend_both(
             let _ = customer.acquire(options).await;
             Ok(extension)
         }
+        // A rival that does not know the user's name relies on the customer's name.
+        (Ok(one), Ok(other)) => Ok(min_by_key(one, other, Extension::valid_until)),
+        (Ok(_), Err(error @ Error::Unavailable { .. })) => Err(error),
         (of_user, of_customer) => either(of_user, of_customer),
     }
 }
@@ -190,31 +173,21 @@ async fn extend_both(
 /// Releases a lock under each name that it has.
 pub(super) async fn release(app: &App, caller: &Caller, held: &Held) -> Result<Released, Error> {
     let own = Names::of_held(app, &caller.identity, held);
-    let (other, is_likely_held) = match app.authenticator.namespaces(caller).await {
-        Namespaces::One => return own.release(held).await,
-        Namespaces::User { customer } => (customer, true),
-        Namespaces::Customer { user } => (user, false),
+    let Namespaces::Two { customer, user } = app.authenticator.namespaces(caller).await else {
+        return own.release(held).await;
     };
-    let other = own.under(&other);
-    let of_other = Box::pin(async {
-        if !is_likely_held && other.are_free().await {
-            return None;
-        }
-        Some(other.release(held).await)
-    });
-    match tokio::join!(own.release(held), of_other) {
-        (released, None) => released,
-        (released, Some(of_other)) => either(released, of_other),
-    }
+    let (customer, user) = (own.under(&customer), own.under(&user));
+    let both = Box::pin(async { tokio::join!(user.release(held), customer.release(held)) });
+    let (of_user, of_customer) = both.await;
+    // A waiter may have the customer's name of a lock that an earlier release has granted.
+    of_user.or_else(|error| either(of_customer, Err(error)))
 }
 
 /// The state of a lock: that of the customer's name, unless only the user's name is held.
 pub(super) async fn status(app: &App, caller: &Caller, key: &str) -> Result<LockStatus, Error> {
     let status = |identity: &Identity| app.redlock.status(app.resource(identity, key));
-    let (customer, user) = match app.authenticator.namespaces(caller).await {
-        Namespaces::One => return status(&caller.identity).await,
-        Namespaces::User { customer } => (customer, caller.identity.clone()),
-        Namespaces::Customer { user } => (caller.identity.clone(), user),
+    let Namespaces::Two { customer, user } = app.authenticator.namespaces(caller).await else {
+        return status(&caller.identity).await;
     };
     let (of_customer, of_user) = tokio::try_join!(status(&customer), status(&user))?;
     Ok(if is_free(&of_customer) && !is_free(&of_user) { of_user } else { of_customer })

@@ -9,6 +9,7 @@ use everlock::{AttemptCounter, Redlock};
 use super::api_key::{Secrets, Verified};
 use super::caller::{Caller, Namespaces};
 use super::licences::{Licence, Licences, Unlicensed};
+use super::links::Links;
 use super::revocations::Revocations;
 use super::store::Store;
 use super::usage::{Metered, UsageCounters, store};
@@ -28,6 +29,8 @@ struct Keys {
 struct Licensing {
     licences: Arc<Licences>,
     usage: Arc<UsageCounters>,
+    /// `None` for licences from a file, which have one identity.
+    links: Option<Links>,
 }
 
 impl Authenticator {
@@ -52,7 +55,9 @@ impl Authenticator {
             let (counters, reported) = (Arc::clone(&usage), Arc::clone(&licences));
             let reporting = store::report_all(prefix.clone(), redlock.clone(), counters, reported);
             tokio::spawn(reporting);
-            Ok::<_, String>(Licensing { licences, usage })
+            let is_polar = matches!(*licences, Licences::Polar(_));
+            let links = is_polar.then(|| Links::new(prefix, store.clone(), redlock.clone()));
+            Ok::<_, String>(Licensing { licences, usage, links })
         });
         for warning in &auth.warnings {
             tracing::warn!("{warning}");
@@ -109,21 +114,68 @@ impl Authenticator {
         Ok(Caller { identity: valid.identity, licence, has_user_id })
     }
 
-    /// The namespaces of the client's locks. If Polar has not described its licence yet, waits briefly.
+    /// The namespaces in which the client may hold locks. If Polar has not described its licence yet, waits
+    /// briefly.
     pub(crate) async fn namespaces(&self, caller: &Caller) -> Namespaces {
-        match (self.licensing(), &caller.licence) {
-            (Some((_, licensing)), Some(licence)) if !licence.is_described => {
-                let licence = licensing.licences.described(licence).await.ok();
-                Caller { licence, ..caller.clone() }.namespaces()
-            }
-            _ => caller.namespaces(),
+        let Some((licences, links, licence)) = self.linked(caller) else {
+            return Namespaces::One;
+        };
+        let licence = licences.described(licence).await.unwrap_or_else(|_| Arc::clone(licence));
+        let link = links.exchange(&licence, caller.link(&licence)).await;
+        caller.namespaces(link.unwrap_or_else(|_| caller.link(&licence)))
+    }
+
+    /// The namespaces in which the client must acquire a lock. Fails if another API key of the licence may hold
+    /// it in one that is not known.
+    pub(crate) async fn namespaces_to_acquire(
+        &self,
+        caller: &Caller,
+    ) -> Result<Namespaces, Problem> {
+        let Some((licences, links, licence)) = self.linked(caller) else {
+            return Ok(Namespaces::One);
+        };
+        let licence = licences.described(licence).await?;
+        let link = match links.exchange(&licence, caller.link(&licence)).await {
+            Ok(link) => link,
+            Err(_) if licence.is_described && !caller.has_user_id => licence.link(),
+            Err(_) => return Err(unlinked()),
+        };
+        if link.is_in_doubt && link.customer.is_none() {
+            return Err(Unlicensed::Unavailable.into());
         }
+        Ok(caller.namespaces(link))
+    }
+
+    /// The namespaces in which the client must extend a lock. It never waits for Polar, since the lease is
+    /// running.
+    pub(crate) async fn namespaces_to_extend(
+        &self,
+        caller: &Caller,
+    ) -> Result<Namespaces, Problem> {
+        let Some((_, links, licence)) = self.linked(caller) else {
+            return Ok(Namespaces::One);
+        };
+        match links.exchange(licence, caller.link(licence)).await {
+            Ok(link) => Ok(caller.namespaces(link)),
+            Err(_) if caller.has_user_id => Err(unlinked()),
+            Err(_) => Ok(caller.namespaces(licence.link())),
+        }
+    }
+
+    /// The client's licence with its sources, if it is from Polar.
+    fn linked<'a>(&self, caller: &'a Caller) -> Option<(&Licences, &Links, &'a Arc<Licence>)> {
+        let (_, licensing) = self.licensing()?;
+        Some((&licensing.licences, licensing.links.as_ref()?, caller.licence.as_ref()?))
     }
 
     /// Creates an API key from a licence.
     pub(crate) async fn create_key(&self, key: &str) -> Result<String, Problem> {
         let (keys, licensing) = self.licensing().ok_or_else(Problem::no_such_path)?;
         let licence = licensing.licences.validate(key).await?;
+        if let Some(links) = &licensing.links {
+            // If this fails, the first use of the API key tries again.
+            let _ = links.exchange(&licence, licence.link()).await;
+        }
         let created_from = (licence.reference.as_str(), key);
         Ok(keys.secrets.issue(&licence.identity, Some(created_from)))
     }
@@ -190,4 +242,10 @@ impl Authenticator {
         let keys = self.0.as_ref()?;
         Some((keys, keys.licensing.as_ref()?))
     }
+}
+
+/// The error of a licence whose identities can't be stored or read.
+fn unlinked() -> Problem {
+    let message = "no quorum of nodes responds: the identities of the licence are not known";
+    Problem::new(Code::Unavailable, message)
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Identity;
 use super::licences::{Licence, LicenceLimits};
+use super::links::Link;
 
 /// The client of a request.
 #[derive(Clone, Debug)]
@@ -22,10 +23,8 @@ pub(crate) struct Caller {
 pub(crate) enum Namespaces {
     /// All API keys of the licence have the client's identity, or there is no licence.
     One,
-    /// The client's identity is Polar's `user_id`. Other API keys of its licence have this `customer_id`.
-    User { customer: Identity },
-    /// The client's identity is Polar's `customer_id`. Other API keys of its licence may have this `user_id`.
-    Customer { user: Identity },
+    /// API keys of the licence may have Polar's `customer_id` or its `user_id`, which differ.
+    Two { customer: Identity, user: Identity },
 }
 
 impl Caller {
@@ -54,15 +53,22 @@ impl Caller {
         licence.map_or(&self.identity, |licence| &licence.identity)
     }
 
-    /// The namespaces of the client's locks, as far as its licence is known.
-    pub(crate) fn namespaces(&self) -> Namespaces {
-        if *self.account() != self.identity {
-            return Namespaces::User { customer: self.account().clone() };
+    /// The identities of the client's licence, as far as its API key and Polar's description show them.
+    pub(super) fn link(&self, licence: &Licence) -> Link {
+        let mut link = licence.link();
+        if self.has_user_id {
+            link.user = Some(self.identity.clone());
         }
-        let user = self.licence.as_ref().and_then(|licence| licence.user.as_ref());
-        match user.filter(|user| **user != self.identity) {
-            Some(user) => Namespaces::Customer { user: user.clone() },
-            None => Namespaces::One,
+        link
+    }
+
+    /// The namespaces of the client's locks, if its licence has this link.
+    pub(super) fn namespaces(&self, link: Link) -> Namespaces {
+        let own = || self.identity.clone();
+        let customer = link.customer.filter(|_| self.has_user_id).unwrap_or_else(own);
+        match link.user {
+            Some(user) if user != customer => Namespaces::Two { customer, user },
+            _ => Namespaces::One,
         }
     }
 }

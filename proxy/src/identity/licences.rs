@@ -13,6 +13,7 @@ use everlock::clock::{Clock as _, SystemClock};
 use self::cache::Cache;
 use self::file::LicenceFile;
 use super::Identity;
+use super::links::Link;
 use super::polar::Polar;
 use crate::config::Auth;
 use crate::problem::{Code, Problem};
@@ -150,6 +151,12 @@ impl Licence {
             used_elsewhere: 0,
             limits: LicenceLimits::default(),
         }
+    }
+
+    /// The identities that Polar has described.
+    pub(super) fn link(&self) -> Link {
+        let customer = self.is_described.then(|| self.identity.clone());
+        Link { user: self.user.clone(), customer, is_in_doubt: false }
     }
 
     /// The name of the current period, by the wall clock.

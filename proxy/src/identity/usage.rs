@@ -21,6 +21,7 @@ use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 
 use self::fields::Fields;
+pub(super) use self::fields::is_of_first_release;
 use self::store::UsageStore;
 use super::licences::{Licence, UsageRecord};
 use super::store::{Store, Unavailable};

@@ -41,9 +41,14 @@ pub(super) fn day_of(field: &str) -> Option<(u64, bool)> {
     (day.len() <= MAX_DAY_DIGITS).then_some((day.parse().ok()?, is_sum))
 }
 
+/// Whether the field is a counter of release b389d16, or its copy.
+pub(in crate::identity) fn is_of_first_release(field: &str) -> bool {
+    let id = field.strip_prefix(ATTEMPTS).or_else(|| field.strip_prefix(UNDATED));
+    id.is_some_and(|id| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
 fn counts(field: &str) -> bool {
-    let is_copied = |id: &str| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    field.starts_with(UNDATED) || field.strip_prefix(ATTEMPTS).is_some_and(|id| !is_copied(id))
+    field.starts_with(UNDATED) || (field.starts_with(ATTEMPTS) && !is_of_first_release(field))
 }
 
 /// The sum of all attempts.

@@ -32,6 +32,11 @@ static INDEX: LazyLock<Script> =
 static REMOVE: LazyLock<Script> =
     LazyLock::new(|| script("return redis.call('SREM', KEYS[1], ARGV[1])"));
 
+/// The key of a record on the nodes.
+pub(in crate::identity) fn key(prefix: &str, record: &UsageRecord) -> String {
+    format!("{prefix}~usage:{}:{}", record.licence, record.period)
+}
+
 pub(super) struct UsageStore {
     prefix: String,
     store: Store,
@@ -77,8 +82,7 @@ impl UsageStore {
         record: &UsageRecord,
         written: &Fields,
     ) -> Result<Vec<HashMap<String, u64>>, Unavailable> {
-        let mut script =
-            MERGE.key(format!("{}~usage:{}:{}", self.prefix, record.licence, record.period));
+        let mut script = MERGE.key(key(&self.prefix, record));
         script.key(self.index()).arg(record.entry());
         for (field, value) in written {
             script.arg(field).arg(*value);

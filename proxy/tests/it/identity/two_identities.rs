@@ -38,6 +38,34 @@ impl Deployment {
         Self { nodes, polar, old, new, proxies }
     }
 
+    /// The old and the new client on a proxy that has started while Polar is down.
+    async fn restarted_without_polar(&self) -> (Proxy, Holder, Holder) {
+        self.polar.set_fault(PolarFault::Broken);
+        let proxy = licensed(&self.nodes.urls(), &self.polar, &[]).await;
+        let [old, new] = [&self.old, &self.new].map(|holder| Holder {
+            client: proxy.client(),
+            authorization: holder.authorization.clone(),
+        });
+        (proxy, old, new)
+    }
+
+    /// Leaves the usage record as if only earlier releases had seen the licence, with these fields.
+    fn reset_record(&self, fields: &[&str]) {
+        let record = format!("Evermind~usage:{LICENCE_ID}:total");
+        for node in self.nodes.servers() {
+            node.command(&["DEL", &record]);
+            for field in fields {
+                node.command(&["HSET", &record, field, "1"]);
+            }
+        }
+    }
+
+    /// Holds the lock `k` under the `user_id` alone, as an earlier release does for the old client.
+    async fn hold_as_earlier_release(&self) {
+        let request = body("u", &json!({"lease": 60_000}));
+        assert_eq!(self.only(USER).await.post("/lock/acquire", &request).await.status, 200);
+    }
+
     /// A client that uses only the names of this identity, as all clients do on proxies of earlier releases.
     async fn only(&self, identity: &str) -> Holder {
         Holder::new(self.proxies[1].client(), &issue(identity, SECRET).await)
@@ -161,4 +189,61 @@ async fn an_old_key_acquires_only_if_its_customer_is_known() {
     assert_eq!(all.new.try_acquire("k", "rival").await.status, 409);
     let reported = eventually(SOON, || async { all.polar.metered(CUSTOMER, "attempts") == 2 });
     assert!(reported.await, "{:?}", all.polar.events());
+}
+
+#[tokio::test]
+async fn a_lock_of_an_earlier_release_stays_held_if_a_node_loses_it() {
+    let all = Deployment::start().await;
+    all.hold_as_earlier_release().await;
+    let name = format!("Evermind:{USER}:k");
+    assert!(eventually(SOON, || async { all.nodes.count(&name, "u") == 5 }).await);
+    // The lock is on a bare quorum, and one of these nodes loses its data.
+    for node in &all.nodes.servers()[3..] {
+        node.command(&["DEL", &name]);
+    }
+    all.nodes[2].command(&["FLUSHALL"]);
+    let refused = all.new.try_acquire("k", "rival").await;
+    assert!(matches!(refused.status, 409 | 503), "{refused:?}");
+    assert_eq!(all.new.try_acquire("free", "rival").await.status, 200);
+}
+
+#[tokio::test]
+async fn a_new_key_respects_the_user_id_after_a_restart_without_polar() {
+    let all = Deployment::start().await;
+    all.hold_as_earlier_release().await;
+    let (_proxy, old, new) = all.restarted_without_polar().await;
+    assert_eq!(new.try_acquire("k", "rival").await.status, 409);
+    assert_eq!(new.try_acquire("free", "rival").await.status, 200);
+    assert_eq!(old.release("k", "u").await.status, 200);
+    assert_eq!(new.try_acquire("k", "rival").await.status, 200);
+}
+
+#[tokio::test]
+async fn an_old_key_extends_both_names_after_a_restart_without_polar() {
+    let all = Deployment::start().await;
+    let granted = all.old.post("/lock/acquire", &body("u", &json!({"lease": 30_000}))).await;
+    assert_eq!(granted.status, 200);
+    let (_proxy, old, _) = all.restarted_without_polar().await;
+    assert_eq!(old.post("/lock/extend", &body("u", &json!({"lease": 60_000}))).await.status, 200);
+    let name = format!("Evermind:{CUSTOMER}:k");
+    let extended = all.nodes.servers().iter().filter(|node| node.ttl_ms(&name) > 30_000);
+    assert!(extended.count() >= 3);
+}
+
+#[tokio::test]
+async fn a_new_key_is_refused_only_while_an_unknown_user_id_may_hold_locks() {
+    let all = Deployment::start().await;
+    all.reset_record(&[]);
+    let (proxy, _, new) = all.restarted_without_polar().await;
+    assert_eq!(new.try_acquire("a", "rival").await.status, 200, "no old key has been used");
+    drop(proxy);
+
+    all.hold_as_earlier_release().await;
+    all.reset_record(&["c:0123456789abcdef"]);
+    let (_proxy, old, new) = all.restarted_without_polar().await;
+    assert_eq!(new.try_acquire("k", "rival").await.code(), "licence_unavailable");
+    // The extension stores the `user_id` of its API key.
+    assert_eq!(old.extend("k", "u").await.status, 200);
+    assert_eq!(new.try_acquire("k", "rival").await.status, 409);
+    assert_eq!(new.try_acquire("b", "rival").await.status, 200);
 }
