@@ -85,7 +85,8 @@ impl Cluster {
         let present = self.require_format_3(&markers, true)?;
         let (max_lease, wait) = limits.resolve((present.max_lease, present.recovery_wait))?;
         if (max_lease, wait) != (present.max_lease, present.recovery_wait) {
-            let first = present.before(max_lease, wait);
+            let nonce = u32::try_from(self.maintenance.entropy.bits() >> 32).unwrap_or_default();
+            let first = present.before(max_lease, wait, nonce);
             self.store_settings(&mut markers, &first).await?;
             let now = markers.iter().flatten().map(|marked| marked.time).max().unwrap_or_default();
             self.store_settings(&mut markers, &first.with_limits(max_lease, wait, now)).await?;

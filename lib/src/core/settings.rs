@@ -39,6 +39,8 @@ pub(crate) struct ClusterSettings {
     pub(crate) protected_until: WallTime,
     /// The [hash](address_hash) of each position's address, as the operator gave it.
     pub(crate) addresses: Vec<u32>,
+    /// A random number of the change of the limits, so that it can tell its own version from another one's.
+    pub(crate) nonce: u32,
 }
 
 impl ClusterSettings {
@@ -51,6 +53,7 @@ impl ClusterSettings {
             max_lease,
             protected_until: WallTime::default(),
             addresses,
+            nonce: 0,
         }
     }
 
@@ -67,9 +70,10 @@ impl ClusterSettings {
 
     /// The first step to new limits. All nodes must have it before the second one, so that no node grants a
     /// longer lease while another one has the shorter wait.
-    pub(crate) fn before(&self, max_lease: Duration, recovery_wait: Duration) -> Self {
+    pub(crate) fn before(&self, max_lease: Duration, recovery_wait: Duration, nonce: u32) -> Self {
         Self {
             version: self.version + 1,
+            nonce,
             max_lease: self.max_lease.min(whole_millis(max_lease)),
             recovery_wait: self.recovery_wait.max(whole_millis(recovery_wait)),
             ..self.clone()
@@ -83,7 +87,7 @@ impl ClusterSettings {
             protected_until = protected_until.max(now.plus(self.recovery_wait));
         }
         let new = Self::new(max_lease, wait, self.addresses.clone());
-        Self { version: self.version + 1, protected_until, ..new }
+        Self { version: self.version + 1, protected_until, nonce: self.nonce, ..new }
     }
 }
 
@@ -101,9 +105,9 @@ mod tests {
     #[test]
     fn the_wait_grows_before_the_lease_and_shrinks_after_it() {
         let old = ClusterSettings::new(5 * MINUTE, 5 * MINUTE, Vec::new());
-        let longer = old.before(60 * MINUTE, 60 * MINUTE);
+        let longer = old.before(60 * MINUTE, 60 * MINUTE, 7);
         assert_eq!((longer.max_lease, longer.recovery_wait), (5 * MINUTE, 60 * MINUTE));
-        let shorter = old.before(MINUTE, MINUTE);
+        let shorter = old.before(MINUTE, MINUTE, 7);
         assert_eq!((shorter.max_lease, shorter.recovery_wait), (MINUTE, 5 * MINUTE));
     }
 

@@ -41,7 +41,7 @@ impl fmt::Display for StoredMarker {
         let position = Some(generations.position).filter(|position| *position != NO_POSITION);
         write!(
             f,
-            " {} {phase} {} {} {} {} {} {} {} {} {} {}",
+            " {} {phase} {} {} {} {} {} {} {} {} {} {} {}",
             millis_ceil(self.marker.cluster.max_lease),
             position.map_or_else(|| NONE.to_owned(), |position| position.to_string()),
             generations.own,
@@ -53,6 +53,7 @@ impl fmt::Display for StoredMarker {
             millis_ceil(settings.recovery_wait),
             settings.protected_until.as_micros(),
             joined(&settings.addresses),
+            settings.nonce,
         )
     }
 }
@@ -120,6 +121,7 @@ impl StoredMarker {
                 recovery_wait: millis(word()?)?,
                 protected_until: time(word()?)?,
                 addresses: numbers(word()?, nodes)?,
+                nonce: word()?.parse().ok()?,
             },
         };
         Some(Self { marker, recovery: Some(recovery) })
@@ -131,7 +133,7 @@ mod tests {
     use super::*;
 
     const COMMON: &str = "run 0 id 3 - -1500:12:99 lost 300000";
-    const SETTINGS: &str = "4 604800000 60000 77 11,12,13";
+    const SETTINGS: &str = "4 604800000 60000 77 11,12,13 99";
 
     #[test]
     fn markers_are_written_as_they_were_read() {
