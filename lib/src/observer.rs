@@ -160,6 +160,10 @@ pub enum Event<'a> {
         /// Whether too many clocks jumped, so that no lock can be acquired for a while.
         disagree: bool,
     },
+    /// A release or an extension found no quorum of nodes.
+    #[deprecated(note = "use the outcome of `Released` and `Extended`")]
+    #[doc(hidden)]
+    Unavailable { operation: &'static str, report: &'a crate::Report },
     /// Follows each [`Event::Queued`].
     #[deprecated(note = "use `Queued`")]
     #[doc(hidden)]

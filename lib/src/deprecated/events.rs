@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::LossReason;
 use crate::observer::{Event, Observer, Trace};
+use crate::{LossReason, Report};
 
 /// How a guard ended.
 #[deprecated(note = "use `Event::Released` and `Event::Lost`")]
@@ -25,6 +25,11 @@ impl Observer for NoObserver {}
 /// The event for a guard that was released or dropped after this time.
 pub(crate) const fn guard_released(held: std::time::Duration) -> Event<'static> {
     Event::GuardEnded { end: GuardEnd::Released, held }
+}
+
+/// The event for a release or an extension without a quorum.
+pub(crate) const fn unavailable<'a>(operation: &'static str, report: &'a Report) -> Event<'a> {
+    Event::Unavailable { operation, report }
 }
 
 /// Makes an observer also receive the old form of renamed events.

@@ -13,6 +13,7 @@ use crate::config::MIN_LEASE;
 use crate::core::command::{Command, NewLease};
 use crate::core::hold_outcome::{Counts, HoldOutcome, confirmed_for, unless_not_a_lock};
 use crate::core::replies::Replies;
+use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
 use crate::error::{ConfigError, Error};
 use crate::observer::{Event, Trace};
@@ -21,10 +22,17 @@ use crate::observer::{Event, Trace};
 #[derive(Clone, Debug)]
 pub struct Extension {
     valid_until: Moment,
+    token: Option<FencingToken>,
     clock: Arc<dyn Clock>,
 }
 
 impl Extension {
+    /// The fencing token, which an extension does not change. `None` if the lock was given only by its name
+    /// and owner: the nodes don't report tokens.
+    pub const fn token(&self) -> Option<FencingToken> {
+        self.token
+    }
+
     /// The new end of the validity.
     pub const fn valid_until(&self) -> Moment {
         self.valid_until
@@ -108,7 +116,7 @@ impl Inner {
         let (outcome, took) = (*outcome, self.clock.now().saturating_since(started));
         self.event(&Event::Extended { outcome, took });
         if outcome != HoldOutcome::Done {
-            return Err(self.hold_error(outcome, replies));
+            return Err(self.hold_error("extend", outcome, replies));
         }
         let confirmed = confirmed_for(replies.counted(), self.nodes.len()).unwrap_or_default();
         let valid_until = self.settings.drift.valid_until(round.started, confirmed);
@@ -187,7 +195,7 @@ impl Inner {
         if valid_until <= now || held.has_expired(now) {
             return Err(Error::Lost);
         }
-        Ok(Extension { valid_until, clock })
+        Ok(Extension { valid_until, token: held.token, clock })
     }
 }
 

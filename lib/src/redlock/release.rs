@@ -214,7 +214,7 @@ impl Inner {
         if outcome == HoldOutcome::Done {
             Ok(Released { held_for })
         } else {
-            Err(self.hold_error(outcome, &replies))
+            Err(self.hold_error("release", outcome, &replies))
         }
     }
 
@@ -232,7 +232,12 @@ impl Inner {
     }
 
     /// The error of an extension or a release with this outcome.
-    pub(super) fn hold_error(&self, outcome: HoldOutcome, replies: &Replies) -> Error {
+    pub(super) fn hold_error(
+        &self,
+        operation: &'static str,
+        outcome: HoldOutcome,
+        replies: &Replies,
+    ) -> Error {
         let attempts = 0;
         let report = quorum::report(&self.nodes, replies.counted());
         let usable = replies.votes().filter(|vote| *vote != Some(&Vote::NotALock)).count();
@@ -242,7 +247,10 @@ impl Inner {
             }
             HoldOutcome::NotHeld if usable < self.quorum() => Error::NotALock { attempts, report },
             HoldOutcome::NotHeld => Error::NotHeld { report },
-            HoldOutcome::Done | HoldOutcome::Unavailable => Error::unavailable(report),
+            HoldOutcome::Done | HoldOutcome::Unavailable => {
+                self.event(&crate::deprecated::events::unavailable(operation, &report));
+                Error::unavailable(report)
+            }
         }
     }
 }

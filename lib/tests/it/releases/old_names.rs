@@ -115,3 +115,20 @@ async fn the_old_loop_renews_a_lock_until_it_is_lost() {
         assert!(!grant.is_valid() && !renewal.lock().unwrap().is_valid(clock.now()));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_has_the_token_and_an_outage_is_an_event() {
+    let world = World::of(3).await;
+    let outages = Counter::of(|event| {
+        matches!(event, Event::Unavailable { operation: "extend" | "release", .. })
+    });
+    let client = world.builder().observer(outages.clone()).connect().await.unwrap();
+    let grant = client.acquire("r", once()).await.unwrap();
+    assert_eq!(client.extend(&grant, MINUTE).await.unwrap().token(), Some(grant.token()));
+    let by_name = client.extend((grant.resource(), grant.owner()), MINUTE).await;
+    assert_eq!(by_name.unwrap().token(), None);
+    world.always(Mishap::RequestLost);
+    assert_unavailable(&client.extend(&grant, MINUTE).await);
+    assert_unavailable(&client.release(&grant).await);
+    assert_eq!(outages.count(), 2);
+}
