@@ -196,6 +196,10 @@ fn of_new_servers() -> Vec<Named> {
         named::<rebuild::Config>("rebuild-retry", SHORT, |config| config.attempts = [2, 1]),
         named::<rebuild::Config>("rebuild-extend", SHORT, |config| config.extends = true),
         named::<rebuild::Config>("rebuild-repair", SHORT, |config| config.repairs = true),
+        named::<rebuild::Config>("rebuild-slow-clock", SHORT, |config| {
+            config.extends = true;
+            config.slow_clock = true;
+        }),
         named::<rebuild::Config>("rebuild-claims", SHORT, |config| {
             config.claims = 2;
             config.lost_copies = true;
@@ -249,6 +253,7 @@ pub fn everything(nodes: usize) -> rebuild::Config {
         attempts: [2, 2],
         extends: true,
         repairs: true,
+        slow_clock: false,
         claims: 2,
         lost_copies: true,
         rules: rebuild::Rules::default(),

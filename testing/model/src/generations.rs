@@ -6,8 +6,7 @@
 //! [`super::rebuild`] has the details of one rebuild.
 //!
 //! **Only answers that count** are steps. All others can only store a lock or a higher generation, so they
-//! prevent later steps and allow none. For the same reason, the model needs no old data on a new server,
-//! and no second look at the peers' markers.
+//! prevent later steps and allow none. For the same reason, the model needs no old data on a new server.
 
 use stateright::{Model, Property};
 
@@ -37,8 +36,10 @@ rules! {
     enough_peers,
     /// The peers are a quorum. This is one more if the number of nodes is even.
     quorum_of_peers,
-    /// Each read of a peer is followed by its marker, so it can't come from another server.
-    marker_with_reads,
+    /// All requests to a peer go to one run of its server.
+    pinned_runs,
+    /// After the last read, each peer must still have its generation. A server can lose data within a run.
+    check_peers,
     /// The new server gets the peers' locks.
     copy_locks,
     /// Peers that were not read count as if they had the lock.
@@ -200,9 +201,10 @@ impl Config {
         let (one, all) = (&state.servers[server], || state.servers.iter().enumerate());
         for (peer, announced) in all().filter(|(_, peer)| self.may_read(one, peer)) {
             for (source, read) in all() {
-                let is_mistaken =
-                    !self.rules.marker_with_reads && read.position == announced.position;
-                if source == peer || is_mistaken {
+                // A later generation may be the same run of the server, after a loss of data.
+                let is_mistaken = !self.rules.pinned_runs
+                    || !self.rules.check_peers && read.generation > announced.generation;
+                if source == peer || is_mistaken && read.position == announced.position {
                     actions.push(Action::Read { server, peer, source });
                 }
             }

@@ -32,6 +32,7 @@ pub const OWNERS: usize = 2;
 
 /// The configuration of the model.
 #[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "the options are independent of each other")]
 pub struct Config {
     /// The number of nodes, at most five.
     pub nodes: usize,
@@ -43,6 +44,8 @@ pub struct Config {
     pub extends: bool,
     /// Whether the first owner stores copies of its lock.
     pub repairs: bool,
+    /// Whether a process whose clock is behind makes the extension, and has stored copies before.
+    pub slow_clock: bool,
     /// The maximum number of claims for each rebuild, one or two.
     pub claims: u8,
     /// Whether a new server may lose its data again before it votes, and keep its marker.
@@ -59,6 +62,7 @@ impl Default for Config {
             attempts: [1, 1],
             extends: false,
             repairs: false,
+            slow_clock: false,
             claims: 1,
             lost_copies: false,
             rules: Rules::default(),

@@ -23,10 +23,12 @@ rules! {
     first_phase,
     /// The second phase begins only after another read has shown the first one on all nodes.
     read_again,
-    /// That read checks the command's nonce, since another command may have chosen the same version.
-    check_nonce,
-    /// A node takes only settings of a higher version.
+    /// That read compares the values, since another command may have chosen the same version.
+    compare_values,
+    /// A node takes no settings of a lower version.
     versions_rise,
+    /// It takes none of its own version either, not even with a longer wait.
+    equal_versions_stay,
     /// A lowered wait stays in force for the length of the old one.
     old_wait_stays,
     /// A vote counts only if its lease is at most the node's maximum lease.
@@ -56,13 +58,12 @@ impl Default for Config {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+/// Of two settings with one version, those with the longer wait are the higher ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Settings {
     version: u8,
-    /// The command that stored them.
-    nonce: usize,
-    max_lease: u8,
     wait: u8,
+    max_lease: u8,
     /// How long an earlier, longer wait stays in force.
     old_wait: u8,
 }
@@ -93,8 +94,8 @@ enum Phase {
 /// A `cluster set` that has begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Change {
-    /// The version of its first phase. That of the second one is the next.
-    version: u8,
+    /// The settings that this phase stores or expects.
+    settings: Settings,
     phase: Phase,
     /// The nodes that have completed this phase, a bit each.
     done: u8,
@@ -127,9 +128,10 @@ impl State {
     fn tick(&mut self) {
         for node in &mut self.nodes {
             node.guard = node.guard.saturating_sub(1);
-            if let Some(settings) = &mut node.settings {
-                settings.old_wait = settings.old_wait.saturating_sub(1);
-            }
+        }
+        let stored = self.nodes.iter_mut().flat_map(|node| [&mut node.settings, &mut node.offered]);
+        for settings in stored.flatten().chain(self.changes.iter_mut().map(|it| &mut it.settings)) {
+            settings.old_wait = settings.old_wait.saturating_sub(1);
         }
         self.lock.take_if(|lock| {
             lock.validity -= 1;
@@ -142,7 +144,7 @@ impl State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs, reason = "the fields are the command and the nodes of the step")]
 pub enum Action {
-    /// The next `cluster set` reads the highest version.
+    /// The next `cluster set` reads the highest settings.
     BeginChange,
     /// A `cluster set` completes its current phase on a node.
     Change { change: usize, node: usize },
@@ -162,43 +164,52 @@ pub enum Action {
 
 impl Config {
     const fn first_settings(&self) -> Settings {
-        Settings { version: 0, nonce: 0, max_lease: self.first, wait: self.first, old_wait: 0 }
+        Settings { version: 0, max_lease: self.first, wait: self.first, old_wait: 0 }
     }
 
-    /// `None` if the node refuses.
+    /// The settings of the second phase.
+    fn second(&self, first: Settings, length: u8) -> Settings {
+        let stays = length < first.wait && self.rules.old_wait_stays;
+        let old_wait = first.old_wait.max(if stays { first.wait } else { 0 });
+        Settings { version: first.version + 1, wait: length, max_lease: length, old_wait }
+    }
+
+    fn begin_change(&self, state: &mut State) -> Option<()> {
+        let all = state.nodes.iter().map(|node| node.settings).collect::<Option<Vec<_>>>()?;
+        let (present, length) = (all.into_iter().max()?, self.changes[state.changes.len()]);
+        let first = Settings {
+            version: present.version + 1,
+            wait: present.wait.max(length),
+            max_lease: present.max_lease.min(length),
+            ..present
+        };
+        state.changes.push(if self.rules.first_phase {
+            Change { settings: first, phase: Phase::First, done: 0 }
+        } else {
+            Change { settings: self.second(present, length), phase: Phase::Second, done: 0 }
+        });
+        Some(())
+    }
+
+    /// `None` if the node does not have the command's settings afterwards.
     fn change(&self, state: &mut State, change: usize, node: usize) -> Option<()> {
-        let (one, length) = (&mut state.changes[change], self.changes[change]);
-        let settings = state.nodes[node].settings.as_mut()?;
-        let Settings { version, nonce, max_lease, wait, mut old_wait } = *settings;
-        if length < wait && one.phase == Phase::Second && self.rules.old_wait_stays {
-            old_wait = old_wait.max(wait);
+        let (one, rules) = (&mut state.changes[change], &self.rules);
+        let (new, stored) = (one.settings, state.nodes[node].settings.as_mut()?);
+        let is_higher =
+            if rules.equal_versions_stay { new.version > stored.version } else { new > *stored };
+        if one.phase != Phase::Read && (is_higher || !rules.versions_rise) {
+            *stored = new;
         }
-        *settings = match one.phase {
-            Phase::First => Settings {
-                version: one.version,
-                nonce: change,
-                max_lease: max_lease.min(length),
-                wait: wait.max(length),
-                old_wait,
-            },
-            Phase::Read => *settings,
-            Phase::Second => Settings {
-                version: one.version + 1,
-                nonce: change,
-                max_lease: length,
-                wait: length,
-                old_wait,
-            },
-        };
-        let agrees = match one.phase {
-            Phase::Read => version == one.version && (nonce == change || !self.rules.check_nonce),
-            _ => version < settings.version || !self.rules.versions_rise,
-        };
+        let agrees =
+            if rules.compare_values { *stored == new } else { stored.version == new.version };
         one.done |= 1 << node;
         if one.done == ALL && one.phase != Phase::Second {
-            let reads = one.phase == Phase::First && self.rules.read_again;
-            one.phase = if reads { Phase::Read } else { Phase::Second };
             one.done = 0;
+            if one.phase == Phase::First && rules.read_again {
+                one.phase = Phase::Read;
+            } else {
+                (one.phase, one.settings) = (Phase::Second, self.second(new, self.changes[change]));
+            }
         }
         agrees.then_some(())
     }
@@ -255,12 +266,7 @@ impl Model for Config {
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
         let mut state = last.clone();
         match action {
-            Action::BeginChange => {
-                let versions = state.nodes.iter().map(|node| Some(node.settings?.version));
-                let version = versions.collect::<Option<Vec<_>>>()?.into_iter().max()? + 1;
-                let phase = if self.rules.first_phase { Phase::First } else { Phase::Second };
-                state.changes.push(Change { version, phase, done: 0 });
-            }
+            Action::BeginChange => self.begin_change(&mut state)?,
             Action::Change { change, node } => self.change(&mut state, change, node)?,
             Action::Acquire => {
                 state.lock = Some(Lock { validity: LONG, votes: 0, forgotten: 0 });

@@ -88,12 +88,8 @@ impl Config {
         mut add: impl FnMut(Command),
     ) {
         let one = &state.clients[owner];
-        let counted = if self.rules.undo_spares_quorum {
-            self.servers_of(self.position(server))
-        } else {
-            1 << server
-        };
-        if key.number != one.call || one.granted != 0 && one.granted & counted == 0 {
+        // An undo goes to an address, so it may reach the successor of a server that granted the lock.
+        if key.number != one.call || one.granted != 0 && one.granted & 1 << server == 0 {
             add(Command::Undo(key.number));
         }
         numbers(one.releases).map(Command::Release).for_each(&mut add);
@@ -110,16 +106,15 @@ impl Config {
         }
     }
 
-    /// The keys that the owners' requests may have left on any server.
-    pub(super) fn strays(&self, state: &State) -> Vec<Stray> {
+    /// The keys that the owners' requests may have left on any server. A rebuilder treats a held entry like a
+    /// call, unless it began with an earlier one.
+    pub(super) fn strays(state: &State) -> Vec<Stray> {
         let mut strays = Vec::new();
         for (owner, one) in state.clients.iter().enumerate() {
-            let stray = |held| move |number| Stray { owner, number, held };
-            strays.extend(numbers(one.calls).map(stray(false)));
-            // Without a repair, only a second call or an extension makes an entry held.
-            let first = usize::from(!self.repairs || owner != 0);
-            let held = numbers(one.calls).skip(first).chain(numbers(1 << one.extension));
-            strays.extend(held.map(stray(true)));
+            let Some(since) = numbers(one.calls).next() else { continue };
+            strays.extend(numbers(one.calls).map(|number| Stray { owner, number, since: number }));
+            let later = numbers(one.calls).skip(1).chain(numbers(1 << one.extension));
+            strays.extend(later.map(|number| Stray { owner, number, since }));
         }
         strays
     }
@@ -138,7 +133,7 @@ impl Config {
             Command::Repair(number) => {
                 key.hold(number);
                 if !self.rules.repair_keeps_since {
-                    key.since = 0;
+                    key.since = number;
                 }
             }
             Command::Undo(call) if !key.held && key.number == call => *stored = None,
@@ -151,9 +146,16 @@ impl Config {
     pub(super) fn vote(&self, state: &mut State, owner: usize, server: usize) -> Option<()> {
         let one = state.clients[owner];
         // An acquire stores this key. For an extension, it is a stray key.
-        state.servers[server].key.get_or_insert(Key::call(owner, one.call));
-        let command =
-            if one.granted == 0 { Command::Acquire(one.call) } else { Command::Extend(one.clock) };
+        let mut key = Key::call(owner, one.call);
+        let command = if one.granted == 0 {
+            Command::Acquire(one.call)
+        } else if self.slow_clock {
+            key.number = 0;
+            Command::Extend(0)
+        } else {
+            Command::Extend(one.clock)
+        };
+        state.servers[server].key.get_or_insert(key);
         self.execute(state, owner, server, command);
         let key = state.servers[server].key.as_mut().filter(|key| key.is_of(owner))?;
         key.outlasts |= one.next_validity() << (2 * owner);

@@ -3,7 +3,7 @@
 use stateright::Property;
 
 use super::Config;
-use super::state::{Key, Pass, State};
+use super::state::{Key, Pass, State, members};
 
 /// The name of P1 in the output.
 pub const ONE_HOLDER: &str = "P1: one holder within its validity, before and after a rebuild";
@@ -40,10 +40,12 @@ pub(super) fn of(config: &Config) -> Vec<Property<Config>> {
     }
     if config.extends {
         properties.push(Property::sometimes("a holder extends a copy", |_, state: &State| {
-            let (holder, target) = (&state.clients[0], 1 << (state.servers.len() - 1));
-            outlives(state).is_some()
-                && holder.granted & target == 0
-                && holder.round.is_some_and(|round| round.votes & target != 0)
+            let holder = &state.clients[0];
+            let extended = holder.round.map_or(0, |round| round.votes & !holder.granted);
+            // Only a copy outlasts the attempt's validity on a server that did not grant the lock.
+            let is_copy =
+                |server: usize| state.servers[server].key.is_some_and(|key| key.outlasts & 1 != 0);
+            holder.valid == 1 && members(extended).any(is_copy)
         }));
     }
     properties

@@ -2,39 +2,49 @@
 
 use super::Config;
 use super::rules::Rules;
-use super::state::{Action, Key, Pass, Rebuilder, Set, State, Stray, members};
+use super::state::{Action, Key, Number, Pass, Rebuilder, Set, State, Stray, members};
+
+impl Key {
+    /// The latest `since` of an entry that may be the same acquisition as this one.
+    fn latest_since(self, rules: &Rules) -> Number {
+        if rules.up_to_highest { self.number } else { self.since }
+    }
+}
 
 impl Rebuilder {
     fn keys_of(&self, owner: Option<u8>) -> impl Iterator<Item = Key> {
         self.witness.iter().copied().filter(move |key| key.owner == owner)
     }
 
-    /// The calls of an owner's keys in the witness. All calls, unless each key has a call entry.
-    fn calls_of(&self, owner: Option<u8>) -> Set {
-        let call = |key: Key| if key.held { Set::MAX } else { 1 << key.number };
-        self.keys_of(owner).map(call).fold(0, |calls, call| calls | call)
-    }
-
-    /// Whether a peer may still have one of these calls.
-    fn has_call(&self, rules: &Rules, owner: Option<u8>, calls: Set) -> bool {
-        let has = |key: Key| calls & 1 << key.since != 0 && (!key.held || rules.since_keeps_call);
-        calls == Set::MAX || self.keys_of(owner).any(has) || self.keys_of(None).next().is_some()
+    /// Whether a key of the owner began no later than this. A later attempt is another acquisition.
+    fn continues(&self, rules: &Rules, owner: Option<u8>, latest: Number) -> bool {
+        let began = |key: Key| if rules.compare_since { key.since } else { key.number };
+        self.keys_of(owner).any(|key| began(key) <= latest)
     }
 
     /// The value for one candidate.
     fn copy_of(&self, rules: &Rules, owner: Option<u8>) -> Option<Key> {
+        let copy = |key: Key| Key {
+            held: key.held || rules.held_copies,
+            number: if rules.at_least_since { key.number.max(key.since) } else { key.number },
+            ..key
+        };
         let merge = |one: Key, other: Key| {
-            let differ = (one.number, one.held) != (other.number, other.held);
-            let (low, high) = (one.min(other), one.max(other));
-            let entry = if rules.highest_number && rules.mixed_entries_hold { high } else { low };
+            let entry = if rules.highest_number { one.max(other) } else { one.min(other) };
             let outlasts = if rules.longest_lease {
                 one.outlasts | other.outlasts
             } else {
                 one.outlasts & other.outlasts
             };
-            Key { held: entry.held || differ && rules.mixed_entries_hold, outlasts, ..entry }
+            Key { since: one.since.min(other.since), outlasts, ..entry }
         };
-        self.keys_of(owner).reduce(merge)
+        self.keys_of(owner).map(copy).reduce(merge)
+    }
+
+    /// Makes these owners the candidates, with their numbers in the current witness.
+    fn set_candidates(&mut self, rules: &Rules, owners: &[Option<u8>]) {
+        let copies = owners.iter().filter_map(|owner| self.copy_of(rules, *owner));
+        self.candidates = copies.map(|copy| (copy.owner, copy.latest_since(rules))).collect();
     }
 
     /// The value for all candidates.
@@ -102,14 +112,14 @@ impl Config {
                     let read = |stray| Action::Read { rebuilder, peer, stray };
                     actions.push(read(None));
                     if state.servers[peer].key.is_none() {
-                        actions.extend(self.strays(state).into_iter().map(Some).map(read));
+                        actions.extend(Self::strays(state).into_iter().map(Some).map(read));
                     }
                 }
             } else if (has_claim || !self.rules.write_with_claim)
                 && (!votes || !self.rules.write_before_voting)
             {
                 actions.push(Action::Write { rebuilder, over_stray: false });
-                if !self.rules.overwrite && !self.strays(state).is_empty() {
+                if !self.rules.overwrite && !Self::strays(state).is_empty() {
                     actions.push(Action::Write { rebuilder, over_stray: true });
                 }
             }
@@ -147,17 +157,17 @@ impl Config {
 
     /// The key after a later witness.
     fn corrected(&self, one: &mut Rebuilder, key: Key) -> Option<Key> {
-        let remains = |one: &Rebuilder, owner, calls| {
-            self.is_candidate(one, owner) && one.has_call(&self.rules, owner, calls)
+        let rules = &self.rules;
+        let remains = |(owner, latest): &(Option<u8>, Number)| {
+            self.is_candidate(one, *owner) && one.continues(rules, *owner, *latest)
         };
         if key.owner.is_some() {
-            let calls = if key.held { Set::MAX } else { 1 << key.number };
-            return remains(one, key.owner, calls).then_some(key);
+            return remains(&(key.owner, key.latest_since(rules))).then_some(key);
         }
-        let mut candidates = one.candidates.clone();
-        candidates.retain(|(owner, calls)| remains(one, *owner, *calls));
-        one.candidates = candidates;
-        one.copy(&self.rules).map(|copy| if copy.owner.is_none() { key } else { copy })
+        let owners: Vec<_> =
+            one.candidates.iter().copied().filter(remains).map(|it| it.0).collect();
+        one.set_candidates(rules, &owners);
+        one.copy(rules).map(|copy| if copy.owner.is_none() { key } else { copy })
     }
 
     pub(super) fn write(
@@ -170,8 +180,8 @@ impl Config {
         let one = state.rebuilders[rebuilder].as_mut()?;
         let (after, again) = if one.pass == Pass::Copy {
             let owners = [None, Some(0), Some(1)].into_iter();
-            let owners = owners.filter(|owner| self.is_candidate(one, *owner));
-            one.candidates = owners.map(|owner| (owner, one.calls_of(owner))).collect();
+            let owners: Vec<_> = owners.filter(|owner| self.is_candidate(one, *owner)).collect();
+            one.set_candidates(&self.rules, &owners);
             let copy = one.copy(&self.rules);
             let is_kept_out = !self.rules.overwrite && (over_stray || before.is_some());
             let after = if is_kept_out { before } else { copy.or(before) };

@@ -7,9 +7,9 @@ rules! {
     overwrite,
     /// A copy has the longest lease of its sources.
     longest_lease,
-    /// If the peers have different entries of one owner, the copy is held.
-    mixed_entries_hold,
-    /// It has the highest number of these entries.
+    /// A copy is held, so that no undo deletes it.
+    held_copies,
+    /// It has the highest number of the owner's entries.
     highest_number,
     /// Several candidates get a placeholder, not the value of one of them.
     placeholder,
@@ -21,8 +21,12 @@ rules! {
     second_witness,
     /// Each write is followed by another witness.
     witness_after_write,
-    /// A call is still on a peer if a held entry there began with it.
-    since_keeps_call,
+    /// A copy stays while an entry of its owner began early enough, whichever number that entry has now.
+    compare_since,
+    /// Early enough is up to the highest number in the earlier witness, not only up to its earliest `since`.
+    up_to_highest,
+    /// That number is at least the `since` of each entry. A slow clock may have written a lower one.
+    at_least_since,
     /// A repair of the owner's key does not change the call that it began with.
     repair_keeps_since,
     /// A rebuilder writes only while the server does not vote.
@@ -33,6 +37,4 @@ rules! {
     loss_ends_claim,
     /// A command does not count if it began before the server voted.
     time_first,
-    /// A successful attempt is never undone on a server of a position that was counted for it.
-    undo_spares_quorum,
 }

@@ -108,8 +108,8 @@ pub(super) struct Rebuilder {
     pub(super) read: Set,
     /// The keys of these peers.
     pub(super) witness: Vec<Key>,
-    /// The candidates that were in every witness, each with the calls that keep it one.
-    pub(super) candidates: Vec<(Option<u8>, Set)>,
+    /// The candidates that were in every witness, each with the latest `since` that keeps it one.
+    pub(super) candidates: Vec<(Option<u8>, Number)>,
 }
 
 /// A state of the model.
@@ -164,14 +164,13 @@ pub enum Command {
 pub struct Stray {
     pub(super) owner: usize,
     pub(super) number: Number,
-    pub(super) held: bool,
+    pub(super) since: Number,
 }
 
 impl Stray {
-    /// A held entry has no call here, so it can't keep the copy of one.
     pub(super) fn key(self) -> Key {
-        let Self { owner, number, held } = self;
-        Key { held, since: if held { 0 } else { number }, ..Key::call(owner, number) }
+        let Self { owner, number, since } = self;
+        Key { held: since != number, since, ..Key::call(owner, number) }
     }
 }
 

@@ -71,8 +71,13 @@ fn two_of_four_nodes_rebuild_from_each_others_old_servers() {
 }
 
 #[test]
-fn a_read_without_a_marker_comes_from_an_empty_server() {
-    breaks(ONE_HOLDER, |config| config.rules.marker_with_reads = false);
+fn a_read_comes_from_another_server_of_the_peer() {
+    breaks(ONE_HOLDER, |config| config.rules.pinned_runs = false);
+}
+
+#[test]
+fn a_peer_is_emptied_between_the_announcement_and_the_read() {
+    breaks(ONE_HOLDER, |config| config.rules.check_peers = false);
 }
 
 #[test]

@@ -33,14 +33,6 @@ fn a_copy_with_a_short_lease_expires_within_the_validity() {
 }
 
 #[test]
-fn the_undo_of_an_earlier_call_deletes_a_copy() {
-    breaks(ONE_HOLDER, |config| {
-        config.rules.mixed_entries_hold = false;
-        config.attempts = [2, 1];
-    });
-}
-
-#[test]
 fn a_late_release_deletes_a_copy_with_a_low_number() {
     breaks(ONE_HOLDER, |config| {
         config.rules.highest_number = false;
@@ -109,17 +101,35 @@ fn a_lock_that_is_released_while_it_replaces_a_placeholder_stays() {
 }
 
 #[test]
-fn an_extension_makes_a_copy_look_undone() {
+fn an_extension_looks_like_a_later_attempt() {
     breaks(ONE_HOLDER, |config| {
-        config.rules.since_keeps_call = false;
+        config.rules.compare_since = false;
         config.extends = true;
     });
 }
 
 #[test]
-fn a_repair_makes_a_copy_look_undone() {
+fn a_failed_attempt_makes_the_successful_one_look_like_a_later_one() {
+    breaks(ONE_HOLDER, |config| {
+        config.rules.up_to_highest = false;
+        config.attempts = [2, 1];
+    });
+}
+
+#[test]
+fn a_copy_from_a_slow_clock_looks_later_than_itself() {
+    breaks(ONE_HOLDER, |config| {
+        config.rules.at_least_since = false;
+        config.extends = true;
+        config.slow_clock = true;
+    });
+}
+
+#[test]
+fn a_repair_looks_like_a_later_attempt() {
     breaks(ONE_HOLDER, |config| {
         config.rules.repair_keeps_since = false;
+        config.extends = true;
         config.repairs = true;
     });
 }
@@ -156,7 +166,7 @@ fn a_command_counts_although_a_copy_replaced_its_key() {
 
 #[test]
 fn the_undo_of_a_successful_attempt_deletes_a_copy() {
-    breaks(ONE_HOLDER, |config| config.rules.undo_spares_quorum = false);
+    breaks(ONE_HOLDER, |config| config.rules.held_copies = false);
 }
 
 /// The walks on five nodes would be no evidence if they could not find a fault.

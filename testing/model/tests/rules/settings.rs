@@ -77,10 +77,49 @@ fn another_change_with_the_same_version_hides_a_forgotten_phase() {
     let mut config = Config { changes: &[LONG, SHORT], ..Config::default() };
     assert_eq!(config.next_state(&follow(&config, &steps), change(0, 1)), None);
 
-    config.rules.check_nonce = false;
+    config.rules.compare_values = false;
     steps.extend([change(0, 1), change(0, 0), change(0, 2), change(0, 0), change(0, 2)]);
     steps.extend([Action::Acquire, Action::Grant { node: 0 }, Action::Grant { node: 2 }]);
     steps.extend([Action::LoseData { node: 0 }, Action::ReadSettings { node: 0, peer: 1 }]);
     steps.extend([Action::Guard { node: 0 }, Action::Tick]);
     assert!(!(config.property(ONE_HOLDER).condition)(&config, &follow(&config, &steps)));
+}
+
+/// The steps after the nodes 0 and 1 have got the long lease, and node 2 the short wait.
+fn loses_a_long_lease(config: &Config, mut steps: Vec<Action>) -> bool {
+    steps.extend([Action::Acquire, Action::Grant { node: 0 }, Action::Grant { node: 1 }]);
+    steps.extend([Action::LoseData { node: 0 }, Action::ReadSettings { node: 0, peer: 2 }]);
+    steps.extend([Action::Guard { node: 0 }, Action::Tick]);
+    !(config.property(ONE_HOLDER).condition)(config, &follow(config, &steps))
+}
+
+/// The first phase of a command on all nodes, and the read after it.
+fn confirmed(change: usize) -> impl Iterator<Item = Action> {
+    (0..6).map(move |step| Action::Change { change, node: step % 3 })
+}
+
+/// A search would need too many states.
+#[test]
+fn two_changes_with_the_same_version_both_reach_the_second_phase() {
+    let change = |change, node| Action::Change { change, node };
+    let mut steps = vec![Action::BeginChange, Action::BeginChange];
+    steps.extend(confirmed(1));
+    let mut config = Config { changes: &[LONG, SHORT], ..Config::default() };
+    assert_eq!(config.next_state(&follow(&config, &steps), change(0, 0)), None);
+
+    config.rules.equal_versions_stay = false;
+    steps.extend(confirmed(0).chain([change(0, 0), change(0, 1), change(1, 2)]));
+    assert!(loses_a_long_lease(&config, steps));
+}
+
+/// A limit of the comparison by values: after an unfinished command, two others have the same first phase.
+#[test]
+fn changes_with_equal_first_phases_must_not_overlap() {
+    let change = |change, node| Action::Change { change, node };
+    let mut steps =
+        vec![Action::BeginChange, change(0, 0), Action::BeginChange, Action::BeginChange];
+    steps.extend(confirmed(1).chain(confirmed(2)));
+    steps.extend([change(1, 0), change(1, 1), change(2, 2), Action::Tick, Action::Tick]);
+    let config = Config { changes: &[LONG, LONG, SHORT], ..Config::default() };
+    assert!(loses_a_long_lease(&config, steps));
 }
