@@ -1,14 +1,18 @@
 //! Runs Everlock on real servers, proxies and client processes under random faults.
 //!
-//! A seeded fault injector stops, kills and disconnects nodes, clients and proxies, and changes clocks. It
-//! affects at most a minority of the nodes at a time.
+//! A seeded fault injector stops, kills and disconnects nodes, clients and proxies, changes clocks, and
+//! fails over to stale replicas. It affects at most a minority of the nodes at a time.
 //!
-//! Three checks follow:
+//! Four checks follow:
 //!
 //! - The history of all holds must show no two owners at once and no token out of order.
 //! - A register that checks tokens must lose no update, although clients also write after their lease has
 //!   ended. A second register checks nothing. Its losses show the effect of the lock without the token.
 //! - In a FIFO queue, no waiter may be overtaken by a later request.
+//! - A holder that runs and renews must keep its lock.
+//!
+//! With `--rolling`, three nodes without persistence are restarted in turn instead. Then each acquire of a free
+//! name must succeed, too.
 //!
 //! `scripts/chaos` builds and runs it. The seed determines the planned faults. The timing of the servers and
 //! the kernel differs, so the same seed does not repeat a run exactly.
@@ -22,9 +26,12 @@
 mod client;
 mod nemesis;
 mod order;
+mod outage;
+mod probes;
 mod record;
 mod register;
 mod verdict;
+mod wishes;
 mod world;
 
 use std::process::ExitCode;
@@ -32,8 +39,10 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 
-/// The maximum lease of the cluster, and the lease of every client. It is short so that a run has many locks.
+/// The lease of most locks. It is short so that a run has many of them.
 pub(crate) const LEASE: Duration = Duration::from_secs(2);
+/// The lease of the locks that are held for long. It leaves time for many attempts to renew them.
+pub(crate) const LONG_LEASE: Duration = Duration::from_secs(5);
 
 #[derive(Parser)]
 #[command(name = "chaos", about = "Everlock on real servers, under faults")]
@@ -45,7 +54,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Injects faults and checks the results
-    Run(world::Wishes),
+    Run(wishes::Wishes),
     /// One client process (started by `run`), with its settings as JSON
     #[command(hide = true)]
     Client { settings: String },

@@ -10,6 +10,8 @@ use std::path::Path;
 use everlock_testkit::history::Hold;
 use serde::{Deserialize, Serialize};
 
+use crate::outage::Outage;
+
 /// The time for which a ticket is known to have been in the queue of one node.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) struct Stay {
@@ -60,6 +62,12 @@ pub(crate) enum Note {
     Waited(Waited),
     /// An acquire ended without a lock.
     Missed { why: String },
+    /// A lock that is held for long was renewed.
+    Renewed,
+    /// A free name was acquired with the default options.
+    Free,
+    /// A lock was lost, or a free one was refused.
+    Outage(Outage),
 }
 
 /// The file of one client.

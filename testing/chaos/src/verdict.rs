@@ -9,8 +9,10 @@ use everlock_testkit::history::{History, Hold, Order, Violation, judge};
 
 use crate::nemesis::Journal;
 use crate::order;
+use crate::outage::{Outage, OutageKind, Stall};
 use crate::record::{self, Note, Waited};
 use crate::register::{Tallies, Tally};
+use crate::world::LOG;
 
 /// The longest allowed time without any new lock, in microseconds. Faults of a minority of the nodes, and
 /// clients that are stopped or killed for the rest of their lease, must not delay locks for longer.
@@ -29,6 +31,9 @@ pub(crate) struct Facts {
     pub(crate) from: u64,
     pub(crate) until: u64,
     pub(crate) majority: bool,
+    pub(crate) is_rolling: bool,
+    /// When the machine was too busy, in order.
+    pub(crate) stalls: Vec<Stall>,
     /// The output of clients and proxies that ended unexpectedly.
     pub(crate) crashed: Vec<String>,
     pub(crate) tallies: Tallies,
@@ -36,12 +41,17 @@ pub(crate) struct Facts {
 }
 
 /// The records of all clients.
+#[derive(Default)]
 struct Notes {
     holds: Vec<Hold>,
     /// When locks were newly acquired, in order.
     acquired: Vec<u64>,
     missed: BTreeMap<String, u64>,
     waited: Vec<Waited>,
+    renewals: u64,
+    /// The number of free names that were acquired.
+    free: u64,
+    outages: Vec<Outage>,
 }
 
 /// Prints the results. The exit code is a failure if a check failed.
@@ -49,8 +59,13 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
     let notes = Notes::gather(notes);
     let violations = judge(&notes.holds);
     let order = order::judge(&notes.waited, &facts.journal.losses);
+    let outages = notes.outages.iter().chain(&facts.journal.late);
+    let (excused, mut outages): (Vec<_>, Vec<_>) =
+        outages.partition(|outage| outage.is_excused(&facts.stalls));
+    outages.sort_by_key(|outage| outage.until);
     let mut faults = Vec::new();
     if !facts.majority {
+        faults.extend(outages.iter().map(ToString::to_string));
         faults.extend(violations.iter().map(Violation::to_string));
         faults.extend(facts.journal.missing.iter().cloned());
         faults.extend(order.first.as_ref().map(ToString::to_string));
@@ -69,6 +84,7 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
     faults.extend(notes.too_little(facts));
 
     report(facts, &notes, &violations, &order);
+    report_outages(facts, &notes, &outages, &excused);
     if faults.is_empty() {
         println!("chaos: passed, seed {}", facts.seed);
         return ExitCode::SUCCESS;
@@ -78,6 +94,12 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
     }
     if let Some(violation) = violations.first().filter(|_| !facts.majority) {
         show_around(facts, &notes, violation);
+    } else if let Some(outage) = outages.first().filter(|_| !facts.majority) {
+        let around = outage.from.saturating_sub(AROUND)..outage.until;
+        println!("\nevents around the first outage:");
+        for (at, line) in facts.journal.entries.iter().filter(|(at, _)| around.contains(at)) {
+            println!("  {at}  {line}");
+        }
     }
     println!("chaos: FAILED, seed {}", facts.seed);
     ExitCode::FAILURE
@@ -86,28 +108,30 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
 impl Notes {
     fn gather(folder: &Path) -> Self {
         let mut history = History::default();
-        let mut acquired = Vec::new();
-        let mut missed = BTreeMap::new();
-        let mut waited = Vec::new();
-        for file in fs::read_dir(folder).unwrap() {
-            for note in record::read(&file.unwrap().path()) {
+        let mut all = Self::default();
+        let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+        for file in files.filter(|file| !file.ends_with(LOG)) {
+            for note in record::read(&file) {
                 match note {
                     Note::Held { hold, fresh } => {
                         if fresh {
-                            acquired.push(hold.acquired);
+                            all.acquired.push(hold.acquired);
                         }
                         history.held(hold);
                     }
                     Note::Freed { resource, owner, token, at } => {
                         history.released(resource, &owner, token, at);
                     }
-                    Note::Waited(of) => waited.push(of),
-                    Note::Missed { why } => *missed.entry(why).or_default() += 1,
+                    Note::Waited(of) => all.waited.push(of),
+                    Note::Missed { why } => *all.missed.entry(why).or_default() += 1,
+                    Note::Renewed => all.renewals += 1,
+                    Note::Free => all.free += 1,
+                    Note::Outage(outage) => all.outages.push(outage),
                 }
             }
         }
-        acquired.sort_unstable();
-        Self { holds: history.holds(), acquired, missed, waited }
+        all.acquired.sort_unstable();
+        Self { holds: history.holds(), ..all }
     }
 
     /// The longest time without a new holder of any lock.
@@ -139,6 +163,12 @@ impl Notes {
         }
         if rate < LEAST_A_MINUTE {
             faults.push(format!("only {rate} locks were acquired per minute"));
+        }
+        if self.renewals == 0 {
+            faults.push("no lock was renewed".to_owned());
+        }
+        if facts.is_rolling && self.free == 0 {
+            faults.push("no free name was acquired".to_owned());
         }
         faults
     }
@@ -176,6 +206,21 @@ fn report(facts: &Facts, notes: &Notes, violations: &[Violation], order: &Order)
         "  {} grants, {} of them while other clients waited on a quorum; out of order: {}\n",
         order.grants, order.contended, order.inversions
     );
+}
+
+fn report_outages(facts: &Facts, notes: &Notes, outages: &[&Outage], excused: &[&Outage]) {
+    let count = |kinds: &[OutageKind]| {
+        let of = |all: &[&Outage]| all.iter().filter(|it| kinds.contains(&it.kind)).count();
+        format!("{}, and {} by pauses or a busy machine", of(outages), of(excused))
+    };
+    let lost = count(&[OutageKind::Gone, OutageKind::Expired]);
+    println!("availability:\n  {} renewals of long holds; locks lost: {lost}", notes.renewals);
+    if facts.is_rolling {
+        let refused = count(&[OutageKind::Refused]);
+        println!("  {} free names acquired; refused: {refused}", notes.free);
+        println!("  nodes that delayed the next restart: {}", count(&[OutageKind::Late]));
+    }
+    println!("  late answers of servers without a fault: {}\n", facts.stalls.len());
 }
 
 fn rate(tally: &Tally) -> String {
@@ -221,6 +266,8 @@ mod tests {
             from: SECOND,
             until: SECOND + seconds * SECOND,
             majority: false,
+            is_rolling: false,
+            stalls: Vec::new(),
             crashed: Vec::new(),
             tallies: Tallies {
                 fenced: Tally { accepted: 1_000, lost: Vec::new() },
@@ -231,12 +278,7 @@ mod tests {
     }
 
     fn notes(acquired: impl IntoIterator<Item = u64>) -> Notes {
-        Notes {
-            holds: Vec::new(),
-            acquired: acquired.into_iter().collect(),
-            missed: BTreeMap::new(),
-            waited: Vec::new(),
-        }
+        Notes { acquired: acquired.into_iter().collect(), renewals: 1, ..Notes::default() }
     }
 
     #[test]
@@ -280,7 +322,7 @@ mod tests {
     fn recorded(notes: &[Note]) -> TempDir {
         let folder = TempDir::new("chaos");
         let file = record::Notes::create(&folder.path().join("1"));
-        for note in notes {
+        for note in notes.iter().chain([&Note::Renewed]) {
             file.add(note);
         }
         folder
@@ -314,5 +356,16 @@ mod tests {
         assert!(passes(at_once(), true), "not checked with --majority");
         let falling = [held("a", SECOND, 2), held("b", 4 * SECOND, 1)];
         assert!(!passes(falling, false));
+    }
+
+    #[test]
+    fn a_lost_lock_fails_the_run_unless_its_holder_was_paused() {
+        let passes = |paused| {
+            let (kind, detail) = (OutageKind::Expired, String::new());
+            let lost = Note::Outage(Outage { kind, from: 0, until: 4 * SECOND, paused, detail });
+            let notes = [held("a", SECOND, 1), lost, held("b", 4 * SECOND, 2)];
+            pass(&facts(2), recorded(&notes).path()) == ExitCode::SUCCESS
+        };
+        assert_eq!([0, 2 * SECOND].map(passes), [false, true]);
     }
 }

@@ -1,6 +1,7 @@
 //! The servers, their network links, the proxies and the clients of one run.
 
 use std::fs;
+use std::io::Write as _;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -9,55 +10,40 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use clap::Args;
 use everlock::Redlock;
 use everlock::cluster::Cluster;
-use everlock_testkit::{FaultProxy, ProcessUnderTest, RedisCluster, ReservedPort, Signal};
+use everlock_testkit::{
+    FaultProxy, ProcessUnderTest, RedisBuilder, RedisCluster, ReservedPort, Signal,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::client::{self, Way};
 use crate::nemesis::Nemesis;
+use crate::probes::Probes;
 use crate::register::Service;
-use crate::{LEASE, now, verdict};
+use crate::wishes::Wishes;
+use crate::{now, verdict};
 use everlock_testkit::Dice;
 
 pub(crate) const NODES: usize = 5;
+const ROLLING_NODES: usize = 3;
 const PROXIES: usize = 2;
 /// The number of processes that use the library. As many processes use HTTP.
 const CLIENTS: usize = 2;
 
+/// The name of the log, among the records of the clients.
+pub(crate) const LOG: &str = "log";
+
 /// Timeout for the start and the end of a process.
 const START: Duration = Duration::from_secs(20);
 
+/// The longest rest of a client between two locks with `--light`, in milliseconds.
+const LIGHT_REST: u64 = 1_000;
+
 /// By then, a node with `appendfsync everysec` has synced.
 const SYNCED: Duration = Duration::from_secs(3);
-
-/// The options of `run`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct Wishes {
-    /// Duration of the faults in seconds
-    #[arg(long, default_value_t = 60)]
-    seconds: u64,
-    /// Seed of the planned faults; random by default
-    #[arg(long)]
-    seed: Option<u64>,
-    /// Affects a majority of the nodes at once, which the locks do not tolerate. Only the register
-    /// that checks tokens must lose no update
-    #[arg(long)]
-    pub(crate) majority: bool,
-    /// The `everlock` program of another version, for one of the two proxies
-    #[arg(long, value_name = "PROGRAM", value_parser = program)]
-    mixed_with: Option<PathBuf>,
-}
-
-/// Checks the path before the run begins.
-fn program(path: &str) -> Result<PathBuf, String> {
-    let path = fs::canonicalize(path).map_err(|error| error.to_string())?;
-    let is_file = path.is_file();
-    is_file.then_some(path).ok_or_else(|| "not a file".to_owned())
-}
 
 /// The data that a node keeps over a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +53,21 @@ pub(crate) enum Persistence {
     EverySecond,
     /// Synced before each reply.
     Always,
+}
+
+impl Persistence {
+    pub(crate) fn configure(self, server: RedisBuilder) -> RedisBuilder {
+        // The servers rewrite their append-only files several times during a run.
+        let server = server.config("auto-aof-rewrite-min-size", "1mb");
+        let server = server.config("repl-diskless-sync-delay", "0");
+        match self {
+            Self::Nothing => server,
+            Self::EverySecond => {
+                server.config("appendonly", "yes").config("appendfsync", "everysec")
+            }
+            Self::Always => server.durable(),
+        }
+    }
 }
 
 /// In the order of the nodes.
@@ -81,10 +82,13 @@ pub(crate) const PERSISTENCE: [Persistence; NODES] = [
 /// All targets of faults.
 pub(crate) struct World {
     pub(crate) nodes: Arc<RedisCluster>,
-    /// Each node has two links: one for clients of the library and one for the proxies.
+    /// Each node has two links: one for clients of the library and one for the proxies. A rolling restart
+    /// has no links.
     pub(crate) links: Vec<[FaultProxy; 2]>,
-    /// Connects to the nodes directly, without a link.
-    pub(crate) onlooker: Redlock,
+    /// The links of the onlooker and the operator. They have no faults, but follow a failover.
+    pub(crate) own_links: Vec<FaultProxy>,
+    /// Asks whether nodes vote. A rolling restart has none, so that only the proxies rebuild nodes.
+    pub(crate) onlooker: Option<Redlock>,
     /// Reads the markers.
     pub(crate) operator: Cluster,
     pub(crate) proxies: Vec<Mutex<Process>>,
@@ -107,8 +111,7 @@ enum Role {
 /// The settings for new processes.
 struct Crew {
     program: PathBuf,
-    /// The program of the last proxy, if it is another version.
-    mixed_with: Option<PathBuf>,
+    wishes: Wishes,
     notes: PathBuf,
     register: SocketAddr,
     /// The node URLs for clients of the library, and those for the proxies.
@@ -121,7 +124,10 @@ struct Crew {
 /// Starts the processes, injects faults and checks the results.
 pub(crate) async fn run(wishes: Wishes) -> ExitCode {
     let seed = wishes.seed.unwrap_or_else(|| now() % 1_000_000);
-    println!("chaos: {} s, seed {seed}", wishes.seconds);
+    match wishes.rolling {
+        Some(restarts) => println!("chaos: {restarts} restarts, seed {seed}"),
+        None => println!("chaos: {} s, format {}, seed {seed}", wishes.seconds, wishes.format()),
+    }
     if let Some(other) = &wishes.mixed_with {
         println!("chaos: one proxy is {}", other.display());
     }
@@ -130,12 +136,15 @@ pub(crate) async fn run(wishes: Wishes) -> ExitCode {
     fs::create_dir(&notes).unwrap();
     let register = service.start().await;
     let world = Arc::new(World::start(seed, notes.clone(), register, &wishes).await);
-    let nemesis = Nemesis::new(Arc::clone(&world), seed, &wishes);
+    let probes = Probes::start(&world.nodes);
+    for port in world.crew.ports.iter().filter(|_| wishes.rolling.is_some()) {
+        probes.watch(port.addr());
+    }
+    let nemesis = Nemesis::new(Arc::clone(&world), Arc::clone(&probes), seed, wishes.clone());
 
     let from = now();
-    let time = Duration::from_secs(wishes.seconds);
     tokio::select! {
-        () = nemesis.rage(time) => {}
+        () = nemesis.rage() => {}
         _ = tokio::signal::ctrl_c() => println!("chaos: ended early"),
     }
     let until = now();
@@ -145,6 +154,8 @@ pub(crate) async fn run(wishes: Wishes) -> ExitCode {
         from,
         until,
         majority: wishes.majority,
+        is_rolling: wishes.rolling.is_some(),
+        stalls: probes.stalls(),
         crashed,
         tallies: service.tallies(),
         journal: nemesis.journal(),
@@ -153,45 +164,49 @@ pub(crate) async fn run(wishes: Wishes) -> ExitCode {
     if code == ExitCode::SUCCESS {
         fs::remove_dir_all(&notes).unwrap();
     } else {
-        println!("the records of the clients are in {}", notes.display());
+        println!(
+            "the records of the clients and the log of the proxies are in {}",
+            notes.display()
+        );
     }
     code
 }
 
 impl World {
     async fn start(seed: u64, folder: PathBuf, register: SocketAddr, wishes: &Wishes) -> Self {
-        let starting = tokio::task::spawn_blocking(|| {
+        let is_rolling = wishes.rolling.is_some();
+        let starting = tokio::task::spawn_blocking(move || {
+            if is_rolling {
+                return RedisCluster::start(ROLLING_NODES);
+            }
             RedisCluster::start_with(NODES, |i, server| {
-                let server = server.with_clock().with_power();
-                // The servers rewrite their append-only files several times during a run.
-                let server = server.config("auto-aof-rewrite-min-size", "1mb");
-                match PERSISTENCE[i] {
-                    Persistence::Nothing => server,
-                    Persistence::EverySecond => {
-                        server.config("appendonly", "yes").config("appendfsync", "everysec")
-                    }
-                    Persistence::Always => server.durable(),
-                }
+                PERSISTENCE[i].configure(server.with_clock().with_power())
             })
         });
         let nodes = starting.await.unwrap();
-        let mut links = Vec::new();
-        for node in nodes.servers() {
+        let (mut links, mut own_links) = (Vec::new(), Vec::new());
+        for node in nodes.servers().iter().filter(|_| !is_rolling) {
             links.push([FaultProxy::in_front_of(node).await, FaultProxy::in_front_of(node).await]);
+            own_links.push(FaultProxy::in_front_of(node).await);
         }
-        let operator: Cluster = Redlock::builder().node_urls(nodes.urls()).cluster().unwrap();
-        operator.init(Some(LEASE)).await.unwrap();
-        // A node that loses its marker waits for another `cluster init`. So wait until it is synced.
-        sleep(SYNCED).await;
-        let onlooker = Redlock::builder().node_urls(nodes.urls());
-        let onlooker = onlooker.connect().await.unwrap();
-        let urls = |way: usize| links.iter().map(|links| links[way].url()).collect();
+        let urls = |links: Vec<&FaultProxy>| {
+            if is_rolling { nodes.urls() } else { links.into_iter().map(FaultProxy::url).collect() }
+        };
+        let builder = || Redlock::builder().node_urls(urls(own_links.iter().collect()));
+        let operator: Cluster = builder().cluster().unwrap();
+        operator.init_with(wishes.init_options()).await.unwrap();
+        let mut onlooker = None;
+        if !is_rolling {
+            // A node that loses its marker waits for another `cluster init`. So wait until it is synced.
+            sleep(SYNCED).await;
+            onlooker = Some(builder().connect().await.unwrap());
+        }
         let crew = Crew {
             program: std::env::current_exe().unwrap(),
-            mixed_with: wishes.mixed_with.clone(),
+            wishes: wishes.clone(),
             notes: folder,
             register,
-            node_urls: [urls(0), urls(1)],
+            node_urls: [0, 1].map(|way| urls(links.iter().map(|links| &links[way]).collect())),
             ports: (0..PROXIES).map(|_| ReservedPort::take()).collect(),
             dice: Dice::new(!seed),
             started: AtomicUsize::new(0),
@@ -206,10 +221,20 @@ impl World {
             };
             timeout(START, listening).await.expect("a proxy listens");
         }
-        let ways = [Way::Library, Way::Http].repeat(CLIENTS);
+        let ways = if is_rolling { &[Way::Http][..] } else { &[Way::Library, Way::Http] };
+        let ways = ways.repeat(CLIENTS);
         let clients = ways.into_iter().map(Role::Client);
         let clients = clients.map(|role| Mutex::new(crew.start(role))).collect();
-        Self { nodes: Arc::new(nodes), links, onlooker, operator, proxies, clients, crew }
+        Self {
+            nodes: Arc::new(nodes),
+            links,
+            own_links,
+            onlooker,
+            operator,
+            proxies,
+            clients,
+            crew,
+        }
     }
 
     /// Kills a process and starts another in its place.
@@ -217,6 +242,7 @@ impl World {
         let mut process = process.lock().await;
         process.running.signal(Signal::KILL);
         process.running.wait_exit(START).await;
+        self.crew.keep_log(&process);
         *process = self.crew.start(process.role);
     }
 
@@ -224,11 +250,12 @@ impl World {
     async fn end(&self) -> Vec<String> {
         let mut crashed = Vec::new();
         for process in self.clients.iter().chain(&self.proxies) {
-            let process = &mut process.lock().await.running;
+            let mut process = process.lock().await;
             process.signal(Signal::KILL);
-            let status = process.wait_exit(START).await;
+            let status = process.running.wait_exit(START).await;
+            self.crew.keep_log(&process);
             if std::os::unix::process::ExitStatusExt::signal(&status).is_none() {
-                crashed.push(format!("{status}\n{}", process.output()));
+                crashed.push(format!("{status}\n{}", process.running.output()));
             }
         }
         crashed
@@ -242,10 +269,16 @@ impl Process {
 }
 
 impl Crew {
+    /// Appends the output of a process that has ended to the log of the run.
+    fn keep_log(&self, process: &Process) {
+        let log = fs::OpenOptions::new().create(true).append(true).open(self.notes.join(LOG));
+        log.unwrap().write_all(process.running.output().as_bytes()).unwrap();
+    }
+
     fn start(&self, role: Role) -> Process {
         let (kind, settings) = match role {
             Role::Proxy(number) => {
-                let other = self.mixed_with.clone();
+                let other = self.wishes.mixed_with.clone();
                 let other = other.filter(|_| number + 1 == PROXIES);
                 let proxy = Proxy {
                     program: other.unwrap_or_else(|| self.program.with_file_name("everlock")),
@@ -263,6 +296,10 @@ impl Crew {
                     seed: self.dice.below(u64::MAX),
                     notes: self.notes.join(id.to_string()),
                     register: self.register,
+                    rest: if self.wishes.light { LIGHT_REST } else { 20 },
+                    // Older proxies don't copy locks to the nodes that lack them.
+                    has_holders: self.wishes.mixed_with.is_none() || matches!(way, Way::Library),
+                    takes_free_names: self.wishes.rolling.is_some(),
                     to: match way {
                         Way::Library => self.node_urls[0].clone(),
                         Way::Http => ports.collect(),
@@ -289,7 +326,7 @@ pub(crate) struct Proxy {
 pub(crate) fn become_proxy(proxy: &Proxy) -> ExitCode {
     end_with_parent();
     let mut command = std::process::Command::new(&proxy.program);
-    command.args(["serve", "--log-level", "error"]);
+    command.args(["serve", "--log-level", "warn"]);
     command.args(["--listen", &proxy.listen.to_string()]);
     for node in &proxy.nodes {
         command.args(["--node", node]);

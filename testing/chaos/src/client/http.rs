@@ -9,14 +9,18 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use super::{Ask, Config, DELAY, JITTER, Kind, Locks, Miss, PERMITS, Told};
-use crate::{LEASE, now};
+use super::{Ask, Config, DELAY, JITTER, Kind, Locks, Miss, PERMITS, Refusal, Told, holder};
+use crate::outage::{Outage, OutageKind};
+use crate::record::{Note, Notes};
+use crate::{LEASE, LONG_LEASE, now};
 use everlock_testkit::Dice;
 
 /// Timeout of a request. The proxy may be stopped or killed.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// The same for an acquire with the default retries.
+const ALL_RETRIES: Duration = Duration::from_secs(15);
 
 pub(crate) struct Http {
     client: Client<HttpConnector, Full<Bytes>>,
@@ -37,8 +41,26 @@ impl Http {
         }
     }
 
+    /// Acquires and releases new names with the default options. Each acquire must succeed.
+    pub(super) async fn take_free_names(&self, config: &Config, notes: &Notes) {
+        for number in 0_u64.. {
+            let lock = json!({ "key": format!("free-{}-{number}", config.id), "uuid": "owner" });
+            let from = now();
+            match self.post("/lock/acquire", &lock, ALL_RETRIES).await {
+                Some((200, _)) => notes.add(&Note::Free),
+                answer => {
+                    let (kind, detail) = (OutageKind::Refused, format!("{lock}: {answer:?}"));
+                    let outage = Outage { kind, from, until: now(), paused: 0, detail };
+                    notes.add(&Note::Outage(outage));
+                }
+            }
+            self.release(lock).await;
+            sleep(self.dice.millis(0, config.rest / 10)).await;
+        }
+    }
+
     /// The status and the body of the response, or `None` if there was none.
-    async fn post(&self, path: &str, body: &Value) -> Option<(u16, Value)> {
+    async fn post(&self, path: &str, body: &Value, within: Duration) -> Option<(u16, Value)> {
         let proxy = &self.proxies[self.dice.index(self.proxies.len())];
         let request = Request::post(format!("http://{proxy}{path}"))
             .body(Full::new(body.to_string().into()))
@@ -49,7 +71,7 @@ impl Http {
             let body = response.into_body().collect().await.ok()?.to_bytes();
             Some((status, serde_json::from_slice(&body).ok()?))
         };
-        timeout(ANSWER_WITHIN, answer).await.ok()?
+        timeout(within, answer).await.ok()?
     }
 }
 
@@ -65,14 +87,14 @@ impl Locks for Http {
             "also": (ask.kind == Kind::Pair).then(|| [format!("chaos-{}", ask.key + 1)]),
         });
         let mut body = lock.clone();
-        body["lease"] = json!(millis(LEASE));
+        body["lease"] = json!(millis(ask.lease));
         body["fifo"] = json!(ask.in_turn);
         body["exclusive"] = json!(ask.kind == Kind::Exclusive);
         body["retryAttempts"] = json!(ask.retries);
         body["retryDelay"] = json!(millis(DELAY));
         body["retryJitter"] = json!(millis(JITTER));
         let asked = now();
-        match self.post("/lock/acquire", &body).await {
+        match self.post("/lock/acquire", &body, ANSWER_WITHIN).await {
             Some((200, answer)) => {
                 let token = answer["fencingToken"].as_u64().unwrap();
                 let told = Told {
@@ -95,14 +117,27 @@ impl Locks for Http {
         let mut body = lock.clone();
         body["extendBy"] = json!(millis(LEASE));
         let asked = now();
-        match self.post("/lock/extend", &body).await {
+        match self.post("/lock/extend", &body, ANSWER_WITHIN).await {
             Some((200, answer)) => Some(valid_until(asked, &answer)),
             _ => None,
         }
     }
 
+    async fn renew(&self, lock: &Self::Grant) -> Result<u64, Refusal> {
+        let mut body = lock.clone();
+        body["lease"] = json!(millis(LONG_LEASE));
+        let asked = now();
+        match self.post("/lock/extend", &body, holder::ANSWER_WITHIN).await {
+            Some((200, answer)) => Ok(valid_until(asked, &answer)),
+            Some((503, answer)) => Err(Refusal::Unavailable(answer.to_string())),
+            Some((404 | 409, answer)) => Err(Refusal::Gone(answer.to_string())),
+            None => Err(Refusal::NoAnswer),
+            Some((status, answer)) => panic!("{status}: {answer}"),
+        }
+    }
+
     async fn release(&self, lock: Self::Grant) {
-        let _ = self.post("/lock/release", &lock).await;
+        let _ = self.post("/lock/release", &lock, ANSWER_WITHIN).await;
     }
 
     fn released_up_to(_: &Self::Grant) -> u64 {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use everlock::{AcquireOptions, Error, Grant, OwnerId, Redlock};
 
 use super::places::Places;
-use super::{Ask, DELAY, JITTER, Kind, Locks, Miss, PERMITS, Told, WORKERS};
+use super::{Ask, DELAY, JITTER, Kind, Locks, Miss, PERMITS, Refusal, Told, WORKERS};
 use crate::record::Stay;
-use crate::{LEASE, micros};
+use crate::{LEASE, LONG_LEASE, micros};
 
 pub(crate) struct Library {
     shared: Redlock,
@@ -49,7 +49,7 @@ impl Locks for Library {
 
     async fn acquire(&self, ask: &Ask<'_>) -> Result<(Self::Grant, Told), Miss> {
         let options = AcquireOptions::new()
-            .lease(LEASE)
+            .lease(ask.lease)
             .retries(ask.retries)
             .delay(DELAY)
             .jitter(JITTER)
@@ -98,6 +98,14 @@ impl Locks for Library {
     async fn extend(&self, (grant, redlock): &Self::Grant) -> Option<u64> {
         let extension = redlock.extend(grant, LEASE).await.ok()?;
         Some(micros(extension.valid_until().since_origin()))
+    }
+
+    async fn renew(&self, (grant, redlock): &Self::Grant) -> Result<u64, Refusal> {
+        match redlock.extend(grant, LONG_LEASE).await {
+            Ok(extension) => Ok(micros(extension.valid_until().since_origin())),
+            Err(error @ Error::Unavailable { .. }) => Err(Refusal::Unavailable(error.to_string())),
+            Err(error) => Err(Refusal::Gone(format!("{error:?}"))),
+        }
     }
 
     async fn release(&self, (grant, redlock): Self::Grant) {

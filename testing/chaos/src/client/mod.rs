@@ -1,6 +1,7 @@
 //! A client process. Its workers take locks and update the registers. Sometimes they pause for long, drop an
 //! acquire, or don't release the lock.
 
+mod holder;
 mod http;
 mod library;
 mod places;
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use crate::record::{Note, Notes, Stay, Waited};
-use crate::{now, register};
+use crate::{LEASE, now, register};
 use everlock_testkit::Dice;
 
 /// The number of workers in one process.
@@ -53,6 +54,12 @@ pub(crate) struct Config {
     pub(crate) register: SocketAddr,
     /// The nodes' URLs, or the proxies' addresses.
     pub(crate) to: Vec<String>,
+    /// The longest rest between two locks, in milliseconds.
+    pub(crate) rest: u64,
+    /// Whether it also holds locks for long.
+    pub(crate) has_holders: bool,
+    /// Whether it also acquires free names, over HTTP.
+    pub(crate) takes_free_names: bool,
 }
 
 /// Whether a client uses the library or HTTP.
@@ -76,11 +83,20 @@ pub(crate) struct Told {
 /// Why an acquire failed, in one word.
 pub(crate) type Miss = &'static str;
 
+/// Why a renewal failed, with the message.
+pub(crate) enum Refusal {
+    /// The nodes say that the owner does not have the lock.
+    Gone(String),
+    Unavailable(String),
+    NoAnswer,
+}
+
 /// The options of an acquire.
 pub(crate) struct Ask<'a> {
     worker: usize,
     key: usize,
     owner: &'a str,
+    lease: Duration,
     retries: u32,
     /// Whether the owner is only a name for the checker. Then the client chooses the owner id.
     is_unnamed: bool,
@@ -115,6 +131,9 @@ pub(crate) trait Locks {
     /// Extends the lock by one lease. Returns the end of its validity.
     async fn extend(&self, grant: &Self::Grant) -> Option<u64>;
 
+    /// Lets the lock last for the long lease from now. Returns the end of its validity.
+    async fn renew(&self, grant: &Self::Grant) -> Result<u64, Refusal>;
+
     async fn release(&self, grant: Self::Grant);
 
     /// A release ends the grants of the owner up to this token.
@@ -126,7 +145,13 @@ pub(crate) async fn run(config: Config) -> ExitCode {
     let notes = Notes::create(&config.notes);
     let ended = match config.way {
         Way::Library => work(&config, &notes, &library::Library::connect(&config.to).await).await,
-        Way::Http => work(&config, &notes, &http::Http::new(&config)).await,
+        Way::Http => {
+            let http = http::Http::new(&config);
+            tokio::select! {
+                ended = work(&config, &notes, &http) => ended,
+                () = http.take_free_names(&config, &notes), if config.takes_free_names => Ok(()),
+            }
+        }
     };
     // An error means that the registers are closed, so the run is over.
     ended.map_or(ExitCode::SUCCESS, |()| ExitCode::FAILURE)
@@ -147,8 +172,12 @@ async fn work(config: &Config, notes: &Notes, locks: &impl Locks) -> io::Result<
             worker.section().await?;
         }
     });
-    let ended: io::Result<Vec<()>> = join_all(workers).await.into_iter().collect();
-    ended.map(drop)
+    let holders = (0..holder::LONGEST_HOLDS.len())
+        .map(|number| holder::Holder { config, notes, locks, number }.run());
+    tokio::select! {
+        ended = join_all(workers) => ended.into_iter().collect(),
+        _ = join_all(holders), if config.has_holders => Ok(()),
+    }
 }
 
 struct Worker<'a, L> {
@@ -179,6 +208,7 @@ impl<L: Locks> Worker<'_, L> {
             worker: self.number,
             key,
             owner: &owner,
+            lease: LEASE,
             retries: u32::try_from(retries).unwrap(),
             is_unnamed: !in_turn && self.dice.one_in(2),
             in_turn,
@@ -191,7 +221,7 @@ impl<L: Locks> Worker<'_, L> {
             Err(why) => {
                 let why = why.to_owned();
                 self.notes.add(&Note::Missed { why });
-                sleep(self.dice.millis(5, 60)).await;
+                sleep(self.dice.millis(5, 40 + self.config.rest)).await;
                 return Ok(());
             }
         };
@@ -259,7 +289,7 @@ impl<L: Locks> Worker<'_, L> {
             });
         }
         self.locks.release(grant).await;
-        sleep(self.dice.millis(0, 20)).await;
+        sleep(self.dice.millis(0, self.config.rest)).await;
         Ok(())
     }
 

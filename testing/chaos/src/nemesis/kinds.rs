@@ -47,6 +47,9 @@ kinds! {
         FlushAll 2 "process: FLUSHALL",
         ScriptFlush 5 "process: SCRIPT FLUSH",
         OutOfMemory 4 "process: OOM under noeviction",
+        StaleReplica 2 "failover: a stale replica takes over, then the old server with its old data",
+        Failback 2 "failover: a stale replica takes over, then the old server as its stale replica",
+        OldServerAnswers 2 "failover: there and back, while the replaced server keeps answering",
         ClockAhead 2 "clock: jumps ahead",
         ClockBack 2 "clock: jumps back",
         ClockDrift 2 "clock: drifts by half a percent",
@@ -97,18 +100,23 @@ impl Kind {
         }
     }
 
+    pub(crate) fn is_failover(self) -> bool {
+        matches!(self, Self::StaleReplica | Self::Failback | Self::OldServerAnswers)
+    }
+
     /// Whether the node may lose the tickets in its queues or expire them too early. A node that syncs each
     /// second may delay a write while the disk is busy.
     pub(crate) fn may_lose_tickets(self) -> bool {
-        matches!(
-            self,
-            Self::KillWithoutLog
-                | Self::KillEverySecond
-                | Self::PowerEverySecond
-                | Self::FlushAll
-                | Self::ClockAhead
-                | Self::ClockBack
-        )
+        self.is_failover()
+            || matches!(
+                self,
+                Self::KillWithoutLog
+                    | Self::KillEverySecond
+                    | Self::PowerEverySecond
+                    | Self::FlushAll
+                    | Self::ClockAhead
+                    | Self::ClockBack
+            )
     }
 }
 

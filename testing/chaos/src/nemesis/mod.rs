@@ -1,9 +1,10 @@
 //! Injects faults into a minority of the nodes at a time.
 //!
 //! Two tasks inject faults into nodes, each into one node at a time. A third task affects clients and
-//! proxies. A task picks another node only after the last one votes again. A node does not vote for the
-//! maximum lease after it has lost its data or its clock has jumped.
+//! proxies. A task picks another node only after the last one votes again. After a loss of data
+//! or a jump of its clock, that is as soon as it is rebuilt.
 
+mod failover;
 mod kinds;
 mod nodes;
 
@@ -12,11 +13,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use everlock::Vote;
-use everlock_testkit::Signal;
+use everlock::cluster::Recovery;
+use everlock_testkit::{RedisServer, Signal};
 use futures_util::future::join;
 use tokio::time::{sleep, timeout};
 
-use crate::world::{NODES, PERSISTENCE, Wishes, World};
+use crate::outage::{Outage, OutageKind};
+use crate::probes::Probes;
+use crate::wishes::Wishes;
+use crate::world::{NODES, PERSISTENCE, World};
 use crate::{micros, now};
 use everlock_testkit::Dice;
 pub(crate) use kinds::{Kind, MajorityKind, ProcessKind};
@@ -29,6 +34,11 @@ const LONGEST_STOP: u64 = 4_000;
 
 /// The run fails if a node does not vote again within this time.
 const BACK_WITHIN: Duration = Duration::from_mins(1);
+
+const POLL_EVERY: Duration = Duration::from_millis(25);
+
+/// The time between two restarts of a rolling restart.
+const RESTART_EVERY: Duration = Duration::from_secs(5);
 
 /// The node may have lost the tickets in its queues at any time between `from` and `until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,37 +59,35 @@ pub(crate) struct Journal {
     pub(crate) losses: Vec<Loss>,
     /// Nodes that did not vote again in time.
     pub(crate) missing: Vec<String>,
+    /// Nodes that delayed a rolling restart.
+    pub(crate) late: Vec<Outage>,
 }
 
 pub(crate) struct Nemesis {
     world: Arc<World>,
     seed: u64,
-    majority: bool,
+    wishes: Wishes,
     journal: Mutex<Journal>,
-    /// The nodes that have a fault now.
-    taken: Mutex<[bool; NODES]>,
+    probes: Arc<Probes>,
 }
 
 impl Nemesis {
-    pub(crate) fn new(world: Arc<World>, seed: u64, wishes: &Wishes) -> Self {
-        Self {
-            world,
-            seed,
-            majority: wishes.majority,
-            journal: Mutex::default(),
-            taken: Mutex::default(),
-        }
+    pub(crate) fn new(world: Arc<World>, probes: Arc<Probes>, seed: u64, wishes: Wishes) -> Self {
+        Self { world, seed, wishes, journal: Mutex::default(), probes }
     }
 
     pub(crate) fn journal(&self) -> Journal {
         self.journal.lock().unwrap().clone()
     }
 
-    /// Injects faults for this time. Afterwards, all faults are undone.
-    pub(crate) async fn rage(&self, time: Duration) {
-        let until = now() + micros(time);
+    /// Injects faults until the run is over. Afterwards, all faults are undone.
+    pub(crate) async fn rage(&self) {
+        if let Some(restarts) = self.wishes.rolling {
+            return self.restart_in_turn(restarts).await;
+        }
+        let until = now() + micros(Duration::from_secs(self.wishes.seconds));
         let processes = self.hurt_processes(Dice::new(self.seed), until);
-        if self.majority {
+        if self.wishes.majority {
             join(processes, self.hurt_majorities(Dice::new(self.seed + 1), until)).await;
         } else {
             let tasks = (1..=NODE_TASKS as u64)
@@ -88,9 +96,35 @@ impl Nemesis {
         }
     }
 
+    /// Restarts the nodes at fixed times. It only waits longer if a node is late, since a majority would then
+    /// have lost its data.
+    async fn restart_in_turn(&self, restarts: u64) {
+        const KIND: &str = "rolling: kill -9, and an empty start";
+        // The holders get their locks first.
+        sleep(Duration::from_secs(1)).await;
+        for (_, node) in (0..restarts).zip((0..self.world.nodes.len()).cycle()) {
+            self.begin(KIND, format!("node {node}: {KIND}"));
+            let (from, due) = (now(), sleep(RESTART_EVERY));
+            self.probes.faulty.lock().unwrap()[node] = true;
+            nodes::on(&self.world.nodes, node, RedisServer::restart).await;
+            self.probes.faulty.lock().unwrap()[node] = false;
+            let paused = now() - from;
+            due.await;
+            if let Err(why) = self.votes(node, true).await {
+                let (kind, detail) = (OutageKind::Late, format!("node {node}: {why}"));
+                let late = Outage { kind, from, until: now(), paused, detail };
+                self.journal.lock().unwrap().late.push(late);
+                self.until_back(node, true).await;
+            }
+        }
+    }
+
     async fn hurt_nodes(&self, dice: Dice, until: u64) {
         while now() < until {
             let kind = Kind::pick(&dice);
+            if kind.is_failover() && self.wishes.format() == 2 {
+                continue;
+            }
             let Some(node) = self.take(&dice, kind) else {
                 // The other task uses the only nodes to which this fault applies.
                 sleep(Duration::from_millis(1)).await;
@@ -99,14 +133,14 @@ impl Nemesis {
             self.begin(kind.name(), format!("node {node}: {kind}"));
             let from = now();
             self.hurt(node, kind, &dice).await;
-            self.until_back(node).await;
+            self.until_back(node, kind.may_lose_tickets()).await;
             if kind.may_lose_tickets() {
                 let until = now();
                 let loss = Loss { node, from, until };
                 self.journal.lock().unwrap().losses.push(loss);
             }
             self.note(format!("node {node}: votes again after {kind}"));
-            self.taken.lock().unwrap()[node] = false;
+            self.probes.faulty.lock().unwrap()[node] = false;
             sleep(dice.millis(0, 40)).await;
         }
     }
@@ -124,7 +158,7 @@ impl Nemesis {
             sleep(dice.millis(0, 2_000)).await;
         }
         for node in 0..NODES {
-            self.until_back(node).await;
+            self.until_back(node, true).await;
         }
     }
 
@@ -151,7 +185,7 @@ impl Nemesis {
 
     /// Reserves a free node to which this fault applies.
     fn take(&self, dice: &Dice, kind: Kind) -> Option<usize> {
-        let mut taken = self.taken.lock().unwrap();
+        let mut taken = self.probes.faulty.lock().unwrap();
         let free = (0..NODES).filter(|node| !taken[*node] && kind.concerns(PERSISTENCE[*node]));
         let free: Vec<_> = free.collect();
         let node = (!free.is_empty()).then(|| free[dice.index(free.len())])?;
@@ -159,24 +193,39 @@ impl Nemesis {
         Some(node)
     }
 
-    async fn until_back(&self, node: usize) {
+    /// The error says why the node does not vote. Only the markers of all nodes show whether a server was
+    /// replaced, so they are read if it may have lost data.
+    async fn votes(&self, node: usize, may_have_lost: bool) -> Result<(), String> {
+        if let Some(onlooker) = &self.world.onlooker {
+            let (_, vote) = &onlooker.readiness().await.nodes[node];
+            if *vote != Vote::Pong {
+                return Err(format!("{vote:?}"));
+            }
+        }
+        if !may_have_lost {
+            return Ok(());
+        }
+        let overview = self.world.operator.overview().await.map_err(|error| error.to_string())?;
+        match &overview.nodes[node].recovery {
+            Recovery::Votes => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    }
+
+    async fn until_back(&self, node: usize, may_have_lost: bool) {
         let votes = async {
-            loop {
-                let readiness = self.world.onlooker.readiness().await;
-                if readiness.nodes[node].1 == Vote::Pong {
-                    return;
-                }
-                sleep(Duration::from_millis(10)).await;
+            while self.votes(node, may_have_lost).await.is_err() {
+                sleep(POLL_EVERY).await;
             }
         };
         if timeout(BACK_WITHIN, votes).await.is_err() {
-            let readiness = self.world.onlooker.readiness().await;
+            let why = self.votes(node, may_have_lost).await;
             let mut journal = self.journal.lock().unwrap();
             let of_node = format!("node {node}: ");
             let last = journal.entries.iter().rev();
             let last = last.filter(|(_, what)| what.starts_with(&of_node));
             let last: Vec<_> = last.take(5).cloned().collect();
-            let missing = format!("{of_node}{:?} after {last:?}", readiness.nodes[node].1);
+            let missing = format!("{of_node}{why:?} after {last:?}");
             journal.missing.push(missing);
         }
     }

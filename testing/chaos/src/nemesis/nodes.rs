@@ -7,8 +7,7 @@ use everlock_testkit::{Door, FaultProxy, Flow, RedisCluster, RedisServer};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use super::{Kind, LONGEST_STOP, MajorityKind, Nemesis};
-use crate::LEASE;
+use super::{Kind, LONGEST_STOP, MajorityKind, Nemesis, POLL_EVERY};
 use everlock_testkit::Dice;
 
 /// A client closes a connection after two seconds without a reply.
@@ -60,6 +59,7 @@ impl Nemesis {
             Kind::ClockAhead => self.set_clock(node, dice, 1).await,
             Kind::ClockBack => self.set_clock(node, dice, -1).await,
             Kind::ClockDrift => self.drift(node, dice).await,
+            _ if kind.is_failover() => self.fail_over(node, kind, dice).await,
             _ => self.hurt_links(node, kind, dice).await,
         }
     }
@@ -76,24 +76,28 @@ impl Nemesis {
     /// there and back between two replies.
     async fn set_clock(&self, node: usize, dice: &Dice, sign: i64) {
         let by = sign * i64::try_from(dice.mostly_short(1_000, 10_000).as_millis()).unwrap();
-        self.world.nodes.set_clock_offset(node, by);
+        self.jump(node, 0, by).await;
+        sleep(dice.mostly_short(10, LONGEST_STOP)).await;
+        self.jump(node, by, 0).await;
+    }
+
+    /// Changes the offset of a clock, and waits until a client has noticed. The node then does not vote.
+    async fn jump(&self, node: usize, from: i64, to: i64) {
+        self.world.nodes.set_clock_offset(node, to);
         let noticed = async {
-            while !self.is_baseline(node, by).await {
-                sleep(Duration::from_millis(10)).await;
+            while !self.is_baseline(node, to, to.abs_diff(from) / 2).await {
+                sleep(POLL_EVERY).await;
             }
         };
         if timeout(NOTICED_WITHIN, noticed).await.is_err() {
-            let missing = format!("node {node}: no client noticed the clock jump by {by} ms");
+            let missing =
+                format!("node {node}: no client noticed the clock jump from {from} to {to} ms");
             self.journal.lock().unwrap().missing.push(missing);
         }
-        sleep(dice.mostly_short(10, LONGEST_STOP)).await;
-        self.world.nodes.set_clock_offset(node, 0);
-        // Leases may have ended early, so the node counts as faulty until the longest one is over.
-        sleep(LEASE).await;
     }
 
     /// Whether the markers have this node's clock about `by` milliseconds ahead of the others.
-    async fn is_baseline(&self, node: usize, by: i64) -> bool {
+    async fn is_baseline(&self, node: usize, by: i64, tolerance: u64) -> bool {
         let nodes = self.world.operator.status().await;
         let offsets = nodes.iter().map(|status| {
             let (_, sample) = status.answer.as_ref().ok()?;
@@ -103,7 +107,7 @@ impl Nemesis {
         let mut sorted: Vec<_> = offsets.iter().flatten().collect();
         sorted.sort_unstable();
         let ahead = |own: i64| own - sorted[sorted.len() / 2];
-        offsets[node].is_some_and(|own| (ahead(own) / 1_000).abs_diff(by) < by.unsigned_abs() / 2)
+        offsets[node].is_some_and(|own| (ahead(own) / 1_000).abs_diff(by) < tolerance)
     }
 
     /// Changes the clocks of a majority for a while and then corrects them, which makes two jumps.
@@ -223,7 +227,7 @@ impl Nemesis {
 }
 
 /// Runs a blocking action on one server, on a thread for blocking tasks.
-async fn on(
+pub(super) async fn on(
     nodes: &Arc<RedisCluster>,
     node: usize,
     act: impl FnOnce(&RedisServer) + Send + 'static,

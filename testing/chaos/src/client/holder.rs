@@ -1,0 +1,111 @@
+//! Holds a lock for long and renews it, while the holders of the other processes try to get it.
+
+use std::time::Duration;
+
+use everlock_testkit::Dice;
+use everlock_testkit::history::Hold;
+use tokio::time::sleep;
+
+use super::{Ask, Config, Kind, Locks, Refusal};
+use crate::outage::{Outage, OutageKind};
+use crate::record::{Note, Notes};
+use crate::{LONG_LEASE, micros, now};
+
+/// The longest hold of each key, in milliseconds. The first key is held until its process is killed.
+pub(super) const LONGEST_HOLDS: [u64; 3] = [1 << 40, 20_000, 2_000];
+/// The keys of the workers have lower numbers, and their permits higher ones.
+const FIRST_KEY: usize = 50;
+
+const RENEW_AFTER: Duration = Duration::from_secs(1);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// A renewal that takes longer was paused: its two rounds have a node timeout each.
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+pub(super) struct Holder<'a, L> {
+    pub(super) config: &'a Config,
+    pub(super) notes: &'a Notes,
+    pub(super) locks: &'a L,
+    /// The index in [`LONGEST_HOLDS`].
+    pub(super) number: usize,
+}
+
+impl<L: Locks> Holder<'_, L> {
+    pub(super) async fn run(self) {
+        let dice = Dice::stream(self.config.seed, self.number as u64);
+        for round in 0_u64.. {
+            let owner = format!("{}-holder{}-{round}", self.config.id, self.number);
+            let ask = Ask {
+                worker: 0,
+                key: FIRST_KEY + self.number,
+                owner: &owner,
+                lease: LONG_LEASE,
+                retries: 2,
+                is_unnamed: dice.one_in(2),
+                in_turn: false,
+                kind: Kind::Plain,
+            };
+            let asked = now();
+            if let Ok((grant, told)) = self.locks.acquire(&ask).await {
+                let hold = Hold {
+                    client: self.config.id,
+                    resource: ask.key,
+                    owner: owner.clone(),
+                    token: told.token,
+                    asked,
+                    acquired: now(),
+                    valid_until: told.valid_until,
+                    released: None,
+                };
+                let until = now() + micros(dice.millis(0, LONGEST_HOLDS[self.number]));
+                if let Err(outage) = self.keep(&grant, hold, until).await {
+                    self.notes.add(&Note::Outage(outage));
+                }
+                let (resource, token) = (ask.key, L::released_up_to(&grant));
+                self.notes.add(&Note::Freed { resource, owner, token, at: now() });
+                self.locks.release(grant).await;
+            }
+            sleep(dice.millis(0, 300 + self.config.rest)).await;
+        }
+    }
+
+    /// Renews the lock until that time. It ends with a renewal, so that no loss goes unseen.
+    async fn keep(&self, grant: &L::Grant, mut hold: Hold, until: u64) -> Result<(), Outage> {
+        self.notes.add(&Note::Held { hold: hold.clone(), fresh: true });
+        while hold.acquired < until {
+            hold = self.renew(grant, hold).await?;
+            self.notes.add(&Note::Renewed);
+            self.notes.add(&Note::Held { hold: hold.clone(), fresh: false });
+        }
+        Ok(())
+    }
+
+    /// Waits until a renewal is due, and tries until the validity ends.
+    async fn renew(&self, grant: &L::Grant, hold: Hold) -> Result<Hold, Outage> {
+        let (mut pause, mut last) = (RENEW_AFTER, hold.acquired);
+        let (mut paused, mut refusal) = (hold.acquired - hold.asked, String::new());
+        let kind = loop {
+            sleep(pause).await;
+            let asked = now();
+            paused += asked.saturating_sub(last + micros(pause));
+            if asked >= hold.valid_until {
+                break OutageKind::Expired;
+            }
+            let renewed = self.locks.renew(grant).await;
+            (pause, last) = (RETRY_AFTER, now());
+            if last - asked >= micros(ANSWER_WITHIN) {
+                paused += last - asked;
+            }
+            match renewed {
+                Ok(valid_until) => return Ok(Hold { asked, acquired: last, valid_until, ..hold }),
+                Err(Refusal::Gone(why)) if last < hold.valid_until => {
+                    refusal = why;
+                    break OutageKind::Gone;
+                }
+                Err(Refusal::Unavailable(why)) => refusal = why,
+                Err(Refusal::Gone(_) | Refusal::NoAnswer) => {}
+            }
+        };
+        let detail = format!("{hold}; {refusal}");
+        Err(Outage { kind, from: hold.asked, until: now(), paused, detail })
+    }
+}
