@@ -15,6 +15,7 @@ mod hung;
 mod kinds;
 mod one_key;
 mod own_keys;
+mod rebuild;
 mod report;
 mod scale;
 mod table;
@@ -62,18 +63,19 @@ impl Plan {
 type Part = (&'static str, fn(Plan) -> Vec<Table>);
 
 /// In the order of the report.
-const PARTS: [Part; 7] = [
+const PARTS: [Part; 8] = [
     ("own-keys", own_keys::run),
     ("one-key", one_key::run),
     ("two-processes", two_processes::run),
     ("hung", hung::run),
     ("kinds", kinds::run),
     ("scale", scale::run),
+    ("rebuild", rebuild::run),
     ("http", http::run),
 ];
 
 fn main() {
-    if two_processes::work_if_asked() || http_peers::serve_if_asked() {
+    if two_processes::work_if_asked() || rebuild::work_if_asked() || http_peers::serve_if_asked() {
         return;
     }
     let mut plan = Plan { rounds: 5, time: Duration::from_secs(1) };

@@ -77,7 +77,7 @@ async fn waiting() -> Row {
     let lease = AcquireOptions::new().lease(LONG);
     let grant = redlock.acquire("bench:one", lease).await;
     let grant = grant.expect("the key is free");
-    let before = resident();
+    let before = memory("VmRSS:");
     let mut waiting = JoinSet::new();
     for _ in 0..WAITING {
         let redlock = redlock.clone();
@@ -87,7 +87,7 @@ async fn waiting() -> Row {
         });
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let grown = resident().saturating_sub(before);
+    let grown = memory("VmRSS:").saturating_sub(before);
     let (meter, before) = (Meter::start(&nodes), commands(&nodes));
     tokio::time::sleep(WATCHED).await;
     let commands = (commands(&nodes) - before) as f64 / WATCHED.as_secs_f64();
@@ -104,10 +104,10 @@ async fn waiting() -> Row {
     row
 }
 
-/// The memory of this process, in bytes.
-fn resident() -> u64 {
+/// A field of the memory of this process, in bytes.
+pub(crate) fn memory(field: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
     kib.unwrap_or_default() * 1_024
 }
