@@ -25,6 +25,8 @@ rules! {
     read_again,
     /// That read compares the values, since another command may have chosen the same version.
     compare_values,
+    /// The values include a nonce of the command, since two commands may have the same first phase.
+    nonces,
     /// A node takes no settings of a lower version.
     versions_rise,
     /// It takes none of its own version either, not even with a longer wait.
@@ -66,6 +68,7 @@ struct Settings {
     max_lease: u8,
     /// How long an earlier, longer wait stays in force.
     old_wait: u8,
+    nonce: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -164,14 +167,14 @@ pub enum Action {
 
 impl Config {
     const fn first_settings(&self) -> Settings {
-        Settings { version: 0, max_lease: self.first, wait: self.first, old_wait: 0 }
+        Settings { version: 0, max_lease: self.first, wait: self.first, old_wait: 0, nonce: 0 }
     }
 
     /// The settings of the second phase.
     fn second(&self, first: Settings, length: u8) -> Settings {
         let stays = length < first.wait && self.rules.old_wait_stays;
         let old_wait = first.old_wait.max(if stays { first.wait } else { 0 });
-        Settings { version: first.version + 1, wait: length, max_lease: length, old_wait }
+        Settings { version: first.version + 1, wait: length, max_lease: length, old_wait, ..first }
     }
 
     fn begin_change(&self, state: &mut State) -> Option<()> {
@@ -181,6 +184,7 @@ impl Config {
             version: present.version + 1,
             wait: present.wait.max(length),
             max_lease: present.max_lease.min(length),
+            nonce: if self.rules.nonces { state.changes.len() } else { 0 },
             ..present
         };
         state.changes.push(if self.rules.first_phase {

@@ -112,14 +112,18 @@ fn two_changes_with_the_same_version_both_reach_the_second_phase() {
     assert!(loses_a_long_lease(&config, steps));
 }
 
-/// A limit of the comparison by values: after an unfinished command, two others have the same first phase.
+/// After an unfinished command, two others have the same first phase.
 #[test]
-fn changes_with_equal_first_phases_must_not_overlap() {
+fn changes_with_equal_first_phases_need_their_nonces() {
     let change = |change, node| Action::Change { change, node };
     let mut steps =
         vec![Action::BeginChange, change(0, 0), Action::BeginChange, Action::BeginChange];
-    steps.extend(confirmed(1).chain(confirmed(2)));
+    steps.extend(confirmed(1));
+    let mut config = Config { changes: &[LONG, LONG, SHORT], ..Config::default() };
+    assert_eq!(config.next_state(&follow(&config, &steps), change(2, 0)), None);
+
+    config.rules.nonces = false;
+    steps.extend(confirmed(2));
     steps.extend([change(1, 0), change(1, 1), change(2, 2), Action::Tick, Action::Tick]);
-    let config = Config { changes: &[LONG, LONG, SHORT], ..Config::default() };
     assert!(loses_a_long_lease(&config, steps));
 }

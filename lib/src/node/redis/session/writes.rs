@@ -157,7 +157,10 @@ impl Session<'_> {
                 return Err(fault);
             }
         };
+        let had_replicas = self.connection.replicates();
         let run = self.connection.run(has_replication.then(|| answers.pop()).flatten().as_ref());
+        // The marker must show a new replica soon, since the replica gets that marker.
+        self.needs_check |= self.connection.replicates() != had_replicas;
         let place = usize::from(highest_time.is_some());
         if shared > 1
             && let Some(answer) = answers.get_mut(place)
