@@ -25,6 +25,8 @@ async fn a_promoted_replica_that_missed_a_grant_does_not_make_a_second_holder() 
     third.pause();
     let options = once().lease(MAX_LEASE);
     let grant = before.acquire("r", options.clone()).await.unwrap();
+    // Otherwise it would copy its lock to the third node, and the replica would not matter.
+    drop(before);
     master.kill();
     third.resume();
     let nodes = [replica.url(), second.url(), third.url()];

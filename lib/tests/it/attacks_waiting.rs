@@ -123,7 +123,7 @@ async fn a_waiter_tries_when_the_lease_of_the_previous_holder_ends() {
     client.release(&held).await.unwrap();
     let _never_released = first.await.unwrap().unwrap();
     let won = timeout(5 * SECOND, next).await;
-    assert!(won.is_ok(), "the waiter slept for the whole delay");
+    won.expect("the waiter slept for the whole delay").unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -160,7 +160,7 @@ async fn a_waiter_tries_again_soon_if_several_others_failed_at_the_same_time() {
         node.apply(&undo_command("r", owner, number));
     }
     let won = timeout(SECOND, waiting).await;
-    assert!(won.is_ok(), "the waiter slept for the whole delay");
+    won.expect("the waiter slept for the whole delay").unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -182,7 +182,7 @@ async fn a_release_that_nodes_execute_late_wakes_waiters() {
         sleep(SECOND / 3).await;
         world.heal();
         let won = timeout(SECOND, waiting).await;
-        assert!(won.is_ok(), "the waiter slept for the whole delay, after {turns} turns");
+        assert!(matches!(won, Ok(Ok(Ok(_)))), "after {turns} turns: {won:?}");
     }
 }
 
@@ -203,7 +203,7 @@ async fn the_undo_of_a_single_attempt_wakes_waiters() {
         assert_unavailable(&failing.await.unwrap());
         links.iter().for_each(FaultyNode::heal);
         let won = timeout(SECOND, waiting).await;
-        assert!(won.is_ok(), "the waiter slept for the whole delay. Late: {is_late}");
+        assert!(matches!(won, Ok(Ok(Ok(_)))), "late: {is_late}: {won:?}");
     }
 }
 
@@ -229,7 +229,7 @@ async fn a_waiter_without_a_ticket_tries_again_soon_although_another_one_is_queu
         node.apply(&undo_command("r", owner, number));
     }
     let won = timeout(SECOND / 2, first).await;
-    assert!(won.is_ok(), "the waiter slept for the whole delay");
+    won.expect("the waiter slept for the whole delay").unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -83,17 +83,20 @@ async fn a_holder_leaves_the_queue_before_it_releases_the_lock() {
 async fn the_queue_is_left_on_a_node_that_missed_the_release() {
     let (world, client) = simulated(3).await;
     let grant = client.acquire("r", in_turn()).await.unwrap();
-    let mut errors = 0;
-    world.faulty[1].plan(move |command| {
-        let ends = is_release(command) || matches!(command, Command::LeaveQueue { .. });
-        errors += u32::from(ends);
-        // Two errors for this release, and two for the next one.
-        (ends && errors <= 4).then_some(Mishap::Error(FaultKind::Loading))
-    });
+    let fail_four_times = || {
+        let mut errors = 0;
+        world.faulty[1].plan(move |command| {
+            let ends = is_release(command) || matches!(command, Command::LeaveQueue { .. });
+            errors += u32::from(ends);
+            (ends && errors <= 4).then_some(Mishap::Error(FaultKind::Loading))
+        });
+    };
+    fail_four_times();
     client.release(&grant).await.unwrap();
     assert!(client.drained(SETTLED).await);
     assert_eq!((world.queue_lengths(), world.left()), (vec![0; 3], 0));
     // The same for a guard that is dropped.
+    fail_four_times();
     drop(client.lock("r", in_turn()).await.unwrap());
     assert!(client.drained(SETTLED).await);
     assert_eq!((world.queue_lengths(), world.left()), (vec![0; 3], 0));

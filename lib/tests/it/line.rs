@@ -157,7 +157,7 @@ async fn a_long_delay_of_the_first_waiter_does_not_delay_others() {
     // Waiters with `fifo` try every second.
     for options in [patient().retries(100).delay(SECOND / 2), patient().fifo(true)] {
         let (world, holder, client) = simulated_pair(3).await;
-        world.faulty.iter().for_each(FaultyNode::hush);
+        world.faulty.iter().for_each(FaultyNode::drop_notifications);
         let held = holder.acquire("r", once()).await.unwrap();
         let first = acquiring(&client, patient());
         sleep(SECOND).await;
@@ -167,6 +167,6 @@ async fn a_long_delay_of_the_first_waiter_does_not_delay_others() {
         let won = timeout(2 * SECOND, first).await;
         let won = won.expect("the attempts are those of the second waiter");
         client.release(&won.unwrap().unwrap()).await.unwrap();
-        assert!(timeout(SECOND, second).await.is_ok());
+        timeout(SECOND, second).await.unwrap().unwrap().unwrap();
     }
 }

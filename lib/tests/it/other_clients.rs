@@ -217,8 +217,11 @@ async fn the_client_does_not_need_the_connections_of_its_pools() {
     let _taken = pools[0].get().await.unwrap();
     pools[1].close();
     turn(&client, 0).await;
-    cluster[0].command(&["CLIENT", "KILL", "TYPE", "normal"]);
+    for server in &cluster.servers()[..2] {
+        server.command(&["CLIENT", "KILL", "TYPE", "normal"]);
+    }
     turn(&client, 5).await;
+    assert!(all_vote(&client, SLOW_STEP).await);
     turn(&client, 5).await;
 }
 

@@ -35,9 +35,9 @@ async fn a_waiter_gets_an_extended_lock_when_it_expires() {
 }
 
 /// The waiter gets the lock within this time after its release, although these nodes do not notify waiters.
-async fn gets_a_released_lock(hushed: usize, options: AcquireOptions, within: Duration) -> Grant {
+async fn gets_a_released_lock(silent: usize, options: AcquireOptions, within: Duration) -> Grant {
     let (world, holder, waiter) = simulated_pair(5).await;
-    world.faulty[..hushed].iter().for_each(FaultyNode::hush);
+    world.faulty[..silent].iter().for_each(FaultyNode::drop_notifications);
     let held = holder.acquire("r", once()).await.unwrap();
     let waiting = acquiring(&waiter, options);
     sleep(ms(5_200)).await;
@@ -120,7 +120,7 @@ async fn a_wait_lasts_as_long_as_requested_and_ends_with_an_attempt() {
 #[tokio::test(start_paused = true)]
 async fn the_last_attempt_of_a_wait_can_succeed() {
     let (world, holder, waiter) = simulated_pair(3).await;
-    world.faulty.iter().for_each(FaultyNode::hush);
+    world.faulty.iter().for_each(FaultyNode::drop_notifications);
     let held = holder.acquire("r", once()).await.unwrap();
     let waiting = acquiring(&waiter, waits(9 * SECOND).delay(MINUTE));
     sleep(8 * SECOND).await;

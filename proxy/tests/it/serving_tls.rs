@@ -232,7 +232,9 @@ async fn clients_without_a_valid_certificate_are_refused() {
     assert!(!wrong.is_served(proxy.addr).await, "a foreign certificate");
     let expired = TlsFiles::expired();
     let late = TlsClient::with_identity(&ca, &expired.certificate(), &expired.key());
-    assert!(!late.is_served(proxy.addr).await, "an expired one");
+    // This proxy trusts the authority, so only the expiry is a reason to refuse the certificate.
+    let trusting = serving(&files, &[("tls-client-ca", text(&expired.ca()))]).await;
+    assert!(!late.is_served(trusting.addr).await, "an expired one");
     let right = TlsClient::with_identity(&ca, &clients.certificate(), &clients.key());
     assert!(right.is_served(proxy.addr).await);
     assert!(right.is_served(proxy.addr).await, "a resumed session");

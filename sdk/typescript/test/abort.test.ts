@@ -151,7 +151,7 @@ test("withLock either runs its routine or is aborted", async () => {
     const ended = await aborted(after, (signal) => everlock.withLock({ key, lease: 60_000, signal }, () => {
       ran = true;
     }));
-    assert.ok(!(ended && ran));
+    assert.notEqual(ended, ran);
   }
   await everlock.settled();
   for (const after of [0, 2, 4, 8, 16]) {

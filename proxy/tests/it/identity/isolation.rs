@@ -1,9 +1,10 @@
 //! Hazard: an identity can use the locks of another one.
 
+use everlock_testkit::eventually;
 use proptest::prelude::*;
 use serde_json::json;
 
-use crate::support::Local;
+use crate::support::{Local, SOON};
 
 use super::setup::{Holder, SECRET, Scratch, issue};
 
@@ -91,7 +92,18 @@ fn random_keys_do_not_affect_other_identities() {
 #[tokio::test]
 async fn each_identity_has_its_own_queues() {
     let (_proxy, victim, attacker) = two_identities().await;
-    let ask = |uuid: &str| json!({"key": "k", "uuid": uuid, "fifo": true, "retryAttempts": 0});
-    assert_eq!(victim.post("/lock/acquire", &ask("a")).await.status, 200);
-    assert_eq!(attacker.post("/lock/acquire", &ask("b")).await.status, 200);
+    let hold = json!({"key": "k", "uuid": "a", "lease": 60_000});
+    assert_eq!(victim.post("/lock/acquire", &hold).await.status, 200);
+    let ask = |uuid: &str, wait: u64| json!({"key": "k", "uuid": uuid, "fifo": true, "wait": wait});
+    let (key, waits) = (json!({"key": "k"}), ask("waiter", 60_000));
+    let meanwhile = async {
+        let is_queued =
+            || async { victim.post("/lock/status", &key).await.json["queueLength"] == 1 };
+        assert!(eventually(SOON, is_queued).await);
+        assert_eq!(attacker.post("/lock/status", &key).await.json["queueLength"], 0);
+        assert_eq!(attacker.post("/lock/acquire", &ask("b", 0)).await.status, 200);
+        assert_eq!(victim.release("k", "a").await.status, 200);
+    };
+    let (waited, ()) = tokio::join!(victim.post("/lock/acquire", &waits), meanwhile);
+    assert_eq!(waited.status, 200, "{waited:?}");
 }

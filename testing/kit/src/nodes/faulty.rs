@@ -95,7 +95,7 @@ struct State {
     /// The fault of every message. It has priority over the plan.
     always: Option<Mishap>,
     /// Whether published releases are lost.
-    hushed: bool,
+    drops_notifications: bool,
     plan: Option<Plan>,
     /// The faults of requests that are not commands.
     marks: Option<Box<dyn FnMut() -> Mishap + Send>>,
@@ -157,8 +157,8 @@ impl FaultyNode {
     }
 
     /// From now on, published releases of this node are lost.
-    pub fn hush(&self) {
-        self.switch(|state| state.hushed = true);
+    pub fn drop_notifications(&self) {
+        self.switch(|state| state.drops_notifications = true);
     }
 
     /// From now on, this function determines the fault of each command.
@@ -420,7 +420,7 @@ impl Node for FaultyNode {
         // Published releases are lost while every message has a fault.
         let through = move |release| {
             let state = state.lock();
-            let lost = state.hushed || state.always.is_some();
+            let lost = state.drops_notifications || state.always.is_some();
             drop(state);
             if !lost {
                 on_release(release);
