@@ -11,6 +11,8 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::{Admissions, Cluster, InitOptions, STEP_TIMEOUT};
 use crate::core::marker::change::Change;
 use crate::core::marker::stored::Marked;
@@ -61,6 +63,9 @@ impl Cluster {
             return Err(ConfigError::NoNodes);
         }
         options.check_format(options.format.unwrap_or(self.default_format))?;
+        if options.format > Some(self.default_format) {
+            self.require_support().await?;
+        }
         let (max_lease, _) = options.limits.resolve((DEFAULT_MAX_LEASE, DEFAULT_MAX_LEASE))?;
         let (started, quorum) = (self.clock().now(), majority(self.nodes().len()));
         let id = uuid_v7(&*self.maintenance.entropy, self.clock().wall()).to_string();
@@ -133,6 +138,16 @@ impl Cluster {
         }
     }
 
+    /// Fails if an application's own node only knows format 2.
+    async fn require_support(&self) -> Result<(), ConfigError> {
+        let all = (0..self.nodes().len()).map(|node| self.maintenance.client(node).is_supported());
+        if join_all(all).await.contains(&Ok(false)) {
+            let bounds = "2 with these implementations of `Node`";
+            return Err(ConfigError::out_of_bounds("format", &3, bounds));
+        }
+        Ok(())
+    }
+
     /// Gives the clocks their first baselines, and begins the waits of guarded nodes.
     async fn initialised(
         &self,
@@ -182,15 +197,6 @@ impl Cluster {
         order.sort_by_key(|node| &nonces[*node]);
         let mut settings = None;
         if options.format.unwrap_or(self.default_format) > 2 {
-            for node in 0..nonces.len() {
-                if self.maintenance.client(node).is_supported().await == Ok(false) {
-                    return Err(ConfigError::out_of_bounds(
-                        "format",
-                        &3,
-                        "2 with these implementations of `Node`",
-                    ));
-                }
-            }
             let (max_lease, wait) =
                 options.limits.resolve((cluster.max_lease, cluster.max_lease))?;
             let addresses = order.iter().map(|node| self.maintenance.address(*node)).collect();

@@ -31,7 +31,9 @@ async fn open(
     let clock = world.clock();
     clock.skew(ahead);
     let cluster = Cluster::of(world.nodes(), Arc::new(clock), Arc::new(Dice::new(seed)));
-    cluster.init(Some(MINUTE)).await
+    // The clients of one run have seeds in a row, and choose the same format.
+    let format = 2 + u32::from(seed / 6 % 2 == 1);
+    cluster.init_with(with_format(format, MINUTE)).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -67,7 +69,9 @@ async fn slow_concurrent_initialisations_guard_no_node() {
         let pause = ms(dice.below(100));
         let opened =
             tokio::join!(open(&world, 2 * seed, 1, ms(0)), open(&world, 2 * seed + 1, 0, pause),);
-        assert!(opened.0.is_ok() && opened.1.is_ok(), "seed {seed}: {opened:?}");
+        let guards_none =
+            |done: &Result<Initialised, _>| done.as_ref().is_ok_and(|it| it.guarded.is_empty());
+        assert!(guards_none(&opened.0) && guards_none(&opened.1), "seed {seed}: {opened:?}");
         delay_messages(&world, &dice, 0);
         let client = world.client(seed).await;
         sleep(15 * SECOND).await;

@@ -92,6 +92,7 @@ async fn a_node_that_lost_the_lock_has_it_for_the_next_holder() {
         let next = acquiring(&client, options);
         sleep(SECOND).await;
         world.lose(&holder, 0..1);
+        world.faulty[0].plan(without_copies(|_| None));
         assert_eq!(world.held_by("r", holder.owner()), 2);
         client.release(&holder).await.unwrap();
         let grant = next.await.unwrap().unwrap();
