@@ -37,6 +37,9 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// `drained` waits for the tries before the pause is this long.
 const LONG_PAUSE: Duration = Duration::from_millis(30);
 
+/// A node that knows a later release gets no more copies once the pause is this long.
+const CLOCKS_APART: Duration = Duration::from_millis(200);
+
 /// A lock that a quorum has granted or extended.
 #[derive(Clone)]
 pub(super) struct HeldLock {
@@ -218,11 +221,15 @@ impl Inner {
         let (client, key, owner) = (Arc::downgrade(self), lock.key.clone(), lock.owner.clone());
         let not_after = now + self.settings.node_timeout.min(lock.remaining(now));
         let driver = Driver::with_late(not_after, move |node, reply| {
-            // The node has the lock now, or knows that it was released.
-            let is_done = matches!(reply.vote, Vote::Granted | Vote::Absent | Vote::NotALock);
-            let Some(client) = client.upgrade().filter(|_| is_done) else { return };
+            let Some(client) = client.upgrade() else { return };
             let mut table = client.copies.table.lock();
             let Some(entry) = table.entry(&key, &owner) else { return };
+            match reply.vote {
+                Vote::Granted | Vote::NotALock => {}
+                // The release may be that of the previous owner, whose token clock is a little ahead.
+                Vote::Absent if entry.pause >= CLOCKS_APART => {}
+                _ => return,
+            }
             entry.nodes.remove(&node);
             if entry.nodes.is_empty() {
                 table.remove(&key, &owner);

@@ -1,5 +1,7 @@
 //! Hazard: a lock stays on a bare quorum, so the first node that fails ends it.
 
+use everlock_testkit::nodes::conformance::release;
+
 use crate::support::prelude::*;
 
 const AWAY: Mishap = Mishap::Refused(FaultKind::Refused);
@@ -148,4 +150,15 @@ async fn fifty_locks_with_rivals_survive_two_dead_servers() {
     for grant in &grants {
         rival.extend((grant.resource(), grant.owner()), MINUTE).await.unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_release_of_an_earlier_owner_whose_clock_is_ahead_only_delays_a_copy() {
+    let (world, client) = simulated(3).await;
+    let (resource, earlier) = (Resource::new("r").unwrap(), OwnerId::new("earlier").unwrap());
+    let ahead = world.clock().wall().plus(ms(30)).as_micros();
+    world.memory[2].apply(&release(resource, earlier, ahead, false));
+    let grant = client.acquire("r", once()).await.unwrap();
+    sleep(SOON).await;
+    assert_eq!(world.held_by("r", grant.owner()), 3);
 }
