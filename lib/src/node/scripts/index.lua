@@ -3,6 +3,8 @@
 -- ARGV[1]  the cursor, 0 at first   ARGV[2]  about how many keys to look at
 -- Replies  the next cursor, 0 at the end, and the names of the locks
 
+-- A full server only lets scripts write that have written before. No lock has an empty name.
+redis.call('ZREM', KEYS[1], '')
 local page = redis.call('SCAN', ARGV[1], 'COUNT', ARGV[2], 'TYPE', 'string')
 local held = {}
 for _, key in ipairs(page[2]) do
