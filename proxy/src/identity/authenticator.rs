@@ -52,6 +52,7 @@ impl Authenticator {
         let licensing = (auth.mode == AuthMode::Licence).then(|| {
             let licences = Licences::start(auth)?;
             let usage = UsageCounters::start(prefix, store.clone());
+            super::restore::keep_usage(prefix, &store);
             let (counters, reported) = (Arc::clone(&usage), Arc::clone(&licences));
             let reporting = store::report_all(prefix.clone(), redlock.clone(), counters, reported);
             tokio::spawn(reporting);

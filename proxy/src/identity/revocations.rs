@@ -278,6 +278,7 @@ impl DeletedKeys {
             let mut script = ADD.key(&self.set);
             script.key(&self.mark).arg(run).arg(mark);
             let _: u8 = node.call(&script).await?;
+            node.was_incomplete.notify_one();
             tracing::info!(keys = ids.len(), "the deleted API keys were copied to a node");
         }
         Ok(())

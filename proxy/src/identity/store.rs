@@ -12,7 +12,7 @@ use everlock::cluster::FORMAT;
 use everlock::{ConfigError, NodeTls, majority};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, FromRedisValue, RedisError, Script, ScriptInvocation};
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, Notify, mpsc};
 use tokio::time::timeout;
 
 /// The time to connect to a node and to get its response.
@@ -40,6 +40,8 @@ pub(super) struct Node {
     connection: Mutex<Option<MultiplexedConnection>>,
     /// Whether the last call failed.
     is_down: AtomicBool,
+    /// Notified when the node has got the deleted API keys again. It may lack other data, too.
+    pub(super) was_incomplete: Notify,
 }
 
 impl Store {
@@ -52,6 +54,7 @@ impl Store {
                 client: client.map_err(|problem| ConfigError::BadUrl { index, problem })?,
                 connection: Mutex::default(),
                 is_down: AtomicBool::new(false),
+                was_incomplete: Notify::new(),
             }))
         };
         let nodes: Result<_, ConfigError> = urls.iter().enumerate().map(open).collect();

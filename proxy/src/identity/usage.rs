@@ -347,8 +347,8 @@ mod tests {
     #[tokio::test]
     async fn nothing_is_written_to_a_node_of_a_newer_format() {
         let nodes = RedisCluster::start(5);
-        nodes[0].command(&["SET", "everlock~marker", "3 and more"]);
-        nodes[1].command(&["SET", "everlock~marker", "upgrading 2"]);
+        nodes[0].command(&["SET", "everlock~marker", "4 and more"]);
+        nodes[1].command(&["SET", "everlock~marker", "upgrading 3"]);
         let nodes_store = Store::new(&nodes.urls(), &NodeTls::default()).unwrap();
         let counters = UsageCounters::start("test", nodes_store);
         let record = counters.counter(&licence()).record.clone();

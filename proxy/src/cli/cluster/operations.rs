@@ -17,13 +17,16 @@ use tokio::time::Instant;
 
 use super::status::State;
 use super::{WaitArg, Waiting, failure, notes};
-use crate::cli::output::{JsonArg, Result, is_json, print_stderr};
+use crate::cli::output::{Failure, JsonArg, Result, is_json, print_stderr};
 use crate::config::{NodeAccess, duration};
+use crate::identity::{Store, restore};
 use crate::millis::millis;
 
 /// Rebuilds get this time, also with a shorter `--wait`.
 const REBUILD_TIME: Duration = Duration::from_mins(1);
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+const NOT_RESTORED: &str = "all nodes vote, but deleted API keys and usage were not copied: each node \
+                            must allow SCAN, and the keys of all global prefixes";
 
 #[derive(Args)]
 pub(in crate::cli) struct RepairArgs {
@@ -63,19 +66,31 @@ pub(in crate::cli) struct SetArgs {
 
 impl RepairArgs {
     pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
-        let cluster = observed(self.nodes)?;
+        let nodes = self.nodes.checked()?;
+        let (cluster, store) = (observed(&nodes)?, Store::new(&nodes.node, &nodes.tls)?);
         let (deadline, mut waiting) = (Instant::now() + self.wait.wait, Waiting::default());
         let left = || deadline.saturating_duration_since(Instant::now());
         loop {
             let repaired = with_progress(&cluster, cluster.repair(left().max(REBUILD_TIME))).await;
             let why = match repaired {
                 Ok(overview) => {
+                    let is_restored = restore(&store).await.is_ok();
                     let state = State::read(&cluster, Some(overview)).await;
-                    if state.is_complete() || left().is_zero() {
-                        print(&state, &[]);
-                        return Ok(ExitCode::from(u8::from(!state.is_complete())));
+                    let why = match (state.is_complete(), is_restored) {
+                        (true, true) => None,
+                        (true, false) => Some(NOT_RESTORED.to_owned()),
+                        (false, _) => Some(state.missing()),
+                    };
+                    match why {
+                        Some(why) if !left().is_zero() => why,
+                        Some(why) if state.is_complete() => {
+                            return Err(Failure::new("unavailable", why));
+                        }
+                        _ => {
+                            print(&state, &[]);
+                            return Ok(ExitCode::from(u8::from(why.is_some())));
+                        }
                     }
-                    state.missing()
                 }
                 Err(error) if left().is_zero() || error == ConfigError::NotInitialised => {
                     return Err(failure(error));
@@ -89,7 +104,7 @@ impl RepairArgs {
 
 impl ResumeArgs {
     pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
-        let cluster = observed(self.nodes)?;
+        let cluster = observed(&self.nodes.checked()?)?;
         let overview = cluster.resume().await.map_err(failure)?;
         let state = State::read(&cluster, Some(overview)).await;
         print(&state, &[]);
@@ -113,8 +128,8 @@ impl SetArgs {
 }
 
 /// A cluster that reports its own rebuilds on standard error.
-fn observed(nodes: NodeAccess) -> Result<Cluster> {
-    Ok(nodes.checked()?.builder().observer(Arc::new(Rebuilds::default())).cluster()?)
+fn observed(nodes: &NodeAccess) -> Result<Cluster> {
+    Ok(nodes.builder().observer(Arc::new(Rebuilds::default())).cluster()?)
 }
 
 #[derive(Default)]

@@ -388,15 +388,17 @@ async fn a_200_from_another_server_is_not_a_deletion() {
 
 #[tokio::test]
 async fn a_renewed_licence_works_at_once() {
-    let now = Duration::from_micros(SystemClock.wall().as_micros());
-    let soon = std::time::UNIX_EPOCH + now + Duration::from_secs(3);
-    let soon = humantime::format_rfc3339_millis(soon).to_string();
-    let ending = |key| PolarLicence { expires_at: Some(soon.clone()), ..licence(key, None) };
-    let licences = [licence("OLD", None), ending("RENEWED"), ending("ENDED")];
+    let licences = ["OLD", "RENEWED", "ENDED"].map(|key| licence(key, None));
     let (nodes, polar) = (nodes().await, FakePolar::start(licences).await);
     let flags = ["--licence-refresh", "1s", "--licence-grace", "1s"];
     let proxy = licensed(&nodes.urls(), &polar, &flags).await;
     let client = proxy.client();
+    let now = Duration::from_micros(SystemClock.wall().as_micros());
+    let soon = std::time::UNIX_EPOCH + now + Duration::from_secs(3);
+    let soon = humantime::format_rfc3339_millis(soon).to_string();
+    for key in ["RENEWED", "ENDED"] {
+        polar.change(key, |licence| licence.expires_at = Some(soon.clone()));
+    }
     let holder = async |key| Holder::new(client.clone(), &made(&client, key).await);
     let (old, renewed, ended) =
         (holder("OLD").await, holder("RENEWED").await, holder("ENDED").await);

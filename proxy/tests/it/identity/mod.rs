@@ -3,6 +3,7 @@
 mod api_keys;
 mod canaries;
 mod deleted_keys;
+mod emptied_nodes;
 mod isolation;
 mod licence_file;
 pub(crate) mod licences;

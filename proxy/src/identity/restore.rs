@@ -1,0 +1,161 @@
+//! Copies deleted API keys and usage to nodes that have lost them.
+//!
+//! A rebuild only copies locks. Without this, nodes that are emptied in turn would lose the usage of licences that
+//! are not in use, and all deletions if no proxy runs.
+//!
+//! Invariant: members are only added, and counts only raised. So a copy may be repeated or dropped at any time.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use everlock::majority;
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use redis::Script;
+
+use super::store::{Node, Store, Unavailable, script};
+
+/// Members in one command.
+const PAGE: usize = 1_000;
+/// Keys that are copied at the same time.
+const CONCURRENT: usize = 16;
+/// A proxy tries this often to copy the usage to a node, with this pause.
+const ATTEMPTS: u32 = 5;
+const PAUSE: Duration = Duration::from_secs(1);
+/// The kind of the keys with deleted API keys.
+const REVOKED: &str = "revoked";
+
+static FIND: LazyLock<Script> = LazyLock::new(|| script(include_str!("scripts/find.lua")));
+static DUMP: LazyLock<Script> = LazyLock::new(|| script(include_str!("scripts/dump.lua")));
+static RESTORE: LazyLock<Script> = LazyLock::new(|| script(include_str!("scripts/restore.lua")));
+
+/// A key on the nodes, its global prefix, and its kind: `revoked`, `usage` or `unreported`.
+type Key = [String; 3];
+
+/// The content of a key. Members of sets have the value 0.
+#[derive(Default)]
+struct Content {
+    members: HashMap<Vec<u8>, u64>,
+    /// Milliseconds until it expires; not positive if it never does.
+    life: i64,
+}
+
+/// Copies the data of all global prefixes among the nodes that answer. Fails unless all of them do.
+pub(crate) async fn restore(store: &Store) -> Result<(), Unavailable> {
+    let failed = copy(store, |_| true).await;
+    failed.is_empty().then_some(()).ok_or(Unavailable)
+}
+
+/// Copies the usage of this prefix whenever a node has lost its data. Needs a runtime.
+pub(super) fn keep_usage(prefix: &str, store: &Store) {
+    for index in 0..store.nodes().len() {
+        tokio::spawn(keep_usage_on(index, prefix.to_owned(), store.clone()));
+    }
+}
+
+async fn keep_usage_on(index: usize, prefix: String, store: Store) {
+    let nodes = store.nodes();
+    'losses: loop {
+        nodes[index].was_incomplete.notified().await;
+        for _ in 0..ATTEMPTS {
+            let failed = copy(&store, |[_, of, kind]| *of == prefix && kind != REVOKED).await;
+            if !failed.contains(&index) && nodes.len() - failed.len() >= majority(nodes.len()) {
+                continue 'losses;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        tracing::warn!(
+            "the usage of licences was not copied to a node that may have lost it: a quorum must \
+             answer, and allow SCAN; `everlock cluster repair` copies it"
+        );
+    }
+}
+
+/// Gives each node the chosen keys of all nodes. Returns the indexes of the nodes that failed.
+async fn copy(store: &Store, is_chosen: impl Fn(&Key) -> bool) -> BTreeSet<usize> {
+    let (mut keys, mut nodes, mut failed) = (BTreeSet::new(), Vec::new(), BTreeSet::new());
+    let found = join_all(store.nodes().iter().map(|node| find(node))).await;
+    for (index, (node, found)) in store.nodes().iter().zip(found).enumerate() {
+        if let Ok(found) = found {
+            keys.extend(found.into_iter().filter(&is_chosen));
+            nodes.push((index, Arc::clone(node)));
+        } else {
+            failed.insert(index);
+        }
+    }
+    let copies = futures_util::stream::iter(keys).map(|key| copy_key(key, nodes.clone()));
+    failed.extend(copies.buffer_unordered(CONCURRENT).concat().await);
+    failed
+}
+
+async fn find(node: &Node) -> Result<Vec<Key>, Unavailable> {
+    let (mut keys, mut cursor) = (Vec::new(), 0);
+    loop {
+        let (next, found): (u64, Vec<Key>) = node.call(&FIND.arg(cursor)).await?;
+        keys.extend(found);
+        if next == 0 {
+            return Ok(keys);
+        }
+        cursor = next;
+    }
+}
+
+/// Returns the indexes of the nodes that failed.
+async fn copy_key(key: Key, nodes: Vec<(usize, Arc<Node>)>) -> Vec<usize> {
+    let mut contents = Vec::new();
+    for (_, node) in &nodes {
+        contents.push(read(node, &key).await);
+    }
+    let mut all = Content::default();
+    for content in contents.iter().flatten() {
+        all.life = all.life.max(content.life);
+        for (member, value) in &content.members {
+            let highest = all.members.entry(member.clone()).or_default();
+            *highest = (*highest).max(*value);
+        }
+    }
+    let mut failed = Vec::new();
+    for ((index, node), own) in nodes.iter().zip(contents) {
+        if async { add_missing(node, &key, &own?, &all).await }.await.is_err() {
+            failed.push(*index);
+        }
+    }
+    failed
+}
+
+async fn read(node: &Node, [name, _, kind]: &Key) -> Result<Content, Unavailable> {
+    let mut content = Content::default();
+    let mut from = 0;
+    loop {
+        let mut script = DUMP.key(name);
+        script.arg(kind).arg(from).arg(PAGE);
+        let (life, members): (i64, HashMap<Vec<u8>, u64>) = node.call(&script).await?;
+        let is_last = kind != REVOKED || members.len() < PAGE;
+        content.life = life;
+        content.members.extend(members);
+        if is_last {
+            return Ok(content);
+        }
+        from += PAGE;
+    }
+}
+
+async fn add_missing(
+    node: &Node,
+    [name, _, kind]: &Key,
+    own: &Content,
+    all: &Content,
+) -> Result<(), Unavailable> {
+    let mut missing: Vec<_> = all.members.iter().collect();
+    missing.retain(|(member, value)| own.members.get(*member) < Some(*value));
+    for page in missing.chunks(PAGE) {
+        let mut script = RESTORE.key(name);
+        script.arg(kind).arg(all.life);
+        for (member, value) in page {
+            script.arg(member.as_slice()).arg(**value);
+        }
+        let _: u8 = node.call(&script).await?;
+    }
+    Ok(())
+}
