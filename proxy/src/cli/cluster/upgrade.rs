@@ -69,6 +69,13 @@ impl Row {
     fn of(node: &NodeId, outcome: &NodeUpgrade, dry_run: bool) -> Self {
         let mut row = Self { node: node.to_string(), ..Self::default() };
         (row.outcome, row.text) = match outcome {
+            // Tokens stay as they are, and only the upgrade itself counts the locks.
+            NodeUpgrade::Upgraded { from: 2, locks, .. } => {
+                (row.from, row.locks) = (Some(2), (!dry_run).then_some(*locks));
+                let done = |locks| format!("upgraded from format 2 (held locks: {locks})");
+                let planned = || "would be upgraded from format 2".to_owned();
+                ("upgraded", row.locks.map_or_else(planned, done))
+            }
             NodeUpgrade::Upgraded { from, locks, tokens, .. } => {
                 (row.from, row.locks, row.tokens) = (Some(*from), Some(*locks), Some(*tokens));
                 let verb = if dry_run { "would be upgraded" } else { "upgraded" };

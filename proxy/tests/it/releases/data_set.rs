@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::cluster::Cluster;
+use everlock::cluster::{Cluster, FORMAT};
 use everlock::protocol::Entry;
 use everlock::{AcquireOptions, ConfigError, Error, OwnerId, Redlock, Resource};
 use everlock_testkit::{RedisCluster, RedisServer, Reply};
@@ -66,15 +66,24 @@ pub(super) fn start(name: &str) -> (RedisCluster, Facts) {
     (nodes, facts)
 }
 
-/// Replaces the data of five nodes.
+/// Replaces the data of five nodes. Their clocks have reached all tokens, as format 3 requires.
 pub(super) fn load(name: &str, nodes: &RedisCluster) -> Facts {
+    load_with(name, nodes, false)
+}
+
+/// Like [`load`]. With `is_ahead`, some tokens are minutes ahead of the clocks, as they were recorded.
+pub(super) fn load_with(name: &str, nodes: &RedisCluster, is_ahead: bool) -> Facts {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testing/releases").join(name);
     let read = |file: &str| std::fs::read_to_string(folder.join(file)).unwrap();
     let mut facts: Facts = serde_json::from_str(&read("facts.json")).unwrap();
     let (recorded, now) = (facts.time, SystemClock.wall().as_micros());
     let moved = |time: u64| time + now - recorded;
+    // testing/releases/scenario.py has put these tokens ahead by four fifths of the maximum lease.
+    let lead = if is_ahead { 0 } else { facts.max_lease * 800 };
+    let moved_token =
+        |token: u64| moved(if token > recorded + lead / 2 { token - lead } else { token });
     for lock in facts.held.iter_mut().chain(&mut facts.released) {
-        lock.token = moved(lock.token);
+        lock.token = moved_token(lock.token);
     }
     let run_ids = nodes.servers().iter().map(|server| {
         server.command(&["FLUSHALL"]);
@@ -84,6 +93,8 @@ pub(super) fn load(name: &str, nodes: &RedisCluster) -> Facts {
     let run_ids: Vec<_> = run_ids.collect();
     for line in read("keys.jsonl").lines() {
         let Line { node, key, kind, ttl, value } = serde_json::from_str(line).unwrap();
+        let has_tokens = key == "everlock~tokens" || key.contains("~fence:");
+        let moved = |time: u64| if has_tokens { moved_token(time) } else { moved(time) };
         let bytes = |part: &Value| {
             let Some(text) = part.as_str() else {
                 let hex = part["hex"].as_str().unwrap();
@@ -136,8 +147,8 @@ pub(super) fn contents(server: &RedisServer) -> BTreeMap<String, Reply> {
     keys.map(|key| (key.clone(), value(&key))).collect()
 }
 
-pub(super) fn has_format_2(server: &RedisServer) -> bool {
-    server.command(&["GET", MARKER]).starts_with("2 ")
+pub(super) fn has_current_format(server: &RedisServer) -> bool {
+    server.command(&["GET", MARKER]).starts_with(&format!("{FORMAT} "))
 }
 
 pub(super) fn cluster(urls: &[String]) -> Cluster {
@@ -185,7 +196,7 @@ impl Facts {
 
     /// Asserts that each voting node has the current format, and all locks and tokens.
     pub(super) fn assert_on(&self, server: &RedisServer) {
-        assert!(has_format_2(server));
+        assert!(has_current_format(server));
         let key = |lock: &Lock| format!("Evermind:acme:{}", lock.name().as_str());
         for lock in self.own(&self.held) {
             let value = server.get(&key(lock)).unwrap();

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::data_set::{MARKER, VOTING, cluster, connect, has_format_2, load};
+use super::data_set::{MARKER, VOTING, cluster, connect, load};
 
 /// More fences than the upgrade converts at once.
 const FILL: &str = "for i = 1, 1500 do \
@@ -51,7 +51,9 @@ fn stage(server: &RedisServer) -> &'static str {
         return "untouched";
     }
     assert_eq!(server.get("everlock~gate"), None, "old clients would still get votes");
-    match (has_format_2(server), fences) {
+    // From format 2 on, a node votes.
+    let votes = server.command(&["GET", MARKER]).starts_with(['2', '3']);
+    match (votes, fences) {
         (true, 0) => "upgraded",
         (true, _) => panic!("it votes without all tokens"),
         (false, 0) => "converted",

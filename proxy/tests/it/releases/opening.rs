@@ -2,31 +2,42 @@
 
 use std::time::Duration;
 
-use everlock_testkit::{FakePolar, PolarLicence, eventually};
+use everlock_testkit::{FakePolar, PolarLicence, RedisCluster, eventually};
 use serde_json::{Value, json};
 
-use super::data_set::{Facts, Lock, VOTING, start};
+use super::data_set::{Facts, Lock, VOTING, load_with, start};
 use crate::identity::licences::{CUSTOMER, licence, licensed};
 use crate::identity::setup::Holder;
 use crate::support::{Answer, Proxy, SOON, cluster};
 
 #[tokio::test]
 async fn the_data_of_b389d16_is_whole_after_the_upgrade() {
-    check("b389d16", "upgraded", VOTING).await;
+    check("b389d16", VOTING).await;
 }
 
 #[tokio::test]
 async fn the_data_of_bc491ef_is_whole_after_the_upgrade() {
-    check("bc491ef", "current", VOTING).await;
+    check("bc491ef", VOTING).await;
 }
 
 #[tokio::test]
 async fn usage_and_deleted_keys_are_whole_after_an_upgrade_by_hand() {
-    check("b389d16-by-hand", "current", 5).await;
+    check("b389d16-by-hand", 5).await;
+}
+
+#[tokio::test]
+async fn tokens_ahead_of_the_clocks_delay_format_3_and_keep_rising() {
+    for name in ["b389d16", "bc491ef"] {
+        let nodes = RedisCluster::start(5);
+        let facts = load_with(name, &nodes, true);
+        let (status, output) = cluster("upgrade", &nodes.urls(), &[]).await;
+        assert!(status.code() == Some(1) && output.contains("ahead of the clocks"), "{output}");
+        facts.assert_usable(&nodes.urls()).await;
+    }
 }
 
 /// Upgrades a data set, and uses it through a proxy. `voting` nodes are not guarded.
-async fn check(name: &str, outcome: &str, voting: usize) {
+async fn check(name: &str, voting: usize) {
     let (nodes, facts) = start(name);
     let (status, output) = cluster("upgrade", &nodes.urls(), &["--json"]).await;
     assert!(status.success(), "{output}");
@@ -35,8 +46,9 @@ async fn check(name: &str, outcome: &str, voting: usize) {
     let (_, output) = cluster("status", &nodes.urls(), &["--json"]).await;
     let status: Value = serde_json::from_str(&output).unwrap();
     for node in 0..5 {
-        assert_eq!(upgrade["nodes"][node]["outcome"], outcome, "{upgrade}");
+        assert_eq!(upgrade["nodes"][node]["outcome"], "upgraded", "{upgrade}");
         assert_eq!(status[node]["maxLease"], facts.max_lease, "{output}");
+        assert_eq!(status[node]["format"], 3, "{output}");
         assert_eq!(status[node]["votes"], node < voting, "{output}");
     }
 

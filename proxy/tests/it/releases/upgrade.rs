@@ -6,7 +6,7 @@ use everlock_testkit::{RedisCluster, ReservedPort};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::data_set::{self, MARKER, VOTING, contents, has_format_2, load, start};
+use super::data_set::{self, MARKER, VOTING, contents, has_current_format, load, start};
 use crate::support::cluster;
 
 const OLD: &str = "b389d16";
@@ -30,7 +30,7 @@ async fn a_dry_run_changes_nothing_and_predicts_the_upgrade() {
     assert_eq!(std::mem::replace(&mut predicted["dryRun"], json!(false)), true);
     assert_eq!(serde_json::from_str::<Value>(&upgrade(&["--json"]).await).unwrap(), predicted);
     let again = upgrade(&[]).await;
-    assert_eq!(again.matches("has format 2 already").count(), 5, "{again}");
+    assert_eq!(again.matches("has format 3 already").count(), 5, "{again}");
     facts.assert_usable(&nodes.urls()).await;
 }
 
@@ -46,7 +46,7 @@ async fn a_node_that_was_down_is_upgraded_by_a_later_run() {
     // The node is back, and clients work without it.
     let client = data_set::connect(&nodes.urls()).await.unwrap();
     assert!(facts.try_as_rival(&client).await);
-    assert!(!has_format_2(&nodes[0]));
+    assert!(!has_current_format(&nodes[0]));
     let (status, output) = cluster("upgrade", &nodes.urls(), &[]).await;
     assert!(status.success() && output.matches("from format 1").count() == 1, "{output}");
     facts.assert_on(&nodes[0]);
@@ -62,7 +62,7 @@ async fn nodes_that_have_lost_data_do_not_vote_after_the_upgrade() {
     let cluster = data_set::cluster(&nodes.urls());
     let upgrade = cluster.upgrade().await.unwrap();
     assert!(upgrade.is_complete() && upgrade.nodes[0].1 == NodeUpgrade::Empty, "{upgrade:?}");
-    assert!(nodes.servers().iter().all(has_format_2));
+    assert!(nodes.servers().iter().all(has_current_format));
     let votes: Vec<_> =
         cluster.status().await.iter().map(everlock::cluster::NodeStatus::votes).collect();
     assert_eq!(votes, [false, false, true, true, false]);
@@ -110,7 +110,8 @@ async fn a_full_node_with_many_keys_is_upgraded_and_other_keys_stay() {
 async fn the_documented_user_can_upgrade_once_it_may_scan() {
     let document = include_str!("../../../../docs/operations.md");
     let rules = document.lines().find_map(|line| line.strip_prefix("user everlock on >PASSWORD "));
-    let nodes = RedisCluster::start_with(5, |_, it| it.acl_user("everlock", "pw", rules.unwrap()));
+    let rules = format!("{} -scan", rules.unwrap());
+    let nodes = RedisCluster::start_with(5, |_, it| it.acl_user("everlock", "pw", &rules));
     let facts = load(OLD, &nodes);
     let urls: Vec<_> = nodes.servers().iter().map(|it| it.url_as("everlock", "pw")).collect();
     let refused = async |problem: &str| {
