@@ -3,6 +3,11 @@
 #
 #   docker compose up --build --detach
 #
+# New nodes grant no locks for five minutes, and the command waits for that. At the first start no lock is
+# held, so end the wait in another terminal:
+#
+#   docker compose exec proxy-1 /usr/local/bin/everlock cluster resume
+#
 # There is no authentication. Therefore, the load balancer listens on loopback only, and the Redis nodes have
 # an internal network.
 
@@ -50,7 +55,8 @@ x-proxy: &proxy
     interval: 2s
     timeout: 3s
     retries: 3
-    start_period: 10s
+    # Longer than the recovery wait, with which new nodes begin.
+    start_period: 6m
   depends_on:
     init:
       condition: service_completed_successfully
@@ -76,12 +82,14 @@ services:
     <<: *redis
     volumes: ["redis-5:/data"]
 
-  # Initialises new nodes. It does not change nodes that are initialised.
+  # Initialises new nodes. Nodes that have all lost their data look like new ones, so --unattended lets them
+  # wait until earlier leases have ended. Add --max-lease and --recovery-wait if you use others than 5 minutes.
   init:
     <<: *everlock
     command:
       - cluster
       - init
+      - --unattended
       - --node
       - redis://redis-1:6379
       - --node

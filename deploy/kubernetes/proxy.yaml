@@ -3,6 +3,10 @@
 #
 #   openssl rand -hex 32 >secrets
 #   kubectl create secret generic everlock --from-file=api-key-secrets=secrets
+#
+# New nodes grant no locks for five minutes. At the first start no lock is held, so end the wait:
+#
+#   kubectl exec deployment/everlock -- /usr/local/bin/everlock cluster resume
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -81,11 +85,12 @@ spec:
             matchLabels:
               app.kubernetes.io/name: everlock
       initContainers:
-        # Initialises new nodes. It is safe to run this at every start, and several times at once. Add
-        # --max-lease unless the longest lease is 5 minutes.
+        # Initialises new nodes. Nodes that have all lost their data look like new ones, so --unattended
+        # lets them wait until earlier leases have ended. Add --max-lease and --recovery-wait if you use
+        # others than 5 minutes, also after `cluster set`.
         - name: init
           image: everlock:0.1.0
-          args: [cluster, init, --wait, 5m]
+          args: [cluster, init, --unattended, --wait, 5m]
           envFrom:
             - configMapRef:
                 name: everlock
