@@ -89,8 +89,29 @@ tests:
               runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknodeguarded
               summary: node n4 does not vote
               description: >-
-                The node has been guarded for longer than the default maximum lease. It restarts repeatedly, or
-                its clock jumps. `everlock cluster status` shows the reason.
+                The node is not rebuilt, and its recovery wait is long; or it restarts repeatedly, or its
+                clock jumps. `everlock cluster status` shows the reason.
+
+  - name: rebuilds that keep failing fire an alert, a single failure does not
+    interval: 15s
+    input_series:
+      - series: everlock_node_rebuilds_total{instance="a",node="n1",outcome="failed"}
+        values: 0+1x20
+      - series: everlock_node_guarded{instance="a",node="n1"}
+        values: 1x20
+      - series: everlock_node_rebuilds_total{instance="a",node="n2",outcome="failed"}
+        values: 0 1x19
+      - series: everlock_node_guarded{instance="a",node="n2"}
+        values: 0 1 0x18
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: EverlockRebuildFails
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, node: n1, outcome: failed}
+            exp_annotations:
+              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockrebuildfails
+              summary: a can't rebuild node n1
+              description: The node does not vote until its recovery wait ends. Don't restart other nodes.
 
   - name: a clock that jumped fires an alert, a constant offset does not
     interval: 1m

@@ -59,8 +59,20 @@ groups:
           runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknodeguarded
           summary: "node {{ $labels.node }} does not vote"
           description: >-
-            The node has been guarded for longer than the default maximum lease. It restarts repeatedly, or
-            its clock jumps. `everlock cluster status` shows the reason.
+            The node is not rebuilt, and its recovery wait is long; or it restarts repeatedly, or its
+            clock jumps. `everlock cluster status` shows the reason.
+
+      - alert: EverlockRebuildFails
+        expr: >-
+          increase(everlock_node_rebuilds_total{outcome="failed"}[2m]) > 0
+          and ignoring (outcome) everlock_node_guarded == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockrebuildfails
+          summary: "{{ $labels.instance }} can't rebuild node {{ $labels.node }}"
+          description: The node does not vote until its recovery wait ends. Don't restart other nodes.
 
       - alert: EverlockClocksDisagree
         expr: everlock_clocks_disagree == 1
@@ -69,7 +81,7 @@ groups:
         annotations:
           runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockclocksdisagree
           summary: "{{ $labels.instance }}: the clocks of too many nodes jumped"
-          description: No lock can be acquired until the maximum lease has passed.
+          description: No lock can be acquired until ten seconds and the recovery wait have passed.
 
       - alert: EverlockNodeClockMoves
         expr: >-

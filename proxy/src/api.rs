@@ -83,6 +83,22 @@ fn integer(
     }
 }
 
+/// Like [`integer`] for a time that the maximum lease bounds. If it is too long, the error has the remedy.
+fn lease_time(
+    field: &str,
+    given: Option<Number>,
+    bounds: RangeInclusive<u64>,
+) -> Result<Option<u64>, Problem> {
+    let is_too_long = given.as_ref().and_then(Number::as_u64).is_some_and(|it| it > *bounds.end());
+    integer(field, given, bounds).map_err(|mut problem| {
+        if is_too_long {
+            problem.message += "; `everlock cluster set --max-lease` raises the cluster's maximum, \
+                                but the proxy or the licence may have a lower one";
+        }
+        problem
+    })
+}
+
 /// A request for the state of a lock.
 #[derive(Deserialize, ToSchema)]
 #[schema(example = json!({ "key": "orders:42" }))]

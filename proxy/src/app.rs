@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::clock::Moment;
+use everlock::cluster::LONGEST_MAX_LEASE;
 use everlock::observer::{Event, Observer, Trace};
-use everlock::protocol::MAX_MAX_LEASE;
 use everlock::{ConfigError, Readiness, Redlock, Resource};
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
@@ -146,7 +146,7 @@ impl App {
     /// The longest lease that clients can request. The cluster's own maximum is not known until the first
     /// node responds.
     pub(crate) fn max_lease(&self) -> Duration {
-        let known = self.redlock.max_lease().unwrap_or(MAX_MAX_LEASE);
+        let known = self.redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE);
         self.limits.max_lease.map_or(known, |most| most.min(known))
     }
 

@@ -60,9 +60,9 @@ It can be repeated, also by several processes at once. But nodes that have all l
 like new ones, and would grant locks that are still held. So add --unattended unless you know that
 no lock is held.";
 const REPAIR_AFTER: &str = "\
-A rebuild copies the held locks from a quorum of the other nodes. Running clients do the same. Run
-this command between the restarts of two nodes: after exit code 0, the next one may be restarted.
-A rebuild gets one minute, or the time of --wait if that is longer.";
+A rebuild copies the held locks from a quorum of the other nodes. Running clients do the same. This
+command also copies deleted API keys and usage. Run it between the restarts of two nodes: after exit
+code 0, the next one may be restarted. A rebuild gets one minute, or --wait if that is longer.";
 const RESUME_AFTER: &str = "\
 These nodes may have forgotten locks, and grant them again: a lock that is still held can get a
 second holder. Use it for the first start after `cluster init --unattended`, or after all holders
@@ -72,7 +72,8 @@ All nodes must answer. Clients follow within five seconds.
 
 The recovery wait applies if a node has lost its data, and too few others vote to rebuild it. A wait
 shorter than the maximum lease protects only leases up to its length from a second holder. A long
-wait is the outage if no quorum is left.";
+wait is the outage if no quorum is left. A shortened wait applies only after the old one has passed
+once, so give both flags when you raise the maximum lease.";
 
 /// The longest wait for a lock. Longer ones count as unlimited.
 const MAX_WAIT: Duration = Duration::from_hours(24 * 365 + 6);

@@ -2,6 +2,7 @@
 
 pub(crate) mod health;
 mod linked;
+mod outage;
 
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::{AttemptCounter, ConfigError, Error};
@@ -114,7 +115,11 @@ fn failure(app: &App, operation: &'static str, error: &Error, soft_fail: bool) -
         Error::Unavailable { report, .. } => {
             telemetry::log_outage(operation, report);
             app.insights.trouble(TroubleKind::Unavailable, "nodes", "a request found no quorum");
-            (Code::Unavailable, "no quorum of nodes can grant locks")
+            let problem = match operation {
+                "extend" | "release" => outage::problem_of_holder(report),
+                _ => outage::problem(report),
+            };
+            return Problem { soft_fail, ..problem };
         }
         // The maximum lease was not known before the first node responded.
         Error::Config(ConfigError::OutOfBounds { .. }) => {

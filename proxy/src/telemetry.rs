@@ -18,7 +18,7 @@ use std::time::Duration;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::metrics::MetricsObserver;
 use everlock::observer::{ClusterMonitor, Event, NodeHealth, Observer, Trace};
-use everlock::{Cause, NodeId, Report, Vote};
+use everlock::{Cause, FaultKind, NodeId, Report, Vote};
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use parking_lot::Mutex;
@@ -31,6 +31,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry, fmt};
 
 use crate::config::LogFormat;
+use crate::millis::millis;
 use crate::printable;
 
 /// The shortest time between two log lines about events that may occur with every request.
@@ -163,6 +164,8 @@ fn is_due(last: &Mutex<Option<Moment>>) -> bool {
 enum Logged {
     Up,
     Guarded(Option<Cause>),
+    Rebuilt,
+    RebuildFailed(FaultKind),
     Down,
 }
 
@@ -177,6 +180,8 @@ pub(crate) struct Events {
     is_lost: Mutex<bool>,
     /// The time of the last log line about a key that is not a lock.
     not_a_lock: Mutex<Option<Moment>>,
+    /// The time of the last log line about the progress of a rebuild.
+    progress: Mutex<Option<Moment>>,
 }
 
 impl Events {
@@ -238,6 +243,19 @@ impl Observer for Events {
                     why = cause.map(tracing::field::display),
                     "node may have lost locks, or released them early: it waits before it votes"
                 );
+            }
+            Event::Rebuilding { node, copied, .. } if *copied > 0 && is_due(&self.progress) => {
+                tracing::info!(%node, copied, "node is being rebuilt");
+            }
+            Event::Rebuilt { node, locks, took, .. } => {
+                // The next loss of data is logged again.
+                self.is_new(node, Logged::Rebuilt);
+                tracing::info!(%node, locks, took_ms = millis(*took), "node is rebuilt, and votes");
+            }
+            Event::RebuildFailed { node, fault, .. }
+                if self.is_new(node, Logged::RebuildFailed(fault.kind)) =>
+            {
+                tracing::warn!(%node, %fault, "the rebuild of a node failed: it is tried again");
             }
             _ => {}
         }

@@ -15,8 +15,8 @@ use super::token::LeaseToken;
 use crate::clock::{Clock, Moment};
 use crate::config::{AcquireOptions, MIN_LEASE};
 use crate::core::lock_state::LockState;
-use crate::core::marker::MAX_MAX_LEASE;
 use crate::core::names::{MAX_OWNER_BYTES, OwnerId, Resource, bounded, note};
+use crate::core::settings::LONGEST_MAX_LEASE;
 use crate::core::vote::Vote;
 #[allow(deprecated, reason = "old names")]
 pub use crate::deprecated::lease::RedlockHold;
@@ -60,7 +60,7 @@ impl Redlock {
     ///
     /// Must be called within a tokio runtime, which then runs the renewals.
     pub fn lease(&self, mut options: LeaseOptions) -> Result<RedlockLease, ConfigError> {
-        let longest = self.max_lease().unwrap_or(MAX_MAX_LEASE);
+        let longest = self.max_lease().unwrap_or(LONGEST_MAX_LEASE);
         options.0.ttl.get_or_insert(DEFAULT_TTL.min(longest));
         Ok(ManagedLease::new(self.lease_backend(&options)?, options))
     }
@@ -68,7 +68,7 @@ impl Redlock {
     /// The backend of [`Self::lease`], for tests that wrap it.
     pub fn lease_backend(&self, options: &LeaseOptions) -> Result<RedlockBackend, ConfigError> {
         bounded("owner", options.owner(), MAX_LEASE_OWNER_BYTES)?;
-        let longest = self.max_lease().unwrap_or(MAX_MAX_LEASE);
+        let longest = self.max_lease().unwrap_or(LONGEST_MAX_LEASE);
         ConfigError::check("ttl", options.ttl(), MIN_LEASE..=longest)?;
         self.check_name(&Resource::new(options.name())?)?;
         Ok(RedlockBackend { redlock: self.clone(), options: options.clone() })

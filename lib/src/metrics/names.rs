@@ -39,6 +39,11 @@ metrics! {
     UNDOS = Counter "everlock_undo_total" "Undos and repeated releases, by result.";
     NODE_UP = Gauge "everlock_node_up" "Whether the node responds and accepts writes.";
     NODE_GUARDED = Gauge "everlock_node_guarded" "Whether the node waits before it votes.";
+    NODE_REBUILDS = Counter "everlock_node_rebuilds_total"
+        "Rebuilds of the node by this client, by outcome.";
+    NODE_REBUILDING = Gauge "everlock_node_rebuilding" "Whether this client rebuilds the node.";
+    NODE_REBUILD_LOCKS = Gauge "everlock_node_rebuild_locks"
+        "Locks that this client has copied to the node in its present or last rebuild.";
     NODE_CLOCK_OFFSET = Gauge "everlock_node_clock_offset_seconds"
         "Clock of the node relative to the median of all nodes.";
     NODE_REQUEST_DURATION = Histogram "everlock_node_request_duration_seconds"

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use ::metrics::{Gauge, Histogram};
+use ::metrics::{Counter, Gauge, Histogram};
 use parking_lot::Mutex;
 
 use super::{Counters, Source, names};
@@ -30,6 +30,10 @@ struct NodeMetrics {
     source: Source,
     up: Gauge,
     guarded: Gauge,
+    rebuilding: Gauge,
+    rebuild_locks: Gauge,
+    rebuilds_done: Counter,
+    rebuilds_failed: Counter,
     clock_offset: Gauge,
     errors: Counters<FaultKind>,
     /// By operation.
@@ -69,6 +73,13 @@ impl Nodes {
                     node.answered(operation, vote, *took);
                 }
             }
+            Event::Rebuilding { node, .. }
+            | Event::Rebuilt { node, .. }
+            | Event::RebuildFailed { node, .. } => {
+                if let Some(node) = self.node(node) {
+                    node.rebuild(event);
+                }
+            }
             _ => {}
         }
         if self.monitor.event(event) {
@@ -91,6 +102,10 @@ impl Nodes {
             let is_up = matches!(health, NodeHealth::Up | NodeHealth::Guarded);
             set(&node.up, is_up);
             set(&node.guarded, health == NodeHealth::Guarded);
+            // A rebuild that another client takes over ends without an event.
+            if health == NodeHealth::Up {
+                set(&node.rebuilding, false);
+            }
         }
         for gauge in &self.clocks_disagree {
             set(gauge, self.monitor.clocks_disagree());
@@ -111,10 +126,27 @@ impl NodeMetrics {
             id: id.clone(),
             up: source.gauge(names::NODE_UP),
             guarded: source.gauge(names::NODE_GUARDED),
+            rebuilding: source.gauge(names::NODE_REBUILDING),
+            rebuild_locks: source.gauge(names::NODE_REBUILD_LOCKS),
+            rebuilds_done: source.label("outcome", "done").counter(names::NODE_REBUILDS),
+            rebuilds_failed: source.label("outcome", "failed").counter(names::NODE_REBUILDS),
             clock_offset: source.gauge(names::NODE_CLOCK_OFFSET),
             errors: source.counters(names::NODE_ERRORS, "kind"),
             durations: Mutex::default(),
             source,
+        }
+    }
+
+    fn rebuild(&self, event: &Event<'_>) {
+        set(&self.rebuilding, matches!(event, Event::Rebuilding { .. }));
+        let show = |locks: u64| self.rebuild_locks.set(u32::try_from(locks).unwrap_or(u32::MAX));
+        match *event {
+            Event::Rebuilding { copied, .. } => show(copied),
+            Event::Rebuilt { locks, .. } => {
+                show(locks);
+                self.rebuilds_done.increment(1);
+            }
+            _ => self.rebuilds_failed.increment(1),
         }
     }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
 
-use super::{MAX_KEY_BYTES, check_also, check_length, check_permits, integer};
+use super::{MAX_KEY_BYTES, check_also, check_length, check_permits, lease_time};
 use crate::millis::millis;
 use crate::problem::{Code, Problem};
 
@@ -29,11 +29,11 @@ pub(crate) struct ExtendRequest {
     uuid: String,
     /// Milliseconds for which the lock lasts from now, at least. The request can be repeated. A
     /// deployment may have a lower maximum.
-    #[schema(value_type = Option<u64>, minimum = 10, maximum = 43_200_000)]
+    #[schema(value_type = Option<u64>, minimum = 10, maximum = 604_800_000)]
     lease: Option<Number>,
     /// Milliseconds that are added to the lock's current expiry. A repeated request adds them again.
     /// `lease` is then ignored. A deployment may have a lower maximum.
-    #[schema(value_type = Option<u64>, minimum = 1, maximum = 43_200_000)]
+    #[schema(value_type = Option<u64>, minimum = 1, maximum = 604_800_000)]
     extend_by: Option<Number>,
     /// Whether errors of the lock operation (404, 409, 503) have status 200.
     #[schema(default = false)]
@@ -91,9 +91,9 @@ impl ExtendRequest {
     pub(crate) fn check(self, max_lease: Duration) -> Result<(Held, NewLease), Problem> {
         let most = millis(max_lease);
         // `extendBy` wins, since clients add it to the `config` of an acquire, which has a `lease`.
-        let lease = if let Some(by) = integer("extendBy", self.extend_by, 1..=most)? {
+        let lease = if let Some(by) = lease_time("extendBy", self.extend_by, 1..=most)? {
             NewLease::LongerBy(Duration::from_millis(by))
-        } else if let Some(lease) = integer("lease", self.lease, millis(MIN_LEASE)..=most)? {
+        } else if let Some(lease) = lease_time("lease", self.lease, millis(MIN_LEASE)..=most)? {
             NewLease::AtLeast(Duration::from_millis(lease))
         } else {
             return Err(Problem::invalid("lease and extendBy are missing: it takes one of them"));

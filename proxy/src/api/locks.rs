@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
 
-use super::{MAX_KEY_BYTES, check_also, check_length, check_permits, integer};
+use super::{MAX_KEY_BYTES, check_also, check_length, check_permits, integer, lease_time};
 use crate::advisor::Setting;
 use crate::millis::millis;
 use crate::problem::{Code, Problem};
@@ -36,7 +36,7 @@ pub(crate) struct AcquireRequest {
     key: String,
     /// Milliseconds for which the lock is held unless it is extended or released. A deployment may
     /// have a lower maximum. If that is below 10000, it is also the default.
-    #[schema(value_type = Option<u64>, minimum = 10, maximum = 43_200_000, default = 10_000)]
+    #[schema(value_type = Option<u64>, minimum = 10, maximum = 604_800_000, default = 10_000)]
     lease: Option<Number>,
     /// The longest wait for the lock, in milliseconds; 0 makes one attempt. The number of retries is then
     /// unlimited unless `retryAttempts` is given, too. The default maximum of a deployment is 300000.
@@ -89,7 +89,7 @@ impl AcquireRequest {
     ) -> Result<(Config, AcquireOptions), Problem> {
         check_length("key", &self.key, MAX_KEY_BYTES)?;
         let max_lease = millis(max_lease);
-        let lease = integer("lease", self.lease, millis(MIN_LEASE)..=max_lease)?;
+        let lease = lease_time("lease", self.lease, millis(MIN_LEASE)..=max_lease)?;
         let wait = integer("wait", self.wait, 0..=millis(max_wait))?;
         let retries = integer("retryAttempts", self.retry_attempts, 0..=MAX_RETRIES.into())?;
         let delays = 0..=millis(MAX_DELAY);

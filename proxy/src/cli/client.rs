@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use clap::Args;
 use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock::cluster::LONGEST_MAX_LEASE;
 use everlock::config::MAX_DELAY;
-use everlock::protocol::{MAX_MAX_LEASE, SHORTEST_DELAY};
+use everlock::protocol::SHORTEST_DELAY;
 use everlock::{Error, LockRef, OwnerId, Redlock, Report, Resource};
 use serde_json::{Value, json};
 
@@ -222,7 +223,7 @@ async fn acquire(
     options: &Options,
     wait: Duration,
 ) -> Result<Acquired> {
-    let most = redlock.max_lease().unwrap_or(MAX_MAX_LEASE);
+    let most = redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE);
     let lease = match options.least_lease {
         Some(least) => options.lease.min(most).max(least),
         None => options.lease,

@@ -68,7 +68,8 @@ fn notes(max_lease: Duration, recovery_wait: Duration) -> Vec<String> {
     if recovery_wait > everlock::protocol::DEFAULT_MAX_LEASE {
         notes.push(format!(
             "if so many nodes lose their data that they can't be rebuilt, there may be no locks for {wait}, \
-             or until `everlock cluster resume`; --recovery-wait shortens this outage"
+             or until `everlock cluster resume`; a shorter --recovery-wait takes effect only after \
+             this time"
         ));
     }
     notes

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Args, ValueEnum};
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::protocol::MAX_MAX_LEASE;
+use everlock::cluster::LONGEST_MAX_LEASE;
 use everlock::{Error, OwnerId};
 
 use self::processes::Program;
@@ -61,7 +61,7 @@ pub(super) struct LockArgs {
     command: Vec<OsString>,
     /// How long the lock stays if this machine dies. It is renewed while the command runs [default:
     /// 15s, or the maximum lease of the cluster]
-    #[arg(long, value_name = "TIME", value_parser = duration(MIN_LEASE, MAX_MAX_LEASE))]
+    #[arg(long, value_name = "TIME", value_parser = duration(MIN_LEASE, LONGEST_MAX_LEASE))]
     lease: Option<Duration>,
     /// How long to wait while another owner holds the lock; 0s makes one attempt [default: no limit,
     /// or 0s with --if-held]
@@ -72,11 +72,11 @@ pub(super) struct LockArgs {
     if_held: Option<IfHeld>,
     /// Time between SIGTERM and SIGKILL for the command if the lock can't be renewed; up to half of
     /// the lease [default: 5s, or a third of the lease]
-    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, MAX_MAX_LEASE / 2))]
+    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, LONGEST_MAX_LEASE / 2))]
     kill_after: Option<Duration>,
     /// Hold the lock for at least this time, also if the command ends earlier. With it, a short job
     /// that several machines start at about the same time runs once
-    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, MAX_MAX_LEASE))]
+    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, LONGEST_MAX_LEASE))]
     min_hold: Option<Duration>,
     /// Text for `everlock status` [default: the names of this host and of the command]
     #[arg(long, value_name = "TEXT", value_parser = note)]

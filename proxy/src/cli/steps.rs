@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Args};
 use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock::cluster::LONGEST_MAX_LEASE;
 use everlock::config::MIN_LEASE;
-use everlock::protocol::MAX_MAX_LEASE;
 use everlock::{Error, OwnerId};
 use serde_json::json;
 
@@ -33,7 +33,7 @@ pub(super) struct AcquireArgs {
     keys: KeyArgs,
     /// How long the lock is held unless it is extended or released [default: 10s, or the maximum
     /// lease of the cluster]
-    #[arg(long, value_name = "TIME", value_parser = duration(MIN_LEASE, MAX_MAX_LEASE))]
+    #[arg(long, value_name = "TIME", value_parser = duration(MIN_LEASE, LONGEST_MAX_LEASE))]
     lease: Option<Duration>,
     /// How long to wait while another owner holds the lock; 0s makes one attempt
     #[arg(long, value_name = "TIME", default_value = "5s")]
@@ -127,13 +127,13 @@ pub(super) struct ExtendArgs {
     #[command(flatten)]
     held: HeldArgs,
     /// How long the lock is held from now, at least
-    #[arg(long, value_name = "TIME", value_parser = duration(MIN_LEASE, MAX_MAX_LEASE))]
+    #[arg(long, value_name = "TIME", value_parser = duration(MIN_LEASE, LONGEST_MAX_LEASE))]
     #[arg(required_unless_present = "by")]
     lease: Option<Duration>,
     /// Add this time to the rest of the lease instead, up to the maximum lease. The request is not
     /// repeated after an error, since it would add the time again
     #[arg(long, value_name = "TIME", conflicts_with = "lease")]
-    #[arg(value_parser = duration(Duration::from_millis(1), MAX_MAX_LEASE))]
+    #[arg(value_parser = duration(Duration::from_millis(1), LONGEST_MAX_LEASE))]
     by: Option<Duration>,
 }
 

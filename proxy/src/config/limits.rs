@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
+use everlock::cluster::LONGEST_MAX_LEASE;
 use everlock::config::MIN_LEASE;
-use everlock::protocol::MAX_MAX_LEASE;
 
 use super::parse::{Parser, duration, number, origin, size};
 
@@ -21,7 +21,7 @@ const MAX_SIZE: usize = 1024 * 1024;
 #[derive(Args, Clone, Debug)]
 pub struct Limits {
     /// Longest lease that clients can request, if shorter than the maximum of the cluster
-    #[arg(long, value_name = "TIME", value_parser = duration(MIN_LEASE, MAX_MAX_LEASE))]
+    #[arg(long, value_name = "TIME", value_parser = duration(MIN_LEASE, LONGEST_MAX_LEASE))]
     pub max_lease: Option<Duration>,
     // The default is the default maximum lease of a cluster, and longer than most balancers wait.
     /// Longest time that an acquire may wait for a lock

@@ -119,7 +119,8 @@ fn problem(app: &App, seen: &everlock::Readiness) -> Option<Problem> {
     } else if seen.clocks_disagree {
         (Code::Unavailable, "the clocks of the nodes jumped apart")
     } else if !seen.is_ready() {
-        (Code::Unavailable, "no quorum of nodes can grant locks")
+        let nodes = seen.nodes.iter().map(|(id, vote)| (id.clone(), Some(vote.clone())));
+        return Some(super::outage::problem(&everlock::Report { nodes: nodes.collect() }));
     } else if !app.authenticator.is_ready() {
         (Code::AuthUnavailable, "API keys can't be checked")
     } else {

@@ -263,7 +263,8 @@ async fn init_waits_only_for_temporary_problems() {
 async fn clock_jumps_are_reported() {
     let nodes = RedisCluster::start_with_clocks(3);
     let urls = nodes.urls();
-    init(&urls).await;
+    // A rebuild would end the wait.
+    assert!(cluster("init", &urls, &["--format", "2"]).await.0.success());
     let flags = ["--admin-listen", "127.0.0.1:0"];
     let mut proxy = Proxy::over(&nodes, &flags).await.ready().await;
     let client = Client::new(admin_of(&mut proxy).await);

@@ -33,7 +33,7 @@ async fn all_problems_are_reported_with_their_source() {
     for problem in [
         "everlock: flag --listen: \"nowhere\" is not an address".to_owned(),
         "everlock: flag --global-prefix: \"a:b\" is not a valid prefix".to_owned(),
-        "everlock: flag --max-lease: 1ms is out of bounds: it takes 10ms to 12h".to_owned(),
+        "everlock: flag --max-lease: 1ms is out of bounds: it takes 10ms to 7days".to_owned(),
         "everlock: variable EVERLOCK_DRIFT_FACTOR: \"0.6\" is out of bounds".to_owned(),
         "everlock: variable EVERLOCK_NODES: node 2: not the URL".to_owned(),
         "everlock: variable EVERLOCK_NODES: node 3: the same server as node 1".to_owned(),

@@ -26,6 +26,7 @@ mod openapi;
 mod outage;
 mod panics;
 mod printing;
+mod recovery;
 mod releases;
 mod requests;
 mod routes;

@@ -158,8 +158,9 @@ async fn attempts_that_time_out_leave_no_key() {
         let locks = keys.filter(|key| key.starts_with("Evermind:anonymous:k"));
         locks.count()
     };
+    // This is much shorter than the leases.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let after_a_second = left();
+    eventually(RECOVERY, || async { left() == 0 }).await;
     traffic.abort();
-    assert_eq!(after_a_second, 0);
+    assert_eq!(left(), 0);
 }

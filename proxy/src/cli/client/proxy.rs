@@ -38,6 +38,8 @@ const ABANDON_WITHIN: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The longest pause before a retry, also if `Retry-After` is longer.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
+/// The longest pause while no quorum votes. A rebuild or an operator may end a long wait at any time.
+const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
 
 pub(in crate::cli) struct Proxy(pub(super) HttpClient);
 
@@ -231,7 +233,8 @@ impl Proxy {
                 "unexpected_response" | "too_many_requests" | "request_timeout"
             );
         let pause = response.retry_after().unwrap_or(RETRY_AFTER);
-        let pause = pause.clamp(RETRY_AFTER, MAX_RETRY_AFTER);
+        let most = if failure.code() == "unavailable" { OUTAGE_PAUSE } else { MAX_RETRY_AFTER };
+        let pause = pause.clamp(RETRY_AFTER, most);
         Err(Refused { failure, retry_after: is_temporary.then_some(pause) })
     }
 }

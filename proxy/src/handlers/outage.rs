@@ -1,0 +1,56 @@
+//! The error of a request for which no quorum of nodes votes.
+//!
+//! Invariant: it contains no address of a node.
+
+use everlock::Report;
+use hyper::header::RETRY_AFTER;
+
+use crate::millis::millis_up;
+use crate::problem::{Code, Problem};
+
+const NO_QUORUM: &str = "no quorum of nodes can grant locks";
+
+/// The error for these responses. If a quorum depends on nodes that wait, it has the rest of their wait.
+pub(super) fn problem(report: &Report) -> Problem {
+    let Some(left) = report.votes_in() else {
+        return Problem::new(Code::Unavailable, NO_QUORUM);
+    };
+    let seconds = millis_up(left).div_ceil(1_000);
+    let message = format!(
+        "{NO_QUORUM}: nodes may have lost data, and vote again in {seconds} s. \
+         `everlock cluster status` shows why; if no lock is held, `everlock cluster resume` ends \
+         the wait"
+    );
+    let header = Some((RETRY_AFTER, seconds.into()));
+    Problem { header, ..Problem::new(Code::Unavailable, message) }
+}
+
+/// The same for the holder of a lock. Failed nodes may return at any time, so it must keep trying.
+pub(super) fn problem_of_holder(report: &Report) -> Problem {
+    let mut votes = report.nodes.iter().filter_map(|(_, vote)| vote.as_ref());
+    let has_failures = votes.any(|vote| matches!(vote, everlock::Vote::Failed(_)));
+    let problem = problem(report);
+    Problem { header: problem.header.filter(|_| !has_failures), ..problem }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use everlock::{Fault, FaultKind, NodeId, Vote};
+
+    use super::*;
+
+    #[test]
+    fn a_holder_is_told_to_try_again_while_a_node_may_return() {
+        let guarded = Vote::Guarded { remaining: Some(Duration::from_mins(5)), taken: false };
+        let failed = Vote::Failed(Fault::unsent(FaultKind::Refused, ""));
+        let seconds = |problem: Problem| problem.answer(None).headers[RETRY_AFTER].clone();
+        for (last, of_holder) in [(failed, "1"), (guarded.clone(), "300")] {
+            let votes = [Vote::Pong, guarded.clone(), last];
+            let report = Report { nodes: votes.map(|vote| (NodeId::new("a"), Some(vote))).into() };
+            assert_eq!(seconds(problem(&report)), "300");
+            assert_eq!(seconds(problem_of_holder(&report)), of_holder);
+        }
+    }
+}
