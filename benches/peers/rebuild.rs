@@ -73,6 +73,8 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
 
 async fn take_sample(nodes: &RedisCluster) {
     let builder = Redlock::builder().node_urls(nodes.urls()).initialise(Some(LONG));
+    // Without a prefix, the key is the name.
+    let builder = builder.global_prefix("");
     let redlock = builder.connect().await.expect("the nodes can be opened");
     let grant = redlock.acquire("sample", AcquireOptions::new().lease(LONG)).await;
     let _held = grant.expect("the key is free");
