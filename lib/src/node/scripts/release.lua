@@ -6,33 +6,31 @@
 
 local call, sub = redis.call, string.sub
 
--- Acquires that arrive later are not fenced, so their clients undo them, and copies are refused. A full node
--- refuses all of these.
-local function record(key, number)
-  redis.pcall('ZADD', KEYS[1], 'GT', number, key, number, 'RELEASED' .. key)
-end
-
+-- This script runs for every lock, so it avoids patterns and further functions: they cost the node 5 % more.
 local function release(key, order)
   local number, owner = sub(order, 1, 16), sub(order, 18)
   local publish = sub(order, 17, 17) == '+'
   local held = redis.pcall('GET', key)
   -- The key's value is not a lock: returns the error. The other locks are still released.
   if type(held) == 'table' then return held end
-  -- This script runs for every lock, so it checks the value's form without `entry`, which takes longer.
-  local kind = held and sub(held, 35) == owner and string.match(sub(held, 17, 34), '^([:+])%x+ $')
+  -- Another client's value may end like the owner, so the separators of an entry are checked, too.
+  local kind = held and sub(held, 35) == owner and string.byte(held, 34) == 32 and sub(held, 17, 17)
+  kind = (kind == ':' or kind == '+') and kind
   -- The value of another Redlock client is only the owner.
   if kind or held == owner then
     -- A value begins with its number. A lock that was taken or extended later stays.
     if kind and sub(held, 1, 16) > number then return {'newer', held} end
     call('DEL', key)
     -- Another process may extend the lock at the same time. Its client must not restore the key later.
-    if kind == '+' then record(key, number) end
+    if kind == '+' then redis.pcall('ZADD', KEYS[1], 'GT', number, key, number, 'RELEASED' .. key) end
     -- Without the permission to publish, only the wake-up is lost.
     local subscribers = publish and redis.pcall('PUBLISH', 'CHANNEL' .. key, number) or 0
     if subscribers == 0 then return held end
     return {'released', held, type(subscribers) == 'number' and subscribers or -1}
   end
-  record(key, number)
+  -- Acquires that arrive later are not fenced, so their clients undo them, and copies are refused. A full node
+  -- refuses all of these.
+  redis.pcall('ZADD', KEYS[1], 'GT', number, key, number, 'RELEASED' .. key)
   if held then return {'held', call('PTTL', key), held} end
   if publish then redis.pcall('PUBLISH', 'CHANNEL' .. key, number) end
   return {'absent'}
