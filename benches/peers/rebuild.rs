@@ -6,10 +6,11 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use everlock::clock::{Clock as _, SystemClock};
 use everlock::observer::{Event, Observer};
 use everlock::{AcquireOptions, Redlock, Vote};
 use everlock_benches::runtime;
-use everlock_testkit::{RedisCluster, RedisServer, eventually};
+use everlock_testkit::{RedisCluster, RedisServer};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -33,11 +34,11 @@ const GIVE_UP_AFTER: Duration = Duration::from_mins(5);
 /// The client's pause between its own locks.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Stores the names `ARGV[2]` to `ARGV[3]` as if they had been taken like the lock `sample`. Names that begin with
-/// `held` stay locked.
+/// Stores the names `ARGV[2]` to `ARGV[3]` as if they had been taken with the token `ARGV[4]`. Names that begin
+/// with `held` stay locked for `ARGV[5]` milliseconds.
 const FILL: &str = "
-    local value, lease = redis.call('GET', 'sample'), redis.call('PTTL', 'sample')
-    local token = redis.call('ZSCORE', 'everlock~tokens', 'sample')
+    local token, lease = ARGV[4], ARGV[5]
+    local value = token .. ':00c0ffee00c0ffee 0197c2f4-0000-7000-8000-000000000000'
     for number = tonumber(ARGV[2]), tonumber(ARGV[3]) do
       local name = string.format('%s:%032d', ARGV[1], number)
       redis.call('ZADD', 'everlock~tokens', token, name)
@@ -49,11 +50,14 @@ const FILL_AT_ONCE: usize = 10_000;
 pub(crate) fn run(plan: Plan) -> Vec<Table> {
     let measure = |(load, held, released)| {
         let nodes = RedisCluster::start(3);
-        runtime(1).block_on(take_sample(&nodes));
+        let initialising = Redlock::builder().node_urls(nodes.urls()).initialise(Some(LONG));
+        runtime(1)
+            .block_on(async { drop(initialising.connect().await.expect("the nodes are new")) });
+        let token = SystemClock.wall().as_micros().to_string();
         // The first node is the one that restarts.
         for peer in &nodes.servers()[1..] {
-            fill(peer, "held", held);
-            fill(peer, "released", released);
+            fill(peer, "held", held, &token);
+            fill(peer, "released", released, &token);
         }
         let mut row = Row::of(load, "everlock");
         for _ in 0..plan.rounds {
@@ -71,22 +75,15 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     }]
 }
 
-async fn take_sample(nodes: &RedisCluster) {
-    let builder = Redlock::builder().node_urls(nodes.urls()).initialise(Some(LONG));
-    // Without a prefix, the key is the name.
-    let builder = builder.global_prefix("");
-    let redlock = builder.connect().await.expect("the nodes can be opened");
-    let grant = redlock.acquire("sample", AcquireOptions::new().lease(LONG)).await;
-    let _held = grant.expect("the key is free");
-    let is_everywhere = async || nodes.get("sample").iter().all(Option::is_some);
-    assert!(eventually(GIVE_UP_AFTER, is_everywhere).await);
-}
-
-fn fill(server: &RedisServer, kind: &str, names: u64) {
+fn fill(server: &RedisServer, kind: &str, names: u64, token: &str) {
+    let lease = LONG.as_millis().to_string();
     for first in (1..=names).step_by(FILL_AT_ONCE) {
         let last = names.min(first + FILL_AT_ONCE as u64 - 1);
         let [first, last] = [first, last].map(|number| number.to_string());
-        assert_eq!(server.command(&["EVAL", FILL, "0", kind, &first, &last]), "filled");
+        assert_eq!(
+            server.command(&["EVAL", FILL, "0", kind, &first, &last, token, &lease]),
+            "filled"
+        );
     }
 }
 
