@@ -181,7 +181,8 @@ mod tests {
         let vote = |(at, char): (u64, char)| match char.to_digit(10) {
             Some(since) => {
                 let remaining = Some(Duration::from_secs(at));
-                Vote::Holder { owner: "u".into(), remaining, since: Some(since.into()) }
+                let since = Some(u64::from(since) * TOKEN_STEP);
+                Vote::Holder { owner: "u".into(), remaining, since }
             }
             None if char == '-' => Vote::Absent,
             None => Vote::Failed(Fault::maybe_executed(FaultKind::Timeout, "")),

@@ -172,7 +172,8 @@ impl Lock {
 
 impl Facts {
     fn own<'a>(&'a self, locks: &'a [Lock]) -> impl Iterator<Item = &'a Lock> {
-        locks.iter().filter(|lock| lock.api_key == self.api_key)
+        // Permits have other keys. The tests with a proxy check them.
+        locks.iter().filter(|lock| lock.api_key == self.api_key && lock.body["permits"].is_null())
     }
 
     /// Asserts that a rival gets no held lock, and no token that is too low. Returns whether it got a lock.
