@@ -50,6 +50,9 @@ async fn a_node_that_was_down_is_upgraded_by_a_later_run() {
     let (status, output) = cluster("upgrade", &nodes.urls(), &[]).await;
     assert!(status.success() && output.matches("from format 1").count() == 1, "{output}");
     facts.assert_on(&nodes[0]);
+    // The guarded node has got a new generation meanwhile, so the late one needs a rebuild, too.
+    let (status, output) = cluster("repair", &nodes.urls(), &["--wait", "15s"]).await;
+    assert!(status.success(), "{output}");
     nodes.kill(1);
     facts.assert_usable(&nodes.urls()).await;
 }
