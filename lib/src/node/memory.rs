@@ -7,6 +7,9 @@
 //! delivered, and subscribers have been called for a published release. So callers must not hold a mutex that
 //! a late reply or a subscriber needs.
 
+#[cfg(feature = "test-util")]
+mod simulation;
+
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -21,6 +21,15 @@ const RECOVERY_PAUSE: Duration = Duration::from_millis(300);
 const SHORTEST_BACKOFF: Duration = Duration::from_millis(100);
 const LONGEST_BACKOFF: Duration = Duration::from_secs(10);
 
+#[cfg(feature = "test-util")]
+impl super::Redlock {
+    /// Makes the next round due, as a connection does that finds a guarded or a new server.
+    #[doc(hidden)]
+    pub fn check_nodes_soon(&self) {
+        self.inner.maintenance_due.notify_one();
+    }
+}
+
 pub(super) async fn run(client: Weak<Inner>) {
     let mut rebuild = Box::pin(Fuse::terminated());
     let (mut pause, mut backoff) = (LONGEST_PAUSE, SHORTEST_BACKOFF);

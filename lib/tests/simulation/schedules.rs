@@ -1,9 +1,9 @@
 //! Hazard: an order of events that no other test has.
 //!
 //! Runs random schedules of the real client on nodes with the real rules. Messages are late or lost, and
-//! connections break. Servers stop, restart and lose data. Clocks differ. Clients pause, cancel and die. Two
-//! owners must never hold one lock at once, tokens must rise, waiters with FIFO must not be overtaken, and no
-//! lock may be left behind.
+//! connections break. Servers stop, restart, lose data and fail over. Clocks differ. Clients pause, cancel and
+//! die. Two owners must never hold one lock at once, tokens must rise, waiters with FIFO must not be overtaken,
+//! and no lock may be left behind. A minority of failed nodes must not cost a holder its lock.
 //!
 //! `EVERLOCK_SEEDS` sets the number of schedules. To run one of them and print its trace:
 //! `EVERLOCK_SEED=7 cargo test -p everlock --test simulation schedules::one_seed -- --nocapture`.
@@ -17,12 +17,13 @@ use strum::VariantArray as _;
 
 use crate::support::sim::run;
 use crate::support::sim_rules::Rule;
-use crate::support::sim_weather::Spell;
+use crate::support::sim_terms::Terms;
+use crate::support::sim_weather::NodeFault;
 
-/// For a quick test. `scripts/test` optimises the library and runs 100,000.
+/// For a quick test. `scripts/test` optimises the library and runs 20,000.
 const SEEDS: u64 = 2_000;
-/// A broken rule must lead to a violation within this many schedules.
-const TEETH: u64 = 1_000;
+/// A broken rule must lead to a violation within this many of the schedules in which it matters.
+const TEETH: usize = 1_000;
 /// Makes a child process print the digest of this many schedules.
 const DIGEST_OF: &str = "EVERLOCK_DIGEST_OF";
 /// The events that must happen in every hundredth schedule, besides all kinds of faults.
@@ -32,7 +33,10 @@ const EVENTS: &str = "reordered, connected in the weather, client paused, client
     extended, not extended, released, release: not held, release: unavailable, release cancelled, \
     left to expire, guard held, guard lost, granted in turn while others waited, crowd, crowd in a queue, \
     handed on, section done, member cancelled, member paused, client died in a crowd, permit held, \
-    all permits held, permit refused, permit cancelled, permit extended";
+    all permits held, permit refused, permit cancelled, permit extended, \
+    Two, Three, Upgraded, Random, Rolling, Minority, upgraded, rebuilt, rebuilt with a lock, \
+    rebuilt while the old server answers, old server answered, all nodes emptied in turn, \
+    recovery request failed, kept by a guard, kept by its name, kept without renewals, failed after a grant";
 
 #[test]
 fn no_schedule_has_a_violation() {
@@ -43,14 +47,17 @@ fn no_schedule_has_a_violation() {
         (outcome.wrong.into_iter().next(), outcome.tally)
     });
     println!("{seeds} schedules in {:?}\n{tally}", started.elapsed());
+    for (seed, wrong) in &found {
+        println!("seed {seed}: {wrong:?}");
+    }
     let (all, shown) = (found.len(), &found[..found.len().min(10)]);
     assert_eq!(all, 0, "replay one with EVERLOCK_SEED: {shown:#?}");
     tally.assert_has(EVENTS, seeds / 100);
     for (kind, _) in KINDS {
         tally.assert_has(kind, seeds / 100);
     }
-    for spell in Spell::VARIANTS {
-        tally.assert_has(spell.into(), seeds / 100);
+    for fault in NodeFault::VARIANTS {
+        tally.assert_has(fault.into(), seeds / 100);
     }
     let compared = tally.total("granted in turn while others waited");
     assert!(compared * 2 >= seeds, "{compared} grants while others waited");
@@ -61,16 +68,21 @@ fn no_schedule_has_a_violation() {
 #[test]
 fn a_broken_rule_shows_within_a_thousand_schedules() {
     let mut missed = Vec::new();
-    for rule in Rule::VARIANTS {
-        let (found, _) = search(TEETH, true, |seed| {
+    let cases =
+        Rule::VARIANTS.iter().flat_map(|rule| rule.prevents().iter().map(move |it| (rule, it)));
+    for (rule, violation) in cases {
+        let seeds = (0..).filter(|seed| rule.matters_in(&Terms::draw(*seed)));
+        let seeds: Vec<u64> = seeds.take(TEETH).collect();
+        let (found, _) = search(seeds.len() as u64, true, |index| {
+            let seed = seeds[usize::try_from(index).unwrap()];
             let outcome = run(seed, Some(*rule), false);
             let mut wrong = outcome.wrong.into_iter();
-            let prevented = wrong.find(|(what, _)| *what == rule.prevents());
-            (prevented, outcome.tally)
+            let prevented = wrong.find(|(what, _)| what == violation);
+            (prevented.map(|wrong| (seed, wrong)), outcome.tally)
         });
         match found.first() {
-            Some((seed, wrong)) => println!("without {rule:?}: after {}: {wrong:?}", seed + 1),
-            None => missed.push(rule),
+            Some((index, seed)) => println!("without {rule:?}: after {}: {seed:?}", index + 1),
+            None => missed.push((rule, violation)),
         }
     }
     assert!(missed.is_empty(), "nothing goes wrong without {missed:?}");

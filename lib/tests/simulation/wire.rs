@@ -20,7 +20,7 @@ use strum::VariantArray as _;
 
 use crate::schedules::hash;
 use crate::support::wire_data::Rule;
-use crate::support::wire_world::{Blow, run};
+use crate::support::wire_world::{HostFault, run};
 
 /// For a quick test. `scripts/test` runs 2,000.
 const SEEDS: u64 = 40;
@@ -84,10 +84,10 @@ fn no_schedule_has_a_violation() {
     println!("{seeds} schedules in {:?}\n{tally}", started.elapsed());
     let shown = &failed[..failed.len().min(5)];
     assert!(failed.is_empty(), "{} of {seeds}: {shown:#?}", failed.len());
-    let outcomes = "acquired, contended, unavailable, cancelled, extended, released";
+    let outcomes = "acquired, contended, unavailable, cancelled, extended, released, rebuild, rebuild with a lock";
     tally.assert_has(outcomes, seeds.div_ceil(100));
-    for blow in Blow::VARIANTS {
-        tally.assert_has(blow.into(), seeds.div_ceil(100));
+    for fault in HostFault::VARIANTS {
+        tally.assert_has(fault.into(), seeds.div_ceil(100));
     }
 }
 

@@ -3,7 +3,7 @@
 pub(crate) use std::collections::{BTreeMap, BTreeSet};
 pub(crate) use std::pin::{Pin, pin};
 pub(crate) use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-pub(crate) use std::sync::{Arc, Mutex};
+pub(crate) use std::sync::{Arc, Mutex, OnceLock};
 pub(crate) use std::time::Duration;
 
 pub(crate) use everlock::clock::{Clock, Moment, WallTime};
@@ -20,6 +20,9 @@ pub(crate) use everlock_testkit::nodes::faulty::{FaultyNode, Mishap};
 pub(crate) use strum::VariantArray;
 pub(crate) use tokio::time::{Instant, sleep, timeout};
 
-pub(crate) use super::sim::{Notes, World, Wrong, lock_and_owner, micros, ms};
+pub(crate) use super::sim::{Notes, Wrong, lock_and_owner, micros, ms};
 pub(crate) use super::sim_clients::Client;
-pub(crate) use super::sim_nodes::{SimClock, SimNode};
+pub(crate) use super::sim_clock::SimClock;
+pub(crate) use super::sim_nodes::SimNode;
+pub(crate) use super::sim_terms::{Failures, Format};
+pub(crate) use super::sim_world::World;

@@ -4,13 +4,13 @@ use everlock_testkit::poll_at_most;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::prelude::*;
-use super::sim::Running;
+use super::sim_world::Running;
 
 /// The owner ids that clients share, and those with a release.
 #[derive(Default)]
 pub(crate) struct Owners {
     in_use: BTreeMap<usize, String>,
-    retired: BTreeSet<String>,
+    pub(crate) retired: BTreeSet<String>,
     /// The owner ids of clients that died, and whether such a client sent a request without an owner id.
     dead: BTreeSet<String>,
     nameless_dead: bool,
@@ -29,7 +29,7 @@ pub(crate) struct Client {
     pub(crate) number: usize,
     seed: u64,
     pub(crate) clock: Arc<SimClock>,
-    dice: Dice,
+    pub(crate) dice: Dice,
     /// For choices about queues.
     pub(crate) line_dice: Dice,
     /// For choices about crowds.
@@ -124,7 +124,7 @@ impl Client {
 
     /// Half of the clients connect before the faults begin.
     pub(crate) async fn may_connect_early(&self) {
-        if self.dice.one_in(2) {
+        if self.dice.one_in(2) || self.notes.terms.failures == Failures::Minority {
             self.start().await;
         }
     }
@@ -147,8 +147,11 @@ impl Client {
     pub(crate) async fn work(self: Arc<Self>) {
         // If all requests wait in a queue, short pauses make them wait at the same time.
         let (rounds, pause) = if self.notes.terms.in_turn == 100 { (3, 20) } else { (4, 150) };
-        for round in 0..rounds + self.dice.below(4) {
-            sleep(ms(self.dice.below(pause))).await;
+        let rounds = rounds + self.dice.below(4);
+        let goes_on =
+            |round: &u64| *round < rounds || self.notes.is_rolling.load(Ordering::Relaxed);
+        for round in (0..).take_while(goes_on) {
+            sleep(ms(self.dice.below(if round < rounds { pause } else { 400 }))).await;
             if self.is_dead() {
                 if round == 0 {
                     self.notes.count("connected in the weather");
@@ -159,6 +162,12 @@ impl Client {
                 self.use_other_kinds().await;
             }
             let asked = self.choose(round);
+            if self.notes.terms.failures == Failures::Rolling && self.dice.one_in(8) {
+                // This lock lasts through several losses of data.
+                let owner = Some(format!("c{}-long{round}", self.number));
+                self.keep_without_renewals(Asked { owner, ..asked }, ms(2_500)).await;
+                continue;
+            }
             if self.notes.terms.crowds && self.crowd_dice.one_in(2) {
                 self.crowd(&asked.nameless()).await;
                 continue;
@@ -298,7 +307,7 @@ impl Client {
         self.note(asked, result)
     }
 
-    fn note(&self, asked: &Asked, result: Result<Grant, Error>) -> Option<Grant> {
+    pub(crate) fn note(&self, asked: &Asked, result: Result<Grant, Error>) -> Option<Grant> {
         let notes = &self.notes;
         match result {
             Ok(grant) => {
@@ -322,7 +331,7 @@ impl Client {
     }
 
     /// Records that the client holds the lock, and until when.
-    fn record(&self, asked: &Asked, grant: &Grant) {
+    pub(crate) fn record(&self, asked: &Asked, grant: &Grant) {
         let (owner, token) = (grant.owner().as_str(), grant.token().as_u64());
         self.record_as(owner, asked.resource, token, asked.at, grant);
         self.notes.lines.won(asked.resource, grant.token());
@@ -337,6 +346,18 @@ impl Client {
         asked: u64,
         grant: &Grant,
     ) {
+        self.record_until(owner, resource, token, asked, grant.valid_until());
+    }
+
+    /// Like [`Client::record_as`], for a lock that is valid until then by this client's clock.
+    pub(crate) fn record_until(
+        &self,
+        owner: &str,
+        resource: usize,
+        token: u64,
+        asked: u64,
+        until: Moment,
+    ) {
         let hold = Hold {
             client: self.number,
             resource,
@@ -344,7 +365,7 @@ impl Client {
             token,
             asked,
             acquired: self.notes.now(),
-            valid_until: self.clock.true_time(grant.valid_until()),
+            valid_until: self.clock.true_time(until),
             released: None,
         };
         self.notes.trace(format_args!("{hold}"));
@@ -366,7 +387,7 @@ impl Client {
     }
 
     /// Records that the client begins to release its grants up to this token.
-    fn begins_release(&self, resource: usize, owner: &str, token: u64) {
+    pub(crate) fn begins_release(&self, resource: usize, owner: &str, token: u64) {
         let mut owners = self.world.owners.lock().unwrap();
         owners.in_use.retain(|_, name| name != owner);
         owners.retired.insert(owner.to_owned());

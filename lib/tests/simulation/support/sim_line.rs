@@ -150,15 +150,15 @@ impl Lines {
         held: bool,
         ticket: impl Fn(&Resource, u64) -> Option<FencingToken>,
     ) {
-        let mut state = self.state.lock().unwrap();
-        state.expire(node, now);
-        let moment = state.next();
         let turn: &Turn = match command {
             Command::Acquire { turn: Some(turn), .. }
             | Command::RenewTicket { turn, .. }
             | Command::LeaveQueue { turn, .. } => turn,
             _ => return,
         };
+        let mut state = self.state.lock().unwrap();
+        state.expire(node, now);
+        let moment = state.next();
         let Some(asking) = state.waiters.get_mut(&turn.request) else {
             return;
         };

@@ -1,131 +1,168 @@
-//! The simulation's nodes: their clocks differ, and their servers lose data.
+//! The simulation's nodes: their clocks differ, and their servers lose data or are replaced.
 
-use std::sync::{OnceLock, Weak};
+use std::sync::Weak;
 
-use everlock::NodeId;
-use everlock::node::{Admission, NodeFuture, OnRelease, ReplySender, Subscription};
-use everlock::protocol::{ClusterInfo, MarkerCommand, MarkerState, ServerFacts, admit, median};
-use everlock_testkit::TokioClock;
+use everlock::node::Admission;
+use everlock::protocol::{ClusterInfo, MarkerCommand, ServerFacts, admit, median};
 
 use super::prelude::*;
+use super::sim_keys::Keys;
 use super::sim_rules::{afterwards, execute};
 
-/// The clock of a node or a client, with its own rate and its own offset.
-#[derive(Debug)]
-pub(crate) struct SimClock {
-    clock: TokioClock,
-    /// The sum of all jumps, in microseconds.
-    jumped: AtomicI64,
-    /// Random microseconds for a client's clock, since paused time has only milliseconds.
-    between: Option<Dice>,
+/// The present server of a node, or the one that it has replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Server {
+    Present,
+    Former,
 }
 
-impl SimClock {
-    pub(crate) fn of_node(notes: &Notes, dice: &Dice) -> Self {
-        Self::new(notes, dice, 300_000, None)
-    }
+/// Shows the lock and the owner of a command, which its `Debug` output hides.
+struct Names<'a>(&'a Command);
 
-    pub(crate) fn of_client(notes: &Notes, dice: &Dice) -> Self {
-        let between = Dice::stream(dice.below(u64::MAX), 3);
-        Self::new(notes, dice, 1_000_000, Some(between))
-    }
-
-    /// Its wall clock may be `skew` microseconds wrong, either way.
-    fn new(notes: &Notes, dice: &Dice, skew: i64, between: Option<Dice>) -> Self {
-        let most = notes.terms.drift;
-        // Often the bound itself, because it shows a margin that is too small.
-        let fast = match dice.below(4) {
-            0 => most,
-            1 => -most,
-            _ => dice.either_way(most),
-        };
-        let clock = TokioClock::drifting(notes.origin, fast);
-        clock.jump(dice.either_way(skew));
-        Self { clock, jumped: AtomicI64::new(0), between }
-    }
-
-    /// The true time at which this clock shows a moment.
-    pub(crate) fn true_time(&self, moment: Moment) -> u64 {
-        self.clock.true_time(moment)
-    }
-
-    /// Sets the wall clock ahead by this many microseconds. Returns the sum of all jumps.
-    pub(crate) fn jump(&self, by: i64) -> i64 {
-        self.clock.jump(by);
-        self.jumped.fetch_add(by, Ordering::Relaxed) + by
+impl std::fmt::Display for Names<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let owner = lock_and_owner(self.0).map(|(_, owner)| owner);
+        let (lock, owner) =
+            (self.0.resource().map(Resource::as_str), owner.as_ref().map(OwnerId::as_str));
+        write!(f, "{} {}", lock.unwrap_or("-"), owner.unwrap_or("-"))
     }
 }
 
-impl Clock for SimClock {
-    fn now(&self) -> Moment {
-        self.clock.now()
-    }
-
-    fn wall(&self) -> WallTime {
-        let between = self.between.as_ref().map_or(0, |dice| dice.below(1_000));
-        self.clock.wall().plus(Duration::from_micros(between))
-    }
+/// The history of a server.
+#[derive(Clone, Copy, Default)]
+struct Run {
+    /// When the server started, in true microseconds.
+    started: u64,
+    was_replica: bool,
 }
 
 /// An in-memory node. After a restart it is checked like a real server.
 #[derive(derive_more::Debug)]
 #[debug("{memory:?}")]
 pub(crate) struct SimNode {
+    /// The server that the node's address leads to.
     pub(crate) memory: MemoryNode,
+    former: MemoryNode,
+    /// By [`Server`].
+    runs: Mutex<[Run; 2]>,
+    /// The processes that are still connected to the former server.
+    staying: Mutex<BTreeSet<u64>>,
+    /// The processes that can't reach the node.
+    pub(crate) cut_off: Mutex<BTreeSet<u64>>,
     pub(crate) number: usize,
     pub(crate) clock: Arc<SimClock>,
     pub(crate) notes: Arc<Notes>,
     dice: Dice,
-    cluster: OnceLock<ClusterInfo>,
-    /// The clocks of all nodes.
-    clocks: OnceLock<Vec<Arc<SimClock>>>,
-    /// When the server started, in true microseconds.
-    started: AtomicU64,
-    /// The highest number of the releases that found no lock here, for each owner of a lock.
-    released: Mutex<BTreeMap<(Resource, OwnerId), u64>>,
+    pub(crate) cluster: OnceLock<ClusterInfo>,
+    /// All nodes of the cluster.
+    all: OnceLock<Vec<Weak<Self>>>,
+    pub(crate) keys: Mutex<Keys>,
     judging: AtomicBool,
-    /// Whether it may have a released lock again, because it was rolled back, or because its clock was set
-    /// back, which lengthens leases.
+    /// Whether it may have a released lock again, because it has old data, or because its clock was set back,
+    /// which lengthens leases.
     pub(crate) unreliable: AtomicBool,
-    this: Weak<Self>,
+    /// Whether it is one of the minority of nodes that fail in turn.
+    pub(crate) has_failed: AtomicBool,
 }
 
 impl SimNode {
     pub(crate) fn new(number: usize, seed: u64, notes: &Arc<Notes>) -> Arc<Self> {
         let dice = Dice::stream(seed, 300 + number as u64);
         let clock = Arc::new(SimClock::of_node(notes, &dice));
-        let memory = MemoryNode::new(&format!("node-{number}"), clock.clone());
-        Arc::new_cyclic(|this| Self {
-            memory,
+        Arc::new(Self {
+            memory: MemoryNode::new(&format!("node-{number}"), clock.clone()),
+            former: MemoryNode::new(&format!("spare-{number}"), clock.clone()),
+            runs: Mutex::default(),
+            staying: Mutex::default(),
+            cut_off: Mutex::default(),
             number,
             clock,
             notes: Arc::clone(notes),
             dice,
             cluster: OnceLock::new(),
-            clocks: OnceLock::new(),
-            started: AtomicU64::new(0),
-            released: Mutex::default(),
+            all: OnceLock::new(),
+            keys: Mutex::default(),
             judging: AtomicBool::new(false),
             unreliable: AtomicBool::new(false),
-            this: this.clone(),
+            has_failed: AtomicBool::new(false),
         })
     }
 
-    pub(crate) fn joined(&self, cluster: ClusterInfo, clocks: Vec<Arc<SimClock>>) {
+    pub(crate) fn joined(&self, cluster: ClusterInfo, all: &[Arc<Self>]) {
         let _ = self.cluster.set(cluster);
-        let _ = self.clocks.set(clocks);
+        let _ = self.all.set(all.iter().map(Arc::downgrade).collect());
+    }
+
+    /// All nodes of the cluster.
+    pub(crate) fn all(&self) -> impl Iterator<Item = Arc<Self>> {
+        self.all.get().into_iter().flatten().filter_map(Weak::upgrade)
+    }
+
+    /// The server that a process is connected to.
+    pub(crate) fn server_of(&self, process: u64) -> Server {
+        if self.staying.lock().unwrap().contains(&process) {
+            Server::Former
+        } else {
+            Server::Present
+        }
+    }
+
+    pub(crate) const fn memory_of(&self, server: Server) -> &MemoryNode {
+        match server {
+            Server::Present => &self.memory,
+            Server::Former => &self.former,
+        }
+    }
+
+    pub(crate) fn data(&self) -> NodeState {
+        self.memory.read(|data, _| data.clone())
     }
 
     /// Restarts the server with all its data.
     pub(crate) fn restart(&self) {
-        self.started.store(self.notes.now(), Ordering::Relaxed);
+        self.runs.lock().unwrap()[0].started = self.notes.now();
         self.memory.restart(None);
     }
 
-    /// Restarts the server with this data.
-    pub(crate) fn restart_from(&self, snapshot: NodeState) {
-        self.started.store(self.notes.now(), Ordering::Relaxed);
-        self.memory.restart(Some(snapshot));
+    /// Replaces the data of the running server.
+    pub(crate) fn load(&self, data: NodeState) {
+        self.memory.load(data, None);
+        self.has_other_data();
+    }
+
+    /// The running server was a replica with this data, and is promoted.
+    pub(crate) fn promote(&self, data: NodeState) {
+        self.runs.lock().unwrap()[0].was_replica = true;
+        self.memory.load(data, Some(&self.dice.below(u64::MAX).to_string()));
+        self.has_other_data();
+    }
+
+    /// The address leads to a new, empty server.
+    pub(crate) fn replace(&self) {
+        self.former.restart(Some(NodeState::default()));
+        self.runs.lock().unwrap()[1] = Run { started: self.notes.now(), was_replica: false };
+        self.swap();
+    }
+
+    /// The address leads to the former server again. All processes follow it.
+    pub(crate) fn swap(&self) {
+        self.memory.swap(&self.former);
+        self.runs.lock().unwrap().reverse();
+        self.staying.lock().unwrap().clear();
+        self.has_other_data();
+    }
+
+    /// These processes use the former server, and all others the present one.
+    pub(crate) fn keep_connected(&self, processes: BTreeSet<u64>) {
+        *self.staying.lock().unwrap() = processes;
+    }
+
+    pub(crate) fn has_former_in_use(&self) -> bool {
+        !self.staying.lock().unwrap().is_empty()
+    }
+
+    fn has_other_data(&self) {
+        *self.keys.lock().unwrap() = Keys::default();
         self.notes.lines.forgotten(self.number);
     }
 
@@ -135,27 +172,6 @@ impl SimNode {
             let owner = data.holder(resource, now)?.clone();
             Some((owner, data.entry(resource, now)?))
         })
-    }
-
-    /// Checks that no repair restores a lock after a release that found no lock here.
-    fn note_release(&self, command: &Command, vote: &Vote) {
-        let Some(of) = lock_and_owner(command) else {
-            return;
-        };
-        let mut released = self.released.lock().unwrap();
-        let last = released.entry(of).or_default();
-        match (command, vote) {
-            (Command::Release { up_to, .. }, Vote::Absent | Vote::Held { .. }) => {
-                *last = (*up_to).max(*last);
-            }
-            (Command::Repair { number, .. }, Vote::Granted)
-                if *last >= *number && !self.unreliable.load(Ordering::Relaxed) =>
-            {
-                let line = format!("node {} repairs what was released", self.number);
-                self.notes.wrong(Wrong::LeftBehind, line);
-            }
-            _ => {}
-        }
     }
 
     /// Whether another request of this owner has the lock here.
@@ -183,61 +199,28 @@ impl SimNode {
         length(0) + length(1)
     }
 
-    /// The connection of some client checks the server soon.
-    fn check_soon(&self) {
-        let Some(node) = self.this.upgrade() else {
-            return;
-        };
-        if self.judging.swap(true, Ordering::Relaxed) {
-            return;
+    /// Executes a command on one of the servers.
+    pub(crate) fn execute(self: &Arc<Self>, server: Server, command: &Command) -> Reply {
+        let (notes, number) = (&self.notes, self.number);
+        let repeated = self.is_repeated(command);
+        let reply = execute(self.memory_of(server), notes.without, command);
+        let (vote, accepted) = (&reply.vote, reply.accepted);
+        notes.trace(format_args!(
+            "node {number} {server:?} {} {command:?} => {vote:?}, accepted: {accepted}",
+            Names(command)
+        ));
+        if server == Server::Former {
+            notes.count("old server answered");
+            let granted = lock_and_owner(command).filter(|_| *vote == Vote::Granted);
+            self.keys.lock().unwrap().may_lack.extend(granted);
+            return reply;
         }
-        let pause = ms(self.dice.below(150));
-        tokio::spawn(async move {
-            sleep(pause).await;
-            node.judging.store(false, Ordering::Relaxed);
-            node.be_checked().await;
-        });
-    }
-
-    /// Checks the server like each connection does, by the rules of `admission`.
-    async fn be_checked(&self) -> Admission {
-        let state = self.memory.mark(MarkerCommand::Read).await.unwrap();
-        let facts = self.facts().await.unwrap();
-        let clocks = self.clocks.get().into_iter().flatten();
-        let nodes_time = median(clocks.map(|clock| clock.wall()).collect());
-        let (notes, known) = (&self.notes, self.cluster.get());
-        let (admission, guard) = admit(&facts, &state, known, notes.terms.nodes, nodes_time);
-        if let Some(guard) = guard {
-            notes.count("guarded");
-            notes.trace(format_args!("node {} is guarded", self.number));
-            self.memory.mark(guard).await.unwrap();
-        }
-        admission
-    }
-}
-
-impl Node for SimNode {
-    fn id(&self) -> &NodeId {
-        self.memory.id()
-    }
-
-    fn submit(&self, command: Command, _not_after: Moment, sender: ReplySender) {
-        let repeated = self.is_repeated(&command);
-        let reply = execute(&self.memory, self.notes.without, &command);
-        let here = (self.number, self.clock.wall());
         let ticket =
             |resource: &_, request| self.memory.read(|data, _| data.ticket(resource, request));
-        let lines = &self.notes.lines;
-        lines.answered(here, &command, &reply, repeated, ticket);
-        afterwards(&self.memory, self.notes.without, &command, &reply);
-        let (vote, accepted) = (&reply.vote, reply.accepted);
-        self.notes.trace(format_args!(
-            "node {} {command:?} => {vote:?}, accepted: {accepted}",
-            self.number
-        ));
-        self.note_release(&command, &reply.vote);
-        let notes = &self.notes;
-        match (&command, &reply.vote) {
+        notes.lines.answered((number, self.clock.wall()), command, &reply, repeated, ticket);
+        afterwards(&self.memory, notes.without, command, &reply);
+        self.note_command(command, vote);
+        match (command, vote) {
             (_, Vote::Guarded { remaining, .. }) if remaining.is_none() => self.check_soon(),
             (Command::Repair { .. }, Vote::Granted) => notes.count("repaired"),
             (_, vote) if repeated && vote.may_be_taken() => notes.count("requests met"),
@@ -247,38 +230,47 @@ impl Node for SimNode {
             (_, Vote::Newer { .. }) => notes.count("newer"),
             _ => {}
         }
-        sender.reply(reply);
+        reply
     }
 
-    fn mark(&self, command: MarkerCommand) -> NodeFuture<'_, MarkerState> {
-        if !matches!(command, MarkerCommand::Read) {
-            let (notes, number) = (&self.notes, self.number);
-            notes.trace(format_args!("node {number} marker: {command:?}"));
+    /// The connection of some client checks the server soon.
+    pub(crate) fn check_soon(self: &Arc<Self>) {
+        if self.judging.swap(true, Ordering::Relaxed) {
+            return;
         }
-        self.memory.mark(command)
+        let (node, pause) = (Arc::clone(self), ms(self.dice.below(150)));
+        tokio::spawn(async move {
+            sleep(pause).await;
+            node.judging.store(false, Ordering::Relaxed);
+            node.be_checked(Server::Present).await;
+        });
     }
 
-    fn facts(&self) -> NodeFuture<'_, ServerFacts> {
-        Box::pin(async move {
-            let ran = self.notes.now() - self.started.load(Ordering::Relaxed);
-            let facts = self.memory.facts().await?;
-            Ok(ServerFacts {
-                uptime_secs: ran / 1_000_000,
-                durable: Some(self.notes.terms.durable),
-                ..facts
-            })
-        })
+    pub(crate) async fn facts(&self, server: Server) -> ServerFacts {
+        let facts = self.memory_of(server).facts().await.unwrap();
+        let run = self.runs.lock().unwrap()[server as usize];
+        ServerFacts {
+            uptime_secs: (self.notes.now() - run.started) / 1_000_000,
+            durable: Some(self.notes.terms.durable),
+            promoted: run.was_replica,
+            ..facts
+        }
     }
 
-    fn subscribe(&self, resource: &Resource, on_release: OnRelease) -> Subscription {
-        self.memory.subscribe(resource, on_release)
-    }
-
-    fn admission(&self) -> Option<Admission> {
-        self.cluster.get().cloned().map(Admission::Admitted)
-    }
-
-    fn check(&self) -> Pin<Box<dyn Future<Output = Admission> + Send + '_>> {
-        Box::pin(self.be_checked())
+    /// Checks the server like each connection does, by the rules of `admission`.
+    pub(crate) async fn be_checked(&self, server: Server) -> Admission {
+        let (notes, memory) = (&self.notes, self.memory_of(server));
+        let state = memory.mark(MarkerCommand::Read).await.unwrap();
+        let facts = self.facts(server).await;
+        let nodes_time = median(self.all().map(|node| node.clock.wall()).collect());
+        let (admission, guard) =
+            admit(&facts, &state, self.cluster.get(), notes.terms.nodes, nodes_time);
+        if let Some(MarkerCommand::Guard(loss)) = guard {
+            notes.count("guarded");
+            notes.trace(format_args!("node {} {server:?} is guarded", self.number));
+            memory.guard(loss, notes.settings.get().unwrap_or(&NodeState::default()));
+            notes.alert_clients();
+        }
+        admission
     }
 }

@@ -1,6 +1,8 @@
 //! Nodes and connections that break one rule of the protocol, to show that the simulation notices it.
 
 use super::prelude::*;
+use super::sim_terms::Terms;
+use super::sim_weather::NodeFault;
 use everlock_testkit::nodes::conformance::release;
 
 /// A rule of the protocol that a schedule can break.
@@ -28,18 +30,48 @@ pub(crate) enum Rule {
     LowestTicketFirst,
     /// The winner's ticket stays in the queue until the winner has its reply.
     TicketStays,
+    /// A holder copies its lock to the nodes that lack it.
+    Copies,
+    /// Replies have generations, so that the votes of a replaced server don't count.
+    Generations,
+    /// A rebuild copies the held locks.
+    Rebuild,
 }
 
 impl Rule {
-    /// The violation that the rule prevents.
-    pub(crate) const fn prevents(self) -> Wrong {
-        match self {
-            Self::Undo | Self::ReleaseRaisesFloor | Self::RepairBelowFloor => Wrong::LeftBehind,
-            Self::Fencing => Wrong::Tokens,
-            Self::UndoOfOneCall | Self::Guard | Self::ClockGuard | Self::DriftMargin => {
-                Wrong::Overlap
+    /// Whether a schedule has the faults and the clients that the rule is for. Others are not worth running.
+    pub(crate) fn matters_in(self, terms: &Terms) -> bool {
+        let has = |fault| terms.failures == Failures::Random && terms.faults.contains(&fault);
+        let is_rolling = terms.failures == Failures::Rolling && terms.format == Format::Three;
+        let has_occasion = match self {
+            // A copy must be under way while another client of the owner releases the lock.
+            Self::ReleaseRaisesFloor | Self::RepairBelowFloor => {
+                let (is_delayed, are_single) =
+                    (terms.odds[5] >= 40, !terms.crowds && terms.in_turn < 100);
+                terms.shared_owners && terms.resources == 1 && is_delayed && are_single
             }
-            Self::TicketQuorum | Self::LowestTicketFirst | Self::TicketStays => Wrong::Overtaken,
+            Self::Guard => has(NodeFault::Amnesia) || is_rolling,
+            Self::ClockGuard => has(NodeFault::ClockJumped),
+            Self::Generations | Self::Rebuild => is_rolling,
+            Self::Copies => terms.failures == Failures::Minority,
+            _ => true,
+        };
+        has_occasion && !terms.wild_clocks
+    }
+
+    /// The violations that the rule prevents.
+    pub(crate) const fn prevents(self) -> &'static [Wrong] {
+        match self {
+            Self::Undo | Self::ReleaseRaisesFloor | Self::RepairBelowFloor => &[Wrong::LeftBehind],
+            Self::Fencing => &[Wrong::Tokens],
+            Self::UndoOfOneCall
+            | Self::Guard
+            | Self::ClockGuard
+            | Self::DriftMargin
+            | Self::Generations
+            | Self::Rebuild => &[Wrong::Overlap],
+            Self::TicketQuorum | Self::LowestTicketFirst | Self::TicketStays => &[Wrong::Overtaken],
+            Self::Copies => &[Wrong::Lost, Wrong::Uncopied],
         }
     }
 }
@@ -52,8 +84,10 @@ pub(crate) fn execute(memory: &MemoryNode, without: Option<Rule>, command: &Comm
     let nothing_but = |vote| Reply { vote, ..memory.apply(&Command::Ping) };
     match (rule, command, lock_and_owner(command)) {
         (Rule::Undo, Command::Undo { .. }, _) => nothing_but(Vote::Undone { deleted: false }),
+        (Rule::Copies, Command::Repair { .. }, _) => nothing_but(Vote::Granted),
         (Rule::UndoOfOneCall, Command::Undo { publish, .. }, Some((resource, owner))) => {
-            memory.apply(&release(resource, owner, u64::MAX, *publish))
+            let entry = memory.read(|data, now| data.entry(&resource, now));
+            memory.apply(&release(resource, owner, entry.map_or(0, Entry::number), *publish))
         }
         (Rule::ReleaseRaisesFloor, Command::Release { .. }, Some((resource, owner)))
             if memory.read(|data, now| data.holder(&resource, now) != Some(&owner)) =>

@@ -14,8 +14,19 @@ pub(crate) enum Rule {
     Kill,
 }
 
-const SCRIPTS: [&str; 8] =
-    ["acquire", "extend", "repair", "release", "undo", "leave_queue", "mark", "trim"];
+const SCRIPTS: [&str; 11] = [
+    "acquire",
+    "extend",
+    "repair",
+    "release",
+    "undo",
+    "leave_queue",
+    "mark",
+    "trim",
+    "scan",
+    "read",
+    "store",
+];
 
 /// The name of the script with this code. The client changes constants in it, but not the first line.
 pub(crate) fn script_name(code: &str) -> &'static str {
@@ -79,17 +90,18 @@ struct Stored {
 struct Held {
     value: String,
     entry: Entry,
-    owner: OwnerId,
+    /// That of a placeholder is no valid owner id.
+    owner: String,
 }
 
 impl Held {
     fn read(value: &str) -> Self {
         let (entry, owner) = Entry::parse(value).unwrap();
-        Self { value: value.to_owned(), entry, owner: OwnerId::new(owner).unwrap() }
+        Self { value: value.to_owned(), entry, owner: owner.to_owned() }
     }
 
     fn held_at(&self, number: u64) -> String {
-        self.entry.held_at(number).value(&self.owner)
+        self.entry.held_at(number).value(&OwnerId::new(self.owner.as_str()).unwrap())
     }
 }
 
@@ -116,7 +128,7 @@ impl Data {
     /// The holder of the lock.
     pub(crate) fn holder(&self, key: &str, now: WallTime) -> Option<String> {
         let held = Held::read(&self.get(key, now)?.value);
-        Some(held.owner.as_str().to_owned())
+        Some(held.owner)
     }
 
     fn left(&self, key: &str, now: WallTime) -> u64 {
@@ -167,8 +179,50 @@ impl Data {
             ["ZADD", "everlock~tokens", "GT", "CH", token, key] => {
                 Answer::Int(self.raise(key, token.parse().unwrap()).into())
             }
+            ["ZRANGE", "everlock~tokens", "(+inf", "-inf", "BYSCORE", "REV", ..] => {
+                let highest = self.tokens.iter().max_by_key(|(_, token)| **token);
+                let words = highest.map(|(key, token)| [key.clone(), token.to_string()]);
+                Answer::All(words.into_iter().flatten().map(Answer::Text).collect())
+            }
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Reads locks, for a rebuild.
+    pub(crate) fn read(&self, locks: &[&str], now: WallTime) -> Answer {
+        let read = |key: &&str| match self.get(key, now) {
+            Some(stored) => Answer::word(&stored.value, [int(self.left(key, now) + 1)]),
+            None => Answer::word("", [int(0)]),
+        };
+        Answer::All(locks.iter().map(read).collect())
+    }
+
+    /// Writes or deletes locks during a rebuild. The arguments are the claim, and a value and a lease for each.
+    pub(crate) fn store(&mut self, locks: &[&str], args: &[&str], now: WallTime) -> Answer {
+        let is_claimed = self.marker(0, now) == Some(3)
+            && self.marker(5, now) == args[0].parse().ok()
+            && self.marker(4, now) > Some(now.as_micros());
+        if !is_claimed {
+            return Answer::Int(0);
+        }
+        for (key, lock) in locks.iter().zip(args[1..].chunks(2)) {
+            if lock[1] == "0" {
+                self.strings.remove(*key);
+            } else {
+                self.raise(key, 1);
+                self.set(key, lock[0], now.plus(millis(lock[1])));
+            }
+        }
+        Answer::Int(1)
+    }
+
+    /// Whether the marker lets the node vote.
+    pub(crate) fn votes(&self, now: WallTime) -> bool {
+        let is_waiting = |marker: &Stored| {
+            marker.value.contains(" lost:") || marker.value.contains(" numbered:")
+        };
+        self.get("everlock~marker", now).is_some_and(|marker| !is_waiting(marker))
+            && self.marker(4, now) <= Some(now.as_micros())
     }
 
     /// Executes a script.
@@ -179,7 +233,7 @@ impl Data {
         now: WallTime,
         without: Option<Rule>,
     ) -> Answer {
-        let is_lock = !["mark", "trim"].contains(&script);
+        let is_lock = !["mark", "trim", "scan"].contains(&script);
         let held = self.get(key, now).filter(|_| is_lock);
         let held = held.map(|stored| Held::read(&stored.value));
         let left = self.left(key, now);
@@ -191,7 +245,7 @@ impl Data {
                 let Some(held) = held else {
                     return Answer::word("absent", []);
                 };
-                if held.owner.as_str() != *owner {
+                if held.owner != *owner {
                     return Answer::word("held", [int(left), Answer::Text(held.value)]);
                 }
                 let left_before = if *adds == "1" { left } else { 0 };
@@ -199,11 +253,15 @@ impl Data {
                 let left = left.max(asked.min(max_lease.parse().unwrap()));
                 let value = held.held_at(number.parse().unwrap());
                 self.set(key, value, now.plus(Duration::from_millis(left)));
+                self.raise(key, 1);
                 Answer::word("extended", [int(left), Answer::Text(held.value)])
             }
             ("repair", [value, lease]) => {
                 let number = Held::read(value).entry.number();
-                let base = self.marker(3, now).unwrap_or(u64::MAX);
+                let base = match self.marker(0, now) {
+                    Some(3) => 0,
+                    _ => self.marker(3, now).unwrap_or(u64::MAX),
+                };
                 let released = self.releases.get(key).copied().unwrap_or(0);
                 if base.max(released) >= number {
                     return Answer::Int(0);
@@ -213,6 +271,7 @@ impl Data {
                     Some(held) if held.owner == Held::read(value).owner => held.held_at(number),
                     Some(_) => return Answer::Int(-1),
                 };
+                self.raise(key, 1);
                 self.set(key, value, now.plus(millis(lease).max(Duration::from_millis(left))));
                 Answer::Int(1)
             }
@@ -235,6 +294,10 @@ impl Data {
                 };
                 Answer::All(vec![marker, self.plain(&["TIME"], now)])
             }
+            ("scan", _) => {
+                let held = self.tokens.keys().filter(|name| self.get(name, now).is_some());
+                Answer::word("0", [Answer::All(held.map(Answer::text).collect())])
+            }
             // Schedules are shorter than the time for which tokens are kept.
             ("trim", _) => Answer::Int(0),
             other => panic!("{other:?}"),
@@ -248,10 +311,10 @@ impl Data {
             let (up_to, owner) = (order[..16].parse().unwrap(), &order[17..]);
             let held = self.get(key, now).map(|stored| Held::read(&stored.value));
             answers.push(match held {
-                Some(held) if held.owner.as_str() == owner && held.entry.number() > up_to => {
+                Some(held) if held.owner == owner && held.entry.number() > up_to => {
                     Answer::word("newer", [Answer::Text(held.value)])
                 }
-                Some(held) if held.owner.as_str() == owner => {
+                Some(held) if held.owner == owner => {
                     self.strings.remove(*key);
                     if matches!(held.entry, Entry::Held { .. }) {
                         self.record_release(key, up_to);

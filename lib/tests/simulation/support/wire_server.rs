@@ -95,6 +95,11 @@ impl Server {
         self.state.lock().unwrap().data.holder(key, now)
     }
 
+    /// Whether its marker lets it vote.
+    pub(crate) fn votes(&self, elapsed: Duration) -> bool {
+        self.state.lock().unwrap().data.votes(self.clock.wall_at(elapsed))
+    }
+
     pub(crate) fn log(&self) -> Vec<String> {
         self.state.lock().unwrap().log.clone()
     }
@@ -132,7 +137,7 @@ impl Server {
                 })
             }
             ["CLIENT", ..] => Answer::Ok,
-            ["INFO"] | ["INFO", "replication"] => Answer::text(self.info(&state, now)),
+            ["INFO", ..] => Answer::text(self.info(&state, now)),
             ["CONFIG", "GET", directive] => {
                 let value = match *directive {
                     "appendonly" if self.durable => "yes",
@@ -151,11 +156,11 @@ impl Server {
                     return Answer::Error("NOSCRIPT No matching script.");
                 };
                 let (keys, args) = rest.split_at(keys.parse().unwrap());
-                if script == "release" {
-                    state.data.release(&keys[1..], args, now)
-                } else {
-                    let asked = (keys[0], args);
-                    state.data.script(script, asked, now, self.without)
+                match script {
+                    "release" => state.data.release(&keys[1..], args, now),
+                    "read" => state.data.read(keys, now),
+                    "store" => state.data.store(&keys[2..], args, now),
+                    _ => state.data.script(script, (keys[0], args), now, self.without),
                 }
             }
             plain => state.data.plain(plain, now),

@@ -1,6 +1,7 @@
 //! One schedule of the wire simulation: hosts, their network, and the faults of both.
 
 use everlock::ConfigError;
+use everlock::cluster::{InitOptions, Limits};
 use futures_util::future::BoxFuture;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, RedisConnectionInfo, RedisResult};
@@ -25,7 +26,7 @@ fn clock(dice: &Dice) -> WireClock {
 
 /// A fault of a node, or of its link to a client.
 #[derive(Clone, Copy, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
-pub(crate) enum Blow {
+pub(crate) enum HostFault {
     /// No message arrives, in both directions.
     Partition,
     /// No request arrives, or no reply.
@@ -42,7 +43,7 @@ pub(crate) enum Blow {
     Stall,
 }
 
-impl Blow {
+impl HostFault {
     fn begin(self, sim: &mut Sim<'_>, (client, node): (&str, &Server), backwards: bool) {
         let name = node.name.as_str();
         match self {
@@ -121,6 +122,7 @@ pub(crate) fn run(seed: u64, without: Option<Rule>) -> Outcome {
             dice: Dice::stream(seed, 10 + number as u64),
             clock: clock(&dice),
             max_lease,
+            format: if seed.is_multiple_of(4) { 2 } else { 3 },
             notes: Arc::clone(&notes),
         };
         let names = servers.iter().map(|server| server.name.clone()).collect();
@@ -144,6 +146,14 @@ pub(crate) fn run(seed: u64, without: Option<Rule>) -> Outcome {
         }
     }
     let mut log: Vec<_> = servers.iter().flat_map(|server| server.log()).collect();
+    for (what, sign) in [
+        ("rebuild", " rebuilding:"),
+        ("rebuild with a lock", " everlock~marker everlock~tokens r "),
+    ] {
+        if log.iter().any(|line| line.contains(sign)) {
+            notes.count(what);
+        }
+    }
     log.extend(holds.iter().map(ToString::to_string));
     let tally = notes.tally.lock().unwrap().clone();
     Outcome { tally, wrong, log }
@@ -157,35 +167,38 @@ fn weather(
     clients: &[String],
     notes: &Notes,
 ) {
-    // Only this node may lose its data.
-    let forgetful = dice.index(servers.len());
-    let mut ends: Vec<(Duration, Blow, usize, usize)> = Vec::new();
+    // Only this node may lose its data. When it votes again, the next one may.
+    let mut forgetful = dice.index(servers.len());
+    let mut ends: Vec<(Duration, HostFault, usize, usize)> = Vec::new();
     let mut next = ms(500 + dice.below(1_500));
     while !sim.step().unwrap() {
         let now = sim.elapsed();
         while let Some(at) = ends.iter().position(|(end, ..)| *end <= now) {
-            let (_, blow, client, node) = ends.remove(at);
-            blow.end(sim, (&clients[client], &servers[node]));
+            let (_, fault, client, node) = ends.remove(at);
+            fault.end(sim, (&clients[client], &servers[node]));
         }
         if now < next || now > ms(WEATHER) {
             continue;
         }
         next = now + ms(dice.below(1_200));
-        let blow = Blow::VARIANTS[dice.index(7)];
+        let fault = HostFault::VARIANTS[dice.index(7)];
         let client = dice.index(clients.len());
         let mut node = dice.index(servers.len());
-        if blow == Blow::Amnesia {
+        if fault == HostFault::Amnesia {
+            if servers[forgetful].votes(now) {
+                forgetful = (forgetful + 1) % servers.len();
+            }
             node = forgetful;
         }
         // Each node has one fault at a time.
         if ends.iter().any(|(_, _, _, other)| *other == node) {
             continue;
         }
-        notes.count(blow.into());
-        blow.begin(sim, (&clients[client], &servers[node]), dice.one_in(2));
+        notes.count(fault.into());
+        fault.begin(sim, (&clients[client], &servers[node]), dice.one_in(2));
         // Clients close a stalled connection after two seconds.
-        let shortest = if blow == Blow::Stall { 1_800 } else { 50 };
-        ends.push((now + ms(shortest + dice.below(2_500)), blow, client, node));
+        let shortest = if fault == HostFault::Stall { 1_800 } else { 50 };
+        ends.push((now + ms(shortest + dice.below(2_500)), fault, client, node));
     }
 }
 
@@ -194,6 +207,7 @@ struct Client {
     dice: Dice,
     clock: WireClock,
     max_lease: Duration,
+    format: u32,
     notes: Arc<Notes>,
 }
 
@@ -213,8 +227,9 @@ impl Client {
         };
         // The first client initialises the nodes. The others retry until that is done.
         let redlock = if self.number == 0 {
-            let builder = connect(&nodes).initialise(Some(self.max_lease));
-            builder.connect().await.unwrap()
+            let limits = Limits::new().max_lease(self.max_lease);
+            let options = InitOptions::new().limits(limits).format(self.format);
+            connect(&nodes).initialise_with(options).connect().await.unwrap()
         } else {
             loop {
                 sleep(ms(300)).await;

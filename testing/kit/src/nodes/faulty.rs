@@ -99,10 +99,12 @@ struct State {
     plan: Option<Plan>,
     /// The faults of requests that are not commands.
     marks: Option<Box<dyn FnMut() -> Mishap + Send>>,
-    /// Connections with commands that wait until the node continues.
-    stopped: Vec<Arc<Mutex<Connection>>>,
+    /// Connections with commands that wait until the node continues, each with its destination.
+    stopped: Vec<(Arc<dyn Node>, SharedConnection)>,
     commands: u64,
 }
+
+type SharedConnection = Arc<Mutex<Connection>>;
 
 /// Commands that were sent but not executed yet, oldest first.
 #[derive(Default)]
@@ -136,8 +138,14 @@ impl FaultyNode {
     /// Another client's connection to the same node, with the same faults.
     #[must_use]
     pub fn connect(&self) -> Self {
+        self.connect_to(Arc::clone(&self.inner))
+    }
+
+    /// A connection with the same faults, whose messages arrive at `inner`.
+    #[must_use]
+    pub fn connect_to(&self, inner: Arc<dyn Node>) -> Self {
         Self {
-            inner: Arc::clone(&self.inner),
+            inner,
             silence: self.silence,
             state: Arc::clone(&self.state),
             connection: Arc::default(),
@@ -185,6 +193,7 @@ impl FaultyNode {
         self.switch(|state| {
             state.always = None;
             state.plan = None;
+            state.marks = None;
         });
     }
 
@@ -205,11 +214,11 @@ impl FaultyNode {
         }
         let stopped = std::mem::take(&mut state.stopped);
         drop(state);
-        for connection in stopped {
+        for (inner, connection) in stopped {
             for waiting in &mut lock(&connection).waiting {
                 waiting.at.get_or_insert_with(Instant::now);
             }
-            run(&self.inner, self.silence, &connection);
+            run(&inner, self.silence, &connection);
         }
     }
 
@@ -406,7 +415,7 @@ impl Node for FaultyNode {
         connection.waiting.push_back(Waiting { command, mishap, at, sender });
         drop(connection);
         if at.is_none() {
-            self.lock().stopped.push(Arc::clone(&self.connection));
+            self.lock().stopped.push((Arc::clone(&self.inner), Arc::clone(&self.connection)));
         }
         // Other commands are executed later by their task. Executing them in this call could call the
         // caller's release handler.

@@ -1,0 +1,82 @@
+//! The parts of format 3 that the simulation needs, to act as a server or as a client's connection.
+//!
+//! They are no part of the public API.
+
+use std::sync::Arc;
+
+use super::MemoryNode;
+use crate::core::marker::change::Change;
+use crate::core::marker::stored::StoredMarker;
+use crate::core::marker::{DataLoss, MarkerCommand};
+use crate::core::names::Resource;
+use crate::core::node_state::NodeState;
+use crate::core::recovery::Markers;
+use crate::node::RecoveryRequest;
+use crate::node::recovery::Request;
+
+#[doc(hidden)]
+impl MemoryNode {
+    /// Replaces the data of the running server. With a `promotion`, the server was a replica until now.
+    pub fn load(&self, data: NodeState, promotion: Option<&str>) {
+        let mut state = self.state.lock();
+        state.node = data;
+        state.run.promotion = promotion.map(Arc::from).or(state.run.promotion.take());
+    }
+
+    /// Exchanges the servers of two different nodes. The subscribers stay.
+    pub fn swap(&self, other: &Self) {
+        std::mem::swap(&mut *self.state.lock(), &mut *other.state.lock());
+    }
+
+    /// Guards the node, like a client that knows the settings in the data of a `peer`.
+    pub fn guard(&self, loss: DataLoss, peer: &NodeState) {
+        self.mark_now(match peer.stored_marker().and_then(StoredMarker::settings) {
+            Some(settings) => Change::Guard(loss, settings.clone()),
+            None => Change::Command(MarkerCommand::Guard(loss)),
+        });
+    }
+
+    /// Whether its marker has format 3.
+    pub fn has_format_3(&self) -> bool {
+        self.mark_now(Change::READ).recovery().is_some()
+    }
+
+    /// Whether the votes of each node of a cluster count.
+    pub fn voting<'a>(nodes: impl IntoIterator<Item = &'a Self>) -> Vec<bool> {
+        let read = |node: &Self| Some(node.mark_now(Change::READ));
+        let markers: Vec<_> = nodes.into_iter().map(read).collect();
+        (0..markers.len()).map(|node| Markers(&markers).votes(node)).collect()
+    }
+}
+
+#[doc(hidden)]
+impl RecoveryRequest {
+    /// Whether it only reads the marker, or confirms the server.
+    pub fn is_routine(&self) -> bool {
+        matches!(&self.request, Request::Confirm(_))
+            || matches!(&self.request, Request::Mark(change) if *change == Change::READ)
+    }
+
+    /// Whether it asks if the node's address leads to this server.
+    pub const fn is_look_up(&self) -> bool {
+        matches!(self.request, Request::LookUp)
+    }
+
+    /// Whether it is the last step of a rebuild.
+    pub const fn ends_rebuild(&self) -> bool {
+        matches!(self.request, Request::Mark(Change::Finish { .. }))
+    }
+
+    /// The locks that it copies to a node.
+    pub fn copies(&self) -> Vec<Resource> {
+        let Request::Store { locks, .. } = &self.request else { return Vec::new() };
+        locks.iter().filter(|(_, lock)| lock.is_some()).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Removes the locks that it copies to a node.
+    pub fn drop_copies(&mut self) {
+        if let Request::Store { locks, .. } = &mut self.request {
+            locks.retain(|(_, lock)| lock.is_none());
+        }
+    }
+}
