@@ -296,7 +296,7 @@ impl Rebuild<'_> {
     async fn finish(&mut self) -> Result<(), Stop> {
         // The markers must be read after the tokens, since they bound the tokens that were deleted.
         let highest = async |peer: &usize| {
-            self.client(*peer).highest_token().await.map_err(self.failed(*peer))
+            self.client(*peer).highest_token(FencingToken::MAX).await.map_err(self.failed(*peer))
         };
         let tokens = try_join_all(self.peers.iter().map(highest)).await?;
         let used: Vec<_> = self.peers.iter().copied().chain([self.target]).collect();

@@ -44,6 +44,31 @@ pub(crate) fn may_be_held<'a>(
     (own > 0 && nodes - pending - failed >= quorum).then_some(true)
 }
 
+/// The nodes whose copies must be deleted, by the replies of all nodes to an inspection: none, unless a quorum does
+/// not have the owner's lock, and only nodes that got a copy have it.
+pub(crate) fn stray_copies<'a>(
+    votes: impl IntoIterator<Item = &'a Vote>,
+    owner: &OwnerId,
+    is_copy: impl Fn(usize) -> bool,
+) -> Vec<usize> {
+    let (mut nodes, mut without, mut left) = (0, 0, Vec::new());
+    for (node, vote) in votes.into_iter().enumerate() {
+        nodes += 1;
+        match vote {
+            Vote::Holder { owner: holder, .. } if **holder == *owner.as_str() => {
+                if !is_copy(node) {
+                    return Vec::new();
+                }
+                left.push(node);
+            }
+            Vote::Failed(_) => left.extend(is_copy(node).then_some(node)),
+            Vote::Holder { since: Some(PLACEHOLDER_SINCE), .. } => {}
+            _ => without += 1,
+        }
+    }
+    if without >= majority(nodes) { left } else { Vec::new() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -68,7 +68,7 @@ impl State {
                 Response::Locks(names.iter().map(|name| self.node.stored_lock(name, now)).collect())
             }
             Request::Store { claim, locks } => Response::Done(self.node.store(claim, &locks, now)),
-            Request::HighestToken => Response::Token(self.node.highest_token()),
+            Request::HighestToken(up_to) => Response::Token(self.node.highest_token(up_to)),
             Request::LookUp | Request::Confirm(_) => Response::Done(true),
         }
     }

@@ -49,7 +49,8 @@ pub(super) enum Request {
         claim: u64,
         locks: Vec<(Resource, Option<StoredLock>)>,
     },
-    HighestToken,
+    /// Reads the highest token of any lock that is not above this one.
+    HighestToken(FencingToken),
     /// Checks now that the node's address leads to this server.
     LookUp,
     /// Records that all other nodes confirmed this server at that time.
@@ -150,8 +151,8 @@ impl RecoveryClient<'_> {
         Ok(matches!(self.send(Request::Store { claim, locks }).await?, Response::Done(true)))
     }
 
-    pub(crate) async fn highest_token(self) -> Result<FencingToken, Fault> {
-        match self.send(Request::HighestToken).await? {
+    pub(crate) async fn highest_token(self, up_to: FencingToken) -> Result<FencingToken, Fault> {
+        match self.send(Request::HighestToken(up_to)).await? {
             Response::Token(token) => Ok(token),
             _ => Err(unsupported()),
         }

@@ -183,7 +183,7 @@ impl Node for RedisNode {
                 Request::Index(cursor) => connection.index(cursor).await?,
                 Request::Read(names) => connection.read(&names).await?,
                 Request::Store { claim, locks } => connection.store(claim, &locks).await?,
-                Request::HighestToken => connection.highest_token().await?,
+                Request::HighestToken(up_to) => connection.highest_token(up_to).await?,
                 Request::LookUp => {
                     let is_same = self.look_up.run_id().await? == connection.run_id;
                     self.hints.lock().has_moved |= !is_same;

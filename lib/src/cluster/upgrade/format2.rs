@@ -50,9 +50,10 @@ impl Cluster {
         let allowed = markers.iter().flatten().map(|marked| marked.time).max()?.plus(TOKEN_LEAD);
         let ahead = markers.iter().enumerate().map(async |(node, marked)| {
             let marked = marked.as_ref()?;
-            let token = self.maintenance.client_of(node, marked).highest_token().await.ok()?;
-            let has_counted = token <= marked.stored.as_ref()?.highest_token(marked.time);
-            has_counted.then(|| WallTime::from_micros(token.as_u64()).saturating_since(allowed))
+            let highest = marked.stored.as_ref()?.highest_token(marked.time);
+            let token = self.maintenance.client_of(node, marked).highest_token(highest).await;
+            let token = WallTime::from_micros(token.unwrap_or(highest).as_u64());
+            Some(token.saturating_since(allowed))
         });
         join_all(ahead).await.into_iter().flatten().max().filter(|left| !left.is_zero())
     }

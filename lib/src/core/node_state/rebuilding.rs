@@ -22,9 +22,9 @@ impl NodeState {
         Some(StoredLock { value, lease: lock.expires.saturating_since(now) })
     }
 
-    /// The highest token or ticket of any lock.
-    pub(crate) fn highest_token(&self) -> FencingToken {
-        self.tokens.highest_of_all().max(self.tickets.highest_of_all())
+    /// The highest token or ticket of any lock that is not above `up_to`.
+    pub(crate) fn highest_token(&self, up_to: FencingToken) -> FencingToken {
+        self.tokens.highest_up_to(up_to).max(self.tickets.highest_up_to(up_to))
     }
 
     /// Writes or deletes locks, if this claim rebuilds the node. Returns whether it does.

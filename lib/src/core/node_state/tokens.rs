@@ -17,8 +17,8 @@ impl Tokens {
         token.unwrap_or(FencingToken::ZERO)
     }
 
-    pub(super) fn highest_of_all(&self) -> FencingToken {
-        self.0.values().copied().max().unwrap_or(FencingToken::ZERO)
+    pub(super) fn highest_up_to(&self, most: FencingToken) -> FencingToken {
+        self.0.values().copied().filter(|token| *token <= most).max().unwrap_or(FencingToken::ZERO)
     }
 
     /// Returns whether the token is higher than all before it.

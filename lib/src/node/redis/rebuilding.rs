@@ -82,9 +82,9 @@ impl Connection {
     }
 
     /// The highest token of any lock. This is the last read of a rebuild, so it also checks the server's role.
-    pub(super) async fn highest_token(&mut self) -> Result<Response, Fault> {
+    pub(super) async fn highest_token(&mut self, up_to: FencingToken) -> Result<Response, Fault> {
         let mut write = Pipeline::new();
-        write.cmd("ZRANGE").arg(TOKENS_KEY).arg(&["(+inf", "-inf", "BYSCORE", "REV"]);
+        write.cmd("ZRANGE").arg(TOKENS_KEY).arg(up_to.as_u64()).arg(&["-inf", "BYSCORE", "REV"]);
         write.arg(&["LIMIT", "0", "1", "WITHSCORES"]);
         write.cmd("INFO").arg("replication");
         let mut answers = self.send(&write).await?;

@@ -1,0 +1,230 @@
+//! The locks of one client that some nodes lack, and the next step for each. It has no I/O and reads no clock.
+//!
+//! Invariant: a lock is in `due` exactly if its phase is `Due`, with the same time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::HeldLock;
+use crate::clock::Moment;
+use crate::core::copies::{FIRST_PAUSE, next_pause};
+use crate::core::names::{OwnerId, Resource};
+use crate::core::vote::Vote;
+
+/// The most locks that wait for nodes that are down. Others get their copies with their next extension.
+const MAX_LOCKS: usize = 65_536;
+/// `drained` waits for the tries before the pause is this long.
+const LONG_PAUSE: Duration = Duration::from_millis(30);
+/// A node that knows a later release gets no more copies once the pause is this long.
+const CLOCKS_APART: Duration = Duration::from_millis(200);
+/// A release that was under way when a copy was sent has reached the other nodes after this time.
+const CHECK_AFTER: Duration = Duration::from_millis(300);
+
+#[derive(Default)]
+pub(super) struct Table {
+    locks: BTreeMap<Resource, Entry>,
+    due: BTreeSet<(Moment, Resource)>,
+    pub(super) has_task: bool,
+}
+
+struct Entry {
+    lock: HeldLock,
+    /// The nodes that lack the lock.
+    lacking: BTreeSet<usize>,
+    /// The copies that were not checked yet.
+    sent: Option<Sent>,
+    pause: Duration,
+    phase: Phase,
+}
+
+/// Copies that were sent.
+#[derive(Default)]
+pub(super) struct Sent {
+    pub(super) nodes: BTreeSet<usize>,
+    /// The highest of their numbers.
+    pub(super) number: u64,
+    last_at: Moment,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Only nodes that are down lack the lock.
+    Parked,
+    Due(Moment),
+    Inspecting,
+}
+
+/// The next step for a lock. Both begin with an inspection.
+pub(super) enum Step {
+    Copy(HeldLock),
+    /// Deletes these copies if the lock was released meanwhile.
+    Check(HeldLock, Sent),
+}
+
+impl Table {
+    fn set_phase(&mut self, key: &Resource, phase: Phase) {
+        let Some(entry) = self.locks.get_mut(key) else { return };
+        if let Phase::Due(at) = std::mem::replace(&mut entry.phase, phase) {
+            self.due.remove(&(at, key.clone()));
+        }
+        if let Phase::Due(at) = phase {
+            self.due.insert((at, key.clone()));
+        }
+    }
+
+    fn entry(&mut self, key: &Resource, owner: &OwnerId) -> Option<&mut Entry> {
+        self.locks.get_mut(key).filter(|entry| entry.lock.owner == *owner)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.locks.is_empty()
+    }
+
+    /// Whether any lock is in its first tries.
+    pub(super) fn is_busy(&self) -> bool {
+        let is_busy = |it: &Entry| it.phase != Phase::Parked && it.pause < LONG_PAUSE;
+        self.locks.values().any(|entry| is_busy(entry) && !entry.lacking.is_empty())
+    }
+
+    /// When the next step is due.
+    pub(super) fn next_due(&self) -> Option<Moment> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    /// Adds a node that lacks the lock. Returns whether the next step is due sooner.
+    pub(super) fn add(&mut self, lock: HeldLock, node: usize, is_up: bool, now: Moment) -> bool {
+        // Locks that wait for a node that is down must leave room for others.
+        let most = if is_up { 2 * MAX_LOCKS } else { MAX_LOCKS };
+        if lock.remaining(now).is_zero() || self.locks.len() >= most {
+            return false;
+        }
+        let (key, soon) = (lock.key.clone(), now + FIRST_PAUSE);
+        let entry = self.locks.entry(key.clone()).or_insert_with(|| Entry {
+            lock: lock.clone(),
+            lacking: BTreeSet::new(),
+            sent: None,
+            pause: FIRST_PAUSE,
+            phase: Phase::Parked,
+        });
+        if entry.lock.owner != lock.owner {
+            entry.lacking.clear();
+            entry.sent = None;
+        }
+        entry.lacking.insert(node);
+        (entry.lock, entry.pause) = (lock, FIRST_PAUSE);
+        let is_later = match entry.phase {
+            Phase::Parked => true,
+            Phase::Due(at) => at > soon,
+            Phase::Inspecting => false,
+        };
+        if is_up && is_later {
+            self.set_phase(&key, Phase::Due(soon));
+        }
+        is_up && is_later
+    }
+
+    pub(super) fn remove(&mut self, key: &Resource, owner: &OwnerId) {
+        if self.entry(key, owner).is_some() {
+            self.set_phase(key, Phase::Parked);
+            self.locks.remove(key);
+        }
+    }
+
+    /// Makes all locks due at this time.
+    pub(super) fn wake_all(&mut self, at: Moment) {
+        for entry in self.locks.values_mut() {
+            (entry.phase, entry.pause) = (Phase::Due(at), FIRST_PAUSE);
+        }
+        self.due = self.locks.keys().map(|key| (at, key.clone())).collect();
+    }
+
+    /// Removes the locks that wait for nothing but nodes that are down, and whose validity has ended.
+    pub(super) fn sweep(&mut self, now: Moment) {
+        self.locks.retain(|_, it| it.phase != Phase::Parked || !it.lock.remaining(now).is_zero());
+    }
+
+    /// Takes the next step that is due. `are_up` says which nodes can be reached.
+    pub(super) fn next_step(&mut self, are_up: &[bool], now: Moment) -> Option<Step> {
+        loop {
+            let (_, key) = self.due.first().filter(|(at, _)| *at <= now)?.clone();
+            self.set_phase(&key, Phase::Inspecting);
+            let entry = self.locks.get_mut(&key)?;
+            let lock = entry.lock.clone();
+            if lock.remaining(now).is_zero() {
+                self.remove(&key, &lock.owner);
+            } else if entry.lacking.iter().any(|node| are_up[*node]) {
+                return Some(Step::Copy(lock));
+            } else if let Some(sent) = entry.sent.take_if(|sent| sent.last_at + CHECK_AFTER <= now)
+            {
+                self.rest(&key);
+                return Some(Step::Check(lock, sent));
+            } else {
+                self.rest(&key);
+            }
+        }
+    }
+
+    /// Plans the next step of a lock that no reachable node lacks.
+    fn rest(&mut self, key: &Resource) {
+        let Some(entry) = self.locks.get_mut(key) else { return };
+        entry.pause = entry.pause.max(LONG_PAUSE);
+        let check = entry.sent.as_ref().map(|sent| Phase::Due(sent.last_at + CHECK_AFTER));
+        let is_done = check.is_none() && entry.lacking.is_empty();
+        self.set_phase(key, check.unwrap_or(Phase::Parked));
+        if is_done {
+            self.locks.remove(key);
+        }
+    }
+
+    /// Plans the next try after an inspection that `took` this long. Returns the nodes that lack the lock.
+    pub(super) fn inspected(
+        &mut self,
+        lock: &HeldLock,
+        is_held: Option<bool>,
+        took: Duration,
+        now: Moment,
+    ) -> Vec<usize> {
+        // The entry may be for a later acquire or extension by now.
+        let is_same = |entry: &&mut Entry| entry.lock.valid_until == lock.valid_until;
+        let Some(entry) = self.entry(&lock.key, &lock.owner).filter(is_same) else {
+            self.set_phase(&lock.key, Phase::Due(now));
+            return Vec::new();
+        };
+        if is_held == Some(false) {
+            entry.lacking.clear();
+        }
+        let lacking = entry.lacking.iter().copied().filter(|_| is_held == Some(true)).collect();
+        // The replies to the copies take as long as those to the inspection.
+        let next = now + entry.pause.max(took);
+        entry.pause = next_pause(entry.pause);
+        self.set_phase(&lock.key, Phase::Due(next));
+        lacking
+    }
+
+    /// Notes a copy that is about to be sent.
+    pub(super) fn sending(&mut self, lock: &HeldLock, node: usize, number: u64, now: Moment) {
+        if let Some(entry) = self.entry(&lock.key, &lock.owner) {
+            let sent = entry.sent.get_or_insert_default();
+            sent.nodes.insert(node);
+            (sent.number, sent.last_at) = (sent.number.max(number), now);
+        }
+    }
+
+    /// Notes a node's reply to a copy.
+    pub(super) fn replied(&mut self, key: &Resource, owner: &OwnerId, node: usize, vote: &Vote) {
+        let Some(entry) = self.entry(key, owner) else { return };
+        match vote {
+            Vote::Granted | Vote::NotALock => {}
+            // The release may be that of the previous owner, whose token clock is a little ahead.
+            Vote::Absent if entry.pause >= CLOCKS_APART => {}
+            _ => return,
+        }
+        entry.lacking.remove(&node);
+    }
+
+    /// Takes the copies of another owner that were not checked yet, before this lock replaces its entry.
+    pub(super) fn displaced(&mut self, lock: &HeldLock) -> Option<(HeldLock, Sent)> {
+        let entry = self.locks.get_mut(&lock.key).filter(|it| it.lock.owner != lock.owner)?;
+        Some((entry.lock.clone(), entry.sent.take()?))
+    }
+}
