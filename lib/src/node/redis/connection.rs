@@ -37,8 +37,9 @@ impl Connection {
             RedisResult::Ok((redis, text(info)?))
         };
         let (redis, info) = opened.await.map_err(|error| errors::of_connect(&error))?;
-        let replicates = Arc::new(AtomicBool::new(replicates(&info)));
-        Ok(Self { redis, run_id: read_info(&info).run_id.into(), replicates })
+        let info = Info::new(&info);
+        let replicates = Arc::new(AtomicBool::new(info.replicates()));
+        Ok(Self { redis, run_id: info.field("run_id").unwrap_or_default().into(), replicates })
     }
 
     /// Whether the server may fail over and back, so that each vote needs its replication history.
@@ -51,14 +52,15 @@ impl Connection {
         let id = Arc::clone(&self.run_id);
         let Some(info) = replication else { return Ok(ServerRun { id, promotion: None }) };
         let info = text(info.clone())?;
-        self.replicates.fetch_or(replicates(&info), Ordering::Relaxed);
-        Ok(ServerRun { id, promotion: promotion(&info).map(Arc::from) })
+        let info = Info::new(&info);
+        self.replicates.fetch_or(info.replicates(), Ordering::Relaxed);
+        Ok(ServerRun { id, promotion: info.promotion().map(Arc::from) })
     }
 
     /// Fails if an answer to `INFO replication` is that of a replica.
     pub(super) fn require_primary(&self, replication: Value) -> Result<(), Fault> {
         self.run(Some(&replication))?;
-        if read_info(&text(replication)?).replica {
+        if Info::new(&text(replication)?).facts().replica {
             return Err(Fault::unsent(FaultKind::ReadOnly, "it has become a replica"));
         }
         Ok(())
@@ -90,12 +92,13 @@ impl Connection {
         }
         let mut answers = self.send(&commands).await?.into_iter();
         let info = text(answers.next().unwrap_or(Value::Nil))?;
-        self.replicates.fetch_or(replicates(&info), Ordering::Relaxed);
+        let info = Info::new(&info);
+        self.replicates.fetch_or(info.replicates(), Ordering::Relaxed);
         let value =
             |pair| from_redis_value::<HashMap<String, String>>(pair).ok()?.into_values().next();
         let settings: Option<Vec<_>> = answers.map(value).collect();
         let durable = settings.map(|settings| settings == ["yes", "always", "no"]);
-        Ok(ServerFacts { durable, ..read_info(&info) })
+        Ok(ServerFacts { durable, ..info.facts() })
     }
 }
 
@@ -103,43 +106,49 @@ fn text(answer: Value) -> RedisResult<String> {
     Ok(from_redis_value(answer.extract_error()?)?)
 }
 
-/// The value of a field in an answer to `INFO`.
-fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
-    info.lines().find_map(|line| line.trim_end().strip_prefix(name)?.strip_prefix(':'))
-}
+/// The fields of an answer to `INFO`.
+struct Info<'a>(Vec<(&'a str, &'a str)>);
 
-/// The replication id that the server got when it was promoted from a replica. It remembers the one of its former
-/// primary then. The id also changes when the first replica attaches, which loses nothing.
-fn promotion(info: &str) -> Option<&str> {
-    let is_promoted = field(info, "master_replid2")
-        .is_some_and(|id| id.contains(|digit| digit != '0'))
-        && field(info, "second_repl_offset").is_some_and(|offset| offset != "-1");
-    let id =
-        field(info, "master_replid").filter(|id| id.bytes().all(|it| it.is_ascii_alphanumeric()));
-    is_promoted.then(|| id.filter(|id| !id.is_empty()).unwrap_or("unknown"))
-}
+impl<'a> Info<'a> {
+    fn new(text: &'a str) -> Self {
+        Self(text.lines().filter_map(|line| line.trim_end().split_once(':')).collect())
+    }
 
-fn replicates(info: &str) -> bool {
-    let is_set = |name| field(info, name).is_some_and(|value| value != "0");
-    is_set("repl_backlog_active") || is_set("connected_slaves") || promotion(info).is_some()
-}
+    fn field(&self, name: &str) -> Option<&'a str> {
+        self.0.iter().find(|(field, _)| *field == name).map(|(_, value)| *value)
+    }
 
-fn read_info(info: &str) -> ServerFacts {
-    let field = |name: &str| field(info, name);
-    let number = |name: &str| field(name).and_then(|value| value.parse().ok());
-    let valkey = field("valkey_version");
-    let version = valkey.or(field("redis_version"));
-    ServerFacts {
-        run_id: field("run_id").unwrap_or_default().to_owned(),
-        version: version.unwrap_or("unknown").to_owned(),
-        product: if valkey.is_some() { "valkey" } else { "redis" }.to_owned(),
-        replica: field("role").is_some_and(|role| role != "master"),
-        cluster_mode: field("cluster_enabled") == Some("1"),
-        uptime_secs: number("uptime_in_seconds").unwrap_or(0),
-        eviction: field("maxmemory_policy").map(ToOwned::to_owned),
-        durable: None,
-        replicas: number("connected_slaves").unwrap_or(0),
-        promoted: promotion(info).is_some(),
+    /// The replication id that the server got when it was promoted from a replica. It remembers the one of its
+    /// former primary then. The id also changes when the first replica attaches, which loses nothing.
+    fn promotion(&self) -> Option<&'a str> {
+        let is_promoted =
+            self.field("master_replid2").is_some_and(|id| id.contains(|it| it != '0'))
+                && self.field("second_repl_offset").is_some_and(|offset| offset != "-1");
+        let is_word = |id: &&str| !id.is_empty() && id.bytes().all(|it| it.is_ascii_alphanumeric());
+        is_promoted.then(|| self.field("master_replid").filter(is_word).unwrap_or("unknown"))
+    }
+
+    fn replicates(&self) -> bool {
+        let is_set = |name| self.field(name).is_some_and(|value| value != "0");
+        is_set("repl_backlog_active") || is_set("connected_slaves") || self.promotion().is_some()
+    }
+
+    fn facts(&self) -> ServerFacts {
+        let number = |name: &str| self.field(name).and_then(|value| value.parse().ok());
+        let valkey = self.field("valkey_version");
+        let version = valkey.or(self.field("redis_version"));
+        ServerFacts {
+            run_id: self.field("run_id").unwrap_or_default().to_owned(),
+            version: version.unwrap_or("unknown").to_owned(),
+            product: if valkey.is_some() { "valkey" } else { "redis" }.to_owned(),
+            replica: self.field("role").is_some_and(|role| role != "master"),
+            cluster_mode: self.field("cluster_enabled") == Some("1"),
+            uptime_secs: number("uptime_in_seconds").unwrap_or(0),
+            eviction: self.field("maxmemory_policy").map(ToOwned::to_owned),
+            durable: None,
+            replicas: number("connected_slaves").unwrap_or(0),
+            promoted: self.promotion().is_some(),
+        }
     }
 }
 
@@ -153,7 +162,7 @@ mod tests {
                     # Replication\r\nrole:slave\r\nconnected_slaves:2\r\n\
                     master_replid2:0000000000000000000000000000000000000000\r\n\
                     second_repl_offset:-1\r\ncluster_enabled:0\r\nmaxmemory_policy:allkeys-lru\r\n";
-        let facts = read_info(info);
+        let facts = Info::new(info).facts();
         assert_eq!((facts.run_id.as_str(), facts.uptime_secs, facts.replicas), ("abc", 17, 2));
         assert!(facts.replica && !facts.cluster_mode && !facts.promoted);
         assert_eq!(facts.eviction.as_deref(), Some("allkeys-lru"));
