@@ -26,8 +26,8 @@ use crate::core::vote::{Fault, FaultKind, majority};
 use crate::node::RecoveryClient;
 use crate::observer::Event;
 
-/// The time between the two passes. Attempts that fail are undone within it, so their copies can be deleted.
-const SETTLE_TIME: Duration = Duration::from_millis(300);
+/// The time between the two passes. Attempts that fail, also by a timeout, are undone within it, so their copies can be deleted.
+const SETTLE_TIME: Duration = Duration::from_millis(450);
 /// Locks with several owners are read again this often, after this pause. Then they keep their placeholders.
 const CONFLICT_ROUNDS: u32 = 8;
 const CONFLICT_PAUSE: Duration = Duration::from_millis(100);

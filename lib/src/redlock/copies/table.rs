@@ -17,8 +17,10 @@ const MAX_LOCKS: usize = 65_536;
 const LONG_PAUSE: Duration = Duration::from_millis(30);
 /// A node that knows a later release gets no more copies once the pause is this long.
 const CLOCKS_APART: Duration = Duration::from_millis(200);
-/// A release that was under way when a copy was sent has reached the other nodes after this time.
-const CHECK_AFTER: Duration = Duration::from_millis(300);
+/// Copies are checked twice. The first check comes before a rebuild would keep them, and the second one after a
+/// slow release has reached the other nodes.
+const FIRST_CHECK: Duration = Duration::from_millis(150);
+const SECOND_CHECK: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Table {
@@ -38,12 +40,13 @@ struct Entry {
 }
 
 /// Copies that were sent.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Sent {
     pub(super) nodes: BTreeSet<usize>,
     /// The highest of their numbers.
     pub(super) number: u64,
-    last_at: Moment,
+    check_at: Moment,
+    was_checked: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -154,8 +157,10 @@ impl Table {
                 self.remove(&key, &lock.owner);
             } else if entry.lacking.iter().any(|node| are_up[*node]) {
                 return Some(Step::Copy(lock));
-            } else if let Some(sent) = entry.sent.take_if(|sent| sent.last_at + CHECK_AFTER <= now)
-            {
+            } else if let Some(sent) = entry.sent.take_if(|sent| sent.check_at <= now) {
+                let again =
+                    Sent { check_at: now + SECOND_CHECK, was_checked: true, ..sent.clone() };
+                entry.sent = (!sent.was_checked).then_some(again);
                 self.rest(&key);
                 return Some(Step::Check(lock, sent));
             } else {
@@ -168,7 +173,7 @@ impl Table {
     fn rest(&mut self, key: &Resource) {
         let Some(entry) = self.locks.get_mut(key) else { return };
         entry.pause = entry.pause.max(LONG_PAUSE);
-        let check = entry.sent.as_ref().map(|sent| Phase::Due(sent.last_at + CHECK_AFTER));
+        let check = entry.sent.as_ref().map(|sent| Phase::Due(sent.check_at));
         let is_done = check.is_none() && entry.lacking.is_empty();
         self.set_phase(key, check.unwrap_or(Phase::Parked));
         if is_done {
@@ -206,7 +211,8 @@ impl Table {
         if let Some(entry) = self.entry(&lock.key, &lock.owner) {
             let sent = entry.sent.get_or_insert_default();
             sent.nodes.insert(node);
-            (sent.number, sent.last_at) = (sent.number.max(number), now);
+            sent.number = sent.number.max(number);
+            (sent.check_at, sent.was_checked) = (now + FIRST_CHECK, false);
         }
     }
 
