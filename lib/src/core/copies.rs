@@ -19,6 +19,11 @@ pub(crate) fn next_pause(pause: Duration) -> Duration {
     pause + pause / 2
 }
 
+/// Whether a reply to an inspection shows this owner.
+pub(crate) fn is_own(vote: &Vote, owner: &OwnerId) -> bool {
+    matches!(vote, Vote::Holder { owner: holder, .. } if **holder == *owner.as_str())
+}
+
 /// Whether the owner may still hold the lock, by the replies to an inspection so far. `None` if that is not
 /// known yet.
 pub(crate) fn may_be_held<'a>(
@@ -29,7 +34,7 @@ pub(crate) fn may_be_held<'a>(
     for vote in votes {
         nodes += 1;
         match vote {
-            Some(Vote::Holder { owner: holder, .. }) if **holder == *owner.as_str() => own += 1,
+            Some(vote) if is_own(vote, owner) => own += 1,
             Some(Vote::Holder { since: Some(PLACEHOLDER_SINCE), .. }) => hidden += 1,
             Some(Vote::Failed(_)) => failed += 1,
             None => pending += 1,
@@ -38,7 +43,8 @@ pub(crate) fn may_be_held<'a>(
     }
     let quorum = majority(nodes);
     if own + hidden + pending + failed < quorum {
-        return Some(false);
+        // The caller must know whether any node has the lock: the others may have lost it.
+        return (own > 0 || pending == 0).then_some(false);
     }
     // A minority that hangs must not delay the copies.
     (own > 0 && nodes - pending - failed >= quorum).then_some(true)
@@ -55,7 +61,7 @@ pub(crate) fn stray_copies<'a>(
     for (node, vote) in votes.into_iter().enumerate() {
         nodes += 1;
         match vote {
-            Vote::Holder { owner: holder, .. } if **holder == *owner.as_str() => {
+            vote if is_own(vote, owner) => {
                 if !is_copy(node) {
                     return Vec::new();
                 }
@@ -98,7 +104,8 @@ mod tests {
             ("???o-", None),
             ("xxx--", None),
             ("oo---", Some(false)),
-            ("??---", Some(false)),
+            ("??---", None),
+            ("x----", Some(false)),
             ("xorr-", Some(false)),
         ] {
             assert_eq!(verdict(nodes), expected, "{nodes}");

@@ -160,6 +160,16 @@ impl Replies {
         self.agreeing(|reply| reply.clock.is_some()).count < expected.count()
     }
 
+    /// Whether each node has answered a ping as one that votes, with a clock that agrees with the others.
+    pub(crate) fn voting(&self) -> impl Iterator<Item = bool> {
+        let agreed = self.agreeing(|reply| reply.vote == Vote::Pong);
+        let has_quorum = agreed.count >= majority(self.all.len());
+        let votes = move |(reply, shift): &(Reply, Span)| {
+            reply.vote == Vote::Pong && (agreed.includes(*shift) || !has_quorum)
+        };
+        self.all.iter().map(move |slot| slot.as_ref().is_some_and(votes))
+    }
+
     /// The median of the nodes' clocks, each corrected by its baseline. `None` unless a quorum of nodes has
     /// replied whose clocks agree.
     pub fn median_time(&self) -> Option<WallTime> {

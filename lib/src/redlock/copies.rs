@@ -24,9 +24,10 @@ use super::quorum::Driver;
 use super::shared_validity::Validity;
 use crate::clock::Moment;
 use crate::core::command::Command;
-use crate::core::copies::{FIRST_PAUSE, may_be_held, stray_copies};
+use crate::core::copies::{FIRST_PAUSE, is_own, may_be_held, stray_copies};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::replies::Replies;
+use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::node::serves;
 
 /// The most inspections at once.
@@ -159,13 +160,31 @@ impl Inner {
         driver.send(&self.nodes, &Command::Inspect { resource: lock.key.clone() });
         let mut replies = Replies::new(self.nodes.len(), started);
         let verdict = |replies: &Replies| may_be_held(replies.votes(), &lock.owner);
-        let is_held = driver.outcome(&*self.clock, &mut replies, verdict).await;
+        let mut is_held = driver.outcome(&*self.clock, &mut replies, verdict).await;
+        let has_lock = |vote: &Vote| is_own(vote, &lock.owner);
+        if is_held == Some(false) && replies.votes().flatten().any(has_lock) {
+            is_held = self.is_held_on_voters(lock, &replies).await;
+        }
         let now = self.clock.now();
         let took = now.saturating_since(started);
         let lacking = self.copies.table.lock().inspected(lock, is_held, took, now);
         for node in lacking.into_iter().filter(|node| serves(&*self.nodes[*node])) {
             self.send_copy(lock, node, number);
         }
+    }
+
+    /// Judges an inspection again, without the nodes that have just lost data or whose clocks have jumped.
+    async fn is_held_on_voters(&self, lock: &HeldLock, inspection: &Replies) -> Option<bool> {
+        let (mut pings, mut driver) =
+            (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
+        driver.send(&self.nodes, &Command::Ping);
+        driver.outcome(&*self.clock, &mut pings, |all| (all.pending() == 0).then_some(())).await;
+        let unknown = Vote::Failed(Fault::unsent(FaultKind::Unsuitable, ""));
+        let votes = inspection.votes().zip(pings.voting());
+        may_be_held(
+            votes.map(|(vote, votes)| vote.filter(|_| votes).or(Some(&unknown))),
+            &lock.owner,
+        )
     }
 
     /// Deletes the copies of a lock that only they are left of.

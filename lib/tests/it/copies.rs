@@ -1,5 +1,6 @@
 //! Hazard: a lock stays on a bare quorum, so the first node that fails ends it.
 
+use everlock::protocol::NodeState;
 use everlock_testkit::nodes::conformance::release;
 
 use crate::support::prelude::*;
@@ -176,4 +177,15 @@ async fn a_copy_that_crosses_a_slow_release_by_another_process_is_deleted() {
     assert_eq!(world.held_by("r", grant.owner()), 1);
     sleep(SECOND).await;
     assert_eq!(world.left(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_emptied_before_the_copies_are_made_does_not_end_the_lock() {
+    let (world, client, rival) = simulated_pair(3).await;
+    let grant = acquire_with_rival(&client, &rival, "r").await;
+    let holding = world.holders("r").iter().position(Option::is_some).unwrap();
+    assert_eq!(world.held_by("r", grant.owner()), 2);
+    world.memory[holding].restart(Some(NodeState::default()));
+    sleep(SOON).await;
+    rival.extend((grant.resource(), grant.owner()), MINUTE).await.unwrap();
 }
