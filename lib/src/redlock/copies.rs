@@ -44,6 +44,8 @@ pub(super) struct HeldLock {
     pub(super) owner: OwnerId,
     /// When it was first taken, by the token clock.
     pub(super) since: u64,
+    /// The number of the acquire or extension. A later release has a higher one.
+    pub(super) number: u64,
     pub(super) valid_until: Moment,
     /// The validity of its grant, which ends with a release. `None` if the lock was extended by its name.
     pub(super) validity: Option<Validity>,
@@ -144,14 +146,17 @@ impl Inner {
 
     async fn take_step(self: Arc<Self>, step: Step) {
         match step {
-            Step::Copy(lock) => self.try_to_copy(&lock).await,
+            Step::Copy { lock, needs_new_number } => {
+                let number = if needs_new_number { self.number() } else { lock.number };
+                self.try_to_copy(&lock, number).await;
+            }
             Step::Check(lock, sent) => self.check_copies(lock, &sent).await,
         }
     }
 
     /// One try: inspects the lock, and copies it if it may still be held.
-    async fn try_to_copy(self: &Arc<Self>, lock: &HeldLock) {
-        let (started, number) = (self.clock.now(), self.number());
+    async fn try_to_copy(self: &Arc<Self>, lock: &HeldLock, number: u64) {
+        let started = self.clock.now();
         if let Some(validity) = &lock.validity {
             // The release must end the copies, too.
             validity.raise(number);

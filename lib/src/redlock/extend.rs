@@ -220,6 +220,7 @@ impl ExtendRound {
             key: held.resource.clone(),
             owner: held.owner.clone(),
             since: since.min()?,
+            number: self.copier.number,
             valid_until,
             validity: held.validity.clone(),
         })

@@ -226,6 +226,7 @@ impl Undo {
             key: grant.key.clone(),
             owner: grant.owner.clone(),
             since: self.call.number(),
+            number: self.call.number(),
             valid_until: grant.valid_until(),
             validity: Some(grant.validity.clone()),
         };

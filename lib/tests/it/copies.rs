@@ -189,3 +189,17 @@ async fn a_node_that_is_emptied_before_the_copies_are_made_does_not_end_the_lock
     sleep(SOON).await;
     rival.extend((grant.resource(), grant.owner()), MINUTE).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_copy_follows_a_release_that_reaches_the_other_nodes_a_little_later() {
+    let world = World::of(3).await;
+    let (client, (other, links)) = (world.client(1).await, world.client_with_links(2).await);
+    world.faulty[2].refuse_once();
+    let grant = client.acquire("r", once()).await.unwrap();
+    for link in &links[..2] {
+        link.plan(only(is_release, Mishap::RequestDelayed(ms(30))));
+    }
+    sleep(ms(1)).await;
+    other.release((grant.resource(), grant.owner())).await.unwrap();
+    assert_eq!(world.left(), 0);
+}

@@ -15,6 +15,9 @@ use crate::core::vote::Vote;
 const MAX_LOCKS: usize = 65_536;
 /// `drained` waits for the tries before the pause is this long.
 const LONG_PAUSE: Duration = Duration::from_millis(30);
+/// A node has refused a copy: it knows a later release. If that was a release of this lock, it has reached the other
+/// nodes once the pause is this long. Only then do copies get new numbers.
+const RELEASE_ARRIVED: Duration = Duration::from_millis(20);
 /// A node that knows a later release gets no more copies once the pause is this long.
 const CLOCKS_APART: Duration = Duration::from_millis(200);
 /// Copies are checked twice. The first check comes before a rebuild would keep them, and the second one after a
@@ -35,6 +38,8 @@ struct Entry {
     lacking: BTreeSet<usize>,
     /// The copies that were not checked yet.
     sent: Option<Sent>,
+    /// Whether a node has refused a copy for its number.
+    was_refused: bool,
     pause: Duration,
     phase: Phase,
 }
@@ -59,7 +64,10 @@ enum Phase {
 
 /// The next step for a lock. Both begin with an inspection.
 pub(super) enum Step {
-    Copy(HeldLock),
+    Copy {
+        lock: HeldLock,
+        needs_new_number: bool,
+    },
     /// Deletes these copies if the lock was released meanwhile.
     Check(HeldLock, Sent),
 }
@@ -106,6 +114,7 @@ impl Table {
             lock: lock.clone(),
             lacking: BTreeSet::new(),
             sent: None,
+            was_refused: false,
             pause: FIRST_PAUSE,
             phase: Phase::Parked,
         });
@@ -114,7 +123,7 @@ impl Table {
             entry.sent = None;
         }
         entry.lacking.insert(node);
-        (entry.lock, entry.pause) = (lock, FIRST_PAUSE);
+        (entry.lock, entry.pause, entry.was_refused) = (lock, FIRST_PAUSE, false);
         let is_later = match entry.phase {
             Phase::Parked => true,
             Phase::Due(at) => at > soon,
@@ -156,7 +165,8 @@ impl Table {
             if lock.remaining(now).is_zero() {
                 self.remove(&key, &lock.owner);
             } else if entry.lacking.iter().any(|node| are_up[*node]) {
-                return Some(Step::Copy(lock));
+                let needs_new_number = entry.was_refused && entry.pause >= RELEASE_ARRIVED;
+                return Some(Step::Copy { lock, needs_new_number });
             } else if let Some(sent) = entry.sent.take_if(|sent| sent.check_at <= now) {
                 let again =
                     Sent { check_at: now + SECOND_CHECK, was_checked: true, ..sent.clone() };
@@ -219,6 +229,7 @@ impl Table {
     /// Notes a node's reply to a copy.
     pub(super) fn replied(&mut self, key: &Resource, owner: &OwnerId, node: usize, vote: &Vote) {
         let Some(entry) = self.entry(key, owner) else { return };
+        entry.was_refused |= *vote == Vote::Absent;
         match vote {
             Vote::Granted | Vote::NotALock => {}
             // The release may be that of the previous owner, whose token clock is a little ahead.
