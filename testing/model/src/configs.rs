@@ -155,6 +155,18 @@ fn of_copies() -> Vec<Named> {
             other_process(config);
             three_nodes(config);
         }),
+        named::<locks::Config>("first-copies", SHORT, |config| {
+            copies(config);
+            config.first_copies = true;
+            config.extends = [true, false, false];
+        }),
+        named::<locks::Config>("first-copies-three-nodes", SHORT, |config| {
+            copies(config);
+            other_process(config);
+            three_nodes(config);
+            config.first_copies = true;
+            config.forbidden = Some(locks::Limit::UnfinishedRelease);
+        }),
         named::<locks::Config>("copies-one-owner", LONG, |config| {
             copies(config);
             one_owner(config);

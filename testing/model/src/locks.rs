@@ -52,6 +52,8 @@ pub struct Config {
     /// Whether the first client stores copies within its validity: after an inspection, and after an
     /// extension that is not confirmed. It does not notice if another process releases its lock.
     pub copies: bool,
+    /// Whether copies have the number of the call, as the first tries do, and not a new one.
+    pub first_copies: bool,
     /// Whether the nodes have format 3, in which the floor base refuses no repairs.
     pub format_3: bool,
     /// A limit of P4 that counts as a broken promise.
@@ -80,6 +82,7 @@ impl Default for Config {
             attempts: [1, 1, 0],
             extends: [false; CLIENTS],
             copies: false,
+            first_copies: false,
             format_3: false,
             forbidden: None,
             lost_connections: 0,

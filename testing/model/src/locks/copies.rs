@@ -44,7 +44,9 @@ impl Config {
 
 impl State {
     pub(super) fn inspect(&mut self, config: &Config, client: usize) {
-        self.clients[client].copy = self.next_number(config, client);
+        let call = self.clients[client].call;
+        self.clients[client].copy =
+            if config.first_copies { call } else { self.next_number(config, client) };
         // If other nodes may reply anything, the replies of these make no difference.
         if self.nodes.len() == NODES {
             for node in &mut self.nodes {

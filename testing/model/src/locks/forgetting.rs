@@ -73,7 +73,8 @@ fn lowest_number(config: &Config, clients: &[Client], node: &Node, owner: usize)
     let of_client = |client: usize| {
         let link = &node.links[client];
         let commands = link.lost.iter().flatten().chain(&link.sent);
-        let repairs = [clients[client].extension, clients[client].copy];
+        let one = &clients[client];
+        let repairs = [one.extension, if config.first_copies { one.call } else { one.copy }];
         let repairs = repairs.into_iter().filter(|number| *number > 0);
         let sent = commands.filter_map(|command| match command {
             Command::Repair(number) => Some(*number),
