@@ -179,8 +179,10 @@ impl Data {
             ["ZADD", "everlock~tokens", "GT", "CH", token, key] => {
                 Answer::Int(self.raise(key, token.parse().unwrap()).into())
             }
-            ["ZRANGE", "everlock~tokens", "(+inf", "-inf", "BYSCORE", "REV", ..] => {
-                let highest = self.tokens.iter().max_by_key(|(_, token)| **token);
+            ["ZRANGE", "everlock~tokens", up_to, "-inf", "BYSCORE", "REV", ..] => {
+                let up_to: u64 = up_to.parse().unwrap();
+                let tokens = self.tokens.iter().filter(|(_, token)| **token <= up_to);
+                let highest = tokens.max_by_key(|(_, token)| **token);
                 let words = highest.map(|(key, token)| [key.clone(), token.to_string()]);
                 Answer::All(words.into_iter().flatten().map(Answer::Text).collect())
             }

@@ -12,6 +12,9 @@ use super::wire_clock::{WireClock, elapsed};
 use super::wire_data::Rule;
 use super::wire_server::{PORT, Server};
 
+/// In the log of a server, a rebuild writes or deletes the lock.
+const REBUILD_STORES: &str = " everlock~marker everlock~tokens r ";
+
 /// The highest drift of a clock, in parts per million.
 const DRIFT: i64 = 4_000;
 /// No fault begins after this time, in milliseconds.
@@ -141,15 +144,13 @@ pub(crate) fn run(seed: u64, without: Option<Rule>) -> Outcome {
         .collect();
     for server in &servers {
         let holder = server.holder("r", sim.elapsed());
+        let holder = holder.filter(|owner| !is_left_by_rebuild(&server.log(), owner));
         if let Some(owner) = holder.filter(|owner| !kept.contains(owner.as_str())) {
             wrong.push(format!("{}: {owner} still holds", server.name));
         }
     }
     let mut log: Vec<_> = servers.iter().flat_map(|server| server.log()).collect();
-    for (what, sign) in [
-        ("rebuild", " rebuilding:"),
-        ("rebuild with a lock", " everlock~marker everlock~tokens r "),
-    ] {
+    for (what, sign) in [("rebuild", " rebuilding:"), ("rebuild with a lock", REBUILD_STORES)] {
         if log.iter().any(|line| line.contains(sign)) {
             notes.count(what);
         }
@@ -347,4 +348,12 @@ pub(crate) fn connector(
             Ok(connection)
         })
     }
+}
+
+/// A limit of P4: the release has passed this server, and then a rebuild has copied the lock from a peer that the
+/// release had not reached yet.
+fn is_left_by_rebuild(log: &[String], owner: &str) -> bool {
+    let (release, value) = (format!("+{owner} => "), format!(" {owner} "));
+    let is_copy = |line: &String| line.contains(REBUILD_STORES) && line.contains(&value);
+    log.iter().skip_while(|line| !line.contains(&release)).any(is_copy)
 }
