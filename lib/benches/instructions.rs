@@ -65,7 +65,7 @@ fn cases() -> Vec<Case> {
         case("release settled by 3 of 5", [1_000, 11_000], 139, Of::This(settled)),
         case("a node's rules, a lock and its release", [1_000, 11_000], 3_371, Of::This(rules)),
         case("client and five nodes in memory, a cycle", [200, 1_200], 51_069, Of::This(memory)),
-        case("client over five servers, a cycle", [200, 700], 333_440, Of::This(one_client)),
+        case("client over five servers, a cycle", [200, 700], 311_641, Of::This(one_client)),
         case(
             "client over five servers, one of 16 cycles at once",
             [640, 2_240],
