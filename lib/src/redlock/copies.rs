@@ -116,6 +116,9 @@ impl Inner {
     pub(super) fn copy_later(self: &Arc<Self>, lock: HeldLock, node: usize) {
         let (now, is_up) = (self.clock.now(), serves(&*self.nodes[node]));
         let mut table = self.copies.table.lock();
+        if table.is_outdated(&lock) {
+            return;
+        }
         let displaced = table.displaced(&lock);
         let is_sooner = table.add(lock, node, is_up, now) || displaced.is_some();
         let has_task = std::mem::replace(&mut table.has_task, true);
@@ -192,14 +195,20 @@ impl Inner {
         )
     }
 
-    /// Deletes the copies of a lock that only they are left of.
-    async fn check_copies(&self, lock: HeldLock, sent: &Sent) {
+    /// Deletes the copies of a lock that only they are left of. Repeats those that a failback has taken away.
+    async fn check_copies(self: &Arc<Self>, lock: HeldLock, sent: &Sent) {
         let replies = self.ask(&Command::Inspect { resource: lock.key.clone() }).await;
         let is_copy = |node| sent.nodes.contains(&node);
         let left = stray_copies(replies.iter().map(|reply| &reply.vote), &lock.owner, is_copy);
         // After the validity, the original keys may have expired although an extension has counted a copy.
         if lock.remaining(self.clock.now()).is_zero() {
             return;
+        }
+        let own = replies.iter().filter(|reply| is_own(&reply.vote, &lock.owner));
+        if own.count() >= self.quorum() {
+            for node in sent.stored.iter().filter(|node| replies[**node].vote == Vote::Absent) {
+                self.copy_later(lock.clone(), *node);
+            }
         }
         let HeldLock { key: resource, owner, .. } = lock;
         let release = Command::Release { resource, owner, up_to: sent.number, publish: true };

@@ -48,6 +48,8 @@ struct Entry {
 #[derive(Clone, Default)]
 pub(super) struct Sent {
     pub(super) nodes: BTreeSet<usize>,
+    /// The nodes that have confirmed them.
+    pub(super) stored: BTreeSet<usize>,
     /// The highest of their numbers.
     pub(super) number: u64,
     check_at: Moment,
@@ -230,6 +232,9 @@ impl Table {
     pub(super) fn replied(&mut self, key: &Resource, owner: &OwnerId, node: usize, vote: &Vote) {
         let Some(entry) = self.entry(key, owner) else { return };
         entry.was_refused |= *vote == Vote::Absent;
+        if let (Vote::Granted, Some(sent)) = (vote, &mut entry.sent) {
+            sent.stored.insert(node);
+        }
         match vote {
             Vote::Granted | Vote::NotALock => {}
             // The release may be that of the previous owner, whose token clock is a little ahead.
@@ -237,6 +242,13 @@ impl Table {
             _ => return,
         }
         entry.lacking.remove(&node);
+    }
+
+    /// Whether this client has had the lock as another owner since. Replies may arrive that late.
+    pub(super) fn is_outdated(&self, lock: &HeldLock) -> bool {
+        self.locks.get(&lock.key).is_some_and(|Entry { lock: known, .. }| {
+            known.owner != lock.owner && known.since > lock.since && known.number > lock.number
+        })
     }
 
     /// Takes the copies of another owner that were not checked yet, before this lock replaces its entry.
