@@ -231,6 +231,7 @@ impl Table {
     /// Notes a node's reply to a copy.
     pub(super) fn replied(&mut self, key: &Resource, owner: &OwnerId, node: usize, vote: &Vote) {
         let Some(entry) = self.entry(key, owner) else { return };
+        let had_new_number = entry.was_refused;
         entry.was_refused |= *vote == Vote::Absent;
         if let (Vote::Granted, Some(sent)) = (vote, &mut entry.sent) {
             sent.stored.insert(node);
@@ -238,7 +239,7 @@ impl Table {
         match vote {
             Vote::Granted | Vote::NotALock => {}
             // The release may be that of the previous owner, whose token clock is a little ahead.
-            Vote::Absent if entry.pause >= CLOCKS_APART => {}
+            Vote::Absent if had_new_number && entry.pause >= CLOCKS_APART => {}
             _ => return,
         }
         entry.lacking.remove(&node);
