@@ -64,10 +64,11 @@ fn stage(server: &RedisServer) -> &'static str {
 
 #[tokio::test]
 async fn an_upgrade_can_end_after_each_write() {
-    let nodes = RedisCluster::start(5);
     let (mut stages, mut had_quorum) = (BTreeSet::new(), BTreeSet::new());
     // Each node is one write behind the one before it, so that each round mixes other stages.
     for round in 0..20_usize {
+        // The clients of the last round may still repeat their releases, so each round has its own servers.
+        let nodes = RedisCluster::start(5);
         let facts = load("b389d16", &nodes);
         let (mut relays, mut urls) = (JoinSet::new(), Vec::new());
         for (index, server) in nodes.servers().iter().enumerate() {
