@@ -35,7 +35,7 @@ pub(crate) const DEFAULT_FAILURE: f64 = 0.001;
 /// The nodes fail more often than this, so retries can't reach a lower share.
 const MIN_FAILURE: f64 = 1e-9;
 
-/// What the advised settings must achieve.
+/// The goals that the advised settings must meet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Goals {
     /// The share of acquires that may give up because another owner holds the lock.

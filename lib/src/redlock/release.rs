@@ -98,7 +98,7 @@ impl Release {
     }
 }
 
-/// What a release does after a reply.
+/// The next step of a release after a reply.
 enum Step {
     /// Repeats the release on a node that has a newer lock of the owner.
     AskAgain {

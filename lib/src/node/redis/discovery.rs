@@ -20,7 +20,7 @@ use crate::core::vote::{Fault, FaultKind};
 /// A look-up that failed is repeated after this time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// What the node's other users have learnt about its server.
+/// The facts that the node's other users have learnt about its server.
 #[derive(Default)]
 pub(super) struct Hints {
     /// The run id that all other nodes have confirmed last, and when.

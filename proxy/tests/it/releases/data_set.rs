@@ -20,7 +20,7 @@ pub(super) const VOTING: usize = 4;
 /// Numbers that are this close to the time of the recording are times or tokens, in microseconds.
 const NEAR: u64 = 48 * 3_600 * 1_000_000;
 
-/// What later versions must find in a data set.
+/// The facts that later versions must find in a data set.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Facts {
