@@ -1,6 +1,6 @@
 //! The command line: the table of commands, and the code that all commands share.
 //!
-//! docs/guide.md lists the exit codes and the codes of errors. `output` defines them.
+//! docs/cli.md lists the exit codes and the codes of errors. `output` defines them.
 
 #![allow(clippy::doc_markdown, reason = "the help is made from the comments of arguments")]
 
