@@ -138,7 +138,11 @@ impl ClusterMode {
         let mut sent: Option<Instant> = None;
         wait_for("failover", || {
             if replica.info("role").as_deref() == Some("master") {
-                return Ok(());
+                // Redis 7.0 may count the votes of the replica's last election, and revert that failover.
+                self.check_settled()?;
+                if self.primaries().contains(&index) {
+                    return Ok(());
+                }
             }
             if sent.is_none_or(|sent| sent.elapsed() > REPEAT_FAILOVER_AFTER) {
                 ask(&replica, command)?;
@@ -146,7 +150,6 @@ impl ClusterMode {
             }
             Err(format!("server {index} is still a replica: {}", replica.log()))
         });
-        self.settle();
         index
     }
 
