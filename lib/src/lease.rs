@@ -30,7 +30,7 @@
 
 mod backend;
 mod error;
-#[cfg(feature = "kubernetes")]
+#[cfg(feature = "kubernetes-unversioned")]
 pub mod kubernetes;
 mod managed;
 pub mod memory;

@@ -25,7 +25,7 @@ pub type MemoryHold = <MemoryBackend as Backend>::Hold;
 pub type RedlockHold = <RedlockBackend as Backend>::Hold;
 
 /// Identifies a term of a lease in Kubernetes.
-#[cfg(feature = "kubernetes")]
+#[cfg(feature = "kubernetes-unversioned")]
 #[deprecated(note = "use `<KubernetesBackend as Backend>::Hold`")]
 #[doc(hidden)]
 pub type KubernetesHold = <crate::lease::kubernetes::KubernetesBackend as Backend>::Hold;

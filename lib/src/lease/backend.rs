@@ -36,6 +36,13 @@ pub trait Backend: Send + Sync + 'static {
     /// Makes one attempt to acquire the lease.
     fn acquire(&self) -> impl Future<Output = AcquireResult<Self::Hold>> + Send;
 
+    /// Called after [`AcquireResult::Held`]. If the other owner's lease may have expired, and only a later
+    /// attempt can show that, returns the time until that attempt. The acquire then continues, and the attempt
+    /// does not count as a retry. By default `None`: the other owner holds the lease.
+    fn undecided_for(&self) -> Option<Duration> {
+        None
+    }
+
     /// Extends the term to a full lease from now, and returns the end of its validity, as
     /// [`Won::valid_until`]. Returns `None` if the term is over, also if it has just expired, and
     /// an error if the outcome is unknown. The call is repeated then, which must not add to the

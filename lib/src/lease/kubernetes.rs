@@ -1,13 +1,11 @@
 //! Leases at a Kubernetes API server, as `coordination.k8s.io/v1` objects.
 //!
 //! Invariants: each write names the resource version that was read, so of two concurrent writes one
-//! fails. Objects are never deleted, so their transitions and with them the tokens rise. The lease of
-//! another owner has expired when *this* process has seen it unchanged for the whole ttl; the clocks
-//! of different machines are not compared.
-//!
-//! The tests use a simulated API server. `docs/lease.md` has the command for a real cluster.
+//! fails. A term begins with an update, never with the creation of the object, because its token depends on the
+//! version of the object.
 
 mod record;
+mod sighting;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +15,7 @@ pub use kube;
 use kube::api::{Api, PostParams};
 use parking_lot::Mutex;
 
+use self::sighting::Sighting;
 use super::LeaseError;
 use super::backend::{AcquireResult, Backend, Defaults, Won};
 use super::managed::ManagedLease;
@@ -39,6 +38,8 @@ const MAX_ROUNDS: u32 = 5;
 /// The longest name of an object, and of a namespace.
 const MAX_NAME: usize = 253;
 const MAX_NAMESPACE: usize = 63;
+const NOT_FOUND: u16 = 404;
+const CONFLICT: u16 = 409;
 
 /// The leases of one namespace.
 #[derive(Clone, derive_more::Debug)]
@@ -109,21 +110,23 @@ fn check_name(field: &'static str, name: &str, max: usize) -> Result<(), ConfigE
 pub struct KubernetesBackend {
     leases: KubernetesLeases,
     options: LeaseOptions,
-    seen: Mutex<record::Seen>,
+    /// `None` unless another owner was the holder at the last attempt.
+    seen: Mutex<Option<Sighting>>,
 }
 
 impl KubernetesBackend {
-    /// Makes a request. Returns `None` for a conflict (409) and for an object that is missing (404).
+    /// Makes a request. Returns `None` if it fails with one of the `expected` status codes.
     async fn request<T>(
         &self,
         request: impl Future<Output = kube::Result<T>>,
+        expected: &[u16],
     ) -> Result<Option<T>, LeaseError> {
         let limit = REQUEST_TIME.min(self.options.ttl() / 4);
         match tokio::time::timeout(limit, request).await {
             Ok(Ok(value)) => Ok(Some(value)),
             Ok(Err(kube::Error::Api(status))) => match status.code {
-                404 | 409 => Ok(None),
-                400 | 401 | 403 | 405 | 422 => Err(LeaseError::refused(status)),
+                code if expected.contains(&code) => Ok(None),
+                400 | 401 | 403 | NOT_FOUND | 405 | 422 => Err(LeaseError::refused(status)),
                 _ => Err(LeaseError::unavailable(status)),
             },
             Ok(Err(error)) => Err(LeaseError::unavailable(error)),
@@ -132,18 +135,29 @@ impl KubernetesBackend {
     }
 
     async fn read(&self) -> Result<Option<Object>, LeaseError> {
-        self.request(self.leases.api.get(self.options.name())).await
+        self.request(self.leases.api.get(self.options.name()), &[NOT_FOUND]).await
     }
 
-    /// Replaces the version that was read, or creates the object. Returns `None` after a conflict.
+    /// Creates the object without a holder. Returns `None` if it exists. Here, "not found" is an error: the
+    /// namespace is missing.
+    async fn create(&self) -> Result<Option<Object>, LeaseError> {
+        let mut object = Object::default();
+        object.metadata.name = Some(self.options.name().to_owned());
+        self.request(self.leases.api.create(&PostParams::default(), &object), &[CONFLICT]).await
+    }
+
+    /// Replaces the version that was read. Returns `None` if the object was changed or deleted.
     async fn write(&self, object: &Object) -> Result<Option<Object>, LeaseError> {
-        let (api, params) = (&self.leases.api, PostParams::default());
-        if object.metadata.resource_version.is_none() {
-            self.request(api.create(&params, object)).await
-        } else {
-            let name = self.options.name();
-            self.request(api.replace(name, &params, object)).await
-        }
+        let params = PostParams::default();
+        let request = self.leases.api.replace(self.options.name(), &params, object);
+        self.request(request, &[NOT_FOUND, CONFLICT]).await
+    }
+
+    /// Notes the object as it was just read. Returns whether another owner's lease may still be valid.
+    fn is_held_by_other(&self, object: &Object, asked: Moment) -> bool {
+        let (mut seen, clock) = (self.seen.lock(), &self.leases.clock);
+        *seen = Sighting::after(seen.take(), object, &self.options, asked, &**clock);
+        seen.as_ref().is_some_and(|seen| !seen.left(clock.now()).is_zero())
     }
 
     /// The end of the validity after a write that begins now. Other owners measure the ttl by their
@@ -153,13 +167,16 @@ impl KubernetesBackend {
     }
 
     async fn try_acquire(&self) -> Result<AcquireResult<Arc<Mutex<Object>>>, LeaseError> {
-        let (options, clock) = (&self.options, &self.leases.clock);
-        let found = self.read().await?.unwrap_or_default();
-        if record::is_held_by_other(&found, options, &mut self.seen.lock(), clock.now()) {
+        let asked = self.leases.clock.now();
+        let found = match self.read().await? {
+            Some(found) => Some(found),
+            None => self.create().await?,
+        };
+        let Some(found) = found else { return Ok(AcquireResult::Raced) };
+        if self.is_held_by_other(&found, asked) {
             return Ok(AcquireResult::Held);
         }
-        let mut object = record::acquired(found, options, clock.wall());
-        object.metadata.name = Some(self.options.name().to_owned());
+        let object = record::acquired(found, &self.options, self.leases.clock.wall())?;
         let valid_until = self.valid_until();
         Ok(match self.write(&object).await {
             Ok(Some(written)) => AcquireResult::Won(Won {
@@ -183,10 +200,7 @@ impl KubernetesBackend {
         for _ in 0..MAX_ROUNDS {
             let (known, valid_until) = (hold.lock().clone(), self.valid_until());
             let changed = change(known.clone(), self.leases.clock.wall());
-            // Without a version, it is not known whether the object was created.
-            if known.metadata.resource_version.is_some()
-                && let Some(written) = self.write(&changed).await?
-            {
+            if let Some(written) = self.write(&changed).await? {
                 *hold.lock() = written;
                 return Ok(Some(valid_until));
             }
@@ -219,6 +233,10 @@ impl Backend for KubernetesBackend {
     async fn acquire(&self) -> AcquireResult<Self::Hold> {
         let result = self.try_acquire().await;
         result.unwrap_or_else(|error| AcquireResult::Unknown { error, maybe: None })
+    }
+
+    fn undecided_for(&self) -> Option<Duration> {
+        self.seen.lock().as_ref()?.next_look(self.leases.clock.now())
     }
 
     async fn renew(&self, hold: &Self::Hold) -> Result<Option<Moment>, LeaseError> {

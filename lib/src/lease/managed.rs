@@ -300,8 +300,15 @@ impl<B: Backend> Task<B> {
         let mut attempts = given.acquire_retries.unwrap_or(defaults.attempts);
         let delay = given.acquire_retry_delay.unwrap_or(defaults.retry_delay);
         while !ended.is_cancelled() {
+            let result = limited(self.shared.backend.acquire()).await?;
+            if matches!(result, AcquireResult::Held)
+                && let Some(pause) = self.shared.backend.undecided_for()
+            {
+                ended.run_until_cancelled(tokio::time::sleep(pause)).await;
+                continue;
+            }
             attempts = attempts.saturating_sub(1);
-            match limited(self.shared.backend.acquire()).await? {
+            match result {
                 AcquireResult::Won(won) => {
                     self.hold = Some(won.hold);
                     let renewal = Renewal::new(won.valid_until);

@@ -1,21 +1,21 @@
 //! Hazard: a lease in Kubernetes that breaks the contract of leases, or requests that an API server refuses.
 //!
-//! The tests use a fake API server in this process. To test the contract with the cluster of the current
-//! kubeconfig, run `EVERLOCK_CLUSTER=1 cargo test -p everlock --features kubernetes,test-util --test it
-//! the_cluster -- --nocapture`. It creates leases of its own in the current namespace.
+//! These tests use a fake API server in this process, for faults and paused time. `lease_api_server.rs` uses a real
+//! one.
 
 use everlock::lease::kubernetes::{KubernetesLease, KubernetesLeases};
 use everlock::lease::{Lease, LeaseError, LeaseOptions};
-use everlock_testkit::leases::contract::{self, Subject, Waiting, Weather};
+use everlock_testkit::leases::contract::{Subject, Waiting, Weather};
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::support::kube_api::{ApiServer, FORBIDDEN, Way};
+use crate::support::kube_api::{ApiServer, FORBIDDEN, MISSING, Way};
 use crate::support::leases::ByOwner;
 use crate::support::prelude::*;
 
 const NAMESPACE: &str = "default";
 const KEY: &str = "default/lease";
+const PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases/lease";
 const TTL: Duration = Duration::from_secs(3);
 
 /// The process of an owner, with its own connection to the server.
@@ -119,7 +119,7 @@ async fn objects_have_the_fields_that_an_api_server_expects() {
     let created = first.acquire_with_token().await.unwrap().unwrap();
     let spec = world.spec();
     let expected = json!({
-        "holderIdentity": "first", "leaseDurationSeconds": 3, "leaseTransitions": 0,
+        "holderIdentity": "first", "leaseDurationSeconds": 3, "leaseTransitions": 1,
         "acquireTime": spec["renewTime"], "renewTime": spec["renewTime"],
     });
     assert_eq!(spec, expected);
@@ -128,14 +128,14 @@ async fn objects_have_the_fields_that_an_api_server_expects() {
     assert_eq!(world.spec()["acquireTime"], spec["acquireTime"]);
     first.release().await.unwrap();
     assert_eq!(world.spec()["holderIdentity"], "");
-    assert_eq!(world.spec()["leaseTransitions"], 0);
-    let taken = second.acquire_with_token().await.unwrap().unwrap();
     assert_eq!(world.spec()["leaseTransitions"], 1);
+    let taken = second.acquire_with_token().await.unwrap().unwrap();
+    assert_eq!(world.spec()["leaseTransitions"], 2);
     assert!(taken > created);
     second.release().await.unwrap();
-    assert_eq!(world.spec()["leaseTransitions"], 1, "a release keeps it");
+    assert_eq!(world.spec()["leaseTransitions"], 2, "a release keeps it");
     assert!(first.acquire_with_token().await.unwrap().unwrap() > taken);
-    assert_eq!(world.spec()["leaseTransitions"], 2);
+    assert_eq!(world.spec()["leaseTransitions"], 3);
     let methods = world.server.log();
     assert!(methods.iter().all(|(method, _)| *method != Method::DELETE));
     assert_eq!(methods[0], (Method::GET, 404));
@@ -219,8 +219,7 @@ async fn a_deleted_object_is_a_loss_and_can_be_acquired_again() {
     let _registration = holder.on_lost(Box::new(move |reason| {
         let _ = lost.lock().unwrap().take().unwrap().send(reason);
     }));
-    let path = "/apis/coordination.k8s.io/v1/namespaces/default/leases/lease";
-    let (status, _) = world.server.answer(&Method::DELETE, path, b"");
+    let (status, _) = world.server.answer(&Method::DELETE, PATH, b"");
     assert_eq!(status, 200);
     assert_eq!(received.await.unwrap(), LossReason::Gone);
     assert!(!holder.check_alive());
@@ -249,32 +248,96 @@ async fn invalid_names_and_missing_permissions_are_refused() {
     assert!(is_refused, "{result:?}");
 }
 
-/// Tests the contract in real time, if `EVERLOCK_CLUSTER` is set.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_cluster_of_the_current_kubeconfig_keeps_the_contract() {
-    struct Cluster(KubernetesLeases, String);
-    impl Subject for Cluster {
-        fn lease(&self, options: LeaseOptions) -> Arc<dyn Lease> {
-            // Each run has names of its own, so earlier runs can't affect it.
-            let owner = format!("{}-{}", options.owner(), self.1);
-            let name = format!("{}-{}", options.name(), self.1);
-            let ours = LeaseOptions::builder(name, owner).ttl(options.ttl());
-            Arc::new(self.0.lease(ours.build().unwrap()).unwrap())
-        }
+#[tokio::test(start_paused = true)]
+async fn a_missing_namespace_is_refused_without_retries() {
+    let world = on_a_fake_server().await;
+    let leases = KubernetesLeases::new(world.server.client(&Way::fine()), MISSING).unwrap();
+    let result = leases.lease(options("owner")).unwrap().acquire().await;
+    assert!(matches!(result, Err(LeaseError::Refused { .. })), "{result:?}");
+    assert_eq!(world.server.log(), [(Method::GET, 404), (Method::POST, 404)]);
+}
 
-        fn ttl(&self) -> Duration {
-            Duration::from_secs(6)
+#[tokio::test(start_paused = true)]
+async fn tokens_rise_after_the_object_is_deleted() {
+    let world = on_a_fake_server().await;
+    let mut last = None;
+    for _ in 0..3 {
+        for owner in ["first", "second", "first"] {
+            let lease = world.owned_by(owner);
+            let token = lease.acquire_with_token().await.unwrap();
+            assert!(token > last, "{token:?} after {last:?}");
+            last = token;
+            lease.release().await.unwrap();
         }
+        assert_eq!(world.server.answer(&Method::DELETE, PATH, b"").0, 200);
+    }
+}
 
-        fn crowd(&self) -> usize {
-            20
-        }
+/// Creates the Lease of another client, which last renewed it at this time.
+fn left_behind(world: &FakeServer, renewed: &Value, seconds: u64) {
+    let object = json!({
+        "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "lease"},
+        "spec": {"holderIdentity": "other", "leaseDurationSeconds": seconds, "renewTime": renewed},
+    });
+    let (path, body) = (PATH.trim_end_matches("/lease"), object.to_string());
+    assert_eq!(world.server.answer(&Method::POST, path, body.as_bytes()).0, 201);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_acquire_gets_an_abandoned_lease_after_its_duration() {
+    let [past, future] = [2001, 2121].map(|year| json!(format!("{year}-01-01T00:00:00.000000Z")));
+    // Ten minutes are longer than one call to a backend may take.
+    for (renewed, seconds) in [(&past, 3), (&past, 600), (&future, 3), (&Value::Null, 3)] {
+        let world = on_a_fake_server().await;
+        left_behind(&world, renewed, seconds);
+        let started = Instant::now();
+        assert!(world.owned_by("job").acquire().await.unwrap(), "{renewed}");
+        assert_eq!(started.elapsed().as_secs(), seconds, "{renewed}");
     }
-    if std::env::var_os("EVERLOCK_CLUSTER").is_none() {
-        return;
-    }
-    let leases = KubernetesLeases::infer().await.unwrap();
-    let run = OwnerId::fresh();
-    let run = run.as_str().rsplit('-').next().unwrap().to_owned();
-    contract::run(&Cluster(leases, run)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_with_a_slow_clock_keeps_its_lease() {
+    let world = on_a_fake_server().await;
+    let time = |second: u32| json!(format!("2001-01-01T00:00:{second:02}.000000Z"));
+    left_behind(&world, &time(0), 10);
+    let renew = |second| world.server.edit(KEY, |it| it["spec"]["renewTime"] = time(second));
+    let (job, started) = (world.owned_by("job"), Instant::now());
+    let renewing = async {
+        sleep(ms(3_500)).await;
+        renew(3)
+    };
+    let (acquired, renewed) = tokio::join!(job.acquire(), renewing);
+    assert!(renewed && !acquired.unwrap());
+    assert_eq!(started.elapsed().as_secs(), 4, "the renewal ends the wait");
+    // The process knows now that the holder is alive.
+    assert!(renew(4) && !job.acquire().await.unwrap());
+    assert_eq!(started.elapsed().as_secs(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_acquire_stops_watching_an_abandoned_lease() {
+    let world = on_a_fake_server().await;
+    left_behind(&world, &Value::Null, 10);
+    let job = world.owned_by("job");
+    assert!(timeout(ms(2_500), job.acquire()).await.is_err());
+    let requests = world.server.log().len();
+    sleep(20 * SECOND).await;
+    assert_eq!(world.server.log().len(), requests);
+    assert_eq!(world.spec()["holderIdentity"], "other");
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_of_many_jobs_gets_an_abandoned_lease() {
+    let world = on_a_fake_server().await;
+    left_behind(&world, &Value::Null, 10);
+    let jobs: Vec<_> = (0..50).map(|job| world.owned_by(&format!("job-{job}"))).collect();
+    let results = join_all(jobs.iter().map(Lease::acquire)).await;
+    assert_eq!(results.into_iter().map(Result::unwrap).filter(|won| *won).count(), 1);
+}
+
+#[test]
+fn the_manual_shows_the_example_that_is_run() {
+    let (_, code) = include_str!("../../examples/kubernetes_job.rs").split_once("\n\n").unwrap();
+    assert!(include_str!("../../../docs/lease.md").contains(code));
 }

@@ -32,6 +32,8 @@ mod handles;
 mod holding;
 mod idle;
 mod late_messages;
+#[cfg(feature = "kubernetes")]
+mod lease_api_server;
 mod lease_election;
 #[cfg(feature = "kubernetes")]
 mod lease_kubernetes;

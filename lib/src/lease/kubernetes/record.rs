@@ -1,7 +1,8 @@
 //! The content of a Lease object, as pure functions.
 //!
 //! Invariants: each write raises the renewal time, so that other owners notice it. The number of
-//! transitions never falls, so that tokens rise.
+//! transitions never falls, so that tokens rise. It begins at the resource version, and each transition takes a new
+//! version. So it never exceeds the version, and a new object begins above all transitions of a deleted one.
 
 use std::time::Duration;
 
@@ -9,51 +10,29 @@ use k8s_openapi::api::coordination::v1::{Lease as Object, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
 
-use crate::clock::{Moment, WallTime};
+use crate::clock::WallTime;
 use crate::lease::{LeaseError, LeaseOptions, LeaseToken};
 
-/// The last state of another owner's lease, and since when it is unchanged.
-pub(super) type Seen = Option<(LeaseSpec, Moment)>;
-
-/// Whether another owner holds the lease, as far as this process has `seen`.
-pub(super) fn is_held_by_other(
-    object: &Object,
-    options: &LeaseOptions,
-    seen: &mut Seen,
-    now: Moment,
-) -> bool {
-    let spec = object.spec.clone().unwrap_or_default();
-    let holder = spec.holder_identity.as_deref().unwrap_or_default();
-    if holder.is_empty() || holder == options.owner() {
-        *seen = None;
-        return false;
-    }
-    let seconds = spec.lease_duration_seconds;
-    let seconds = seconds.map(|it| it.max(1).unsigned_abs().into());
-    let duration = seconds.map_or(options.ttl(), Duration::from_secs);
-    match seen {
-        Some((last, since)) if *last == spec => now < *since + duration,
-        // It may have been renewed just now.
-        _ => {
-            *seen = Some((spec, now));
-            true
-        }
-    }
-}
-
 /// Begins a term of this owner.
-pub(super) fn acquired(mut object: Object, options: &LeaseOptions, wall: WallTime) -> Object {
-    let exists = object.metadata.resource_version.is_some();
+pub(super) fn acquired(
+    mut object: Object,
+    options: &LeaseOptions,
+    wall: WallTime,
+) -> Result<Object, LeaseError> {
+    let version = version(&object)?;
     let spec = object.spec.get_or_insert_default();
     let now = after(spec, wall);
-    let is_takeover = exists && spec.holder_identity.as_deref() != Some(options.owner());
-    let transitions = spec.lease_transitions.unwrap_or(0);
-    spec.lease_transitions = Some(transitions.saturating_add(is_takeover.into()));
+    let is_takeover = spec.holder_identity.as_deref() != Some(options.owner());
+    spec.lease_transitions = Some(match spec.lease_transitions {
+        // Among terms with the highest number of transitions, the version alone orders the tokens.
+        None | Some(0) => i32::try_from(version).unwrap_or(i32::MAX),
+        Some(transitions) => transitions.saturating_add(is_takeover.into()),
+    });
     spec.holder_identity = Some(options.owner().to_owned());
     spec.lease_duration_seconds = Some(seconds(options.ttl()));
     spec.acquire_time = Some(now.clone());
     spec.renew_time = Some(now);
-    object
+    Ok(object)
 }
 
 pub(super) fn renewed(mut object: Object, wall: WallTime) -> Object {
@@ -78,10 +57,12 @@ pub(super) fn is_same_term(known: &Object, found: &Object) -> bool {
 pub(super) fn token(object: &Object) -> Result<LeaseToken, LeaseError> {
     let transitions = object.spec.as_ref().and_then(|spec| spec.lease_transitions);
     let transitions = transitions.unwrap_or(0).unsigned_abs().into();
-    let version = object.metadata.resource_version.as_deref();
-    let refused = |_| LeaseError::refused("the resource version is not a number");
-    let version = version.unwrap_or_default().parse().map_err(refused)?;
-    Ok(LeaseToken::of_numbers(&[transitions, version]))
+    Ok(LeaseToken::of_numbers(&[transitions, version(object)?]))
+}
+
+fn version(object: &Object) -> Result<u64, LeaseError> {
+    let version = object.metadata.resource_version.as_deref().unwrap_or_default();
+    version.parse().map_err(|_| LeaseError::refused("the resource version is not a number"))
 }
 
 /// The present time, but later than the times in the object: the clocks of machines differ.
@@ -108,10 +89,6 @@ mod tests {
         WallTime::from_micros(seconds * 1_000_000)
     }
 
-    fn at(seconds: u64) -> Moment {
-        Moment::from_origin(Duration::from_secs(seconds))
-    }
-
     fn options(owner: &str) -> LeaseOptions {
         let options = LeaseOptions::builder("n", owner).ttl(TTL);
         options.build().unwrap()
@@ -119,8 +96,12 @@ mod tests {
 
     /// An object at the API server, held by this owner.
     fn held(owner: &str, wall: WallTime) -> Object {
-        let mut object = acquired(Object::default(), &options(owner), wall);
-        object.metadata.resource_version = Some("1".to_owned());
+        acquired(created("7"), &options(owner), wall).unwrap()
+    }
+
+    fn created(version: &str) -> Object {
+        let mut object = Object::default();
+        object.metadata.resource_version = Some(version.to_owned());
         object
     }
 
@@ -149,40 +130,29 @@ mod tests {
     #[test]
     fn what_is_written_is_later_than_what_stood_there_also_by_a_slow_clock() {
         let first = held("a", wall(1_000));
-        assert_eq!(spec(&first).lease_transitions, Some(0));
+        assert_eq!(spec(&first).lease_transitions, Some(7));
         let renewed = renewed(first.clone(), wall(10));
         assert!(spec(&renewed).renew_time > spec(&first).renew_time);
-        let taken = acquired(renewed.clone(), &options("b"), wall(10));
+        let taken = acquired(renewed.clone(), &options("b"), wall(10)).unwrap();
         assert!(spec(&taken).acquire_time > spec(&renewed).renew_time);
-        assert_eq!(spec(&taken).lease_transitions, Some(1));
+        assert_eq!(spec(&taken).lease_transitions, Some(8));
         let free = released(taken, wall(10));
-        assert_eq!(spec(&free).lease_transitions, Some(1));
+        assert_eq!(spec(&free).lease_transitions, Some(8));
         assert_eq!(spec(&free).holder_identity.as_deref(), Some(""));
     }
 
     #[test]
-    fn anothers_lease_is_over_when_it_was_seen_unchanged_for_its_length() {
-        let mut seen = None;
-        let mut object = held("other", wall(1));
-        let own = options("own");
-        let mut is_held = |object: &Object, now| is_held_by_other(object, &own, &mut seen, at(now));
-        // Its age by the wall clock does not matter: this process sees it for the first time.
-        assert!(is_held(&object, 100));
-        assert!(is_held(&object, 101));
-        object = renewed(object, wall(2));
-        assert!(is_held(&object, 103), "it was renewed");
-        assert!(is_held(&object, 104));
-        assert!(!is_held(&object, 105));
-        assert!(!is_held(&released(object.clone(), wall(3)), 105));
-        assert!(!is_held(&held("own", wall(3)), 105));
-        assert!(is_held(&object, 106), "the observation starts again");
+    fn tokens_rise_also_if_versions_exceed_the_highest_number_of_transitions() {
+        let first = |version| token(&acquired(created(version), &options("a"), wall(1)).unwrap());
+        let tokens = ["9", "2147483647", "2147483648", "9000000000"].map(|it| first(it).unwrap());
+        assert!(tokens.is_sorted_by(|earlier, later| earlier < later), "{tokens:?}");
     }
 
     #[test]
     fn a_later_term_of_the_same_owner_is_another_one() {
         let first = held("a", wall(5));
         assert!(is_same_term(&first, &renewed(first.clone(), wall(6))));
-        let again = acquired(first.clone(), &options("a"), wall(5));
+        let again = acquired(first.clone(), &options("a"), wall(5)).unwrap();
         assert!(!is_same_term(&first, &again));
         assert!(!is_same_term(&first, &released(first.clone(), wall(6))));
     }

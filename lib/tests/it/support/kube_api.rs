@@ -20,6 +20,8 @@ use super::prelude::*;
 
 /// In this namespace, the server forbids everything.
 pub(crate) const FORBIDDEN: &str = "forbidden";
+/// This namespace does not exist.
+pub(crate) const MISSING: &str = "missing";
 const GROUP: &str = "/apis/coordination.k8s.io/v1/namespaces/";
 
 #[derive(Default)]
@@ -106,6 +108,9 @@ impl Store {
 
     fn create(&mut self, namespace: &str, mut object: Value) -> Answer {
         check(&object)?;
+        if namespace == MISSING {
+            return Err(NOT_FOUND);
+        }
         let metadata = &mut object["metadata"];
         let key = format!("{namespace}/{}", metadata["name"].as_str().unwrap());
         if metadata["resourceVersion"].is_string() {
