@@ -44,9 +44,9 @@ pub use crate::redlock::{
 /// at the crate's root.
 pub mod protocol {
     pub use crate::core::admission::{ServerFacts, admit};
-    pub use crate::core::clock_monitor::{ClockMonitor, ClockSample, ClockUpdate};
+    pub use crate::core::clock_monitor::{ClockMonitor, ClockSample};
     pub use crate::core::clocks::{
-        Agreement, Baseline, ClockRecord, ClockStep, NodeClock, SHIFT_ALLOWANCE, Span,
+        Agreement, Baseline, ClockRecord, ClockStep, ClockUpdate, NodeClock, SHIFT_ALLOWANCE, Span,
     };
     pub use crate::core::command::{Command, NewLease, Turn};
     pub use crate::core::entry::{Call, Entry};

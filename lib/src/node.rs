@@ -9,6 +9,7 @@ mod receiver;
 mod recovery;
 pub mod redis;
 mod subscribers;
+mod unanswered;
 
 pub use crate::core::admission::Admission;
 #[allow(deprecated, reason = "old names")]

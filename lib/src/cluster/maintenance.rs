@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 
 use super::Admissions;
 use crate::clock::{Clock, Moment};
-use crate::core::clock_monitor::{ClockMonitor, ClockSample, ClockUpdate};
-use crate::core::clocks::ClockStep;
+use crate::core::clock_monitor::{ClockMonitor, ClockSample};
+use crate::core::clocks::{ClockStep, ClockUpdate};
 use crate::core::marker::change::Change;
 use crate::core::marker::stored::Marked;
 use crate::core::marker::{MarkerCommand, NotVoting};

@@ -18,11 +18,11 @@ use crate::core::marker::change::Change;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind};
 use crate::error::ConfigError;
-use crate::node::redis::format::{Converted, Server, Stored};
+use crate::node::redis::format::{self, Converted, Server, Stored};
 use crate::node::{Node, RecoveryClient};
 
 /// The format in which this version stores data on the nodes. It rises with later versions.
-pub const FORMAT: u32 = 3;
+pub const FORMAT: u32 = format::FORMAT;
 
 /// The result of [`Cluster::upgrade`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::clocks::{Agreement, Baseline, ClockStep, Span};
+use super::clocks::{Agreement, Baseline, ClockStep, ClockUpdate, Span};
 use super::marker::{Marker, MarkerState};
 use super::time::{Moment, median, micros};
 
@@ -54,17 +54,6 @@ impl ClockSample {
             at: self.state.time,
         }
     }
-}
-
-/// An update of a marker's clock record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClockUpdate {
-    /// The baseline of the sample. The marker ignores the update if it has another one now.
-    pub from: Option<Baseline>,
-    /// The new baseline.
-    pub baseline: Baseline,
-    /// The reason for it.
-    pub step: ClockStep,
 }
 
 /// Compares the clocks for one client.

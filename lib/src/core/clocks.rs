@@ -210,3 +210,14 @@ impl Agreement {
 fn signed(micros: u64) -> i64 {
     i64::try_from(micros).unwrap_or(i64::MAX)
 }
+
+/// An update of a marker's clock record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClockUpdate {
+    /// The baseline of the sample. The marker ignores the update if it has another one now.
+    pub from: Option<Baseline>,
+    /// The new baseline.
+    pub baseline: Baseline,
+    /// The reason for it.
+    pub step: ClockStep,
+}

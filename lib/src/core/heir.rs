@@ -8,7 +8,10 @@
 use std::time::Duration;
 
 use super::entry::Entry;
-use super::rebuild::PLACEHOLDER;
+
+/// The owner of a placeholder. It is too long for an owner id, so no client can extend or release it.
+pub(crate) const PLACEHOLDER: &str = "everlock placeholder: other nodes had different owners of this lock while \
+    this node was rebuilt, so it is blocked until the longest of their leases ends";
 
 const BEFORE_TIME: &str = "; the last ";
 const BEFORE_OWNER: &str = " ms are for ";

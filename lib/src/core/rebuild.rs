@@ -8,12 +8,8 @@
 use std::time::Duration;
 
 use super::entry::Entry;
-use super::heir::Heir;
+use super::heir::{Heir, PLACEHOLDER};
 use super::vote::majority;
-
-/// The owner of a placeholder. It is too long for an owner id, so no client can extend or release it.
-pub(crate) const PLACEHOLDER: &str = "everlock placeholder: other nodes had different owners of this lock while \
-    this node was rebuilt, so it is blocked until the longest of their leases ends";
 
 /// The `since` of a placeholder, by which votes show it. No call has this number.
 pub(crate) const PLACEHOLDER_SINCE: u64 = 0;

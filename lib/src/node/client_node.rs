@@ -17,6 +17,7 @@ use std::time::Duration;
 use parking_lot::ReentrantMutex;
 
 use super::recovery::{Request, Response};
+use super::unanswered::{Reporter, Unanswered};
 use super::{
     Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription, serves,
 };
@@ -25,9 +26,8 @@ use crate::core::admission::{Admission, ServerFacts};
 use crate::core::command::Command;
 use crate::core::marker::{MarkerCommand, MarkerState, NotVoting};
 use crate::core::names::{NodeId, Resource};
-use crate::core::vote::{Fault, FaultKind, Reply, Vote};
+use crate::core::vote::{Fault, Reply, Vote};
 use crate::environment::Environment;
-use crate::observer::{CommandTrace, Event};
 
 /// Attempts are deferred for at least this time.
 const DELAY: Duration = Duration::from_millis(5);
@@ -42,6 +42,7 @@ pub(crate) struct ClientNode(Arc<Shared>);
 struct Shared {
     node: Arc<dyn Node>,
     environment: Arc<Environment>,
+    reporter: Arc<Reporter>,
     /// The deferred attempts; `None` while no task sends them.
     ///
     /// It is locked while a deferred attempt is passed to the node, so that later commands don't overtake it. The
@@ -60,18 +61,21 @@ struct Deferred {
 impl ClientNode {
     pub(crate) fn wrap(node: Arc<dyn Node>, environment: &Arc<Environment>) -> Arc<dyn Node> {
         let environment = Arc::clone(environment);
-        Arc::new(Self(Arc::new(Shared { node, environment, deferred: ReentrantMutex::default() })))
+        let reporter =
+            Arc::new(Reporter { node: node.id().clone(), environment: Arc::clone(&environment) });
+        let deferred = ReentrantMutex::default();
+        Arc::new(Self(Arc::new(Shared { node, environment, reporter, deferred })))
     }
 }
 
 impl Shared {
     /// Passes a command to the node.
-    fn pass(self: &Arc<Self>, command: Command, not_after: Moment, mut sender: ReplySender) {
+    fn pass(&self, command: Command, not_after: Moment, mut sender: ReplySender) {
         if self.environment.observer.is_some() {
             let operation = command.name();
             let trace = sender.trace.take();
             let trace = trace.and_then(|trace| trace.command(self.node.id(), operation));
-            sender.unanswered = Some(Unanswered::new(self, operation, trace));
+            sender.unanswered = Some(Unanswered::new(&self.reporter, operation, trace));
         }
         self.node.submit(command, not_after, sender);
     }
@@ -110,47 +114,6 @@ fn answer(attempt: &Command, command: &Command) -> Option<Vote> {
             Some(Vote::Undone { deleted: false })
         }
         _ => None,
-    }
-}
-
-/// A command that was submitted. When this is dropped, it reports the node's vote to the observer.
-#[derive(derive_more::Debug)]
-#[debug("Unanswered({operation})")]
-pub(super) struct Unanswered {
-    by: Arc<Shared>,
-    operation: &'static str,
-    started: Moment,
-    pub(super) trace: Option<Box<dyn CommandTrace>>,
-    /// Without a vote, the command timed out.
-    pub(super) vote: Option<Vote>,
-    is_reported: bool,
-}
-
-impl Unanswered {
-    fn new(
-        by: &Arc<Shared>,
-        operation: &'static str,
-        trace: Option<Box<dyn CommandTrace>>,
-    ) -> Self {
-        let started = by.environment.clock.now();
-        Self { by: Arc::clone(by), operation, started, trace, vote: None, is_reported: true }
-    }
-}
-
-impl Drop for Unanswered {
-    fn drop(&mut self) {
-        if !self.is_reported {
-            return;
-        }
-        let timeout = || Vote::Failed(Fault::maybe_executed(FaultKind::Timeout, ""));
-        let vote = &self.vote.take().unwrap_or_else(timeout);
-        let Shared { node, environment, .. } = &*self.by;
-        let took = environment.clock.now().saturating_since(self.started);
-        let (node, operation) = (node.id(), self.operation);
-        environment.event(&Event::Answered { node, operation, vote, took });
-        if let Some(trace) = self.trace.take() {
-            trace.answered(vote);
-        }
     }
 }
 
@@ -211,7 +174,7 @@ impl Node for ClientNode {
 
     fn mark(&self, command: MarkerCommand) -> NodeFuture<'_, MarkerState> {
         Box::pin(async move {
-            let mut unanswered = Unanswered::new(&self.0, MARK, None);
+            let mut unanswered = Unanswered::new(&self.0.reporter, MARK, None);
             let state = self.0.node.mark(command).await;
             unanswered.vote = Some(as_vote(state.as_ref().map(MarkerState::not_voting)));
             state
@@ -223,7 +186,7 @@ impl Node for ClientNode {
             return self.0.node.recover(request);
         }
         Box::pin(async move {
-            let mut unanswered = Unanswered::new(&self.0, MARK, None);
+            let mut unanswered = Unanswered::new(&self.0.reporter, MARK, None);
             let reply = self.0.node.recover(request).await;
             match &reply {
                 Ok(RecoveryReply(Response::Marked(marked))) => {

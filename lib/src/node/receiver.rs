@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
 
-use super::client_node;
+use super::unanswered::Unanswered;
 use crate::core::generation::Generations;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote};
 use crate::observer::Trace;
@@ -137,7 +137,7 @@ pub struct ReplySender {
     node: usize,
     shared: Option<Arc<Shared>>,
     /// Reports the reply to the observer.
-    pub(super) unanswered: Option<client_node::Unanswered>,
+    pub(super) unanswered: Option<Unanswered>,
     /// Traces the operation, until the command is submitted.
     pub(super) trace: Option<Arc<dyn Trace>>,
     /// Whether the command is sent later, or not at all if the lock is released before.

@@ -19,7 +19,7 @@ mod errors;
 mod facts;
 mod feed;
 pub(crate) mod format;
-mod format1;
+mod hints;
 mod idle;
 mod info;
 mod keys;
@@ -30,6 +30,7 @@ mod marker;
 mod moves;
 mod pools;
 mod rebuilding;
+mod reconnect;
 mod replies;
 mod scripts;
 mod sentinel;
@@ -53,12 +54,13 @@ use self::connection::Connection;
 use self::connector::{Connector, LookUp};
 #[doc(hidden)]
 pub use self::data::DataNode;
-use self::discovery::Hints;
 pub(crate) use self::endpoint::{Endpoint, Located};
+use self::hints::Hints;
 use self::keys::Keys;
 pub(crate) use self::link::from_function;
+use self::reconnect::along_with;
 pub(crate) use self::slots::Slots;
-use self::task::{NodeTask, QueuedCommand, Status, along_with};
+use self::task::{NodeTask, QueuedCommand, Status};
 pub(crate) use self::url::Target;
 use super::recovery::{Request, Response};
 use super::subscribers::Subscribers;
@@ -118,7 +120,7 @@ impl RedisNode {
             data: data.clone(),
             longest_pause: watcher
                 .as_ref()
-                .map_or(task::LONGEST_PAUSE, |_| task::LONGEST_WATCHED_PAUSE),
+                .map_or(reconnect::LONGEST_PAUSE, |_| reconnect::LONGEST_WATCHED_PAUSE),
             hints: Arc::clone(&hints),
             context: Arc::clone(context),
             requests: waiting,

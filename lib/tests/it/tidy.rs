@@ -1,5 +1,7 @@
 //! Hazard: the source no longer follows the architecture, or files grow too long.
 
+mod imports;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -74,6 +76,14 @@ fn each_dependency_is_used_only_where_it_belongs() {
     let quorum = "crate::redlock crate::node crate::cluster";
     absent("src/lease", quorum, "src/lease/redlock.rs");
     absent("src", "kube:: k8s_openapi", "src/lease/kubernetes");
+}
+
+#[test]
+fn no_modules_import_each_other_in_a_circle() {
+    let circles = imports::circles(&files("src", "rs"));
+    // `redlock/` still has one.
+    let circles: Vec<_> = circles.into_iter().filter(|it| !it.starts_with("redlock::")).collect();
+    assert!(circles.is_empty(), "{}", circles.join("\n"));
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //! Invariant: clients that notice the same loss of data or the same jump of a clock guard the node only once.
 
 use super::{Cause, ClusterInfo, HEADROOM, Marker, NotVoting, not_voting};
-use crate::core::clock_monitor::ClockUpdate;
+use crate::core::clocks::ClockUpdate;
 use crate::core::clocks::{ClockRecord, ClockStep};
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;

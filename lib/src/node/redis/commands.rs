@@ -9,7 +9,9 @@ use std::time::Duration;
 use redis::{Cmd, Pipeline, Script, Value};
 
 use super::keys::Keys;
-use super::scripts::{ACQUIRE, EXTEND, LEAVE_QUEUE, MARK, RELEASE, REPAIR, TRIM, UNDO, variant};
+use super::scripts::{
+    ACQUIRE, EXTEND, LEAVE_QUEUE, MARK, RELEASE, RELEASED, REPAIR, TRIM, UNDO, variant,
+};
 use crate::core::command::{Command, NewLease, Turn};
 use crate::core::entry::Entry;
 use crate::core::marker::KEEP_TOKENS;
@@ -18,8 +20,6 @@ use crate::core::time::{WallTime, micros, millis_ceil};
 use crate::core::token::FencingToken;
 
 const PING_LIFE: Duration = Duration::from_secs(1);
-/// The prefix of the members of `everlock~tokens` that have the number of a lock's last release.
-pub(super) const RELEASED: &str = "everlock~released:";
 /// The most old tokens that one call deletes, so that other commands don't wait long.
 const TRIMMED_AT_ONCE: u32 = 1_000;
 

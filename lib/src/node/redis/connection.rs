@@ -3,6 +3,8 @@
 //! A server that restarts has a new run id, and closes the connection. So the run id of a connection is valid
 //! for all of its replies.
 
+mod sections;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -16,7 +18,7 @@ use super::keys::Keys;
 use super::link::{Connect, Link};
 use super::listener::Listener;
 use super::login::Renewal;
-use super::{errors, facts, scripts};
+use super::{errors, scripts};
 use crate::clock::{Clock, Moment, SystemClock};
 use crate::core::vote::{Fault, FaultKind};
 use crate::environment::Environment;
@@ -46,7 +48,7 @@ impl Connection {
         // If the server refuses the connection, its first answer is the reason.
         let info = redis.send_packed_command(&redis::cmd("INFO")).await.and_then(text);
         let info =
-            info.map_err(|error| facts::lacks("INFO", errors::of_command("INFO", &error)))?;
+            info.map_err(|error| errors::lacks("INFO", errors::of_command("INFO", &error)))?;
         let (info, known) = (Info::new(&info), Arc::<Known>::default());
         known.note(&info, Sections::All { asked_at: Moment::default() });
         if info.field("redis_mode").or(info.field("server_mode")) == Some("sentinel") {

@@ -86,7 +86,7 @@ impl Connector {
             connection
                 .load_scripts()
                 .await
-                .map_err(|error| super::facts::lacks("scripts", error.into()))?;
+                .map_err(|error| super::errors::lacks("scripts", error.into()))?;
             Ok(connection)
         };
         let timeout = |_| Err(too_slow());

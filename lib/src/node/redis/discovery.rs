@@ -13,7 +13,8 @@ use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
 use parking_lot::Mutex;
 
 use super::connector::LookUp;
-use super::idle::{self, IDLE_PAUSE};
+use super::hints::Hints;
+use super::idle::IDLE_PAUSE;
 use super::moves::Signals;
 use crate::clock::Moment;
 use crate::core::settings::discovery_time;
@@ -44,18 +45,6 @@ pub(super) async fn until_moved(look_up: LookUp, run_id: Arc<str>, signals: &mut
 /// Ends a connection, since clients that connect later would count the other server as this node.
 fn moved() -> Fault {
     Fault::maybe_executed(FaultKind::Disconnected, "its address leads to another server now")
-}
-
-/// The facts that the node's other users have learnt about its server.
-#[derive(Default)]
-pub(super) struct Hints {
-    /// The run id that all other nodes have confirmed last, and when.
-    pub(super) confirmed: Option<(Arc<str>, Moment)>,
-    /// Whether the address was seen to lead to another server.
-    pub(super) has_moved: bool,
-    /// The generation of a slot that was seen to move. If the move is aborted, the marker may stay while locks are gone.
-    pub(super) redirected: Option<u64>,
-    pub(super) idle: idle::Shared,
 }
 
 /// The look-ups for one connection.

@@ -160,3 +160,23 @@ fn detail(error: &RedisError) -> String {
     }
     text
 }
+
+pub(super) const REMEDY: &str =
+    "use Redis 6.2 or later, or Valkey, without renamed or disabled commands";
+
+/// Whether an error says that the server has no such command or option.
+pub(super) fn is_unknown(detail: &str) -> bool {
+    let detail = detail.to_lowercase();
+    let words = ["unknown", "syntax error", "not supported", "unsupported", "disabled"];
+    detail.contains("err ")
+        && !detail.contains("oom ")
+        && words.iter().any(|it| detail.contains(it))
+}
+
+/// Makes the fault of a new connection a refusal, if the server lacks the command.
+pub(super) fn lacks(name: &str, fault: Fault) -> Fault {
+    if fault.kind != FaultKind::Unexpected || !is_unknown(&fault.detail) {
+        return fault;
+    }
+    Fault::unsent(FaultKind::Unsuitable, format!("it lacks {name}: {REMEDY} ({})", fault.detail))
+}

@@ -8,19 +8,11 @@ use redis::{Pipeline, Value, from_redis_value};
 
 use super::commands;
 use super::connection::Connection;
-use super::info::{Info, Sections, text};
+use super::errors::{REMEDY, is_unknown};
+use super::info::{Facts, Info, Sections, text};
 use crate::clock::{Moment, WallTime};
 use crate::core::admission::ServerFacts;
 use crate::core::vote::{Fault, FaultKind};
-
-/// A server's description of itself at one time.
-#[derive(Clone)]
-pub(super) struct Facts {
-    pub(super) server: ServerFacts,
-    pub(super) asked_at: Moment,
-    /// The number of changes that the connection had seen by then.
-    pub(super) changes: u64,
-}
 
 impl Connection {
     /// Reads the server's description of itself, by INFO and CONFIG GET. Only INFO must be permitted.
@@ -80,23 +72,4 @@ impl Connection {
         // A script that calls a missing command fails, too. So it comes last.
         Ok(["scripts", "ZADD GT", "TIME"].into_iter().zip(answers).rev().find_map(lacks))
     }
-}
-
-const REMEDY: &str = "use Redis 6.2 or later, or Valkey, without renamed or disabled commands";
-
-/// Whether an error says that the server has no such command or option.
-fn is_unknown(detail: &str) -> bool {
-    let detail = detail.to_lowercase();
-    let words = ["unknown", "syntax error", "not supported", "unsupported", "disabled"];
-    detail.contains("err ")
-        && !detail.contains("oom ")
-        && words.iter().any(|it| detail.contains(it))
-}
-
-/// Makes the fault of a new connection a refusal, if the server lacks the command.
-pub(super) fn lacks(name: &str, fault: Fault) -> Fault {
-    if fault.kind != FaultKind::Unexpected || !is_unknown(&fault.detail) {
-        return fault;
-    }
-    Fault::unsent(FaultKind::Unsuitable, format!("it lacks {name}: {REMEDY} ({})", fault.detail))
 }

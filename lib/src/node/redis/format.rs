@@ -8,19 +8,22 @@
 //!
 //! Invariant: clients only use nodes of formats 2 and 3. `cluster/upgrade/format2.rs` has the step between these.
 
+mod format1;
+
 use std::cmp::Ordering;
 
 use redis::Value;
 
 use super::connection::Connection;
-use super::{format1, replies};
-use crate::cluster::FORMAT;
+use super::replies;
 use crate::core::marker::Marker;
 use crate::core::marker::stored::StoredMarker;
 use crate::core::vote::{Fault, FaultKind};
 
+/// The format in which this version stores data.
+pub(crate) const FORMAT: u32 = 3;
 /// The first word of the marker during an upgrade.
-pub(super) const UPGRADING: &str = "upgrading";
+const UPGRADING: &str = "upgrading";
 
 /// Direct access to the data of a node, for upgrades. It is bound to one run of the server.
 #[derive(derive_more::Debug)]

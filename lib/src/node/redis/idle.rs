@@ -7,17 +7,13 @@
 
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
-use super::connection::Connection;
-use super::discovery::Hints;
 use crate::clock::Moment;
 use crate::core::clocks::{Baseline, ClockStep};
 use crate::core::command::Command;
 use crate::core::marker::MarkerCommand;
 use crate::core::marker::change::Change;
 use crate::core::marker::stored::Marked;
-use crate::core::vote::{Fault, Vote};
+use crate::core::vote::Vote;
 
 /// A session is idle after this time without a request for a lock, unless its client holds one.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
@@ -93,7 +89,7 @@ pub(super) struct Shared {
 
 impl Shared {
     /// Keeps a new baseline in memory, and returns the marker. `None` if the change must be written.
-    fn defer(&mut self, change: &mut Change, run_id: &str) -> Option<Marked> {
+    pub(super) fn defer(&mut self, change: &mut Change, run_id: &str) -> Option<Marked> {
         let Change::Command(MarkerCommand::Clock(update)) = change else { return None };
         if let Some(unwritten) = self.unwritten.filter(|it| update.from == Some(it.newer)) {
             update.from = Some(unwritten.stored);
@@ -108,42 +104,5 @@ impl Shared {
             self.unwritten = Some(Unwritten { stored, newer: update.baseline });
             marked.clone()
         })
-    }
-}
-
-/// Tells the session of a request that fails, or that the upkeep gives up.
-struct Request<'a> {
-    hints: &'a Mutex<Hints>,
-    is_answered: bool,
-}
-
-impl Drop for Request<'_> {
-    fn drop(&mut self) {
-        self.hints.lock().idle.has_failed |= !self.is_answered;
-    }
-}
-
-impl Connection {
-    /// Like [`Connection::mark`], for the upkeep: with this client's latest baseline.
-    pub(super) async fn mark_for_upkeep(
-        &mut self,
-        mut change: Change,
-        hints: &Mutex<Hints>,
-    ) -> Result<Marked, Fault> {
-        let deferred = hints.lock().idle.defer(&mut change, &self.run_id);
-        let mut marked = if let Some(marked) = deferred {
-            marked
-        } else {
-            let asked_at = self.clock.now();
-            let mut request = Request { hints, is_answered: false };
-            let marked = self.mark(&change).await?;
-            request.is_answered = true;
-            hints.lock().idle.last = Some((marked.clone(), asked_at));
-            marked
-        };
-        if let (Some(unwritten), Some(stored)) = (hints.lock().idle.unwritten, &mut marked.stored) {
-            unwritten.replace(&mut stored.marker.clock.baseline);
-        }
-        Ok(marked)
     }
 }

@@ -1,16 +1,10 @@
 //! Reads a server's answers to `INFO`, and keeps the facts that all users of its connection need.
 
-use std::sync::Arc;
-
 use parking_lot::Mutex;
 use redis::{Pipeline, RedisResult, Value};
 
-use super::connection::Connection;
 use crate::clock::Moment;
 use crate::core::admission::ServerFacts;
-use crate::core::marker::evictions::{Counters, Statistics};
-use crate::core::marker::stored::{ServerRun, StoredMarker};
-use crate::core::vote::{Fault, FaultKind};
 
 /// The fields whose changes make a check due.
 const CHECKED_FIELDS: [&str; 4] = ["role", "connected_slaves", "maxmemory_policy", "aof_enabled"];
@@ -44,7 +38,7 @@ impl Sections {
         }
     }
 
-    fn count(self) -> usize {
+    pub(super) fn count(self) -> usize {
         match self {
             Self::All { .. } => 1,
             Self::Some { replication, statistics } => {
@@ -53,7 +47,7 @@ impl Sections {
         }
     }
 
-    const fn has_statistics(self) -> bool {
+    pub(super) const fn has_statistics(self) -> bool {
         !matches!(self, Self::Some { statistics: false, .. })
     }
 
@@ -75,7 +69,7 @@ pub(super) struct Latest {
     /// Whether the server has or had replicas, or was one. `REPLICAOF` leaves connections open.
     pub(super) replicates: bool,
     pub(super) may_evict: bool,
-    evicted_keys: u64,
+    pub(super) evicted_keys: u64,
     /// When the last whole answer was asked for.
     pub(super) asked_at: Option<Moment>,
     /// When it was last asked for along with a vote.
@@ -84,15 +78,28 @@ pub(super) struct Latest {
     pub(super) changes: u64,
 }
 
+/// A server's description of itself at one time.
+#[derive(Clone)]
+pub(super) struct Facts {
+    pub(super) server: ServerFacts,
+    pub(super) asked_at: Moment,
+    /// The number of changes that the connection had seen by then.
+    pub(super) changes: u64,
+}
+
 /// Shared by the clones of a connection.
 #[derive(Default)]
 pub(super) struct Known {
     latest: Mutex<(Latest, [String; CHECKED_FIELDS.len()])>,
     /// Locked while it is read from the server, so that the others wait for the result.
-    pub(super) facts: tokio::sync::Mutex<Option<super::facts::Facts>>,
+    pub(super) facts: tokio::sync::Mutex<Option<Facts>>,
 }
 
 impl Known {
+    pub(super) fn latest(&self) -> Latest {
+        self.latest.lock().0
+    }
+
     /// Notes that the whole answer to a write with a vote has come.
     pub(super) fn note_vote(&self, sent_at: Moment) {
         let (latest, _) = &mut *self.latest.lock();
@@ -122,64 +129,6 @@ impl Known {
     }
 }
 
-impl Connection {
-    pub(super) fn latest(&self) -> Latest {
-        self.known.latest.lock().0
-    }
-
-    /// The sections without which no answer of a node with this marker counts. Format 2 has no place for them.
-    pub(super) fn sections_for(&self, marker: Option<&StoredMarker>) -> Sections {
-        let record = match marker.map(|stored| &stored.recovery) {
-            Some(None) => return Sections::NONE,
-            Some(Some(recovery)) => Some(&recovery.evictions),
-            None => None,
-        };
-        let latest = self.latest();
-        let is_in_doubt = latest.may_evict
-            || record
-                .is_some_and(|it| it.is_watched || it.counters.evicted_keys != latest.evicted_keys);
-        let statistics = is_in_doubt && !self.allows_eviction;
-        Sections::Some { replication: latest.replicates, statistics }
-    }
-
-    /// Takes the answers for these sections from the end of a write's answers, and returns the run of the server.
-    pub(super) fn run(
-        &self,
-        sections: Sections,
-        answers: &mut Vec<Value>,
-    ) -> RedisResult<ServerRun> {
-        let id = Arc::clone(&self.run_id);
-        if sections.count() == 0 {
-            return Ok(ServerRun { id, promotion: None, statistics: None });
-        }
-        let texts = answers.drain(answers.len().saturating_sub(sections.count())..).map(text);
-        let texts = texts.collect::<RedisResult<Vec<_>>>()?;
-        let info = Info(texts.iter().flat_map(|text| fields(text)).collect());
-        self.known.note(&info, sections);
-        let statistics = sections.has_statistics().then(|| Statistics {
-            counters: Counters {
-                evicted_keys: info.number("evicted_keys"),
-                commands: info.number("total_commands_processed"),
-                connections: info.number("total_connections_received"),
-            },
-            may_evict: matches!(sections, Sections::All { .. }).then(|| info.may_evict()),
-            is_allowed: self.allows_eviction,
-        });
-        Ok(ServerRun { id, promotion: info.promotion().map(Arc::from), statistics })
-    }
-
-    /// Fails if a whole answer to `INFO` is that of a replica.
-    pub(super) fn require_primary(&self, answer: Value, asked_at: Moment) -> Result<(), Fault> {
-        let text = text(answer)?;
-        let info = Info::new(&text);
-        self.known.note(&info, Sections::All { asked_at });
-        if info.facts().replica {
-            return Err(Fault::unsent(FaultKind::ReadOnly, "it has become a replica"));
-        }
-        Ok(())
-    }
-}
-
 pub(super) fn text(answer: Value) -> RedisResult<String> {
     Ok(redis::from_redis_value(answer.extract_error()?)?)
 }
@@ -192,6 +141,11 @@ fn fields(text: &str) -> impl Iterator<Item = (&str, &str)> {
 pub(super) struct Info<'a>(Vec<(&'a str, &'a str)>);
 
 impl<'a> Info<'a> {
+    /// From the answers for several sections.
+    pub(super) fn of_sections(texts: &'a [String]) -> Self {
+        Self(texts.iter().flat_map(|text| fields(text)).collect())
+    }
+
     pub(super) fn new(text: &'a str) -> Self {
         Self(fields(text).collect())
     }
@@ -200,13 +154,13 @@ impl<'a> Info<'a> {
         self.0.iter().find(|(field, _)| *field == name).map(|(_, value)| *value)
     }
 
-    fn number(&self, name: &str) -> u64 {
+    pub(super) fn number(&self, name: &str) -> u64 {
         self.field(name).and_then(|value| value.parse().ok()).unwrap_or(0)
     }
 
     /// The replication id that the server got when it was promoted from a replica. It remembers the one of its
     /// former primary then. The id also changes when the first replica attaches, which loses nothing.
-    fn promotion(&self) -> Option<&'a str> {
+    pub(super) fn promotion(&self) -> Option<&'a str> {
         let is_promoted =
             self.field("master_replid2").is_some_and(|id| id.contains(|it| it != '0'))
                 && self.field("second_repl_offset").is_some_and(|offset| offset != "-1");
@@ -220,7 +174,7 @@ impl<'a> Info<'a> {
     }
 
     /// Whether it may evict keys, and counts them. A server that does not name its policy may have any.
-    fn may_evict(&self) -> bool {
+    pub(super) fn may_evict(&self) -> bool {
         self.field("maxmemory_policy") != Some("noeviction") && self.field("evicted_keys").is_some()
     }
 

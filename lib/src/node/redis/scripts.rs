@@ -6,9 +6,11 @@ use std::sync::LazyLock;
 
 use redis::Script;
 
-use super::commands::RELEASED;
 use super::keys::CHANNEL;
 use crate::core::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
+
+/// The prefix of the members of `everlock~tokens` that have the number of a lock's last release.
+pub(super) const RELEASED: &str = "everlock~released:";
 
 macro_rules! scripts {
     ($($name:ident = $file:literal;)+) => {

@@ -2,6 +2,7 @@
 //!
 //! Invariant: each command is answered: with its reply, or, if the session ends, by the drop of its sender.
 
+mod checks;
 mod writes;
 
 use std::time::Duration;
@@ -41,38 +42,38 @@ const HEARTBEAT_TICKS: u32 = 4;
 const MAX_MARKER_AGE: Duration = Duration::from_secs(7);
 
 pub(super) struct Session<'a> {
-    pub(super) task: &'a mut NodeTask,
-    pub(super) connection: Connection,
+    task: &'a mut NodeTask,
+    connection: Connection,
     channels: Channels,
     /// The writes that are not answered yet.
     writes: FuturesOrdered<BoxFuture<'static, Answered>>,
     /// When commands were sent last; the origin of the clock if they were answered.
-    pub(super) last_sent_at: Moment,
+    last_sent_at: Moment,
     ticks: u32,
     /// The ticks since the server's settings were read.
-    pub(super) unchecked_ticks: u32,
+    unchecked_ticks: u32,
     /// Whether the server was seen to have the commands that locks need.
-    pub(super) has_commands: bool,
+    has_commands: bool,
     activity: Activity,
     /// The marker at the last check, if the node voted then.
-    pub(super) voting: Option<StoredMarker>,
+    voting: Option<StoredMarker>,
     unwritten: Option<Unwritten>,
-    pub(super) marker: CachedMarker,
-    pub(super) needs_check: bool,
-    pub(super) check: Fuse<BoxFuture<'static, Result<Check, Fault>>>,
+    marker: CachedMarker,
+    needs_check: bool,
+    check: Fuse<BoxFuture<'static, Result<Check, Fault>>>,
     /// The number of the last request for a check when the present one began.
-    pub(super) check_number: u64,
+    check_number: u64,
     /// The warnings that were reported last; `None` if the node was reported as down since.
-    pub(super) reported: Option<Vec<String>>,
-    pub(super) discovery: Discovery,
+    reported: Option<Vec<String>>,
+    discovery: Discovery,
     /// The number of changes of the server that the last check has seen.
-    pub(super) changes: u64,
+    changes: u64,
     /// When a write last asked for all of `INFO`.
     info_asked_at: Option<Moment>,
     /// Deletes old tokens. There may be millions.
-    pub(super) trim: Fuse<BoxFuture<'static, ()>>,
+    trim: Fuse<BoxFuture<'static, ()>>,
     /// The marker's highest time when that began.
-    pub(super) trimmed_for: Option<WallTime>,
+    trimmed_for: Option<WallTime>,
 }
 
 impl<'a> Session<'a> {

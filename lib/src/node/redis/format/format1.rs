@@ -21,12 +21,12 @@ use std::sync::LazyLock;
 
 use redis::{FromRedisValue, Pipeline, Script, Value};
 
-use super::connection::Connection;
-use super::format::{Converted, UPGRADING, damaged, unreadable};
-use super::keys::{MARKER_KEY, TOKENS_KEY};
+use super::{Converted, UPGRADING, damaged, unreadable};
 use crate::core::marker::Marker;
 use crate::core::marker::stored::StoredMarker;
 use crate::core::vote::{Fault, FaultKind};
+use crate::node::redis::connection::Connection;
+use crate::node::redis::keys::{MARKER_KEY, TOKENS_KEY};
 
 /// A copy of the marker that clients of format 1 use for a second.
 const GATE_KEY: &str = "everlock~gate";

@@ -1,0 +1,150 @@
+//! Begins the checks of a session, applies their results, and refuses commands to a server that failed them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{FusedFuture, FutureExt};
+
+use super::Session;
+use crate::clock::Moment;
+use crate::core::command::Command;
+use crate::core::marker::NotVoting;
+use crate::core::marker::evictions::EVICTED;
+use crate::core::marker::stored::Marked;
+use crate::core::vote::{Fault, FaultKind};
+use crate::node::Admission;
+use crate::node::redis::check::{Check, Checker};
+use crate::node::redis::client_context::Named;
+use crate::node::redis::connector::LOOK_UP_AGE;
+use crate::node::redis::info::Facts;
+use crate::node::redis::marker::CachedMarker;
+use crate::node::redis::task::QueuedCommand;
+use crate::observer::Event;
+
+/// The regular checks of the nodes on one server share its facts for this long.
+const FACTS_AGE: Duration = Duration::from_secs(2);
+
+impl Session<'_> {
+    /// Begins a check, unless one is running.
+    pub(super) fn begin_check(&mut self) {
+        if self.check.is_terminated() {
+            (self.needs_check, self.unchecked_ticks) = (false, 0);
+            let number = *self.task.checks.borrow_and_update();
+            let is_asked = std::mem::replace(&mut self.check_number, number) != number;
+            let now = self.connection.clock.now();
+            self.start(if is_asked || !self.is_member() { now } else { now - FACTS_AGE });
+        }
+    }
+
+    /// The same, but it does not ask for the server's settings again, since commands wait.
+    pub(super) fn begin_short_check(&mut self) {
+        if self.check.is_terminated() {
+            self.start(Moment::default());
+        }
+    }
+
+    fn start(&mut self, facts_after: Moment) {
+        let checker = Checker {
+            connection: self.connection.clone(),
+            context: Arc::clone(&self.task.context),
+            node: self.task.index,
+            facts_after,
+            has_commands: self.has_commands,
+            voting: self.voting.clone(),
+            redirected: self.task.hints.lock().redirected,
+        };
+        self.check = checker.check().boxed().fuse();
+    }
+
+    /// Applies and reports the result of a check.
+    pub(super) fn checked(&mut self, check: Check) {
+        let Check { facts: Facts { server: facts, changes, .. }, admission, state } = check;
+        self.changes = changes;
+        self.has_commands = !matches!(admission, Admission::Refused(_));
+        if facts.replica {
+            self.task.moves.signal();
+        }
+        let (node, environment) = (&self.task.id, &self.task.context.environment);
+        if let Admission::Refused(problem) = &admission {
+            environment.event(&Event::NodeDown { node, fault: &refused(problem) });
+            self.reported = None;
+        }
+        let evicted =
+            state.as_ref().filter(|it| it.is_out_by_eviction()).map(|_| EVICTED.to_owned());
+        let warnings: Vec<_> =
+            facts.warnings().into_iter().chain(self.discovery.warning()).chain(evicted).collect();
+        let (version, warnings) = (&*facts.version, &*warnings);
+        if state.is_some() && self.reported.as_deref() != Some(warnings) {
+            environment.event(&Event::NodeUp { node, version, warnings });
+            self.reported = Some(warnings.to_owned());
+        }
+        let votes = |state: &&Marked| state.not_voting().is_none();
+        self.voting = state.as_ref().filter(votes).and_then(|state| state.stored.clone());
+        // Tokens get old only when the highest time rises.
+        let highest_time = state.as_ref().and_then(Marked::marker).map(|it| it.highest_time);
+        if highest_time.is_some()
+            && std::mem::replace(&mut self.trimmed_for, highest_time) != highest_time
+        {
+            self.trim = self.connection.clone().trim().boxed().fuse();
+        }
+        let mut is_due = self.marker.has_news;
+        if let Some(state @ Marked { stored: Some(stored), .. }) = &state {
+            if let Some(NotVoting::Guarded(left)) = state.not_voting() {
+                let (remaining, cause) = (Some(left), stored.marker.cause);
+                environment.event(&Event::NodeGuarded { node, remaining, cause });
+                is_due = true;
+            }
+            is_due |= self.marker.is_news(Some(stored));
+            let age = if self.connection.is_slot { LOOK_UP_AGE } else { Duration::ZERO };
+            self.discovery.time = stored.discovery_time().saturating_sub(age);
+        }
+        self.marker = CachedMarker::new(state, environment.clock.now());
+        self.task.status.send_modify(|status| {
+            status.admission = Some(admission);
+            status.checked = self.check_number;
+        });
+        if is_due {
+            environment.maintenance_due.notify_one();
+        }
+    }
+
+    /// Why a command is not sent to the server; `None` if it is. `own` is the client's cluster.
+    pub(super) fn refusal(
+        &mut self,
+        request: &QueuedCommand,
+        own: Option<&Named>,
+    ) -> Option<Fault> {
+        if self.last_sent_at >= request.not_after {
+            return Some(Fault::unsent(FaultKind::Timeout, "waited too long to be sent"));
+        }
+        let takes_lock =
+            request.command.can_grant() || matches!(request.command, Command::Repair { .. });
+        match &self.task.status.borrow().admission {
+            Some(Admission::Refused(problem)) => Some(refused(problem)),
+            Some(Admission::Admitted(cluster))
+                if takes_lock && own.is_none_or(|own| own.cluster != *cluster) =>
+            {
+                let why = "it answers, but too few other nodes do";
+                Some(Fault::unsent(FaultKind::UnknownCluster, why))
+            }
+            _ if request.command.can_grant() => self.discovery.refusal(self.last_sent_at),
+            _ if request.command == Command::Ping => {
+                self.discovery.refusal_of_ping(self.last_sent_at)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether the server belongs to the client's cluster, as far as that is known. If not, the problem may be
+    /// solved, or other nodes may name the cluster soon.
+    pub(super) fn is_member(&self) -> bool {
+        let status = self.task.status.borrow();
+        let named = status.admission.as_ref().and_then(Admission::cluster);
+        let own = self.task.context.cluster();
+        named.is_some_and(|named| own.is_none_or(|own| own.cluster == *named))
+    }
+}
+
+fn refused(problem: &str) -> Fault {
+    Fault::unsent(FaultKind::Unsuitable, problem)
+}

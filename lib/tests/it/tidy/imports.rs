@@ -1,0 +1,152 @@
+//! Finds circles among the imports of a crate.
+//!
+//! A module includes its children, so a circle is always one among siblings. A name counts for the module that
+//! defines it, also if it is imported through another one. A re-export alone is no import.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::Peekable;
+use std::path::PathBuf;
+
+type Path = Vec<String>;
+
+struct Module {
+    /// The paths in its code, except for those of `pub use`.
+    used: Vec<Path>,
+    /// The paths of all its `use` declarations.
+    declared: Vec<Path>,
+}
+
+/// Describes each import that is part of a circle. The files have paths like `src/a/b.rs`.
+pub(super) fn circles(files: &[(PathBuf, String)]) -> Vec<String> {
+    let modules: BTreeMap<_, _> =
+        files.iter().filter_map(|(file, text)| read(file, text)).collect();
+    let mut imports = BTreeMap::new();
+    for (name, module) in &modules {
+        for path in &module.used {
+            if let Some(target) = resolve(&modules, name, path)
+                && let Some(pair) = siblings(name, &target)
+            {
+                imports.insert(pair, format!("{} uses {}", name.join("::"), path.join("::")));
+            }
+        }
+    }
+    let reaches = |from: &Path, to: &Path| {
+        let (mut seen, mut next) = (BTreeSet::new(), vec![from]);
+        while let Some(module) = next.pop() {
+            let targets = imports.keys().filter(|(user, _)| user == module).map(|(_, it)| it);
+            next.extend(targets.filter(|target| seen.insert(*target)));
+        }
+        seen.contains(to)
+    };
+    let in_circle = imports.iter().filter(|((user, target), _)| reaches(target, user));
+    in_circle.map(|(_, import)| import.clone()).collect()
+}
+
+/// The two siblings that contain these modules. `None` if one module contains the other.
+fn siblings(one: &Path, other: &Path) -> Option<(Path, Path)> {
+    let depth = one.iter().zip(other).position(|(one, other)| one != other)?;
+    // The files of `deprecated` have nothing in common: each belongs to another layer.
+    let sibling = |path: &Path| {
+        let is_apart = depth == 0 && path[0] == "deprecated";
+        path.iter().take(depth + 1 + usize::from(is_apart)).cloned().collect()
+    };
+    Some((sibling(one), sibling(other)))
+}
+
+/// The module that defines the item at this path. `None` if the path does not lead into the crate.
+fn resolve(modules: &BTreeMap<Path, Module>, from: &Path, path: &[String]) -> Option<Path> {
+    let mut module = from.clone();
+    for (index, word) in path.iter().enumerate() {
+        let child = [&module[..], std::slice::from_ref(word)].concat();
+        match word.as_str() {
+            "crate" => module.clear(),
+            "super" => drop(module.pop()),
+            "self" => {}
+            _ if modules.contains_key(&child) => module = child,
+            _ if index == 0 => return None,
+            _ => {
+                let declared = modules[&module].declared.iter().find(|it| it.last() == Some(word));
+                return declared.map_or(Some(module.clone()), |it| resolve(modules, &module, it));
+            }
+        }
+    }
+    Some(module)
+}
+
+/// The name and the paths of a file's module. `None` for a file of tests.
+fn read(file: &std::path::Path, text: &str) -> Option<(Path, Module)> {
+    let file = file.with_extension("");
+    let name = file.iter().skip(1).map(|part| part.to_string_lossy().into_owned());
+    let name: Path = name.filter(|part| part != "mod" && part != "lib").collect();
+    if name.last().is_some_and(|last| last == "tests") {
+        return None;
+    }
+    let own = text.split("mod tests {").next().unwrap_or_default();
+    let mut words = own.lines().flat_map(|line| split(line.split("//").next().unwrap())).peekable();
+    let mut module = Module { used: Vec::new(), declared: Vec::new() };
+    let mut last = "";
+    while let Some(word) = words.next() {
+        let mut paths = Vec::new();
+        if word == "use" {
+            read_tree(&mut words, Vec::new(), &mut paths);
+            module.declared.extend_from_slice(&paths);
+        } else if words.next_if_eq(&"::").is_some() {
+            read_tree(&mut words, vec![word.to_owned()], &mut paths);
+        }
+        if (last, word) != ("pub", "use") {
+            module.used.append(&mut paths);
+        }
+        last = word;
+    }
+    Some((name, module))
+}
+
+/// Reads `a::{b, c::d as e}` and the like, and adds each of its paths after `prefix`.
+fn read_tree<'a>(
+    words: &mut Peekable<impl Iterator<Item = &'a str>>,
+    mut prefix: Path,
+    paths: &mut Vec<Path>,
+) {
+    let word = words.next().unwrap();
+    if word == "{" {
+        while words.next_if_eq(&"}").is_none() {
+            read_tree(words, prefix.clone(), paths);
+            words.next_if_eq(&",");
+        }
+        return;
+    }
+    prefix.push(word.to_owned());
+    if words.next_if_eq(&"::").is_some() {
+        return read_tree(words, prefix, paths);
+    }
+    if words.next_if_eq(&"as").is_some() {
+        words.next();
+    }
+    paths.push(prefix);
+}
+
+/// The names, the `::` and the other signs of a line.
+fn split(mut line: &str) -> Vec<&str> {
+    let mut words = Vec::new();
+    while let Some(first) = line.chars().next() {
+        let name = line.find(|it: char| !it.is_alphanumeric() && it != '_').unwrap_or(line.len());
+        let length = if line.starts_with("::") { 2 } else { name.max(first.len_utf8()) };
+        let (word, rest) = line.split_at(length);
+        words.extend((!first.is_whitespace()).then_some(word));
+        line = rest;
+    }
+    words
+}
+
+#[test]
+fn circles_are_found_through_children_and_re_exports() {
+    let count = |[a, child, b]: [&str; 3]| {
+        let root = "pub use crate::a::A;";
+        let files = [("lib", root), ("a", a), ("a/child", child), ("b", b)];
+        circles(&files.map(|(name, text)| (format!("src/{name}.rs").into(), text.to_owned()))).len()
+    };
+    assert_eq!(count(["use crate::b::B;", "", "use super::a::{self, A as _};"]), 2);
+    assert_eq!(count(["", "fn f() { crate::b::g() }", "use crate::{A, b};"]), 2);
+    assert_eq!(count(["use child::C;", "use super::A;", "use crate::a::child::C;"]), 0);
+    assert_eq!(count(["pub use crate::b::B; // crate::b::B", "", "use crate::A;"]), 0);
+}
