@@ -1,6 +1,42 @@
 # Five independent Redis nodes on different machines. There is no replication: the StatefulSet only gives
 # each node a name and a disk. Every write is synced to the disk, so that a node can vote at once after a
-# restart.
+# restart. docs/kubernetes.md has the steps, and the Secret that this file needs.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: everlock-nodes
+data:
+  EVERLOCK_NODES: "\
+    redis://everlock-node-0.everlock-node,\
+    redis://everlock-node-1.everlock-node,\
+    redis://everlock-node-2.everlock-node,\
+    redis://everlock-node-3.everlock-node,\
+    redis://everlock-node-4.everlock-node"
+  EVERLOCK_NODE_PASSWORD_FILE: /secrets/redis-password
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: everlock-node
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: everlock-node
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchExpressions:
+              - key: app.kubernetes.io/name
+                operator: In
+                values: [everlock, everlock-node]
+        # Applications that use the library.
+        - podSelector:
+            matchLabels:
+              everlock-node-client: "true"
+      ports:
+        - port: 6379
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,7 +45,7 @@ metadata:
     app.kubernetes.io/name: everlock-node
 spec:
   # Clients connect to each node by its name, such as everlock-node-0.everlock-node. There is no load
-  # balancing.
+  # balancing. A node must be reachable before it is ready, so that it can be rebuilt.
   clusterIP: None
   publishNotReadyAddresses: true
   selector:
@@ -38,8 +74,9 @@ metadata:
 spec:
   serviceName: everlock-node
   replicas: 5
-  # An update restarts one node at a time, and waits until it is ready.
-  podManagementPolicy: OrderedReady
+  # No node is ready before all of them run, so they must start together. An update still restarts one at a
+  # time, and waits until it is ready.
+  podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:
     matchLabels:
@@ -50,6 +87,7 @@ spec:
         app.kubernetes.io/name: everlock-node
     spec:
       automountServiceAccountToken: false
+      enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -73,11 +111,24 @@ spec:
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: everlock-node
-      containers:
+      initContainers:
+        # A sidecar, so that it runs during the next step and for the whole life of the pod.
         - name: redis
+          restartPolicy: Always
           image: redis:7.4-alpine
+          env:
+            - name: REDISCLI_AUTH
+              valueFrom:
+                secretKeyRef:
+                  name: everlock
+                  key: redis-password
           args:
             - redis-server
+            - --requirepass
+            - $(REDISCLI_AUTH)
+            # A full node refuses new locks instead of being killed. A rewrite of its file may double its memory.
+            - --maxmemory
+            - 200mb
             - --save
             - ""
             - --maxmemory-policy
@@ -93,9 +144,15 @@ spec:
           ports:
             - name: redis
               containerPort: 6379
+          startupProbe:
+            exec:
+              command: [redis-cli, -e, ping]
+            periodSeconds: 1
+            timeoutSeconds: 3
+            failureThreshold: 300
           readinessProbe:
             exec:
-              command: [redis-cli, ping]
+              command: [redis-cli, -e, ping]
             periodSeconds: 5
             timeoutSeconds: 3
           livenessProbe:
@@ -109,8 +166,8 @@ spec:
               cpu: 100m
               memory: 64Mi
             limits:
-              memory: 256Mi
-          securityContext:
+              memory: 512Mi
+          securityContext: &locked_down
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities:
@@ -118,6 +175,44 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
+        # Rebuilds the node if it has lost data, and ends when all nodes vote. Until then the pod is not ready, so
+        # neither an update nor a drain stops another node.
+        - name: rebuild
+          image: everlock:0.1.0
+          args: [cluster, repair, --wait, 1h]
+          envFrom:
+            - configMapRef:
+                name: everlock-nodes
+          resources:
+            requests:
+              cpu: 10m
+              memory: 16Mi
+            limits:
+              memory: 256Mi
+          securityContext: *locked_down
+          volumeMounts:
+            - name: secrets
+              mountPath: /secrets
+              readOnly: true
+      containers:
+        # A pod needs one ordinary container.
+        - name: pause
+          image: registry.k8s.io/pause:3.10
+          resources:
+            requests:
+              cpu: 1m
+              memory: 4Mi
+            limits:
+              memory: 16Mi
+          securityContext: *locked_down
+      volumes:
+        - name: secrets
+          secret:
+            secretName: everlock
+            defaultMode: 0440
+            items:
+              - key: redis-password
+                path: redis-password
   volumeClaimTemplates:
     - metadata:
         name: data

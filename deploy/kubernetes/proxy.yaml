@@ -1,25 +1,16 @@
-# The proxy, with any number of replicas. It stores no data. The Secret `everlock` has the secrets that
-# sign API keys:
-#
-#   openssl rand -hex 32 >secrets
-#   kubectl create secret generic everlock --from-file=api-key-secrets=secrets
-#
-# New nodes grant no locks for five minutes. At the first start no lock is held, so end the wait:
-#
-#   kubectl exec deployment/everlock -- /usr/local/bin/everlock cluster resume
+# The proxy, with any number of replicas. It stores no data. docs/kubernetes.md has the steps, and the Secret
+# that this file needs.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: everlock
 data:
-  EVERLOCK_NODES: "\
-    redis://everlock-node-0.everlock-node,\
-    redis://everlock-node-1.everlock-node,\
-    redis://everlock-node-2.everlock-node,\
-    redis://everlock-node-3.everlock-node,\
-    redis://everlock-node-4.everlock-node"
   EVERLOCK_AUTH: keys
   EVERLOCK_API_KEY_SECRET_FILE: /secrets/api-key-secrets
+  EVERLOCK_ADMIN_LISTEN: 0.0.0.0:9090
+  EVERLOCK_ADMIN_TOKEN_FILE: /secrets/admin-token
+  # Each may take 50 KiB. If you raise this, also raise the limit of memory below.
+  EVERLOCK_MAX_WAITERS: "10000"
   # The proxy continues to serve until Kubernetes has removed its endpoint everywhere.
   EVERLOCK_DRAIN_DELAY: 5s
 ---
@@ -36,6 +27,23 @@ spec:
     - name: http
       port: 80
       targetPort: http
+---
+# The admin listener of each proxy, for Prometheus.
+apiVersion: v1
+kind: Service
+metadata:
+  name: everlock-admin
+  labels:
+    app.kubernetes.io/name: everlock
+spec:
+  clusterIP: None
+  # The metrics of a proxy without a quorum matter most.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: everlock
+  ports:
+    - name: admin
+      port: 9090
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -68,6 +76,7 @@ spec:
         app.kubernetes.io/name: everlock
     spec:
       automountServiceAccountToken: false
+      enableServiceLinks: false
       # Longer than --drain-delay and --drain-timeout.
       terminationGracePeriodSeconds: 60
       securityContext:
@@ -93,6 +102,8 @@ spec:
           args: [cluster, init, --unattended, --wait, 5m]
           envFrom:
             - configMapRef:
+                name: everlock-nodes
+            - configMapRef:
                 name: everlock
           resources:
             requests:
@@ -105,16 +116,24 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
+          volumeMounts: &secrets
+            - name: secrets
+              mountPath: /secrets
+              readOnly: true
       containers:
         - name: everlock
           image: everlock:0.1.0
           args: [serve, --listen, "0.0.0.0:8080"]
           envFrom:
             - configMapRef:
+                name: everlock-nodes
+            - configMapRef:
                 name: everlock
           ports:
             - name: http
               containerPort: 8080
+            - name: admin
+              containerPort: 9090
           startupProbe:
             httpGet:
               path: /healthz
@@ -137,14 +156,11 @@ spec:
           resources:
             requests:
               cpu: 100m
-              memory: 64Mi
+              memory: 128Mi
             limits:
-              memory: 256Mi
+              memory: 768Mi
           securityContext: *locked_down
-          volumeMounts:
-            - name: secrets
-              mountPath: /secrets
-              readOnly: true
+          volumeMounts: *secrets
       volumes:
         - name: secrets
           secret:
