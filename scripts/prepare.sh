@@ -41,6 +41,7 @@ usable() {
     case $1 in
         # A compiler can't link without the development files of the C library.
         cc) have cc && echo 'int main(void) { return 0; }' | cc -x c -o /dev/null - 2>/dev/null ;;
+        postgresql) have psql && { have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null; } ;;
         *) have "$1" ;;
     esac
 }

@@ -18,7 +18,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknoquorum
+              runbook_url: docs/operations.md#everlocknoquorum
               summary: a reaches no quorum of nodes
               description: >-
                 This proxy can't acquire or extend locks, in a Redis Cluster those of some groups.
@@ -65,7 +65,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockonefailurefromnoquorum
+              runbook_url: docs/operations.md#everlockonefailurefromnoquorum
               summary: "a: if one more node fails, locks stop working"
               description: No more nodes vote than a quorum needs.
       - eval_time: 12m
@@ -76,7 +76,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n5}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknodedown
+              runbook_url: docs/operations.md#everlocknodedown
               summary: a can't use node n5
               description: The log of the proxy shows the reason.
       - eval_time: 20m
@@ -87,7 +87,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n4}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknodeguarded
+              runbook_url: docs/operations.md#everlocknodeguarded
               summary: node n4 does not vote
               description: >-
                 The node is not rebuilt, and its recovery wait is long; or it restarts repeatedly, or its
@@ -110,7 +110,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n1, outcome: failed}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockrebuildfails
+              runbook_url: docs/operations.md#everlockrebuildfails
               summary: a can't rebuild node n1
               description: The node does not vote until its recovery wait ends. Don't restart other nodes.
 
@@ -130,7 +130,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n2}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknodeclockmoves
+              runbook_url: docs/operations.md#everlocknodeclockmoves
               summary: the clock of node n2 moved relative to the others
               description: The clock jumped, or runs too fast or too slow. A constant offset is harmless.
 
@@ -153,7 +153,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: b}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockacquiresfail
+              runbook_url: docs/operations.md#everlockacquiresfail
               summary: 10% of acquires at b fail without a quorum
               description: Acquires that fail because of contention are not counted.
 
@@ -177,7 +177,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknearlyfull
+              runbook_url: docs/operations.md#everlocknearlyfull
               summary: a uses 90% of --max-waiters
               description: When the limit is reached, further acquires fail with status 429.
       - eval_time: 28m
@@ -185,7 +185,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocklocksexpirebeforerelease
+              runbook_url: docs/operations.md#everlocklocksexpirebeforerelease
               summary: clients of a release expired locks
               description: Leases are shorter than the work, or clients release locks twice.
       - eval_time: 9m
@@ -196,7 +196,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, instance: a, result: given_up}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockundosgivenup
+              runbook_url: docs/operations.md#everlockundosgivenup
               summary: a gave up an undo or a release
               description: A node did not respond. The lock may stay on it until its lease ends.
 
@@ -219,7 +219,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n1}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknodeslow
+              runbook_url: docs/operations.md#everlocknodeslow
               summary: node n1 responds slowly
               description: Commands that exceed --node-timeout fail.
       - eval_time: 25m
@@ -227,7 +227,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, job: everlock}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockdown
+              runbook_url: docs/operations.md#everlockdown
               summary: a does not respond
               description: The process has stopped, or its admin listener can't be reached.
 
@@ -253,7 +253,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, instance: b}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocktracesincomplete
+              runbook_url: docs/operations.md#everlocktracesincomplete
               summary: traces of b are incomplete
               description: Spans are lost on their way to the collector. Locks are not affected.
       - eval_time: 13m
@@ -282,7 +282,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a, request: validate, outcome: token_refused}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockpolarrefusestoken
+              runbook_url: docs/operations.md#everlockpolarrefusestoken
               summary: Polar refuses the token of a
               description: The token has expired, or lacks the scope license_keys:write or events:write.
       - eval_time: 30m
@@ -290,7 +290,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: b}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockpolarfails
+              runbook_url: docs/operations.md#everlockpolarfails
               summary: b gets no answers from Polar
               description: Clients can't create API keys. Licences stay valid for --licence-grace.
 
@@ -330,6 +330,6 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockonefailurefromnoquorum
+              runbook_url: docs/operations.md#everlockonefailurefromnoquorum
               summary: "a: if one more node fails, locks stop working"
               description: No more nodes vote than a quorum needs.

@@ -1,5 +1,6 @@
 # Alerts for the metrics of the proxies' admin listeners. docs/operations.md describes the metrics, and
-# what to do about each alert.
+# what to do about each alert. Each runbook_url is a path in the repository. For links in notifications, put the
+# address of your copy before it: sed 's|runbook_url: |&https://HOST/PATH/|' alerts.yml
 #
 # To check this file: `promtool check rules alerts.yml` and `promtool test rules alerts.test.yml`.
 groups:
@@ -11,7 +12,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockdown
+          runbook_url: docs/operations.md#everlockdown
           summary: "{{ $labels.instance }} does not respond"
           description: The process has stopped, or its admin listener can't be reached.
 
@@ -21,7 +22,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknoquorum
+          runbook_url: docs/operations.md#everlocknoquorum
           summary: "{{ $labels.instance }} reaches no quorum of nodes"
           description: >-
             This proxy can't acquire or extend locks, in a Redis Cluster those of some groups.
@@ -38,7 +39,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockonefailurefromnoquorum
+          runbook_url: docs/operations.md#everlockonefailurefromnoquorum
           summary: "{{ $labels.instance }}: if one more node fails, locks stop working"
           description: No more nodes vote than a quorum needs.
 
@@ -48,7 +49,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknodedown
+          runbook_url: docs/operations.md#everlocknodedown
           summary: "{{ $labels.instance }} can't use node {{ $labels.node }}"
           description: The log of the proxy shows the reason.
 
@@ -58,7 +59,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknodeguarded
+          runbook_url: docs/operations.md#everlocknodeguarded
           summary: "node {{ $labels.node }} does not vote"
           description: >-
             The node is not rebuilt, and its recovery wait is long; or it restarts repeatedly, or its
@@ -72,7 +73,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockrebuildfails
+          runbook_url: docs/operations.md#everlockrebuildfails
           summary: "{{ $labels.instance }} can't rebuild node {{ $labels.node }}"
           description: The node does not vote until its recovery wait ends. Don't restart other nodes.
 
@@ -81,7 +82,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockclocksdisagree
+          runbook_url: docs/operations.md#everlockclocksdisagree
           summary: "{{ $labels.instance }}: the clocks of too many nodes jumped"
           description: No lock can be acquired until ten seconds and the recovery wait have passed.
 
@@ -93,7 +94,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknodeclockmoves
+          runbook_url: docs/operations.md#everlocknodeclockmoves
           summary: "the clock of node {{ $labels.node }} moved relative to the others"
           description: The clock jumped, or runs too fast or too slow. A constant offset is harmless.
 
@@ -105,7 +106,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockacquiresfail
+          runbook_url: docs/operations.md#everlockacquiresfail
           summary: "{{ $value | humanizePercentage }} of acquires at {{ $labels.instance }} fail without a quorum"
           description: Acquires that fail because of contention are not counted.
 
@@ -115,7 +116,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocklocksexpirebeforerelease
+          runbook_url: docs/operations.md#everlocklocksexpirebeforerelease
           summary: "clients of {{ $labels.instance }} release expired locks"
           description: Leases are shorter than the work, or clients release locks twice.
 
@@ -124,7 +125,7 @@ groups:
         labels:
           severity: info
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockundosgivenup
+          runbook_url: docs/operations.md#everlockundosgivenup
           summary: "{{ $labels.instance }} gave up an undo or a release"
           description: A node did not respond. The lock may stay on it until its lease ends.
 
@@ -134,7 +135,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknearlyfull
+          runbook_url: docs/operations.md#everlocknearlyfull
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of --max-waiters"
           description: When the limit is reached, further acquires fail with status 429.
 
@@ -146,7 +147,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocknodeslow
+          runbook_url: docs/operations.md#everlocknodeslow
           summary: "node {{ $labels.node }} responds slowly"
           description: Commands that exceed --node-timeout fail.
 
@@ -158,7 +159,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockerrors
+          runbook_url: docs/operations.md#everlockerrors
           summary: "{{ $labels.instance }} returns status 500"
           description: This is a bug. The log has the details.
 
@@ -168,7 +169,7 @@ groups:
         labels:
           severity: info
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlocktracesincomplete
+          runbook_url: docs/operations.md#everlocktracesincomplete
           summary: "traces of {{ $labels.instance }} are incomplete"
           description: Spans are lost on their way to the collector. Locks are not affected.
 
@@ -177,7 +178,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockpolarrefusestoken
+          runbook_url: docs/operations.md#everlockpolarrefusestoken
           summary: "Polar refuses the token of {{ $labels.instance }}"
           description: The token has expired, or lacks the scope license_keys:write or events:write.
 
@@ -189,6 +190,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: https://github.com/everlock/everlock/blob/main/docs/operations.md#everlockpolarfails
+          runbook_url: docs/operations.md#everlockpolarfails
           summary: "{{ $labels.instance }} gets no answers from Polar"
           description: Clients can't create API keys. Licences stay valid for --licence-grace.

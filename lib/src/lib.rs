@@ -72,3 +72,8 @@ pub mod protocol {
         renewal::{RenewStep, Renewal, RenewalPlan, Renewed},
     };
 }
+
+/// Compiles the example of the repository's README.
+#[cfg(doctest)]
+#[doc = include_str!("../../README.md")]
+struct Readme;

@@ -42,6 +42,7 @@ mod lease_redis;
 mod lease_redlock;
 mod lease_simulation;
 mod line;
+mod links;
 mod loss_handlers;
 mod managed_servers;
 mod membership;

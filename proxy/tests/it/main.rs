@@ -9,6 +9,7 @@ mod command_lines;
 mod config;
 mod cors;
 mod disconnect;
+mod fencing;
 mod forms;
 mod hardening;
 mod header_timeout;

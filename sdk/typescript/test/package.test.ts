@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -42,4 +42,13 @@ test("the types are valid in a CommonJS program with old settings", () => {
   const settings = "--strict --target es2022 --lib es2022,dom --module commonjs --moduleResolution node10";
   run(process.execPath, tsc, ...settings.split(" "), "program.ts");
   assert.equal(run(process.execPath, "program.js"), "true\n");
+});
+
+test("the manifest for git URLs describes the same package", () => {
+  const own = readFileSync(join(root, "package.json"), "utf8").replaceAll("./dist/", "./sdk/typescript/dist/");
+  const forGit = readFileSync(join(root, "../../package.json"), "utf8");
+  const [expected, found] = [own, forGit].map((text) => JSON.parse(text) as Record<string, unknown>);
+  for (const field of ["name", "version", "license", "engines", "main", "types", "exports", "dependencies"]) {
+    assert.deepEqual(found?.[field], expected?.[field], field);
+  }
 });

@@ -4,6 +4,7 @@
 //!   pause, kill and restart them, change their clocks and cut their power. They end with the test process.
 //!   The servers of a [`RedisCluster`] are independent.
 //! - [`ClusterMode`] and [`Sentinels`]: a Redis Cluster and a Sentinel deployment of such processes.
+//! - [`PostgresServer`]: a real PostgreSQL server, as storage that checks fencing tokens.
 //! - [`TlsFiles`]: certificates for these servers.
 //! - [`FaultProxy`]: a TCP proxy for one address that can lose, delay, stall, cut or refuse traffic.
 //! - [`ProcessUnderTest`]: a program with its output, its signals and its exit status.
@@ -32,6 +33,7 @@ pub mod leases;
 pub mod nodes;
 mod polar;
 mod port;
+mod postgres;
 mod process;
 mod redis;
 pub mod schedules;
@@ -47,6 +49,7 @@ pub use dice::Dice;
 pub use fault_proxy::{Door, FaultProxy, Flow};
 pub use polar::{FakePolar, Fault as PolarFault, Licence as PolarLicence};
 pub use port::ReservedPort;
+pub use postgres::PostgresServer;
 pub use process::{ProcessUnderTest, Signal};
 pub use redis::{
     ClusterMode, ClusterModeBuilder, Failover, Migration, RedisBuilder, RedisCluster, RedisServer,

@@ -9,9 +9,7 @@ use std::time::Duration;
 use redis::{Cmd, Pipeline, Script, Value};
 
 use super::keys::Keys;
-use super::scripts::{
-    ACQUIRE, EXTEND, LEAVE_QUEUE, MARK, RELEASE, RELEASED, REPAIR, TRIM, UNDO, variant,
-};
+use super::scripts::{ACQUIRE, EXTEND, LEAVE_QUEUE, MARK, RELEASE, REPAIR, TRIM, UNDO, variant};
 use crate::core::command::{Command, NewLease, Turn};
 use crate::core::entry::Entry;
 use crate::core::marker::KEEP_TOKENS;
