@@ -4,7 +4,7 @@
 //!   pause, kill and restart them, change their clocks and cut their power. They end with the test process.
 //!   The servers of a [`RedisCluster`] are independent.
 //! - [`ClusterMode`] and [`Sentinels`]: a Redis Cluster and a Sentinel deployment of such processes.
-//! - [`PostgresServer`]: a real PostgreSQL server, as storage that checks fencing tokens.
+//! - [`PostgresServer`]: a real Postgres server, as storage that checks fencing tokens.
 //! - [`TlsFiles`]: certificates for these servers.
 //! - [`FaultProxy`]: a TCP proxy for one address that can lose, delay, stall, cut or refuse traffic.
 //! - [`ProcessUnderTest`]: a program with its output, its signals and its exit status.

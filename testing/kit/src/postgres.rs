@@ -1,4 +1,4 @@
-//! A real PostgreSQL server on a free loopback port. It ends with the test process.
+//! A real Postgres server on a free loopback port. It ends with the test process.
 
 use std::fs;
 use std::os::unix::fs::chown;
@@ -13,7 +13,7 @@ use crate::temp_dir::TempDir;
 use crate::wait::poll;
 use crate::watchdog::Watched;
 
-/// PostgreSQL refuses to run as root, which uses this user and group instead.
+/// Postgres refuses to run as root, which uses this user and group instead.
 const UNPRIVILEGED: u32 = 65_534;
 const WITHIN: Duration = Duration::from_mins(1);
 
