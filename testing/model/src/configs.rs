@@ -3,8 +3,12 @@
 use stateright::Checker as _;
 
 use crate::run::{Explorable, explore};
+use crate::shares::Kind::{Permit, Upgrade, Writer};
 use crate::walk::{Walkable, walk};
-use crate::{evictions, generations, locks, permits, rebuild, settings, tickets, tokens};
+use crate::{
+    evictions, generations, locks, permits, rebuild, settings, share_tokens, shares, tickets,
+    tokens,
+};
 
 /// A configuration of one of the models.
 pub struct Named {
@@ -21,7 +25,7 @@ const LONG: bool = false;
 
 /// All of them.
 pub fn all() -> Vec<Named> {
-    [of_fixed_servers(), of_copies(), of_new_servers(), of_settings()]
+    [of_fixed_servers(), of_shared_locks(), of_copies(), of_new_servers(), of_settings()]
         .into_iter()
         .flatten()
         .collect()
@@ -114,11 +118,30 @@ fn of_fixed_servers() -> Vec<Named> {
             config.attempts = 0;
             config.expiries = 0;
         }),
+    ]
+}
+
+fn of_shared_locks() -> Vec<Named> {
+    vec![
         named::<permits::Config>("permits-exclusive", SHORT, |config| {
             config.permits = [2, 2, 0];
         }),
         named::<permits::Config>("permits-numbers", SHORT, |config| {
             config.permits = [1, 2, 2];
+        }),
+        named::<shares::Config>("shares-numbers", SHORT, |config| {
+            (config.kinds, config.rebuilds) = ([Permit(1), Permit(2), Permit(2)], true);
+        }),
+        named::<shares::Config>("shares-upgrade", SHORT, |config| {
+            (config.kinds, config.rebuilds) = ([Upgrade, Permit(2), Permit(2)], true);
+        }),
+        named::<shares::Config>("shares-downgrade", SHORT, |config| {
+            config.kinds = [Writer, Writer, Permit(2)];
+            (config.rebuilds, config.downgrades) = (true, true);
+        }),
+        named::<share_tokens::Config>("share-tokens", SHORT, |_| {}),
+        named::<share_tokens::Config>("share-tokens-one-slot", SHORT, |config| {
+            (config.same_slot, config.stays_shared) = (true, true);
         }),
     ]
 }

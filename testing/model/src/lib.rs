@@ -10,6 +10,7 @@
 //! [`generations`] and [`rebuild`] explore how a node that lost its data copies the locks of its peers.
 //! They need all nodes: three are explored completely, and more by random walks. [`settings`] explores
 //! changes of the maximum lease and the recovery wait, and [`evictions`] servers that delete locks.
+//! [`shares`] and [`share_tokens`] explore the readers and permits of format 3.
 
 /// Defines the rules of a model.
 macro_rules! rules {
@@ -42,6 +43,8 @@ pub mod permits;
 pub mod rebuild;
 pub mod run;
 pub mod settings;
+pub mod share_tokens;
+pub mod shares;
 pub mod tickets;
 pub mod tokens;
 pub mod walk;

@@ -5,7 +5,10 @@ use std::hash::Hash;
 
 use stateright::{Checker, HasDiscoveries, Model};
 
-use crate::{evictions, generations, locks, permits, rebuild, settings, tickets, tokens};
+use crate::{
+    evictions, generations, locks, permits, rebuild, settings, share_tokens, shares, tickets,
+    tokens,
+};
 
 /// A model whose states and steps can be compared and printed.
 pub trait Explorable:
@@ -24,6 +27,8 @@ impl Explorable for locks::Config {}
 impl Explorable for permits::Config {}
 impl Explorable for rebuild::Config {}
 impl Explorable for settings::Config {}
+impl Explorable for share_tokens::Config {}
+impl Explorable for shares::Config {}
 impl Explorable for tickets::Config {}
 impl Explorable for tokens::Config {}
 

@@ -13,6 +13,7 @@ mod node;
 mod permits;
 mod rebuild;
 mod settings;
+mod shares;
 mod tickets;
 mod tokens;
 
