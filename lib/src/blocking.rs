@@ -31,7 +31,9 @@ mod handles;
 use std::time::Duration;
 
 use self::executor::block_on;
-pub use self::guard::{MutexGuard, RwLockReadGuard, RwLockWriteGuard, SemaphorePermit};
+pub use self::guard::{
+    MutexGuard, RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard, SemaphorePermit,
+};
 pub use self::handles::{Mutex, RwLock, Semaphore};
 use crate::core::names::Resource;
 use crate::error::{ConfigError, Error};

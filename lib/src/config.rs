@@ -3,6 +3,7 @@
 //! Each operation checks the options that it is given. An error names the option and its bounds.
 
 mod credentials;
+mod kinds;
 mod namespace;
 mod tls;
 
@@ -14,12 +15,14 @@ use derive_setters::Setters;
 
 pub use self::credentials::Credentials;
 pub(crate) use self::credentials::Provider;
+pub(crate) use self::kinds::Conversion;
 pub(crate) use self::namespace::Namespace;
 pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
 pub use self::tls::NodeTls;
 pub(crate) use self::tls::crypto_provider;
 use crate::core::names::OwnerId;
 use crate::core::schedule::SHORTEST_DELAY;
+use crate::core::share::{Access, MOST_PERMITS};
 use crate::core::validity::Drift;
 use crate::error::ConfigError;
 
@@ -36,8 +39,8 @@ pub const MAX_RETRIES: u32 = 100_000;
 pub const DEFAULT_DELAY: Duration = Duration::from_millis(200);
 /// The default jitter. It spreads the attempts of waiters that started at the same time.
 pub const DEFAULT_JITTER: Duration = Duration::from_millis(100);
-/// The highest number of permits of a lock.
-pub const MAX_PERMITS: u32 = 100;
+/// The highest number of permits of a lock, and of its readers. Nodes of format 2 have at most 100.
+pub const MAX_PERMITS: u32 = MOST_PERMITS as u32;
 /// The highest number of locks that one request acquires together.
 pub const MAX_TOGETHER: usize = 100;
 /// The longest delay and the longest jitter.
@@ -101,11 +104,13 @@ pub struct AcquireOptions {
     pub(crate) fifo: bool,
     /// Lets up to this many owners hold the lock at the same time, 1 to [`MAX_PERMITS`], like a semaphore.
     ///
-    /// All clients must use the same number. If others hold permits under another number, the error names it. To
-    /// change the number, wait until all permits and their leases have ended.
+    /// There are never more holders than any of them has asked for. So the number can change while the lock is in
+    /// use: a request with a higher one gets no more than the lowest number of the present holders.
     ///
-    /// A request without this option takes the lock although permits are held, unless it is
-    /// [`exclusive`](Self::exclusive). No new permits are given out while it holds the lock.
+    /// A request without this option waits until no permit is held, and no new ones are given out meanwhile.
+    ///
+    /// On nodes of format 2, all clients must use the same number, and only an [`exclusive`](Self::exclusive)
+    /// request waits for permits.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -120,8 +125,11 @@ pub struct AcquireOptions {
     /// # }
     /// ```
     pub(crate) permits: Option<u32>,
+    /// How many of the [`permits`](Self::permits) the request takes, all or none. By default one.
+    pub(crate) take: u32,
     /// For writers: waits until no owner holds the lock with [`shared`](Self::shared) or
-    /// [`permits`](Self::permits). New requests of others wait until the lock is released.
+    /// [`permits`](Self::permits). New requests of others wait until the lock is released. On nodes of format 3,
+    /// a plain lock does the same, except that it ignores permits from before the upgrade.
     ///
     /// ```
     /// # async fn example(redlock: everlock::Redlock) -> Result<(), everlock::Error> {
@@ -133,6 +141,13 @@ pub struct AcquireOptions {
     /// ```
     #[setters(bool)]
     pub(crate) exclusive: bool,
+    #[setters(skip)]
+    pub(crate) upgradable: bool,
+    #[setters(skip)]
+    pub(crate) conversion: Option<Conversion>,
+    /// The entry to ask for, once the nodes are known to have format 3.
+    #[setters(skip)]
+    pub(crate) access: Option<Access>,
     /// Counts the attempts while they are made, for callers that may drop the future.
     #[setters(rename = "count_attempts")]
     pub(crate) counter: Option<AttemptCounter>,
@@ -158,7 +173,11 @@ impl Default for AcquireOptions {
             min_hold: Duration::ZERO,
             fifo: false,
             permits: None,
+            take: 1,
             exclusive: false,
+            upgradable: false,
+            conversion: None,
+            access: None,
             counter: None,
             reported_retries: None,
             has_waited: Arc::default(),
@@ -170,13 +189,6 @@ impl AcquireOptions {
     /// The defaults: see the constants of this module.
     pub fn new() -> Self {
         Self::default()
-    }
-
-    /// For readers: up to [`MAX_PERMITS`] owners with this option hold the lock at the same time, but not together
-    /// with an [`exclusive`](Self::exclusive) owner. It is the same as that number of [`permits`](Self::permits).
-    #[must_use]
-    pub fn shared(self) -> Self {
-        self.permits(MAX_PERMITS)
     }
 
     /// The lease to request.
@@ -234,11 +246,7 @@ impl AcquireOptions {
         self.delay = self.delay.max(SHORTEST_DELAY);
         ConfigError::check("jitter", self.jitter, Duration::ZERO..=MAX_DELAY)?;
         ConfigError::check_number("retries", self.retries.unwrap_or(0), 0..=MAX_RETRIES)?;
-        ConfigError::check_number("permits", self.permits.unwrap_or(1), 1..=MAX_PERMITS)?;
-        if self.exclusive && self.permits.is_some() {
-            let bounds = "false with permits or shared";
-            return Err(ConfigError::out_of_bounds("exclusive", &true, bounds));
-        }
+        self.check_kind()?;
         self.check_min_validity(lease)?;
         Ok(self)
     }

@@ -8,7 +8,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::core::names::{InvalidName, NodeId};
-use crate::core::vote::{Fault, FaultKind, Report};
+use crate::core::share::SHARED_SINCE;
+use crate::core::vote::{Fault, FaultKind, Report, Vote};
 
 /// Why an operation failed.
 ///
@@ -80,7 +81,7 @@ fn waiting(report: &Report) -> String {
     report.votes_in().map_or_else(String::new, |left| {
         format!(
             ". Nodes may have lost data, and vote again in {} s. `everlock cluster status` shows why; \
-             if no lock is held, `everlock cluster resume` ends the wait",
+             if it shows a wait and no lock is held, `everlock cluster resume` ends that",
             left.as_millis().div_ceil(1_000)
         )
     })
@@ -141,6 +142,12 @@ impl Error {
             | Self::HeldByAnother { report, .. } => Some(report),
             Self::Lost | Self::Config(_) => None,
         }
+    }
+
+    /// Whether a node has answered that readers or permits hold the lock.
+    pub(crate) fn shows_shared_lock(&self) -> bool {
+        let mut votes = self.report().into_iter().flat_map(|report| &report.nodes);
+        votes.any(|(_, vote)| matches!(vote, Some(Vote::Held { since: Some(SHARED_SINCE), .. })))
     }
 
     /// The number of attempts of a failed acquire.

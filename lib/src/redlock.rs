@@ -6,6 +6,7 @@ mod cleanup;
 mod copies;
 mod extend;
 mod first_quorum;
+mod freed_slots;
 mod grant;
 mod guard;
 mod lock_ref;
@@ -17,6 +18,7 @@ mod round;
 mod sequence;
 mod several;
 mod shared_validity;
+mod shares;
 mod status;
 mod ticket;
 mod under_token;
@@ -26,6 +28,7 @@ mod with_lock;
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -59,6 +62,7 @@ use crate::node::redis::DataNode;
 use cleanup::Cleanup;
 use copies::Copies;
 use first_quorum::FirstQuorum;
+use freed_slots::FreedSlots;
 use quorum::Driver;
 use waiting::Waiting;
 
@@ -85,6 +89,9 @@ pub(crate) struct Inner {
     copies: Copies,
     waiting: Waiting,
     first_quorum: FirstQuorum,
+    freed_slots: FreedSlots,
+    /// Whether a reply has shown an upgrade that the upkeep may not know yet.
+    has_seen_format_3: AtomicBool,
 }
 
 impl Deref for Inner {

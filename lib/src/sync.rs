@@ -48,7 +48,9 @@ mod mutex;
 mod rw_lock;
 mod semaphore;
 
-pub use self::guard::{MutexGuard, RwLockReadGuard, RwLockWriteGuard, SemaphorePermit};
+pub use self::guard::{
+    MutexGuard, RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard, SemaphorePermit,
+};
 pub use self::mutex::Mutex;
 pub use self::rw_lock::RwLock;
 pub use self::semaphore::Semaphore;

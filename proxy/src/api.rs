@@ -139,11 +139,40 @@ pub(crate) struct StatusResponse {
     pub(crate) queue_length: u32,
     /// The number of owners that hold the lock with `permits` or `shared`.
     pub(crate) permits_held: u32,
+    /// These owners, the one that has held the lock longest first. Only if there are any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub(crate) holders: Vec<PermitHolder>,
+    /// The number of writers that wait for them; at most one for each proxy. Only if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) writers_waiting: Option<u32>,
+}
+
+/// An owner that holds a lock with `permits` or `shared`.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PermitHolder {
+    /// The part of its `uuid` after the first `#`. Null if it has none.
+    #[schema(required)]
+    pub(crate) note: Option<String>,
+    /// Milliseconds since it acquired the lock.
+    pub(crate) held_for: u64,
+    /// Milliseconds until its lease ends, unless it is extended.
+    pub(crate) remaining: u64,
+    /// The numbers of its permits.
+    pub(crate) permit_numbers: Vec<u32>,
 }
 
 impl From<LockStatus> for StatusResponse {
     fn from(status: LockStatus) -> Self {
         let holder = status.holder.as_ref();
+        let sharing = |holder: everlock::Holder| PermitHolder {
+            note: holder.note,
+            held_for: millis(holder.held_for.unwrap_or_default()),
+            remaining: millis_up(holder.remaining.unwrap_or_default()),
+            permit_numbers: holder.permits,
+        };
         Self {
             locked: holder.is_some(),
             held_for: holder.and_then(|holder| holder.held_for).map(millis),
@@ -151,6 +180,8 @@ impl From<LockStatus> for StatusResponse {
             note: status.holder.and_then(|holder| holder.note),
             queue_length: status.queue_length,
             permits_held: status.permits_held,
+            holders: status.holders.into_iter().map(sharing).collect(),
+            writers_waiting: Some(status.writers_waiting).filter(|count| *count > 0),
         }
     }
 }

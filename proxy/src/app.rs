@@ -114,7 +114,16 @@ impl App {
 
     /// Counts an acquire until the permit is dropped. Returns an error if too many are in progress.
     pub(crate) fn begin_acquire(&self) -> Result<SemaphorePermit<'_>, Problem> {
-        self.waiters.try_acquire().map_err(|_| {
+        self.count_acquires(1)
+    }
+
+    /// Counts the further keys of an acquire. One request alone always fits.
+    pub(crate) fn more_keys(&self, keys: usize) -> Result<SemaphorePermit<'_>, Problem> {
+        self.count_acquires(keys.min(self.limits.max_waiters.saturating_sub(1)))
+    }
+
+    fn count_acquires(&self, count: usize) -> Result<SemaphorePermit<'_>, Problem> {
+        self.waiters.try_acquire_many(u32::try_from(count).unwrap_or(u32::MAX)).map_err(|_| {
             let most = self.limits.max_waiters;
             let message =
                 format!("{most} acquires are in progress, which is the limit of this proxy");

@@ -149,8 +149,15 @@ pub(crate) async fn acquire(
     request: AcquireRequest,
     attempts: &AttemptCounter,
 ) -> Handled {
-    let (config, options) =
+    let (mut config, options) =
         request.check(caller.max_wait(app.limits.max_wait), caller.max_lease(app.max_lease()))?;
+    if config.is_reader {
+        // While the nodes have format 2, the client may send this number to a proxy of an earlier release.
+        config.permits = Some(app.redlock.max_permits());
+    }
+    // Each further key counts like another request.
+    let more = config.also.len();
+    let _keys = (app.identity_limits.more_keys(caller, more)?, app.more_keys(more)?);
     let message = "this proxy is shutting down: send the request again";
     let draining = Problem { soft_fail: config.soft_fail, ..Problem::new(Code::Draining, message) };
     if app.draining.is_cancelled() {

@@ -29,6 +29,13 @@ impl BlockingGuard {
         handle::unless_lost(value, &self.release())
     }
 
+    fn convert(
+        mut self,
+        convert: impl AsyncFnOnce(Guard) -> Result<Guard, Error>,
+    ) -> Result<Self, Error> {
+        block_on(convert(self.guard.take().ok_or(Error::Lost)?))?.map(Self::new)
+    }
+
     fn release(&mut self) -> Result<(), Error> {
         self.guard.take().map_or(Ok(()), |guard| block_on(handle::release(guard))?)
     }
@@ -87,4 +94,22 @@ guard! {
 guard! {
     /// A held permit of a [`Semaphore`](super::Semaphore).
     SemaphorePermit
+}
+guard! {
+    /// An [`RwLock`](super::RwLock) that is held for reading, by the one reader that may become the writer.
+    RwLockUpgradableReadGuard
+}
+
+impl RwLockUpgradableReadGuard {
+    /// Blocks until it is the writer, like [`crate::sync::RwLockUpgradableReadGuard::upgrade`].
+    pub fn upgrade(self) -> Result<RwLockWriteGuard, Error> {
+        self.0.convert(Guard::upgrade).map(RwLockWriteGuard)
+    }
+}
+
+impl RwLockWriteGuard {
+    /// Becomes a reader, like [`crate::sync::RwLockWriteGuard::downgrade`].
+    pub fn downgrade(self) -> Result<RwLockReadGuard, Error> {
+        self.0.convert(Guard::downgrade).map(RwLockReadGuard)
+    }
 }

@@ -1,7 +1,10 @@
 //! The blocking mutex, read-write lock and semaphore.
 
 use super::executor::block_on;
-use super::guard::{BlockingGuard, MutexGuard, RwLockReadGuard, RwLockWriteGuard, SemaphorePermit};
+use super::guard::{
+    BlockingGuard, MutexGuard, RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard,
+    SemaphorePermit,
+};
 use crate::error::Error;
 use crate::redlock::Held;
 use crate::sync::handle::{Access, Handle, setters};
@@ -82,6 +85,11 @@ impl RwLock {
         lock(&self.handle, Access::Write).map(RwLockWriteGuard)
     }
 
+    /// Blocks until the lock is acquired for reading, with the right to become the writer.
+    pub fn upgradable_read(&self) -> Result<RwLockUpgradableReadGuard, Error> {
+        lock(&self.handle, Access::UpgradableRead).map(RwLockUpgradableReadGuard)
+    }
+
     /// Acquires the lock for reading. `None` if a writer holds it or waits for it.
     pub fn try_read(&self) -> Result<Option<RwLockReadGuard>, Error> {
         Ok(try_lock(&self.handle, Access::Read)?.map(RwLockReadGuard))
@@ -126,20 +134,30 @@ impl Semaphore {
 
     /// Blocks until a permit is acquired.
     pub fn acquire(&self) -> Result<SemaphorePermit, Error> {
-        lock(&self.handle, self.access()).map(SemaphorePermit)
+        lock(&self.handle, self.access(1)).map(SemaphorePermit)
     }
 
     /// Acquires a permit if one is free. `None` if none is.
     pub fn try_acquire(&self) -> Result<Option<SemaphorePermit>, Error> {
-        Ok(try_lock(&self.handle, self.access())?.map(SemaphorePermit))
+        Ok(try_lock(&self.handle, self.access(1))?.map(SemaphorePermit))
+    }
+
+    /// Blocks until `count` permits are acquired, all at once.
+    pub fn acquire_many(&self, count: u32) -> Result<SemaphorePermit, Error> {
+        lock(&self.handle, self.access(count)).map(SemaphorePermit)
+    }
+
+    /// Acquires `count` permits if so many are free. `None` if they are not.
+    pub fn try_acquire_many(&self, count: u32) -> Result<Option<SemaphorePermit>, Error> {
+        Ok(try_lock(&self.handle, self.access(count))?.map(SemaphorePermit))
     }
 
     /// Runs `work` with a permit. A loss is an error, as for [`crate::sync::Mutex::with_lock`].
     pub fn with_permit<T>(&self, work: impl FnOnce(Held) -> T) -> Result<T, Error> {
-        lock(&self.handle, self.access())?.run(work)
+        lock(&self.handle, self.access(1))?.run(work)
     }
 
-    const fn access(&self) -> Access {
-        Access::Permit { total: self.permits }
+    const fn access(&self, count: u32) -> Access {
+        Access::Permits { count, total: self.permits }
     }
 }

@@ -19,6 +19,7 @@ use crate::core::clocks::Agreement;
 use crate::core::marker::change::{CLAIM_LIFE, Change};
 use crate::core::marker::stored::{Marked, StoredMarker};
 use crate::core::names::Resource;
+use crate::core::rebuild::shares::{self, StoredShare};
 use crate::core::rebuild::{Candidate, StoredLock, candidates, copy, remaining};
 use crate::core::recovery::Markers;
 use crate::core::token::FencingToken;
@@ -43,6 +44,12 @@ enum Stop {
     /// Another client rebuilds the node, it has lost data again, or it votes by now.
     NotClaimed,
     Failed(Fault),
+}
+
+/// Those who may hold a lock, by one read of it from each peer.
+struct Witness {
+    owners: Vec<Candidate>,
+    shares: Vec<StoredShare>,
 }
 
 /// One client's rebuild of one node.
@@ -164,14 +171,17 @@ impl Rebuild<'_> {
         self.keep_claim().await
     }
 
-    /// Reads one witness of each lock, and returns its candidates.
-    async fn witness(&self, names: &Arc<[Resource]>) -> Result<Vec<Vec<Candidate>>, Stop> {
+    /// Reads one witness of each lock.
+    async fn witness(&self, names: &Arc<[Resource]>) -> Result<Vec<Witness>, Stop> {
         let read =
             async |peer: &usize| self.client(*peer).read(names).await.map_err(self.failed(*peer));
         let all = try_join_all(self.peers.iter().map(read)).await?;
         let of_lock = |index: usize| {
             let witness: Vec<_> = all.iter().map(|locks| locks[index].as_ref()).collect();
-            candidates(&witness, self.maintenance.nodes.len())
+            let entries = witness.iter().map(|lock| lock.and_then(|it| it.shares.as_deref()));
+            let entries: Vec<_> = entries.map(Option::unwrap_or_default).collect();
+            let nodes = self.maintenance.nodes.len();
+            Witness { owners: candidates(&witness, nodes), shares: shares::copies(&entries, nodes) }
         };
         Ok((0..names.len()).map(of_lock).collect())
     }
@@ -209,8 +219,13 @@ impl Rebuild<'_> {
                     continue;
                 }
                 let mut locks = Vec::new();
-                for (name, owners) in names.iter().zip(self.witness(&names).await?) {
-                    locks.extend(copy(&owners).map(|lock| (name.clone(), Some(lock))));
+                for (name, Witness { owners, shares }) in
+                    names.iter().zip(self.witness(&names).await?)
+                {
+                    if let Some(mut lock) = copy(&owners) {
+                        lock.shares = lock.may_have_shares().then_some(shares);
+                        locks.push((name.clone(), Some(lock)));
+                    }
                     self.conflicts.remove(name);
                     if owners.len() > 1 && self.conflicts.len() < MAX_CONFLICTS {
                         self.conflicts.insert(name.clone(), owners);
@@ -231,20 +246,22 @@ impl Rebuild<'_> {
     /// may have come before their copies, and old data may have locks, too.
     async fn delete_ended(&mut self) -> Result<(), Stop> {
         let (mut cursor, mut unsettled) = (Some(0), Vec::new());
-        while let Some(mut names) = self.page(self.target, &mut cursor).await? {
-            names.retain(|name| !self.conflicts.contains_key(name));
+        while let Some(names) = self.page(self.target, &mut cursor).await? {
             if names.is_empty() {
                 continue;
             }
             let names: Arc<[_]> = names.into();
             let own =
                 self.client(self.target).read(&names).await.map_err(self.failed(self.target))?;
-            let mut changes = Vec::new();
-            for ((name, own), owners) in names.iter().zip(own).zip(self.witness(&names).await?) {
-                let Some(own) = own.as_ref().map(Candidate::of).filter(|own| !own.is_foreign())
-                else {
+            let (mut changes, mut ended) = (Vec::new(), Vec::new());
+            for ((name, own), witness) in names.iter().zip(own).zip(self.witness(&names).await?) {
+                let (Some(own), Witness { owners, shares }) = (own, witness) else { continue };
+                let gone = shares::ended(own.shares.as_deref().unwrap_or_default(), &shares);
+                ended.extend((!gone.is_empty()).then(|| (name.clone(), gone)));
+                let own = Candidate::of(&own);
+                if own.is_foreign() || self.conflicts.contains_key(name) {
                     continue;
-                };
+                }
                 if own.is_placeholder() {
                     changes.push((name.clone(), copy(&owners)));
                     if !owners.is_empty() && unsettled.len() + self.conflicts.len() < MAX_CONFLICTS
@@ -254,6 +271,10 @@ impl Rebuild<'_> {
                 } else if remaining(&[own], owners).is_empty() {
                     changes.push((name.clone(), None));
                 }
+            }
+            if !ended.is_empty() {
+                let deleted = self.client(self.target).delete_shares(self.claim, ended).await;
+                deleted.map_err(self.failed(self.target))?.then_some(()).ok_or(Stop::NotClaimed)?;
             }
             self.store(changes).await?;
         }
@@ -276,7 +297,7 @@ impl Rebuild<'_> {
             }
             let names: Arc<[_]> = self.conflicts.keys().cloned().collect();
             let mut changes = Vec::new();
-            for (name, owners) in names.iter().zip(self.witness(&names).await?) {
+            for (name, Witness { owners, .. }) in names.iter().zip(self.witness(&names).await?) {
                 let earlier = self.conflicts.remove(name).unwrap_or_default();
                 let owners = remaining(&earlier, owners);
                 let has_changed = owners.len() < earlier.len();
@@ -330,6 +351,8 @@ impl Rebuild<'_> {
             Some(counted.max(marker.floor_base).max(marker.oldest_token()))
         };
         let floor_base = self.peers.iter().zip(tokens).filter_map(floor).max().unwrap_or_default();
+        // The tokens of readers and permits are no multiples of 64.
+        let floor_base = floor_base.last_of_grant();
         let finish = Change::Finish { id: self.claim, known: markers.known(), floor_base };
         let marked =
             self.client(self.target).mark(finish).await.map_err(self.failed(self.target))?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::entry::Call;
 use super::names::{OwnerId, Resource};
+use super::share::Part;
 use super::token::FencingToken;
 
 /// A command to one node.
@@ -153,6 +154,11 @@ impl Command {
     /// Whether the node's marker decides if the answer counts.
     pub(crate) const fn needs_marker(&self) -> bool {
         self.can_grant() || matches!(self, Self::Ping | Self::RenewTicket { .. })
+    }
+
+    /// The part of a shared lock that the command is for; `None` if it is for the whole lock.
+    pub(crate) fn part(&self) -> Option<&Part> {
+        self.resource()?.part()
     }
 
     /// The lock that the command is for; `None` for a ping.

@@ -84,7 +84,7 @@ pub enum Cause {
     #[display("it had no marker: it is new, or lost its data")]
     Lost,
     /// The server was restarted, and may have lost data.
-    #[display("the server was restarted")]
+    #[display("the server was restarted or replaced")]
     Restarted,
     /// Its clock stepped back.
     #[display("its clock stepped back")]

@@ -44,6 +44,8 @@ pub(crate) mod release_quorum;
 pub(crate) mod replies;
 pub(crate) mod schedule;
 pub(crate) mod settings;
+pub(crate) mod share;
+pub(crate) mod share_state;
 pub(crate) mod ticket_queue;
 pub(crate) mod time;
 pub(crate) mod token;

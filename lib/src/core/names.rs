@@ -4,8 +4,12 @@
 //! name, and an owner id is enough to release a lock.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+
+use super::share::Part;
 
 /// The longest resource name in bytes. That leaves room for a prefix, an identity and a name of 512 bytes.
 pub const MAX_RESOURCE_BYTES: usize = 1024;
@@ -64,14 +68,69 @@ pub(crate) fn bounded(field: &'static str, text: &str, max: usize) -> Result<(),
 /// [`Node`](crate::node::Node), it is the whole key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
 #[debug("Resource({} bytes)", _0.len())]
-pub struct Resource(Arc<str>);
+pub struct Resource(Arc<str>, OfPart);
+
+/// The part of a shared lock that a command is about. It has no effect on comparisons: the commands for all parts of
+/// a lock have one order, and its waiters one queue.
+#[derive(Clone, Default, Eq)]
+struct OfPart(Option<Arc<Part>>);
+
+impl PartialEq for OfPart {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl PartialOrd for OfPart {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for OfPart {
+    fn cmp(&self, _: &Self) -> Ordering {
+        Ordering::Equal
+    }
+}
+
+impl Hash for OfPart {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
 
 impl Resource {
     /// Checks a name. Returns an error if it is empty or too long.
     pub fn new(name: impl Into<Arc<str>>) -> Result<Self, InvalidName> {
         let name = name.into();
         bounded("resource", &name, MAX_RESOURCE_BYTES)?;
-        Ok(Self(name))
+        Ok(Self(name, OfPart::default()))
+    }
+
+    /// The same lock, for a command about this part of it.
+    pub(crate) fn with_part(&self, part: Part) -> Self {
+        Self(Arc::clone(&self.0), OfPart(Some(Arc::new(part))))
+    }
+
+    /// The same lock, for a command about all of it.
+    pub(crate) fn whole(&self) -> Self {
+        Self(Arc::clone(&self.0), OfPart::default())
+    }
+
+    pub(crate) fn part(&self) -> Option<&Part> {
+        self.1.0.as_deref()
+    }
+
+    /// A name for one owner's entry of this shared lock, which differs from those of all locks.
+    pub(crate) fn of_holder(&self, (owner, is_exclusive): &(Arc<str>, bool)) -> Self {
+        Self(
+            format!("~{is_exclusive} {} {} {owner}", self.0.len(), self.0).into(),
+            OfPart::default(),
+        )
+    }
+
+    /// The key of a permit of format 2, or that of their number.
+    pub(crate) fn old_permit(&self, number: Option<u16>) -> Result<Self, InvalidName> {
+        let suffix = number.map_or_else(|| "~permits".to_owned(), |it| format!("~permit{it}"));
+        Self::new(self.companion(&suffix))
     }
 
     /// Whether the key is one of everlock's own, which no lock can have.

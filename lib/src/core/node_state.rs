@@ -5,14 +5,19 @@
 //!
 //! Invariant: a node grants a lock to one owner at a time, and only with a token higher than all before it.
 
+mod holders;
+mod marks;
 mod reading;
 mod rebuilding;
+mod shares;
 mod tokens;
 
 pub(crate) use reading::Reading;
 
 use std::collections::HashMap;
 
+use self::holders::Holders;
+use self::marks::Mark;
 use self::tokens::Tokens;
 use super::command::{Command, Turn};
 use super::entry::{Call, Entry};
@@ -20,6 +25,7 @@ use super::marker::change::Change;
 use super::marker::stored::{ServerRun, StoredMarker};
 use super::marker::{HEADROOM, Marker, MarkerCommand};
 use super::names::{OwnerId, Resource};
+use super::share::SHARED_OWNER;
 use super::ticket_queue::{MAX_QUEUE, Queue, count};
 use super::time::WallTime;
 use super::token::FencingToken;
@@ -34,6 +40,9 @@ pub struct NodeState {
     marker: Option<StoredMarker>,
     locks: HashMap<Resource, Lock>,
     queues: HashMap<Resource, Queue>,
+    /// The readers and permits of shared locks.
+    shares: HashMap<Resource, Holders>,
+    marks: HashMap<Resource, Vec<Mark>>,
     /// The highest token of each lock.
     tokens: Tokens,
     /// The highest ticket of each queue.
@@ -119,6 +128,8 @@ impl NodeState {
             let oldest = self.marker().map(Marker::oldest_token);
             self.locks.retain(|_, lock| lock.expires > now);
             self.queues.retain(|_, queue| queue.expire(now) > 0);
+            self.shares.retain(|name, _| self.locks.contains_key(name));
+            self.marks.retain(|_, marks| marks.iter().any(|mark| mark.expires > now));
             self.tokens.trim(oldest);
             self.tickets.trim(oldest);
             self.releases.trim(oldest);
@@ -148,7 +159,11 @@ impl NodeState {
             highest_time: marker.as_ref().map_or(now, |stored| stored.marker.highest_time),
         };
         let (mut accepted, clock) = (false, reading.clock());
-        let vote = reading.limit(command, self.vote(&reading, command, &mut accepted));
+        let vote = match command.resource().zip(command.part()) {
+            Some(part) => self.vote_on_part(&reading, command, part, &mut accepted),
+            None => self.vote(&reading, command, &mut accepted),
+        };
+        let vote = reading.limit(command, vote);
         self.marker = marker;
         Reply { accepted, ..Reply::at(clock, vote) }
     }
@@ -239,7 +254,9 @@ impl NodeState {
                 let queue = self.queues.entry(resource.clone()).or_default();
                 queue.expire(now);
                 let is_first = queue.leave(turn.request);
-                Vote::LeftQueue { wakes: is_first && self.lock(resource, now).is_none() }
+                let is_open =
+                    self.holder(resource, now).is_none_or(|it| it.as_str() == SHARED_OWNER);
+                Vote::LeftQueue { wakes: is_first && is_open }
             }
             Command::Queue { .. } => {
                 let queue = self.queues.entry(resource.clone()).or_default();

@@ -5,10 +5,14 @@
 //!
 //! Invariant: the node keeps each lock that was in all witnesses, for at least the rest of its lease.
 
+pub(crate) mod shares;
+
 use std::time::Duration;
 
+use self::shares::StoredShare;
 use super::entry::Entry;
 use super::heir::{Heir, PLACEHOLDER};
+use super::share::{SHARED_OWNER, SHARED_SINCE};
 use super::vote::majority;
 
 /// The `since` of a placeholder, by which votes show it. No call has this number.
@@ -20,6 +24,24 @@ pub(crate) struct StoredLock {
     pub(crate) value: Vec<u8>,
     /// The rest of its lease.
     pub(crate) lease: Duration,
+    /// The entries of readers and permits, if it [may have](Self::may_have_shares) any. If this is `None` in a
+    /// write, the node keeps those that it has.
+    pub(crate) shares: Option<Vec<StoredShare>>,
+}
+
+impl StoredLock {
+    /// Whether the value is that of a shared lock, or a placeholder.
+    pub(crate) fn may_have_shares(&self) -> bool {
+        let entry = std::str::from_utf8(&self.value).ok().and_then(Entry::parse);
+        entry.is_some_and(|(entry, owner)| {
+            entry.since() == PLACEHOLDER_SINCE || owner == SHARED_OWNER
+        })
+    }
+}
+
+/// The value of a shared lock's key.
+pub(crate) fn shared_value() -> String {
+    Entry::Held { number: SHARED_SINCE, since: SHARED_SINCE }.head() + SHARED_OWNER
 }
 
 /// An owner that may hold the lock.
@@ -117,7 +139,11 @@ pub(crate) fn copy(candidates: &[Candidate]) -> Option<StoredLock> {
         _ => (placeholder.as_bytes(), Some((PLACEHOLDER_SINCE, 0))),
     };
     let head = numbers.map(|(since, number)| Entry::Held { number, since }.head());
-    Some(StoredLock { value: [head.unwrap_or_default().as_bytes(), owner].concat(), lease })
+    Some(StoredLock {
+        value: [head.unwrap_or_default().as_bytes(), owner].concat(),
+        lease,
+        shares: None,
+    })
 }
 
 /// The owner whose lease is longer than all others. `None` if it is the only one, or can't extend the lock.
@@ -139,7 +165,7 @@ mod tests {
 
     fn lock(entry: Entry, owner: &str, seconds: u64) -> StoredLock {
         let value = format!("{}{owner}", entry.head()).into_bytes();
-        StoredLock { value, lease: Duration::from_secs(seconds) }
+        StoredLock { value, lease: Duration::from_secs(seconds), shares: None }
     }
 
     fn call(owner: &str, number: u64, seconds: u64) -> StoredLock {

@@ -1,18 +1,41 @@
 //! The replies of the nodes to one command.
 //!
 //! Invariant: grants and extensions count together only if the clocks of their nodes agree, and if no
-//! reply knows that one of their servers was replaced.
+//! reply knows that one of their servers was replaced. For readers and permits, they must also have the same slots.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::clocks::{Agreement, Span};
 use super::generation::Generations;
+use super::share::Slots;
 use super::time::{Moment, WallTime, median};
 use super::vote::{Fault, FaultKind, Reply, Vote, majority};
 
 /// Replaces the vote of a node whose clock disagrees with the others.
 static DOUBTED: Vote = Vote::Guarded { remaining: None, taken: true };
+
+/// Replaces the vote of a node that has given the owner other slots than most nodes.
+static OTHER_SLOTS: Vote = Vote::Unfenced { floor: None };
+
+/// The parts of a node's answer that [`Reply`] has no fields for.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Details {
+    /// The generations in the node's marker.
+    pub(crate) generations: Option<Arc<Generations>>,
+    /// The slots of the owner's entry, after an acquire or an extension.
+    pub(crate) slots: Option<Arc<Slots>>,
+}
+
+/// The vote as it counts if the owner must have the `agreed` slots.
+pub(crate) fn for_slots<'a>(
+    vote: &'a Vote,
+    own: Option<&Slots>,
+    agreed: Option<&Slots>,
+) -> &'a Vote {
+    let differs = agreed.is_some_and(|agreed| own.is_none_or(|own| !own.contains(agreed)));
+    if differs && vote.is_confirmation() { &OTHER_SLOTS } else { vote }
+}
 
 /// The replies to one command so far, by node.
 #[derive(Clone, Debug)]
@@ -22,26 +45,30 @@ pub struct Replies {
     all: Vec<Option<(Reply, Span)>>,
     /// The generations of the replies that have them, with their nodes.
     generations: Vec<(usize, Arc<Generations>)>,
+    /// The same for slots.
+    slots: Vec<(usize, Arc<Slots>)>,
+    /// The slots that most nodes have given the owner.
+    agreed: Option<Arc<Slots>>,
 }
 
 impl Replies {
     /// No replies yet from this number of nodes. The command was sent at `sent` or later.
     pub fn new(nodes: usize, sent: Moment) -> Self {
         let all = vec![None; nodes];
-        Self { sent, all, generations: Vec::new() }
+        Self { sent, all, generations: Vec::new(), slots: Vec::new(), agreed: None }
     }
 
     /// Adds a node's reply, which was received at `now`. Only the first reply of each node counts.
     pub fn record(&mut self, node: usize, reply: Reply, now: Moment) {
-        self.record_with(node, reply, None, now);
+        self.record_with(node, reply, Details::default(), now);
     }
 
-    /// Like [`Replies::record`], with the generations in the node's marker.
+    /// Like [`Replies::record`], with the details of the reply.
     pub(crate) fn record_with(
         &mut self,
         node: usize,
         reply: Reply,
-        generations: Option<Arc<Generations>>,
+        Details { generations, slots }: Details,
         now: Moment,
     ) {
         let Some(slot @ None) = self.all.get_mut(node) else { return };
@@ -51,6 +78,61 @@ impl Replies {
         if !self.generations.is_empty() {
             self.discard_outdated(node);
         }
+        self.slots.extend(slots.map(|slots| (node, slots)));
+        if !self.slots.is_empty() {
+            let quorum = majority(self.all.len());
+            // A rebuild or a copy may have added slots on some nodes.
+            let rank = |slots: &&Arc<Slots>| {
+                (self.takers_of(slots).count().min(quorum), slots.numbers.len())
+            };
+            self.agreed = self.slots.iter().map(|(_, slots)| slots).max_by_key(rank).cloned();
+        }
+    }
+
+    /// The votes of the nodes that vote, and have given the owner at least these slots.
+    fn takers_of<'a>(&'a self, slots: &'a Slots) -> impl Iterator<Item = &'a Vote> {
+        let nodes = self.slots.iter().filter(|(_, own)| own.contains(slots));
+        let votes = nodes.filter_map(|(node, _)| Some(&self.of(*node)?.vote));
+        votes.filter(|vote| vote.is_confirmation() || matches!(vote, Vote::Unfenced { .. }))
+    }
+
+    /// The slots that most nodes have given the owner.
+    pub(crate) const fn agreed_slots(&self) -> Option<&Arc<Slots>> {
+        self.agreed.as_ref()
+    }
+
+    /// The votes of the nodes that have given the owner these slots, whether or not they accept its token.
+    pub(crate) fn takers(&self) -> impl Iterator<Item = &Vote> {
+        self.agreed.iter().flat_map(|agreed| self.takers_of(agreed))
+    }
+
+    /// Whether nodes have given the owner different slots.
+    pub(crate) fn has_other_slots(&self) -> bool {
+        self.slots.iter().any(|(_, slots)| Some(slots) != self.agreed.as_ref())
+    }
+
+    /// Whether any reply came from a node of format 3.
+    pub(crate) const fn has_format_3(&self) -> bool {
+        !self.generations.is_empty()
+    }
+
+    /// The votes of the nodes with format 3.
+    pub(crate) fn of_format_3(&self) -> impl Iterator<Item = &Vote> {
+        self.generations.iter().filter_map(|(node, _)| Some(&self.of(*node)?.vote))
+    }
+
+    /// Each vote and the shift of its clock, by node. Votes for other slots are replaced by [`Vote::Unfenced`].
+    fn by_slots(&self) -> impl Iterator<Item = Option<(&Vote, Span)>> + Clone {
+        self.all.iter().enumerate().map(|(node, slot)| {
+            let (reply, shift) = slot.as_ref()?;
+            let own = self.slots.iter().find(|(of, _)| *of == node).map(|(_, own)| &**own);
+            Some((for_slots(&reply.vote, own, self.agreed.as_deref()), *shift))
+        })
+    }
+
+    /// Like [`Replies::votes`], but a node that has given the owner other slots has not confirmed anything.
+    pub(crate) fn votes_by_slots(&self) -> impl Iterator<Item = Option<&Vote>> + Clone {
+        self.by_slots().map(|slot| slot.map(|(vote, _)| vote))
     }
 
     /// Compares the generations of a new reply with those of the others.
@@ -119,16 +201,17 @@ impl Replies {
     /// others is replaced by [`Vote::Guarded`].
     pub fn counted(&self) -> impl Iterator<Item = Option<&Vote>> + Clone {
         let agreed = self.confirmed();
-        self.all.iter().map(move |slot| {
-            let (Reply { vote, .. }, shift) = slot.as_ref()?;
-            let counts = !vote.is_confirmation() || agreed.includes(*shift);
+        self.by_slots().map(move |slot| {
+            let (vote, shift) = slot?;
+            let counts = !vote.is_confirmation() || agreed.includes(shift);
             Some(if counts { vote } else { &DOUBTED })
         })
     }
 
     /// The largest group of agreeing clocks among the nodes that granted or extended the lock.
     pub(super) fn confirmed(&self) -> Agreement {
-        self.agreeing(|reply| reply.vote.is_confirmation())
+        let confirmations = self.by_slots().flatten().filter(|(vote, _)| vote.is_confirmation());
+        Agreement::of_votes(confirmations.map(|(_, shift)| shift))
     }
 
     fn agreeing(&self, counts: impl Fn(&Reply) -> bool + Copy) -> Agreement {

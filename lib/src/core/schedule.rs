@@ -37,6 +37,13 @@ const LONGEST_SPLIT_SPREAD: Duration = Duration::from_millis(320);
 /// The time between attempts while a quorum is missing.
 const OUTAGE_PROMPT: Duration = Duration::from_millis(100);
 
+/// The pause of a request without retries, whose attempt `took` this long and has collided with others for the nth
+/// time. It grows, so that they soon try one after the other.
+pub(crate) fn collision_pause(nth: u32, took: Duration, roll: f64) -> Duration {
+    let longest = took.max(SHORTEST_DELAY).saturating_mul(2 << nth.min(4));
+    longest.min(LONGEST_SPLIT_SPREAD).mul_f64(roll)
+}
+
 /// An acquire request's progress in its plan.
 #[derive(Clone, Debug)]
 pub struct Schedule {

@@ -47,6 +47,11 @@ impl FencingToken {
         self.plus(1)
     }
 
+    /// The highest token that a grant with this one may have passed on.
+    pub(crate) const fn last_of_grant(self) -> Self {
+        Self(self.0 | (TOKENS_PER_GRANT as u64 - 1))
+    }
+
     /// This token plus `count`.
     #[must_use]
     pub const fn plus(self, count: u32) -> Self {

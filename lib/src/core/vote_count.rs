@@ -145,7 +145,35 @@ impl VoteCount {
     }
 
     fn votes(&self) -> impl Iterator<Item = &Vote> {
-        self.replies.votes().flatten()
+        self.replies.votes_by_slots().flatten()
+    }
+
+    /// For readers and permits: a quorum has given the round the same slots, but its token is too low. Returns the
+    /// highest floor of that quorum. A token above it is higher than all that were granted before.
+    pub(crate) fn floor_of_takers(&self) -> Option<FencingToken> {
+        let floor = |vote: &Vote| match vote {
+            Vote::Unfenced { floor: Some(floor) } => *floor,
+            _ => self.terms.token,
+        };
+        self.replies.takers().find(|vote| **vote != Vote::Granted)?;
+        let mut floors: Vec<_> = self.replies.takers().map(floor).collect();
+        floors.sort_unstable();
+        let reach = self.replies.median_time().map(|time| time.plus(self.terms.max_lease));
+        let floor = floors.get(majority(self.terms.nodes) - 1).copied();
+        floor.filter(|floor| reach.is_none_or(|reach| floor.as_u64() <= reach.as_micros()))
+    }
+
+    /// Whether missing replies may still give [`Self::floor_of_takers`] a quorum.
+    pub(crate) fn awaits_takers(&self) -> bool {
+        self.replies.takers().any(|vote| *vote != Vote::Granted)
+            && self.is_quorum(self.replies.takers().count()).is_none()
+    }
+
+    /// Whether a quorum has refused the round for the same holders or waiters. Otherwise, it may have met attempts
+    /// that fail, too. `None` if that depends on missing replies.
+    pub(crate) fn is_refused_by_quorum(&self) -> Option<bool> {
+        let queued = self.votes().filter(|vote| matches!(vote, Vote::Queued { .. })).count();
+        self.is_quorum(self.most_nodes_of_another_owner() + queued)
     }
 
     /// Whether this many nodes are a quorum. `None` if it depends on missing replies.
@@ -183,7 +211,10 @@ impl VoteCount {
         if self.terms.nodes - silent < quorum {
             return Failure::Unavailable;
         }
-        if self.terms.nodes - silent - count(|vote| *vote == Vote::NotALock) < quorum {
+        // Only an upgrade or a downgrade gets `Absent`: the owner does not have the lock there.
+        if self.terms.nodes - silent - count(|vote| matches!(vote, Vote::NotALock | Vote::Absent))
+            < quorum
+        {
             return Failure::NotALock;
         }
         // A node with earlier waiters in its queue counts as one where another owner holds the lock.

@@ -26,6 +26,7 @@ use crate::core::admission::{Admission, ServerFacts};
 use crate::core::command::Command;
 use crate::core::marker::{MarkerCommand, MarkerState, NotVoting};
 use crate::core::names::{NodeId, Resource};
+use crate::core::share::Part;
 use crate::core::vote::{Fault, Reply, Vote};
 use crate::environment::Environment;
 
@@ -104,6 +105,10 @@ fn answer(attempt: &Command, command: &Command) -> Option<Vote> {
     let Command::Acquire { owner, call, .. } = attempt else {
         return None;
     };
+    // An owner may have a lock and entries of it, with separate releases.
+    if attempt.part().map(Part::is_exclusive) != command.part().map(Part::is_exclusive) {
+        return None;
+    }
     match command {
         Command::Release { owner: releasing, up_to, .. }
             if owner == releasing && call.number() <= *up_to =>

@@ -24,12 +24,12 @@ use super::{
 use crate::clock::{Clock, Moment, WallTime};
 use crate::core::admission::{Admission, ServerFacts, admit_marked};
 use crate::core::command::Command;
-use crate::core::generation::Generations;
 use crate::core::marker::change::Change;
 use crate::core::marker::stored::{Marked, ServerRun};
 use crate::core::marker::{MarkerCommand, MarkerState};
 use crate::core::names::{NodeId, Resource};
 use crate::core::node_state::NodeState;
+use crate::core::replies::Details;
 use crate::core::vote::{Reply, Vote};
 
 /// An in-memory node.
@@ -48,9 +48,13 @@ struct State {
 }
 
 impl State {
-    /// The generations that go with the reply to a command.
-    fn generations(&self, command: &Command) -> Option<Arc<Generations>> {
-        self.node.stored_marker().filter(|_| command.needs_marker())?.generations().cloned()
+    /// The details of the reply to a command that was just executed.
+    fn details(&self, command: &Command) -> Details {
+        let marker = self.node.stored_marker().filter(|_| command.needs_marker());
+        Details {
+            generations: marker.and_then(|stored| stored.generations().cloned()),
+            slots: self.node.slots_of(command).map(Arc::new),
+        }
     }
 
     fn mark(&mut self, change: Change, time: WallTime) -> Marked {
@@ -68,6 +72,9 @@ impl State {
                 Response::Locks(names.iter().map(|name| self.node.stored_lock(name, now)).collect())
             }
             Request::Store { claim, locks } => Response::Done(self.node.store(claim, &locks, now)),
+            Request::DeleteShares { claim, ended } => {
+                Response::Done(self.node.delete_shares(claim, &ended, now))
+            }
             Request::HighestToken(up_to) => Response::Token(self.node.highest_token(up_to)),
             Request::LookUp | Request::Confirm(_) => Response::Done(true),
         }
@@ -95,22 +102,22 @@ impl MemoryNode {
     #[cfg(feature = "test-util")]
     #[doc(hidden)]
     pub fn deliver(&self, command: &Command, reply: Reply, sender: ReplySender) {
-        let generations = self.state.lock().generations(command);
-        sender.reply_with(reply, generations);
+        let details = self.state.lock().details(command);
+        sender.reply_with(reply, details);
     }
 
-    fn execute(&self, command: &Command) -> (Reply, Option<Arc<Generations>>) {
+    fn execute(&self, command: &Command) -> (Reply, Details) {
         let now = self.clock.wall();
         let mut state = self.state.lock();
         let State { node, run } = &mut *state;
         let mut reply = node.execute(now, run, command);
-        let generations = state.generations(command);
+        let details = state.details(command);
         drop(state);
         if let Some((resource, release)) = published(command, &reply.vote) {
             let count = self.subscribers.notify(resource.as_str(), Some(release));
             reply.subscribers = u32::try_from(count).ok();
         }
-        (reply, generations)
+        (reply, details)
     }
 
     /// Restarts the node with its data, or with other data instead.
@@ -172,8 +179,8 @@ impl Node for MemoryNode {
     }
 
     fn submit(&self, command: Command, _not_after: Moment, sender: ReplySender) {
-        let (reply, generations) = self.execute(&command);
-        sender.reply_with(reply, generations);
+        let (reply, details) = self.execute(&command);
+        sender.reply_with(reply, details);
     }
 
     fn mark(&self, command: MarkerCommand) -> NodeFuture<'_, MarkerState> {

@@ -10,12 +10,12 @@ use std::task::{Poll, Waker};
 use parking_lot::Mutex;
 
 use super::unanswered::Unanswered;
-use crate::core::generation::Generations;
+use crate::core::replies::Details;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote};
 use crate::observer::Trace;
 
-/// A reply with the number of its node, and the generations in the node's marker.
-type Arrived = (usize, Reply, Option<Arc<Generations>>);
+/// A reply with the number of its node, and its details.
+type Arrived = (usize, Reply, Details);
 
 /// Passes a reply on to a sender.
 #[cfg(feature = "test-util")]
@@ -76,6 +76,11 @@ impl ReplyReceiver {
         Self::with_handler(Box::new(move |(node, reply, _)| late(node, reply)))
     }
 
+    /// Like [`ReplyReceiver::with_late`], with the details of each reply.
+    pub(crate) fn with_late_details(late: impl Fn(Arrived) + Send + Sync + 'static) -> Self {
+        Self::with_handler(Box::new(late))
+    }
+
     fn with_handler(late: Late) -> Self {
         let shared = Shared { late: Some(late), ..Shared::default() };
         Self { shared: Arc::new(shared), trace: None }
@@ -101,12 +106,12 @@ impl ReplyReceiver {
 
     /// The next reply, with the node's number. Dropping the future loses no reply.
     pub async fn next(&mut self) -> (usize, Reply) {
-        let (node, reply, _) = self.next_with_generations().await;
+        let (node, reply, _) = self.next_with_details().await;
         (node, reply)
     }
 
-    /// Like [`ReplyReceiver::next`], with the generations in the node's marker.
-    pub(crate) async fn next_with_generations(&mut self) -> Arrived {
+    /// Like [`ReplyReceiver::next`], with the details of the reply.
+    pub(crate) async fn next_with_details(&mut self) -> Arrived {
         poll_fn(|context| {
             let mut state = self.shared.state.lock();
             if let Some(arrived) = state.arrived.pop_front() {
@@ -163,18 +168,18 @@ impl ReplySender {
 
     /// Delivers the reply.
     pub fn reply(mut self, reply: Reply) {
-        self.deliver(reply, None);
+        self.deliver(reply, Details::default());
     }
 
     /// Delivers the reply of a node that may have generations. Its votes are unsafe without them, so they count
     /// only for receivers that compare them.
-    pub(crate) fn reply_with(mut self, mut reply: Reply, generations: Option<Arc<Generations>>) {
+    pub(crate) fn reply_with(mut self, mut reply: Reply, details: Details) {
         let counts = matches!(reply.vote, Vote::Granted | Vote::Extended { .. });
-        if generations.is_some() && counts && !self.checks_generations {
+        if details.generations.is_some() && counts && !self.checks_generations {
             let why = "it has format 3, which another implementation of `Node` can't pass on";
             reply.vote = Vote::Failed(Fault::maybe_executed(FaultKind::Unsuitable, why));
         }
-        self.deliver(reply, generations);
+        self.deliver(reply, details);
     }
 
     /// A sender for a node that this one wraps. `then` gets that node's reply, and a function that passes a
@@ -183,10 +188,10 @@ impl ReplySender {
     #[doc(hidden)]
     pub fn relay(then: impl FnOnce(Reply, PassOn) + Send + 'static) -> Self {
         let then = Mutex::new(Some(then));
-        let receiver = ReplyReceiver::with_handler(Box::new(move |(_, reply, generations)| {
+        let receiver = ReplyReceiver::with_handler(Box::new(move |(_, reply, details)| {
             let then = then.lock().take();
             if let Some(then) = then {
-                then(reply, Box::new(|sender, reply| sender.reply_with(reply, generations)));
+                then(reply, Box::new(|sender, reply| sender.reply_with(reply, details)));
             }
         }));
         // The receiver is dropped here, so the reply is a late one.
@@ -195,12 +200,12 @@ impl ReplySender {
         sender
     }
 
-    fn deliver(&mut self, reply: Reply, generations: Option<Arc<Generations>>) {
+    fn deliver(&mut self, reply: Reply, details: Details) {
         if let Some(shared) = self.shared.take() {
             if let Some(mut unanswered) = self.unanswered.take() {
                 unanswered.vote = Some(reply.vote.clone());
             }
-            shared.deliver((self.node, reply, generations));
+            shared.deliver((self.node, reply, details));
         }
     }
 
@@ -217,7 +222,7 @@ impl Drop for ReplySender {
                 FaultKind::Disconnected,
                 "the connection ended before the reply",
             );
-            self.deliver(Reply::failed(fault), None);
+            self.deliver(Reply::failed(fault), Details::default());
         }
     }
 }

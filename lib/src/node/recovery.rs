@@ -12,6 +12,7 @@ use crate::core::marker::change::Change;
 use crate::core::marker::stored::Marked;
 use crate::core::names::Resource;
 use crate::core::rebuild::StoredLock;
+use crate::core::rebuild::shares::ShareId;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind};
 
@@ -48,6 +49,11 @@ pub(super) enum Request {
     Store {
         claim: u64,
         locks: Vec<(Resource, Option<StoredLock>)>,
+    },
+    /// Deletes entries of shared locks.
+    DeleteShares {
+        claim: u64,
+        ended: Vec<(Resource, Vec<ShareId>)>,
     },
     /// Reads the highest token of any lock that is not above this one.
     HighestToken(FencingToken),
@@ -149,6 +155,15 @@ impl RecoveryClient<'_> {
         locks: Vec<(Resource, Option<StoredLock>)>,
     ) -> Result<bool, Fault> {
         Ok(matches!(self.send(Request::Store { claim, locks }).await?, Response::Done(true)))
+    }
+
+    /// Deletes entries of shared locks, like [`Self::store`].
+    pub(crate) async fn delete_shares(
+        self,
+        claim: u64,
+        ended: Vec<(Resource, Vec<ShareId>)>,
+    ) -> Result<bool, Fault> {
+        Ok(matches!(self.send(Request::DeleteShares { claim, ended }).await?, Response::Done(true)))
     }
 
     pub(crate) async fn highest_token(self, up_to: FencingToken) -> Result<FencingToken, Fault> {

@@ -35,9 +35,11 @@ mod replies;
 mod scripts;
 mod sentinel;
 mod session;
+mod shares;
 mod slots;
 mod task;
 mod url;
+mod values;
 
 #[cfg(feature = "test-util")]
 pub use self::replies::read_answer;
@@ -186,6 +188,9 @@ impl Node for RedisNode {
                 Request::Index(cursor) => connection.index(cursor).await?,
                 Request::Read(names) => connection.read(&names).await?,
                 Request::Store { claim, locks } => connection.store(claim, &locks).await?,
+                Request::DeleteShares { claim, ended } => {
+                    connection.delete_shares(claim, &ended).await?
+                }
                 Request::HighestToken(up_to) => connection.highest_token(up_to).await?,
                 Request::LookUp => {
                     let is_same = self.look_up.run_id().await? == connection.run_id;

@@ -11,14 +11,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::permits::Permits;
 use super::request::{Acquired, Request};
 use super::round::Round;
 use super::ticket::Ticket;
 use super::waiting::wait;
 use super::{Grant, Inner, Redlock};
 use crate::clock::Moment;
-use crate::config::{AcquireOptions, AttemptCounter, MAX_PERMITS};
+use crate::config::{AcquireOptions, AttemptCounter};
 use crate::core::names::Resource;
 use crate::error::Error;
 use crate::observer::{AcquireOutcome, Event};
@@ -52,9 +51,7 @@ impl Redlock {
         let key = self.inner.namespace.key(&name)?;
         let reported = Reported::begin(&self.inner, &mut options);
         let result = if options.permits.is_some() || options.exclusive {
-            let count = options.permits.unwrap_or(MAX_PERMITS);
-            let permits = Permits { redlock: self, name, key, count };
-            Box::pin(permits.acquire(options)).await
+            Box::pin(self.acquire_shared((name, key), options)).await
         } else {
             self.acquire_key((name, key), options, is_section).await.map(Acquired::take)
         };
@@ -80,14 +77,21 @@ impl Redlock {
         }
         // A request with a given owner id may hold the lock already, so it must try first.
         let may_join = options.owner.is_none() && !options.fifo && options.most_retries() > 0;
+        let mut collisions = 0;
         let mut must_try = !may_join || !waiting.has_waiters(&request.key);
         loop {
             if must_try {
+                let started = group.clock.now();
                 let round = Round::send(&request, None, ticket.as_ref());
                 let acquired = request.run_attempt(round).await;
                 waiting.tried(&request, acquired.is_some());
                 if let Some(acquired) = acquired {
                     return Ok(acquired);
+                }
+                if let Some(pause) = request.pause_after_collision(collisions, started) {
+                    collisions += 1;
+                    tokio::time::sleep(pause).await;
+                    continue;
                 }
                 let next = request.next_attempt();
                 let has_place = ticket.as_ref().is_none_or(|ticket| ticket.accepted().is_some());

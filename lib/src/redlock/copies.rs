@@ -28,6 +28,7 @@ use crate::core::command::Command;
 use crate::core::copies::{FIRST_PAUSE, is_own, may_be_held, stray_copies};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::replies::Replies;
+use crate::core::share::Part;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::node::serves;
 
@@ -60,6 +61,16 @@ impl HeldLock {
     fn remaining(&self, now: Moment) -> Duration {
         let until = self.validity.as_ref().map_or(self.valid_until, Validity::of_any_section);
         until.saturating_since(now)
+    }
+
+    /// The command that shows whether a node has the lock.
+    fn inspect(&self) -> Command {
+        let find = |part: &Part| Part::Find {
+            owner: self.owner.as_str().into(),
+            is_exclusive: part.is_exclusive(),
+        };
+        let entry = self.key.part().map(|part| self.key.with_part(find(part)));
+        Command::Inspect { resource: entry.unwrap_or_else(|| self.key.clone()) }
     }
 
     /// The command that stores a copy. `None` if the validity has ended.
@@ -171,7 +182,7 @@ impl Inner {
             validity.raise(number);
         }
         let mut driver = self.driver();
-        driver.send(&self.nodes, &Command::Inspect { resource: lock.key.clone() });
+        driver.send(&self.nodes, &lock.inspect());
         let mut replies = Replies::new(self.nodes.len(), started);
         let verdict = |replies: &Replies| may_be_held(replies.votes(), &lock.owner);
         let mut is_held = driver.outcome(&*self.clock, &mut replies, verdict).await;
@@ -203,7 +214,7 @@ impl Inner {
 
     /// Deletes the copies of a lock that only they are left of. Repeats those that a failback has taken away.
     async fn check_copies(self: &Arc<Self>, lock: HeldLock, sent: &Sent) {
-        let replies = self.ask(&Command::Inspect { resource: lock.key.clone() }).await;
+        let replies = self.ask(&lock.inspect()).await;
         let is_copy = |node| sent.nodes.contains(&node);
         let left = stray_copies(replies.iter().map(|reply| &reply.vote), &lock.owner, is_copy);
         // After the validity, the original keys may have expired although an extension has counted a copy.

@@ -12,7 +12,8 @@ use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
 use crate::core::command::{Command, NewLease};
 use crate::core::hold_outcome::{Counts, HoldOutcome, confirmed_for, unless_not_a_lock};
-use crate::core::replies::Replies;
+use crate::core::replies::{Replies, for_slots};
+use crate::core::share::Part;
 use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
 use crate::error::{ConfigError, Error};
@@ -81,14 +82,29 @@ impl Redlock {
         };
         let max_lease = inner.max_lease();
         ConfigError::check_lease(field, time, shortest..=max_lease)?;
-        let held = self.find(held, false).await?;
+        let named = held.named.then(|| held.clone());
+        let found = self.find(held, false).await?;
+        let extended = self.extend_found(&found, lease).await;
+        if let (Err(error), Some(named)) = (&extended, named)
+            && let Some(other) = Box::pin(self.find_elsewhere((named, &found), error, false)).await
+        {
+            return match Box::pin(self.extend_found(&other, lease)).await {
+                Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => extended,
+                other => other,
+            };
+        }
+        extended
+    }
+
+    async fn extend_found(&self, held: &LockRef, lease: NewLease) -> Result<Extension, Error> {
+        let inner = &self.inner;
         if held.has_expired(inner.clock.now()) {
             return Err(Error::Lost);
         }
         if !held.parts.is_empty() {
-            return self.extend_all(&held, lease).await;
+            return self.extend_all(held, lease).await;
         }
-        self.group(&held.resource).extend_key(&held, lease).await
+        self.group(&held.resource).extend_key(held, lease).await
     }
 
     /// Extends locks that are held together. All of them must succeed.
@@ -123,7 +139,7 @@ impl Inner {
         let extension = self.extended(held, valid_until)?;
         if let Some(lock) = round.lock(held, valid_until) {
             let _ = copier.lock.set(lock);
-            for (node, vote) in replies.votes().enumerate() {
+            for (node, vote) in replies.votes_by_slots().enumerate() {
                 if let Some(vote) = vote {
                     copier.replied(node, vote);
                 }
@@ -143,8 +159,10 @@ impl Inner {
         let copier = Arc::new(Copier { inner: Arc::clone(self), number, lock: OnceLock::new() });
         let late = Arc::clone(&copier);
         let not_after = started + self.settings.node_timeout;
-        let driver =
-            Driver::with_late(not_after, move |node, reply| late.replied(node, &reply.vote));
+        let driver = Driver::with_late_slots(not_after, move |node, vote, slots| {
+            let agreed = late.lock.get().and_then(|lock| lock.key.part()?.slots());
+            late.replied(node, for_slots(vote, slots, agreed));
+        });
         let mut driver = driver.traced(trace);
         let (resource, owner) = (held.resource.clone(), held.owner.clone());
         driver.send(&self.nodes, &Command::Extend { resource, owner, number, lease });
@@ -216,8 +234,11 @@ impl ExtendRound {
             Some(Vote::Extended { since, .. }) => *since,
             _ => None,
         });
+        // A grant knows its slots. Otherwise they are those that a quorum has confirmed.
+        let agreed = self.replies.agreed_slots().filter(|_| held.validity.is_none());
+        let entry = agreed.map(|slots| held.resource.with_part(Part::Entry((**slots).clone())));
         Some(HeldLock {
-            key: held.resource.clone(),
+            key: entry.unwrap_or_else(|| held.resource.clone()),
             owner: held.owner.clone(),
             since: since.min()?,
             number: self.copier.number,

@@ -8,6 +8,7 @@ use super::request::Request;
 use super::shared_validity::Validity;
 use crate::clock::{Clock, Moment};
 use crate::core::names::{OwnerId, Resource};
+use crate::core::share;
 use crate::core::token::FencingToken;
 use crate::core::token_range::TokenRange;
 
@@ -71,6 +72,14 @@ impl Grant {
     /// valid grant of this lock has the same number.
     pub const fn permit(&self) -> Option<u32> {
         self.permit
+    }
+
+    /// The numbers of all permits, if the request has [taken](crate::AcquireOptions::take) several.
+    pub fn permits(&self) -> Vec<u32> {
+        match self.key.part().and_then(share::Part::slots) {
+            Some(slots) => slots.numbers.iter().copied().map(u32::from).collect(),
+            None => self.permit.into_iter().collect(),
+        }
     }
 
     /// The name of the lock, without the client's global prefix and identity.

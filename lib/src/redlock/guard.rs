@@ -3,6 +3,7 @@
 //! Invariant: a lock that was released or lost is not renewed. A loss is reported once, no later than the end
 //! of the validity that this process knows.
 
+mod convert;
 mod renewal;
 
 use std::ops::Deref;
@@ -145,7 +146,7 @@ impl LossSignal {
 pub struct Guard {
     redlock: Redlock,
     held: Held,
-    min_hold: Duration,
+    options: AcquireOptions,
     /// Ends the renewal when it is dropped.
     renewal: Option<DropGuard>,
 }
@@ -196,7 +197,7 @@ impl Guard {
 
     /// Whether the lock must stay until its lease ends. The first lease covers `min_hold`.
     fn must_stay(&self) -> bool {
-        self.age() < self.min_hold
+        self.age() < self.options.min_hold
     }
 
     fn age(&self) -> Duration {
@@ -276,12 +277,8 @@ impl Redlock {
         let held = Held { grant, loss: LossSignal::new(self.inner.clock.now()) };
         let stop = CancellationToken::new();
         let renewal = Some(stop.clone().drop_guard());
-        let guard = Guard {
-            redlock: self.clone(),
-            held: held.clone(),
-            min_hold: options.min_hold,
-            renewal,
-        };
+        let guard =
+            Guard { redlock: self.clone(), held: held.clone(), options: options.clone(), renewal };
         let redlock = self.clone();
         // The caller's span shows which lock was renewed or lost.
         #[cfg(feature = "tracing")]

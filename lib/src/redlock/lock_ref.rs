@@ -6,6 +6,7 @@ use super::shared_validity::Validity;
 use crate::clock::Moment;
 use crate::config::Namespace;
 use crate::core::names::{InvalidName, OwnerId, Resource};
+use crate::core::share::{self, Access, Slots};
 use crate::core::token::FencingToken;
 
 /// The lock that an extension or a release is for: a grant, or the name of a lock and its owner id.
@@ -58,6 +59,11 @@ impl LockRef {
         }
     }
 
+    /// The owner's entry of a shared lock, by its key on the nodes.
+    pub(super) fn of_entry(key: &Resource, owner: &OwnerId, access: Access) -> Self {
+        Self::by_key(key.with_part(share::Part::Entry(Slots::any(access))), owner.clone())
+    }
+
     /// Includes more locks of the same owner, which were [acquired together](super::Redlock::acquire_all).
     #[must_use]
     pub fn also(self, resources: impl IntoIterator<Item = Resource>) -> Self {
@@ -77,7 +83,7 @@ impl LockRef {
     }
 
     /// The owner's permit of a lock that was acquired with this number of
-    /// [permits](crate::AcquireOptions::permits). It takes one more round trip to find the permit.
+    /// [permits](crate::AcquireOptions::permits). On nodes of format 2, it takes one more round trip to find it.
     #[must_use]
     pub fn permits(self, permits: u32) -> Self {
         Self { permits: Some(permits), ..self }

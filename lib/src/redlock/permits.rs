@@ -1,4 +1,4 @@
-//! Locks with several permits, and exclusive locks that wait until no permit is held.
+//! Format 2: locks with several permits, and exclusive locks that wait until no permit is held.
 //!
 //! Each permit is an ordinary lock, so it has all guarantees of one. Counting the holders on each node instead
 //! would be unsound, since two clients may count different quorums. The lock without permits is the *gate*: it is
@@ -9,6 +9,7 @@
 //!   permits that are held.
 //! - All permits that are held have the same total. One more lock, whose owner id is this number, ensures this. It
 //!   is extended with each permit, and never released.
+//! - No node of format 3 grants either of them. So entries of format 3 find all that are held.
 
 mod lookup;
 
@@ -21,9 +22,10 @@ use self::lookup::may_hold;
 use super::request::Acquired;
 use super::{Grant, LockRef, Redlock};
 use crate::clock::Moment;
-use crate::config::{AcquireOptions, DEFAULT_LEASE, MAX_DELAY, MAX_PERMITS};
+use crate::config::{AcquireOptions, DEFAULT_LEASE, MAX_DELAY};
 use crate::core::lock_state::LockState;
 use crate::core::names::{InvalidName, OwnerId, Resource};
+use crate::core::share::MOST_OLD_PERMITS;
 use crate::error::{ConfigError, Error};
 use crate::renewing::Renewal;
 
@@ -74,22 +76,30 @@ impl Permits<'_> {
         self.redlock.acquire_key((self.name.clone(), key), options, false).await
     }
 
-    /// Acquires a permit, or the lock for an exclusive owner.
-    pub(super) async fn acquire(&self, options: AcquireOptions) -> Result<Grant, Error> {
+    /// Acquires a permit, or the lock for an exclusive owner. `None` if the nodes have format 3 by now, and a permit
+    /// must be an entry.
+    pub(super) async fn acquire(&self, options: &AcquireOptions) -> Result<Option<Grant>, Error> {
         let inner = &self.redlock.inner;
         let deadline = inner.clock.now() + options.longest_wait();
         loop {
             let left = || options.clone().only_wait(inner.remaining(deadline));
-            let mut gate = self.gate(&left()).await?;
+            if !options.exclusive && self.redlock.group(&self.key).knows_format_3() {
+                return Ok(None);
+            }
+            let mut gate = match self.gate(&left()).await {
+                // Entries of format 3 keep the lock's key.
+                Err(error) if !options.exclusive && error.shows_shared_lock() => return Ok(None),
+                gate => gate?,
+            };
             let grant = &gate.grant;
             let acquiring = async {
                 if options.exclusive {
-                    self.wait_for_all(grant, &left()).await
+                    self.wait_for_all(grant, &left()).await.map(Some)
                 } else {
                     self.acquire_permit(grant, &left().fifo(false)).await
                 }
             };
-            let (lease, renewal) = (gate_lease(&options), Renewal::new(grant.valid_until()));
+            let (lease, renewal) = (gate_lease(options), Renewal::new(grant.valid_until()));
             let acquired = tokio::select! {
                 biased;
                 _ = self.redlock.until_lost(grant, lease, &renewal) => Err(Error::Lost),
@@ -121,19 +131,26 @@ impl Permits<'_> {
         Ok(Gate { redlock: self.redlock, grant, stays })
     }
 
-    async fn acquire_permit(&self, gate: &Grant, options: &AcquireOptions) -> Result<Grant, Error> {
+    async fn acquire_permit(
+        &self,
+        gate: &Grant,
+        options: &AcquireOptions,
+    ) -> Result<Option<Grant>, Error> {
         let (number, acquired) = self.acquire_any(options).await?;
-        let limit = self.agree(options).await?;
+        if acquired.has_format_3 {
+            return Ok(None);
+        }
+        let Some(limit) = self.agree(options).await? else { return Ok(None) };
         // If the gate is lost, an exclusive owner may have missed this permit.
         if !gate.is_valid() || !acquired.is_valid() {
             return Err(Error::Lost);
         }
-        Ok(Grant {
+        Ok(Some(Grant {
             token: gate.token(),
             permit: Some(number),
             tokens: [].into(),
             ..acquired.take().of_all(&[], Some(limit))
-        })
+        }))
     }
 
     /// Waits until no permit is held. Then the gate has its full lease.
@@ -149,7 +166,7 @@ impl Permits<'_> {
         let total = pass(self.limit()?.resource, Duration::ZERO).await;
         let has_permits = is_contended(&total);
         if has_permits {
-            let count = self.total().await.unwrap_or(MAX_PERMITS);
+            let count = self.total().await.unwrap_or(MOST_OLD_PERMITS.into());
             let wait = options.longest_wait();
             let all = (1..=count).map(async |number| pass(self.permit(number)?, wait).await);
             try_join_all(all.map(Box::pin)).await?;
@@ -216,16 +233,15 @@ impl Permits<'_> {
     }
 
     /// Makes sure that all clients use the same number of permits for the time of the lease. Returns the lock that
-    /// says so, and the end of its validity.
-    async fn agree(&self, options: &AcquireOptions) -> Result<(LockRef, Moment), Error> {
+    /// says so, and the end of its validity. `None` if a node has format 3.
+    async fn agree(&self, options: &AcquireOptions) -> Result<Option<(LockRef, Moment)>, Error> {
         let (limit, lease) = (self.limit()?, options.lease_time());
-        if let Ok(extension) = self.redlock.extend(limit.clone(), lease).await {
-            return Ok((limit, extension.valid_until()));
-        }
         let options = options.of_part().owner(limit.owner.clone()).lease(lease);
         let options = options.delay(Duration::from_millis(10)).only_wait(GATE_WAIT);
-        match self.acquire_key(limit.resource.clone(), options).await.map(Acquired::take) {
-            Ok(grant) => Ok((limit, grant.valid_until())),
+        match self.acquire_key(limit.resource.clone(), options).await {
+            Ok(acquired) => {
+                Ok((!acquired.has_format_3).then(|| (limit, acquired.take().valid_until())))
+            }
             Err(error) => Err(self.refusal().await.unwrap_or(error)),
         }
     }
@@ -238,7 +254,7 @@ impl Permits<'_> {
     }
 
     /// The number of permits that clients use. `None` if that is unknown, or if no permit is held.
-    async fn total(&self) -> Option<u32> {
+    pub(super) async fn total(&self) -> Option<u32> {
         let votes = self.votes(self.limit().ok()?.resource).await;
         match LockState::of(&votes) {
             LockState::Held { owner, .. } => owner.parse().ok(),

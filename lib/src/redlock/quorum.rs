@@ -11,6 +11,7 @@ use super::first_quorum::NodeSet;
 use crate::clock::{Clock, Moment};
 use crate::core::command::Command;
 use crate::core::replies::Replies;
+use crate::core::share::Slots;
 use crate::core::vote::{Reply, Report, Vote};
 use crate::core::vote_count::VoteCount;
 use crate::node::{Node, ReplyReceiver, ReplySender};
@@ -52,6 +53,17 @@ impl Driver {
         late: impl Fn(usize, Reply) + Send + Sync + 'static,
     ) -> Self {
         Self { receiver: ReplyReceiver::with_late(late), not_after }
+    }
+
+    /// Like [`Driver::with_late`], with the vote and the slots of each reply.
+    pub(super) fn with_late_slots(
+        not_after: Moment,
+        late: impl Fn(usize, &Vote, Option<&Slots>) + Send + Sync + 'static,
+    ) -> Self {
+        let receiver = ReplyReceiver::with_late_details(move |(node, reply, details)| {
+            late(node, &reply.vote, details.slots.as_deref());
+        });
+        Self { receiver, not_after }
     }
 
     /// The same driver with a trace for its commands.
@@ -112,9 +124,9 @@ impl Driver {
         let time = self.not_after.saturating_since(clock.now());
         let decided = async {
             loop {
-                let (index, reply, generations) = self.receiver.next_with_generations().await;
+                let (index, reply, details) = self.receiver.next_with_details().await;
                 let now = clock.now();
-                count.replies().record_with(index, reply, generations, now);
+                count.replies().record_with(index, reply, details, now);
                 if let Some(verdict) = verdict(count, index, now) {
                     return verdict;
                 }

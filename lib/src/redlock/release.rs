@@ -49,7 +49,22 @@ impl Redlock {
         held: LockRef,
         age: Option<Duration>,
     ) -> Result<Released, Error> {
-        let held = self.find(held, true).await?;
+        let named = held.named.then(|| held.clone());
+        let found = self.find(held, true).await?;
+        let named = named.map(|named| (named, found.clone()));
+        let released = self.release_found(found, age).await;
+        if let (Err(error), Some((named, found))) = (&released, named)
+            && let Some(other) = Box::pin(self.find_elsewhere((named, &found), error, true)).await
+        {
+            return match Box::pin(self.release_found(other, age)).await {
+                Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => released,
+                other => other,
+            };
+        }
+        released
+    }
+
+    async fn release_found(&self, held: LockRef, age: Option<Duration>) -> Result<Released, Error> {
         if held.parts.is_empty() {
             return self.group(&held.resource).release_key(held, age).await;
         }
@@ -129,6 +144,7 @@ impl Inner {
         if !held.end(up_to) {
             return None;
         }
+        self.freed_slots.record(&held.resource);
         self.copies.cancel(&held.resource, &held.owner);
         let mut release = Release { held, publish: true, up_to: AtomicU64::new(up_to) };
         let mut after_release: AfterRelease = Box::new(|| ());

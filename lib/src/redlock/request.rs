@@ -3,9 +3,11 @@
 //! Invariant: a request knows the last attempt that failed, also if another waiter of this process made it. So its
 //! error is up to date.
 
+mod sharing;
+
 use std::iter::repeat;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,6 +24,7 @@ use crate::core::command::Command;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::progress::{FailedAttempt, Progress};
 use crate::core::schedule::{Plan, Schedule};
+use crate::core::share::{Access, Part};
 use crate::core::token_range::TokenRange;
 use crate::core::vote_count::{Failure, Won};
 use crate::core::wait_queue::Demand;
@@ -49,6 +52,14 @@ pub(super) struct Request {
     pub(super) progress: Mutex<Progress>,
     /// Notified when the request may have the lock, or has left the queue.
     pub(super) changed: Notify,
+    /// Its place among the waiters, unless it has a ticket.
+    priority: OnceLock<u64>,
+    /// Set once an attempt has shown that later readers or permits could starve the request.
+    pub(super) limit_for_others: OnceLock<u16>,
+    /// Whether a node has reported that permits of format 2 may be held.
+    counts_old_permits: AtomicBool,
+    /// Whether nodes have given a round different slots.
+    had_other_slots: AtomicBool,
 }
 
 impl Request {
@@ -86,6 +97,10 @@ impl Request {
                 patience: inner.settings.patience,
             }),
             changed: Notify::new(),
+            priority: OnceLock::new(),
+            limit_for_others: OnceLock::new(),
+            counts_old_permits: AtomicBool::new(false),
+            had_other_slots: AtomicBool::new(false),
             options,
         })
     }
@@ -104,9 +119,13 @@ impl Request {
             counter.raise(self.attempts());
         }
         let mut rounds = 1;
+        // Rounds whose slots the present one asks for. If they were undone, others could hold these in between.
+        let mut kept: Vec<Round> = Vec::new();
         let reason = loop {
-            let reason = match round.decide().await {
-                Ok(won) if self.is_too_short(won) => {
+            let result = round.decide().await;
+            let has_ended = |round: &Round| round.votes.valid_until() <= self.inner.clock.now();
+            let reason = match result {
+                Ok(won) if self.is_too_short(won) || kept.first().is_some_and(has_ended) => {
                     self.give_back(&round);
                     Failure::Late
                 }
@@ -117,11 +136,17 @@ impl Request {
             if let Some(ticket) = &ticket {
                 ticket.record(&round.votes);
             }
+            self.learn(round.votes.replies(), reason);
             if let Failure::AskAgain { floor } = reason
                 && rounds < MAX_ROUNDS
             {
                 rounds += 1;
-                // This undoes the last round before the next one.
+                if let Some(next) = round.with_higher_token(kept.len()) {
+                    kept.push(std::mem::replace(&mut round, next));
+                    continue;
+                }
+                // This undoes the last rounds before the next one.
+                kept.clear();
                 drop(round);
                 round = Round::send(self, floor, ticket.as_ref());
                 continue;
@@ -147,7 +172,7 @@ impl Request {
 
     /// Undoes a round that was won. Nodes don't publish that, since it would wake this request itself.
     fn give_back(&self, round: &Round) {
-        let (resource, owner) = (self.key.clone(), self.owner.clone());
+        let (resource, owner) = (round.undo.key.clone(), self.owner.clone());
         let undo = Command::Undo { resource, owner, call: round.undo.call, publish: false };
         let retry_for = RETRY_FOR + self.options.lease_time();
         for node in 0..self.inner.nodes.len() {
@@ -170,21 +195,29 @@ impl Request {
     fn acquired(&self, won: Won, round: &Round) -> Acquired {
         let lease = self.options.lease_time();
         let undo = Arc::clone(&round.undo);
+        let (replies, slots) = (round.votes.replies(), round.votes.replies().agreed_slots());
+        let entry = slots.map(|slots| self.key.with_part(Part::Entry((**slots).clone())));
         let grant = Grant {
             resource: self.name.clone(),
-            key: self.key.clone(),
+            key: entry.unwrap_or_else(|| self.key.clone()),
             owner: self.owner.clone(),
             token: won.token,
             validity: Validity::new(won.valid_until, undo.call.number()),
             attempts: self.attempts(),
             clock: Arc::clone(&self.inner.clock),
-            permit: None,
+            permit: slots.and_then(|slots| slots.numbers.first().copied().map(u32::from)),
             parts: Arc::default(),
             tokens: Arc::default(),
             next_tokens: self.is_section.then_some(TokenRange { proposed: round.proposed, lease }),
         };
         let min_validity = self.options.min_validity;
-        Acquired { grant, min_validity, source: Some(Source::Round(undo)) }
+        Acquired {
+            grant,
+            min_validity,
+            has_format_3: replies.has_format_3(),
+            has_old_permits: self.counts_old_permits.load(Ordering::Relaxed),
+            source: Some(Source::Round(undo)),
+        }
     }
 
     /// The number of attempts to report: at most 1 + the caller's retries.
@@ -205,9 +238,14 @@ impl Request {
     }
 
     /// How much of the lock the request needs.
-    #[allow(clippy::unused_self, reason = "readers and permits wait for ordinary locks")]
-    pub(super) const fn demand(&self) -> Demand {
-        Demand::Exclusive
+    pub(super) fn demand(&self) -> Demand {
+        match self.options.access {
+            None | Some(Access::Upgrade) => Demand::Exclusive,
+            Some(Access::Read | Access::UpgradableRead) => Demand::Shared,
+            Some(Access::Permits { count, total }) => {
+                Demand::Permits { count: count.into(), total: total.into() }
+            }
+        }
     }
 
     /// The error for a request that failed, from the last attempt.
@@ -225,6 +263,7 @@ impl Request {
                 let retry_after = free_in.map(|left| left.saturating_sub(age));
                 Error::Contended { attempts, retry_after, report }
             }
+            Failure::NotALock if self.options.conversion.is_some() => Error::NotHeld { report },
             Failure::NotALock => Error::NotALock { attempts, report },
             Failure::AskAgain { .. } | Failure::Unavailable | Failure::Late => {
                 Error::Unavailable { attempts, report }
@@ -238,6 +277,10 @@ impl Request {
 pub(super) struct Acquired {
     grant: Grant,
     min_validity: Duration,
+    /// Whether any node that answered has format 3.
+    pub(super) has_format_3: bool,
+    /// Whether permits of format 2 may be held beside this entry.
+    pub(super) has_old_permits: bool,
     /// `None` once the lock was taken.
     source: Option<Source>,
 }
@@ -253,7 +296,13 @@ impl Acquired {
     /// A lock that another section has passed on.
     pub(super) fn passed_on(request: &Request, grant: Grant) -> Self {
         let source = Some(Source::Section(Arc::clone(&request.inner)));
-        Self { grant, min_validity: request.options.min_validity, source }
+        Self {
+            grant,
+            min_validity: request.options.min_validity,
+            has_format_3: false,
+            has_old_permits: false,
+            source,
+        }
     }
 
     /// Takes the lock, which the caller must release.
@@ -262,12 +311,6 @@ impl Acquired {
             round.taken(&self.grant);
         }
         self.grant.clone()
-    }
-
-    /// The number of permits that are still free, if that is known.
-    #[allow(clippy::unused_self, reason = "each permit is an ordinary lock")]
-    pub(super) const fn free_permits(&self) -> Option<u32> {
-        None
     }
 
     /// Whether the lock still has the validity that the request needs.

@@ -5,8 +5,8 @@
 //! Invariant: a round that does not acquire the lock is undone on every node that has taken it, or may still take it.
 //! That includes a round that is dropped while it is under way.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::Grant;
@@ -20,14 +20,16 @@ use super::ticket::Ticket;
 use crate::clock::Moment;
 use crate::core::command::Command;
 use crate::core::entry::Call;
+use crate::core::names::Resource;
+use crate::core::replies::for_slots;
+use crate::core::share::{Part, Slots};
 use crate::core::token::{FencingToken, TokenClock};
 use crate::core::vote::Vote;
 use crate::core::vote_count::{Failure, Terms, VoteCount, Won};
 use crate::node::LONGEST_DELAY;
 use crate::observer::{AttemptOutcome, Event};
 
-/// After a request with a ticket was refused, the remaining nodes have this long to respond before they are sent an
-/// undo.
+/// After a refusal, the remaining nodes have at least this long to respond, if their votes still matter.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// A round that was sent. When it is dropped, it is undone unless it has acquired the lock.
@@ -53,12 +55,41 @@ impl Round {
         above: Option<FencingToken>,
         ticket: Option<&Arc<Ticket>>,
     ) -> Self {
+        Self::send_for(request, above, ticket, None)
+    }
+
+    /// For readers and permits: sends a round for the slots that a quorum has given this one, whose token was too
+    /// low. `None` if there are none. The request has sent `earlier` such rounds for these slots.
+    pub(super) fn with_higher_token(&self, earlier: usize) -> Option<Self> {
+        let (request, floor) = (&self.undo.request, self.votes.floor_of_takers()?);
+        // Others may have seen the same floor. A wider spread would push all tokens ahead of the clocks.
+        let spread = request.inner.entropy.bits() % (32 << (3 * earlier));
+        let above = FencingToken::new(floor.as_u64() + spread);
+        let taken = self.votes.replies().agreed_slots()?.numbers.clone();
+        Some(Self::send_for(request, Some(above), self.ticket.as_ref(), Some(taken)))
+    }
+
+    fn send_for(
+        request: &Arc<Request>,
+        above: Option<FencingToken>,
+        ticket: Option<&Arc<Ticket>>,
+        slots: Option<Vec<u16>>,
+    ) -> Self {
         let inner = &request.inner;
         let turn = ticket.map(|ticket| ticket.propose(above));
         let proposed = next_sequence_number();
         let started = inner.clock.now();
         let number = inner.number();
-        let token = TokenClock::token(number, above);
+        let take = request.take(turn, slots);
+        let token = match take {
+            // No section gets the lock from a reader or a permit, so all numbers are tokens.
+            Some(_) => FencingToken::new(number).max(above.unwrap_or_default().next()),
+            None => TokenClock::token(number, above),
+        };
+        let for_part = |part: Option<Part>| {
+            part.map_or_else(|| request.key.clone(), |it| request.key.with_part(it))
+        };
+        let key = for_part(take.as_ref().map(|take| Part::Entry(Slots::any(take.access))));
         let lease = request.options.lease_time();
         let nodes = inner.nodes.len();
         let votes = VoteCount::new(Terms {
@@ -72,9 +103,10 @@ impl Round {
         });
         let not_after = (started + inner.settings.node_timeout).min(votes.valid_until());
         let call = Call::new(number, request.id);
-        let plain = turn.is_none() && request.attempts() == 0;
+        let is_first = turn.is_none() && request.attempts() == 0;
+        let plain = is_first && take.is_none();
         let command = Command::Acquire {
-            resource: request.key.clone(),
+            resource: for_part(take.map(Part::Take)),
             owner: request.owner.clone(),
             lease,
             call,
@@ -84,16 +116,23 @@ impl Round {
         };
         // If the lock is contended, all nodes must have it soon.
         let is_contended = above.is_some() || request.options.has_waited.load(Ordering::Relaxed);
-        let may_defer = plain && !is_contended && not_after >= started + LONGEST_DELAY * 2;
+        let may_defer = is_first
+            && !is_contended
+            && request.options.conversion.is_none()
+            && not_after >= started + LONGEST_DELAY * 2;
         let undo = Arc::new(Undo {
             request: Arc::clone(request),
             call,
-            won: AtomicBool::new(false),
+            key,
+            won: OnceLock::new(),
             lacking: Lacking::default(),
         });
         let late = Arc::clone(&undo);
-        let driver =
-            Driver::with_late(not_after, move |node, reply| late.after_win(node, &reply.vote));
+        let driver = Driver::with_late_slots(not_after, move |node, vote, slots| {
+            if let Some(agreed) = late.won.get() {
+                late.after_win(node, for_slots(vote, slots, agreed.as_deref()));
+            }
+        });
         let sent = Self {
             proposed,
             ticket: ticket.cloned(),
@@ -116,11 +155,19 @@ impl Round {
     pub(super) async fn decide(&mut self) -> Result<Won, Failure> {
         let (clock, has_deferred) = (&*self.undo.request.inner.clock, self.first.is_some());
         let verdict = |votes: &mut VoteCount, node, now| {
-            let is_granted = votes.replies().of(node).is_some_and(|it| it.vote == Vote::Granted);
+            let is_granted = match votes.replies().of(node).map(|it| &it.vote) {
+                Some(Vote::Unfenced { .. }) => votes.replies().agreed_slots().is_some(),
+                vote => vote == Some(&Vote::Granted),
+            };
             // A round that asks all nodes at once is faster than the deferred requests of this one.
             let again = (has_deferred && !is_granted).then_some(Failure::AskAgain { floor: None });
+            let too_low =
+                votes.floor_of_takers().map(|floor| Failure::AskAgain { floor: Some(floor) });
+            let result = votes
+                .result(now)
+                .filter(|it| it.is_ok() || too_low.is_none() && !votes.awaits_takers());
             // The nodes may accept the ticket even if the round fails.
-            votes.result(now).or(again.map(Err)).filter(|_| votes.knows_whether_accepted())
+            result.or(too_low.or(again).map(Err)).filter(|_| votes.knows_whether_accepted())
         };
         let decided = self.driver.decide(clock, &mut self.votes, verdict).await;
         let now = clock.now();
@@ -129,13 +176,17 @@ impl Round {
             // The lease was too short to wait for the nodes. They may work well for other requests.
             result = Err(Failure::Late);
         }
-        if self.ticket.is_some()
-            && matches!(result, Err(Failure::Contended { .. }))
-            && self.votes.replies().pending() > 0
-        {
-            // The request must wait anyway, and each node that refuses in time needs no undo.
-            self.driver.shorten(now + STRAGGLER_TIMEOUT);
-            let all = |votes: &mut VoteCount, _, _| (votes.replies().pending() == 0).then_some(());
+        // With a ticket, the request must wait anyway, and each node that refuses in time needs no undo. Without
+        // retries, it must tell a holder from a collision.
+        let (has_ticket, tries_once) = (self.ticket.is_some(), self.undo.request.tries_once());
+        let is_open = |votes: &VoteCount| {
+            votes.replies().pending() > 0
+                && (has_ticket || tries_once && votes.is_refused_by_quorum().is_none())
+        };
+        if matches!(result, Err(Failure::Contended { .. })) && is_open(&self.votes) {
+            let took = if has_ticket { Duration::ZERO } else { now.saturating_since(self.started) };
+            self.driver.shorten(now + STRAGGLER_TIMEOUT.max(took));
+            let all = |votes: &mut VoteCount, _, _| (!is_open(votes)).then_some(());
             self.driver.decide(clock, &mut self.votes, all).await;
         }
         self.end(result);
@@ -161,8 +212,8 @@ impl Round {
         };
         if result.is_ok() {
             // This must be set before the receiver closes, since later responses check it.
-            self.undo.won.store(true, Ordering::Release);
-            for (node, vote) in replies.votes().enumerate() {
+            let _ = self.undo.won.set(replies.agreed_slots().cloned());
+            for (node, vote) in replies.votes_by_slots().enumerate() {
                 if let Some(vote) = vote {
                     self.undo.after_win(node, vote);
                 }
@@ -196,7 +247,10 @@ impl Drop for Round {
 pub(super) struct Undo {
     request: Arc<Request>,
     pub(super) call: Call,
-    won: AtomicBool,
+    /// The lock, or the owner's entry of it.
+    pub(super) key: Resource,
+    /// Set if the round has acquired the lock, with the slots of its entry.
+    won: OnceLock<Option<Arc<Slots>>>,
     lacking: Lacking,
 }
 
@@ -206,7 +260,7 @@ impl Undo {
     /// since. They get a copy later.
     fn after_win(&self, node: usize, vote: &Vote) {
         // `Absent` means that the lock was released before the deferred request was sent.
-        if !self.won.load(Ordering::Acquire) || matches!(vote, Vote::Granted | Vote::Absent) {
+        if matches!(vote, Vote::Granted | Vote::Absent) {
             return;
         }
         if vote.may_be_taken() {
@@ -243,7 +297,7 @@ impl Undo {
     fn send(&self, node: usize, publish: bool) {
         let request = &self.request;
         let command = Command::Undo {
-            resource: request.key.clone(),
+            resource: self.key.clone(),
             owner: request.owner.clone(),
             call: self.call,
             publish,

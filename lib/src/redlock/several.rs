@@ -1,15 +1,19 @@
 //! Several locks, all or none.
 //!
 //! All are requested at the same time, so this takes one round trip if they are free. If one is held, the others are
-//! released before the request waits for that one.
+//! released before the request waits for that one. Busy locks are never free at the same time. So a request that has
+//! got a lock twice in vain acquires them in the order of their keys, and keeps them for a limited time.
 //!
-//! Invariant: no request waits for a lock while it holds another one, so there is no deadlock.
+//! Invariant: a request that holds a lock waits only for one with a higher key, so there is no deadlock.
+
+use std::time::Duration;
 
 use futures_util::future::join_all;
 
 use super::acquire::Reported;
 use super::request::Acquired;
 use super::{Grant, Guard, Redlock};
+use crate::clock::Moment;
 use crate::config::{AcquireOptions, MAX_TOGETHER};
 use crate::core::names::Resource;
 use crate::entropy;
@@ -18,12 +22,38 @@ use crate::error::{ConfigError, Error};
 /// Two requests may take each other's locks at the same time. Then each pauses for a random time, up to this many
 /// times the duration of the attempt.
 const LONGEST_PAUSE: f64 = 8.0;
+/// After this many waits in vain, the request keeps its locks while it waits for the next ones.
+const WAITS_IN_VAIN: u32 = 2;
+/// It keeps them for this long at most, and for half of the lease.
+const LONGEST_KEEP: Duration = Duration::from_secs(3);
+
+/// Releases locks that the caller does not get, since the future fails or is dropped.
+struct Untaken<'a>(&'a Redlock, Option<Grant>);
+
+impl Drop for Untaken<'_> {
+    fn drop(&mut self) {
+        if let Some(grant) = &self.1 {
+            self.0.release_in_background(grant);
+        }
+    }
+}
+
+/// One grant for all of these locks. `None` if any has too little validity.
+fn take_all(held: Vec<Option<Acquired>>) -> Option<Grant> {
+    if !held.iter().all(|lock| lock.as_ref().is_some_and(Acquired::is_valid)) {
+        return None;
+    }
+    let mut grants = held.into_iter().flatten().map(Acquired::take);
+    let (first, others): (_, Vec<_>) = (grants.next()?, grants.collect());
+    Some(if others.is_empty() { first } else { first.of_all(&others, None) })
+}
 
 impl Redlock {
     /// Acquires several locks, all or none, and renews them like [`Redlock::lock`]. If one of them is lost, the guard
     /// reports the loss of all.
     ///
-    /// It takes one round trip if all are free. While one of them is held, the request holds none. The order of the
+    /// It takes one round trip if all are free. While it waits for one of them, the request holds none, unless others
+    /// keep taking them in turn: then it keeps those that it has for up to three seconds. The order of the
     /// names does not matter. [`Grant::tokens`] has a fencing token for each lock.
     ///
     /// ```
@@ -97,6 +127,7 @@ impl Redlock {
         let once = options.clone().retries(0);
         // The lock that the request has waited for, by its index.
         let mut awaited: Option<(usize, Acquired)> = None;
+        let mut waits_in_vain = 0;
         loop {
             let has_waited = awaited.is_some();
             let mut held: Vec<_> = locks.iter().map(|_| None).collect();
@@ -113,11 +144,8 @@ impl Redlock {
             let mut tries = join_all(tries).await.into_iter().enumerate();
             let refused = tries.find_map(|(index, tried)| Some((index, tried.err()?)));
             let Some((index, error)) = refused else {
-                if held.iter().flatten().all(Acquired::is_valid) {
-                    let mut grants = held.into_iter().flatten().map(Acquired::take);
-                    let first = grants.next().ok_or_else(Error::lost_early)?;
-                    let others: Vec<_> = grants.collect();
-                    return Ok(if others.is_empty() { first } else { first.of_all(&others, None) });
+                if let Some(grant) = take_all(held) {
+                    return Ok(grant);
                 }
                 if self.inner.remaining(deadline).is_zero() {
                     return Err(Error::lost_early());
@@ -136,9 +164,38 @@ impl Redlock {
             if left.is_zero() || !may_wait {
                 return Err(error);
             }
-            let waiting = options.clone().only_wait(left);
+            waits_in_vain += u32::from(has_waited);
+            if waits_in_vain >= WAITS_IN_VAIN {
+                waits_in_vain = 0;
+                if let Some(grant) = self.acquire_in_order(locks, &options, deadline).await {
+                    return Ok(grant);
+                }
+            }
+            let waiting = options.clone().only_wait(self.inner.remaining(deadline));
             let lock = self.acquire_key(locks[index].clone(), waiting, false).await?;
             awaited = Some((index, lock));
         }
+    }
+
+    /// Waits for one lock after the other. `None` if that takes too long, and nothing is held then.
+    async fn acquire_in_order(
+        &self,
+        locks: &[(Resource, Resource)],
+        options: &AcquireOptions,
+        mut deadline: Moment,
+    ) -> Option<Grant> {
+        let mut held: Vec<_> = locks.iter().map(|_| None).collect();
+        let mut order: Vec<_> = locks.iter().zip(&mut held).collect();
+        order.sort_by(|((_, one), _), ((_, other), _)| one.cmp(other));
+        for (names, lock) in order {
+            let waiting = options.clone().only_wait(self.inner.remaining(deadline));
+            *lock = Some(self.acquire_key(names.clone(), waiting, false).await.ok()?);
+            deadline =
+                deadline.min(self.inner.clock.now() + LONGEST_KEEP.min(options.lease_time() / 2));
+        }
+        // The first locks have used up a part of their lease.
+        let mut untaken = Untaken(self, take_all(held));
+        self.extend(untaken.1.as_ref()?, options.lease_time()).await.ok()?;
+        untaken.1.take()
     }
 }

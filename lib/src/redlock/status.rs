@@ -1,25 +1,37 @@
 //! The state of a lock, without acquiring it.
 
+use std::cmp::Reverse;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Redlock, quorum};
+use futures_util::future::join_all;
+
+use super::{Inner, Redlock, quorum};
 use crate::core::command::Command;
 use crate::core::lock_state::LockState;
 use crate::core::names::{Resource, note};
-use crate::core::vote::Vote;
+use crate::core::share::{Part, SHARED_SINCE};
+use crate::core::share_state::{self, ShareHolder};
+use crate::core::vote::{Reply, Vote};
 use crate::error::Error;
+use crate::node::RecoveryClient;
 
 /// The state of a lock at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockStatus {
-    /// The holder; `None` if the lock is free.
+    /// The holder; `None` if the lock is free, or shared by readers or permits.
     pub holder: Option<Holder>,
     /// The number of requests that wait with [`fifo`](crate::AcquireOptions::fifo). Other waiters are not counted.
     pub queue_length: u32,
     /// The number of owners that hold the lock with [`permits`](crate::AcquireOptions::permits) or
     /// [`shared`](crate::AcquireOptions::shared).
     pub permits_held: u32,
+    /// These owners, the one that has held the lock longest first.
+    pub holders: Vec<Holder>,
+    /// The number of writers that wait for them, and keep new readers and permits out. Of the waiters of one client,
+    /// only the first is counted.
+    pub writers_waiting: u32,
 }
 
 /// The holder of a lock.
@@ -32,6 +44,8 @@ pub struct Holder {
     pub held_for: Option<Duration>,
     /// The time until the lock is free, unless it is extended or released; `None` if it never expires.
     pub remaining: Option<Duration>,
+    /// The numbers of its permits; empty if it holds the lock alone.
+    pub permits: Vec<u32>,
 }
 
 impl Redlock {
@@ -60,26 +74,81 @@ impl Redlock {
         let name = resource.try_into().map_err(Into::into)?;
         let resource = self.inner.namespace.key(&name)?;
         let group = self.group(&resource);
-        let inspect = Command::Inspect { resource };
-        let (replies, queue_length, permits_held) =
-            tokio::join!(group.ask(&inspect), self.queue_length(&name), self.permits_held(&name),);
+        let inspect = Command::Inspect { resource: resource.clone() };
+        let (replies, queue_length, old_permits) = tokio::join!(
+            group.ask(&inspect),
+            self.queue_length(&name),
+            self.old_permits_held(&resource)
+        );
         let votes = || replies.iter().map(|reply| &reply.vote);
         let report = || quorum::report(&group.nodes, votes().map(Some));
         if votes().filter(|vote| **vote != Vote::NotALock).count() < group.quorum() {
             return Err(Error::NotALock { attempts: 0, report: report() });
         }
-        let holder = match LockState::of(votes()) {
-            LockState::Free => None,
-            LockState::Held { owner, since, remaining } => Some(Holder {
-                // Other clients may use `#` in secrets.
-                note: since.and_then(|_| note(&owner)).map(str::to_owned),
-                held_for: since.map(|since| group.age(since)),
-                remaining,
-            }),
-            LockState::Unknown => {
-                return Err(Error::unavailable(report()));
-            }
+        let is_shared =
+            votes().any(|vote| matches!(vote, Vote::Holder { since: Some(SHARED_SINCE), .. }));
+        let (mut holders, writers_waiting) = if is_shared {
+            tokio::join!(group.holders_of_shared(&resource), group.writers_waiting(&resource))
+        } else {
+            (Vec::new(), 0)
         };
-        Ok(LockStatus { holder, queue_length: queue_length?, permits_held: permits_held? })
+        let upgraded = holders.extract_if(.., |holder| holder.permits.is_empty()).next();
+        let holder = match LockState::of(votes()) {
+            LockState::Held { since: Some(SHARED_SINCE), .. } => upgraded,
+            LockState::Unknown => return Err(Error::unavailable(report())),
+            state => group.holder(state, Vec::new()),
+        };
+        let old_permits = old_permits?.into_iter();
+        holders.extend(old_permits.filter_map(|(number, state)| group.holder(state, vec![number])));
+        holders.sort_by_key(|holder| Reverse(holder.held_for));
+        let permits_held = u32::try_from(holders.len()).unwrap_or(u32::MAX);
+        Ok(LockStatus {
+            holder,
+            queue_length: queue_length?,
+            permits_held,
+            holders,
+            writers_waiting,
+        })
+    }
+}
+
+impl Inner {
+    fn holder(&self, state: LockState, permits: Vec<u32>) -> Option<Holder> {
+        let LockState::Held { owner, since, remaining } = state else { return None };
+        Some(Holder {
+            // Other clients may use `#` in secrets.
+            note: since.and_then(|_| note(&owner)).map(str::to_owned),
+            held_for: since.map(|since| self.age(since)),
+            remaining,
+            permits,
+        })
+    }
+
+    /// The owners whose entries are on a quorum of nodes.
+    pub(super) async fn share_holders(&self, key: &Resource) -> Vec<ShareHolder> {
+        let (names, timeout) = (&Arc::from([key.clone()]), self.settings.node_timeout);
+        let read = self.nodes.iter().map(async |node| {
+            let locks = RecoveryClient { node: &**node, timeout, run_id: None }.read(names).await;
+            locks.ok()?.pop()??.shares
+        });
+        let nodes = join_all(read).await;
+        share_state::holders(nodes.iter().flatten().map(Vec::as_slice), self.quorum())
+    }
+
+    async fn holders_of_shared(&self, key: &Resource) -> Vec<Holder> {
+        let holder = |ShareHolder { owner, slots, since, remaining }| {
+            let state = LockState::Held { owner, since: Some(since), remaining: Some(remaining) };
+            self.holder(state, slots.numbers.into_iter().map(u32::from).collect())
+        };
+        self.share_holders(key).await.into_iter().filter_map(holder).collect()
+    }
+
+    /// The highest number of marks of writers on any node. The lock must be a shared one.
+    pub(super) async fn writers_waiting(&self, key: &Resource) -> u32 {
+        let replies =
+            self.ask(&Command::Queue { resource: key.with_part(Part::Mark { limit: 0 }) }).await;
+        let length =
+            |reply: Reply| if let Vote::Queue { length } = reply.vote { length } else { 0 };
+        replies.into_iter().map(length).max().unwrap_or_default()
     }
 }

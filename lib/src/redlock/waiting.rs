@@ -11,6 +11,7 @@
 //! which decides the order between processes. The queue here has the same order, and only decides which request of
 //! this process tries next.
 
+mod mark;
 mod queue;
 mod task;
 
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use self::mark::Mark;
 pub(super) use self::queue::AfterRelease;
 use self::queue::{Action, Event, WaitQueue};
 use super::Inner;
@@ -118,7 +120,7 @@ pub(super) async fn wait(
     let inner = &request.inner;
     // The longest time until the last attempt has ended. With custom nodes, the task may have ended with its runtime.
     let longest = request.options.jitter + inner.settings.node_timeout * MAX_ROUNDS + CLAIM_TIMEOUT;
-    let mut overdue = None;
+    let (mut overdue, mut mark) = (None, None);
     loop {
         let left = inner.remaining(request.end());
         // That time begins when the request sees the end of its plan: the process may have been suspended.
@@ -136,6 +138,11 @@ pub(super) async fn wait(
         let mut time = if left.is_zero() { RENEW_EVERY } else { left };
         if ticket.is_some() {
             time = time.min(RENEW_EVERY);
+        }
+        mark = mark.or_else(|| Mark::of(request, place.position.0));
+        if let Some(mark) = &mut mark {
+            mark.keep();
+            time = time.min(inner.remaining(mark.due));
         }
         let changed = tokio::time::timeout(time, request.changed.notified()).await;
         if let (Err(_), Some(ticket)) = (changed, ticket) {

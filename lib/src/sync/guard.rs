@@ -60,3 +60,31 @@ guard! {
     /// A held permit of a [`Semaphore`](super::Semaphore).
     SemaphorePermit
 }
+guard! {
+    /// An [`RwLock`](super::RwLock) that is held for reading, by the one reader that may become the writer.
+    RwLockUpgradableReadGuard
+}
+
+impl RwLockUpgradableReadGuard {
+    /// Waits until the other readers have left, and becomes the writer, with a higher token. New readers wait
+    /// meanwhile, and no other writer gets in between.
+    /// [`RwLock::upgradable_read`](super::RwLock::upgradable_read) has an example.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped or fails, the lock is released.
+    pub async fn upgrade(self) -> Result<RwLockWriteGuard, Error> {
+        self.0.upgrade().await.map(RwLockWriteGuard)
+    }
+}
+
+impl RwLockWriteGuard {
+    /// Becomes a reader, with a higher token. No other writer gets in between.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped or fails, the lock is released.
+    pub async fn downgrade(self) -> Result<RwLockReadGuard, Error> {
+        self.0.downgrade().await.map(RwLockReadGuard)
+    }
+}

@@ -27,8 +27,9 @@ pub(crate) struct Handle {
 pub(crate) enum Access {
     Lock,
     Read,
+    UpgradableRead,
     Write,
-    Permit { total: u32 },
+    Permits { count: u32, total: u32 },
 }
 
 impl Handle {
@@ -78,7 +79,8 @@ impl Handle {
             Access::Lock => options,
             Access::Read => options.shared(),
             Access::Write => options.exclusive(),
-            Access::Permit { total } => options.permits(total),
+            Access::UpgradableRead => options.upgradable(),
+            Access::Permits { count, total } => options.permits(total).take(count),
         })
     }
 }

@@ -1,6 +1,6 @@
 //! A lock for many readers or one writer.
 
-use super::guard::{RwLockReadGuard, RwLockWriteGuard};
+use super::guard::{RwLockReadGuard, RwLockUpgradableReadGuard, RwLockWriteGuard};
 use super::handle::{Access, Handle, setters};
 use crate::core::names::Resource;
 use crate::error::Error;
@@ -27,6 +27,14 @@ impl Redlock {
 ///
 /// async fn edit(page: &RwLock) -> Result<RwLockWriteGuard, everlock::Error> {
 ///     page.read().await
+/// }
+/// ```
+///
+/// Nor can every reader upgrade:
+///
+/// ```compile_fail,E0599
+/// async fn edit(reader: everlock::sync::RwLockReadGuard) {
+///     let _writer = reader.upgrade().await;
 /// }
 /// ```
 #[derive(Clone, Debug)]
@@ -77,6 +85,30 @@ impl RwLock {
     /// If the future is dropped, nothing stays held, and the request loses its place in the queue.
     pub async fn write(&self) -> Result<RwLockWriteGuard, Error> {
         self.handle.lock(Access::Write).await.map(RwLockWriteGuard)
+    }
+
+    /// Waits until the lock is acquired for reading, with the right to become the writer. Only one reader has that.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), everlock::Error> {
+    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
+    /// let page = redlock.rw_lock("page:7");
+    /// let reader = page.upgradable_read().await?;
+    /// // No writer changes the page between the read and the write, nor after it.
+    /// let writer = reader.upgrade().await?;
+    /// assert!(page.try_read().await?.is_none());
+    /// let _reader = writer.downgrade().await?;
+    /// assert!(page.try_read().await?.is_some());
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, nothing stays held, and the request loses its place in the queue.
+    pub async fn upgradable_read(&self) -> Result<RwLockUpgradableReadGuard, Error> {
+        self.handle.lock(Access::UpgradableRead).await.map(RwLockUpgradableReadGuard)
     }
 
     /// Acquires the lock for reading. `None` if a writer holds it or waits for it.

@@ -56,7 +56,7 @@ impl Semaphore {
     ///
     /// If the future is dropped, nothing stays held, and the request loses its place in the queue.
     pub async fn acquire(&self) -> Result<SemaphorePermit, Error> {
-        self.handle.lock(self.access()).await.map(SemaphorePermit)
+        self.handle.lock(self.access(1)).await.map(SemaphorePermit)
     }
 
     /// Acquires a permit if one is free. `None` if none is.
@@ -77,7 +77,37 @@ impl Semaphore {
     ///
     /// If the future is dropped, nothing stays held.
     pub async fn try_acquire(&self) -> Result<Option<SemaphorePermit>, Error> {
-        Ok(self.handle.try_lock(self.access()).await?.map(SemaphorePermit))
+        Ok(self.handle.try_lock(self.access(1)).await?.map(SemaphorePermit))
+    }
+
+    /// Waits until `count` permits are acquired, all at once. Later requests for fewer can't starve it.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), everlock::Error> {
+    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
+    /// let workers = redlock.semaphore("workers", 8);
+    /// let permits = workers.acquire_many(6).await?;
+    /// assert_eq!(permits.permits().len(), 6);
+    /// assert!(workers.try_acquire_many(3).await?.is_none());
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, nothing stays held, and the request loses its place in the queue.
+    pub async fn acquire_many(&self, count: u32) -> Result<SemaphorePermit, Error> {
+        self.handle.lock(self.access(count)).await.map(SemaphorePermit)
+    }
+
+    /// Acquires `count` permits if so many are free. `None` if they are not.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, nothing stays held.
+    pub async fn try_acquire_many(&self, count: u32) -> Result<Option<SemaphorePermit>, Error> {
+        Ok(self.handle.try_lock(self.access(count)).await?.map(SemaphorePermit))
     }
 
     /// Runs `work` with a permit. A loss is an error, as for [`Mutex::with_lock`](super::Mutex::with_lock).
@@ -97,10 +127,10 @@ impl Semaphore {
     ///
     /// If the future is dropped, so is the work, and the lock is released in the background.
     pub async fn with_permit<T>(&self, work: impl AsyncFnOnce(Held) -> T) -> Result<T, Error> {
-        self.handle.run(self.access(), work).await
+        self.handle.run(self.access(1), work).await
     }
 
-    const fn access(&self) -> Access {
-        Access::Permit { total: self.permits }
+    const fn access(&self, count: u32) -> Access {
+        Access::Permits { count, total: self.permits }
     }
 }

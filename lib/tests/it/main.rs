@@ -70,6 +70,7 @@ mod rotation;
 mod schedule;
 mod sentinel;
 mod several;
+mod shares;
 mod status;
 mod support;
 mod suspended;

@@ -20,7 +20,7 @@ use crate::support::sim_rules::Rule;
 use crate::support::sim_terms::Terms;
 use crate::support::sim_weather::NodeFault;
 
-/// For a quick test. `scripts/test` optimises the library and runs 20,000.
+/// For a quick test. `scripts/test` optimises the library and runs 10,000.
 const SEEDS: u64 = 2_000;
 /// A broken rule must lead to a violation within this many of the schedules in which it matters.
 const TEETH: usize = 1_000;
@@ -33,7 +33,7 @@ const EVENTS: &str = "reordered, connected in the weather, client paused, client
     extended, not extended, released, release: not held, release: unavailable, release cancelled, \
     left to expire, guard held, guard lost, granted in turn while others waited, crowd, crowd in a queue, \
     handed on, section done, member cancelled, member paused, client died in a crowd, permit held, \
-    all permits held, permit refused, permit cancelled, permit extended, \
+    all permits held, permit refused, permit cancelled, permit extended, reader upgraded, downgraded, share kept, \
     Two, Three, Upgraded, Random, Rolling, Minority, upgraded, rebuilt, rebuilt with a lock, \
     rebuilt while the old server answers, old server answered, all nodes emptied in turn, \
     recovery request failed, kept by a guard, kept by its name, kept without renewals, failed after a grant";

@@ -42,7 +42,7 @@ pub(crate) struct ExtendRequest {
     #[schema(max_items = 99)]
     also: Option<Vec<String>>,
     /// `config.permits` in the response to the acquire.
-    #[schema(value_type = Option<u64>, minimum = 1, maximum = 100)]
+    #[schema(value_type = Option<u64>, minimum = 1, maximum = 10_000)]
     permits: Option<Number>,
     /// `shared` of the acquire.
     #[schema(default = false)]
@@ -69,7 +69,7 @@ pub(crate) struct ReleaseRequest {
     #[schema(max_items = 99)]
     also: Option<Vec<String>>,
     /// `config.permits` in the response to the acquire.
-    #[schema(value_type = Option<u64>, minimum = 1, maximum = 100)]
+    #[schema(value_type = Option<u64>, minimum = 1, maximum = 10_000)]
     permits: Option<Number>,
     /// `shared` of the acquire.
     #[schema(default = false)]

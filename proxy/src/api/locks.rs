@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use everlock::config::{DEFAULT_LEASE, MAX_DELAY, MAX_RETRIES, MIN_LEASE};
+use everlock::config::{DEFAULT_LEASE, MAX_DELAY, MAX_PERMITS, MAX_RETRIES, MIN_LEASE};
 use everlock::protocol::SHORTEST_DELAY;
 use everlock::{AcquireOptions, Grant, MAX_OWNER_BYTES, OwnerId, Resource};
 use serde::{Deserialize, Serialize};
@@ -67,16 +67,28 @@ pub(crate) struct AcquireRequest {
     /// and `exclusive`.
     #[schema(max_items = 99)]
     also: Option<Vec<String>>,
-    /// How many owners can hold the lock at the same time. All clients must use the same number.
-    #[schema(value_type = Option<u64>, minimum = 1, maximum = 100)]
+    /// How many owners can hold the lock at the same time. There are never more than any holder has asked for.
+    #[schema(value_type = Option<u64>, minimum = 1, maximum = 10_000)]
     permits: Option<Number>,
-    /// Share the lock with other requests that have `shared`, but not with one that has `exclusive`. It is the
-    /// same as 100 `permits`.
+    /// Share the lock with other requests that have `shared`, but not with a writer. It is the
+    /// same as 10000 `permits`.
     #[schema(default = false)]
     shared: Option<bool>,
     /// Wait until no owner holds the lock with `shared` or `permits`.
     #[schema(default = false)]
     exclusive: Option<bool>,
+    /// How many of the `permits` to take, all or none.
+    #[schema(value_type = Option<u64>, minimum = 1, maximum = 10_000, default = 1)]
+    take: Option<Number>,
+    /// Like `shared`, with the right to `upgrade`. Only one reader has it.
+    #[schema(default = false)]
+    upgradable: Option<bool>,
+    /// Make `uuid`, an `upgradable` reader, the writer. Keep extending the read lock while this waits.
+    #[schema(default = false)]
+    upgrade: Option<bool>,
+    /// Make `uuid`, which holds the lock alone, a reader.
+    #[schema(default = false)]
+    downgrade: Option<bool>,
 }
 
 impl AcquireRequest {
@@ -105,9 +117,20 @@ impl AcquireRequest {
         let (retry_delay, retry_jitter) = (delay.unwrap_or(RETRY_DELAY), jitter.unwrap_or(0));
         let step = (retry_delay + retry_jitter).max(millis(SHORTEST_DELAY));
         let default_retries = RETRY_ATTEMPTS.min(millis(max_wait) / step);
+        let [upgradable, upgrade, downgrade] =
+            [self.upgradable, self.upgrade, self.downgrade].map(|it| it == Some(true));
+        if upgrade && downgrade || (upgradable || downgrade) && self.permits.is_some() {
+            return Err(Problem::invalid(
+                "upgrade, downgrade, upgradable and permits can't be combined",
+            ));
+        }
+        let take = integer("take", self.take, 1..=MAX_PERMITS.into())?;
+        let is_reader = self.shared == Some(true) || upgradable || downgrade;
         let config = Config {
+            take: take.and_then(|take| take.try_into().ok()),
+            is_reader,
             also: check_also(self.also)?,
-            permits: check_permits(self.permits, self.shared)?,
+            permits: check_permits(self.permits, Some(is_reader))?,
             exclusive: self.exclusive.unwrap_or(false),
             key: self.key,
             lease: lease.unwrap_or(millis(DEFAULT_LEASE).min(max_lease)),
@@ -133,6 +156,15 @@ impl AcquireRequest {
         if config.exclusive {
             options = options.exclusive();
         }
+        options = options.take(config.take.unwrap_or(1));
+        if upgradable {
+            options = options.upgradable();
+        }
+        if upgrade {
+            options = options.upgrade();
+        } else if downgrade {
+            options = options.downgrade();
+        }
         if let Some(retries) = config.retry_attempts {
             options = options.retries(u32::try_from(retries).unwrap_or(MAX_RETRIES));
         }
@@ -144,6 +176,7 @@ impl AcquireRequest {
 #[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = AcquireConfig)]
+#[allow(clippy::struct_excessive_bools, reason = "they are fields of the API")]
 pub(crate) struct Config {
     pub(crate) key: String,
     /// In milliseconds.
@@ -170,6 +203,13 @@ pub(crate) struct Config {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) permits: Option<u32>,
+    /// Only if it was given.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    take: Option<u32>,
+    #[serde(skip)]
+    #[schema(ignore)]
+    pub(crate) is_reader: bool,
     /// Only if it is true.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
@@ -256,8 +296,12 @@ pub(crate) struct AcquireResponse {
     pub(crate) fencing_tokens: Option<BTreeMap<String, u64>>,
     /// On success with `permits` or `shared`: the number of the permit, from 1 on. No other owner has the same one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 100, nullable = false)]
+    #[schema(minimum = 1, maximum = 10_001, nullable = false)]
     pub(crate) permit: Option<u32>,
+    /// On success with a `take` above 1: the numbers of all permits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) permit_numbers: Option<Vec<u32>>,
     /// On success: milliseconds for which the lock is valid, counted from the response.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -288,6 +332,7 @@ impl AcquireResponse {
             fencing_token: Some(grant.token().as_u64()),
             fencing_tokens: tokens,
             permit: grant.permit(),
+            permit_numbers: Some(grant.permits()).filter(|numbers| numbers.len() > 1),
             validity: Some(millis(grant.remaining())),
             ..Self::default()
         }

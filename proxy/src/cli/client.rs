@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::Args;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::cluster::LONGEST_MAX_LEASE;
-use everlock::config::MAX_DELAY;
+use everlock::config::{MAX_DELAY, MAX_PERMITS};
 use everlock::protocol::SHORTEST_DELAY;
 use everlock::{Error, LockRef, OwnerId, Redlock, Report, Resource};
 use serde_json::{Value, json};
@@ -64,6 +64,13 @@ pub(super) struct RetryArgs {
     /// Wait until no owner holds the lock with --shared or --permits
     #[arg(long, conflicts_with_all = ["also", "permits", "shared"])]
     exclusive: bool,
+    /// How many of the --permits to take, all or none [default: 1]
+    #[arg(long, value_name = "NUMBER", requires = "permits")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_PERMITS)))]
+    take: Option<u32>,
+    /// The field that `everlock acquire` sets for an upgrade or a downgrade.
+    #[arg(skip)]
+    pub(super) conversion: Option<&'static str>,
     /// Time between two attempts. A release is noticed sooner
     #[arg(long, value_name = "TIME", default_value = "500ms")]
     #[arg(value_parser = duration(Duration::ZERO, MAX_DELAY))]
@@ -95,6 +102,13 @@ impl Options {
         body["retryJitter"] = json!(millis(self.retry.retry_jitter));
         body["fifo"] = json!(self.retry.fifo);
         body["exclusive"] = json!(self.retry.exclusive);
+        // Proxies of earlier releases don't know these fields.
+        if let Some(take) = self.retry.take {
+            body["take"] = json!(take);
+        }
+        if let Some(field) = self.retry.conversion {
+            body[field] = json!(true);
+        }
         body
     }
 }
@@ -268,7 +282,9 @@ impl Lock {
         json!({
             "key": self.key,
             "also": self.also,
-            "permits": self.permits,
+            // Proxies of earlier releases have fewer permits for readers.
+            "permits": self.permits.filter(|permits| *permits < MAX_PERMITS),
+            "shared": self.permits == Some(MAX_PERMITS),
             "uuid": self.uuid.as_str(),
         })
     }

@@ -45,6 +45,15 @@ pub(super) struct AcquireArgs {
     /// Text for `everlock status`, such as the purpose of the lock. It becomes a part of the uuid
     #[arg(long, value_name = "TEXT", value_parser = note)]
     note: Option<String>,
+    /// With --shared: be the one reader that may --upgrade
+    #[arg(long, requires = "shared")]
+    upgradable: bool,
+    /// Make --uuid, an --upgradable reader, the writer. Its read lock must last while this waits
+    #[arg(long, requires = "uuid", conflicts_with_all = ["also", "permits", "shared", "fifo"])]
+    upgrade: bool,
+    /// With --shared: make --uuid, which holds the lock alone, a reader
+    #[arg(long, requires_all = ["uuid", "shared"], conflicts_with_all = ["upgradable", "fifo"])]
+    downgrade: bool,
     #[command(flatten)]
     retry: RetryArgs,
     #[command(flatten)]
@@ -61,6 +70,13 @@ impl AcquireArgs {
             wait: self.wait,
             retry: self.retry,
         };
+        let fields = [
+            (self.upgradable, "upgradable"),
+            (self.upgrade, "upgrade"),
+            (self.downgrade, "downgrade"),
+        ];
+        options.retry.conversion =
+            fields.into_iter().find_map(|(is_set, field)| is_set.then_some(field));
         let mut uuid = self.uuid.unwrap_or_else(OwnerId::fresh);
         if let Some(note) = &self.note {
             uuid = uuid.with_note(note).map_err(Error::from)?;
@@ -182,7 +198,8 @@ impl StatusArgs {
     }
 }
 
-/// The state of a lock in one line, such as `held by web-1 import for 2.3s, free in 27.7s at most`.
+/// The state of a lock in one line, such as `held by web-1 import for 2.3s, free in 27.7s at most`. Each
+/// reader or holder of permits has another line.
 fn describe(status: &StatusResponse) -> String {
     // Milliseconds of long times would only distract.
     let time = |millis: u64| {
@@ -205,8 +222,19 @@ fn describe(status: &StatusResponse) -> String {
         held_for.map(|time| format!(" for {time}")),
         remaining.map(|time| format!(", free in {time} unless it is extended")),
         queue.map(|length| format!("; {length} wait in the queue")),
+        status.writers_waiting.map(|count| format!("; writers waiting: {count}")),
     ];
-    parts.into_iter().flatten().collect()
+    let holders = status.holders.iter().map(|holder| {
+        let numbers: Vec<_> = holder.permit_numbers.iter().map(u32::to_string).collect();
+        let note = holder.note.as_ref().map(|note| format!(" by {}", printable::line(note)));
+        format!(
+            "\n  permit {}: held{} for {}",
+            numbers.join(", "),
+            note.unwrap_or_default(),
+            time(holder.held_for)
+        )
+    });
+    parts.into_iter().flatten().chain(holders).collect()
 }
 
 fn left(until: Moment) -> u64 {

@@ -34,11 +34,11 @@ pub(crate) struct IdentityLimits {
 }
 
 /// Counts an acquire until it is dropped.
-pub(crate) struct AcquirePermit(Arc<AtomicUsize>);
+pub(crate) struct AcquirePermit(Arc<AtomicUsize>, usize);
 
 impl Drop for AcquirePermit {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
     }
 }
 
@@ -71,19 +71,42 @@ impl IdentityLimits {
 
     /// Counts an acquire until the permit is dropped. Returns an error if too many are in progress.
     pub(crate) fn acquire(&self, caller: &Caller) -> Result<Option<AcquirePermit>, Problem> {
+        self.count_acquires(caller, |_| 1)
+    }
+
+    /// Counts the further keys of an acquire. One request alone always fits.
+    pub(crate) fn more_keys(
+        &self,
+        caller: &Caller,
+        keys: usize,
+    ) -> Result<Option<AcquirePermit>, Problem> {
+        if keys == 0 {
+            Ok(None)
+        } else {
+            self.count_acquires(caller, |most| keys.min(most.saturating_sub(1)))
+        }
+    }
+
+    /// `added` gets the limit, and returns the number to count.
+    fn count_acquires(
+        &self,
+        caller: &Caller,
+        added: impl FnOnce(usize) -> usize,
+    ) -> Result<Option<AcquirePermit>, Problem> {
         let most = lower(self.max_acquires, caller.limits().max_waiters);
         // Another licence of the identity may have a limit.
         let Some(most) = most.or(caller.licence.as_ref().map(|_| usize::MAX)) else {
             return Ok(None);
         };
         let count = Arc::clone(self.acquires.lock().entry(caller.account().clone()).or_default());
-        let one_more = |count: usize| (count < most).then(|| count + 1);
-        if count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_err() {
+        let added = added(most);
+        let more = |count: usize| count.checked_add(added).filter(|count| *count <= most);
+        if count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_err() {
             let message =
                 format!("{most} acquires are in progress, which is the limit of this identity");
             return Err(Problem::new(Code::TooManyRequests, message));
         }
-        Ok(Some(AcquirePermit(count)))
+        Ok(Some(AcquirePermit(count, added)))
     }
 }
 

@@ -24,7 +24,7 @@ const MAX_WARNINGS: usize = 8;
 const MAX_NAME_CHARS: usize = 40;
 
 /// The names that other lock services and clients have for each field.
-const SYNONYMS: [(&str, &str); 13] = [
+const SYNONYMS: [(&str, &str); 15] = [
     ("key", "name resource lock lockname lockkey"),
     (
         "lease",
@@ -42,6 +42,8 @@ const SYNONYMS: [(&str, &str); 13] = [
     ("permits", "limit concurrency"),
     ("shared", "read reader"),
     ("exclusive", "write writer"),
+    ("take", "count weight"),
+    ("upgradable", "upgradeable"),
 ];
 /// Units of time at the end of a name, the longest first.
 const UNITS: [&str; 8] =

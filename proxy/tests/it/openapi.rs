@@ -167,6 +167,9 @@ async fn the_documented_bounds_are_enforced() {
                     };
                     body.as_object_mut().unwrap().remove(left_out);
                 }
+                if field == "take" {
+                    body["permits"] = json!(10_000);
+                }
                 body[field] = value;
                 let path = format!("/lock/{route}");
                 let answer = client.post(&path, body.to_string()).await;

@@ -12,7 +12,7 @@ import { type Moment, elapsedSince, sleep, timer } from "./clock.js";
 import { EverlockError, LockLostError, NotHeldError } from "./errors.js";
 import type { Operations } from "./operations.js";
 import type { Reply } from "./transport.js";
-import type { Abortable, Acquired, Extended, HeldLock } from "./types.js";
+import type { Abortable, AcquireOptions, Acquired, Extended, HeldLock } from "./types.js";
 
 /** The lease is extended after this fraction of it. Two more attempts fit into the rest. */
 const RENEW_AFTER = 1 / 3;
@@ -62,6 +62,8 @@ export class Lock implements AsyncDisposable {
   readonly fencingTokens: Readonly<Record<string, number>>;
   /** The number of the permit, from 1 on, if the lock has several. No other owner has the same one. */
   readonly permit: number | undefined;
+  /** The numbers of all permits; empty if the lock has one holder. */
+  readonly permitNumbers: readonly number[];
   /** The number of attempts that the server made to acquire the lock. */
   readonly attempts: number;
 
@@ -69,6 +71,7 @@ export class Lock implements AsyncDisposable {
   readonly #operations: Operations;
   readonly #onReleaseFailure: ((error: EverlockError) => void) | undefined;
   readonly #lease: number;
+  readonly #renews: boolean;
   /** The end of `minHold` on the monotonic clock. A change of the wall clock must not end it early. */
   readonly #staysUntil: number;
   /** Aborted when the lock is lost. */
@@ -80,6 +83,8 @@ export class Lock implements AsyncDisposable {
   #releasing: Promise<void> | undefined;
   /** The error of the last extension, if it failed. */
   #failure: unknown;
+  /** The server ends the read lock before it answers an upgrade. */
+  #isUpgrading = false;
 
   /** @internal */
   constructor(
@@ -94,11 +99,13 @@ export class Lock implements AsyncDisposable {
     this.fencingToken = fencingToken;
     this.fencingTokens = granted.body.fencingTokens ?? { [config.key]: fencingToken };
     this.permit = granted.body.permit;
+    this.permitNumbers = granted.body.permitNumbers ?? (this.permit === undefined ? [] : [this.permit]);
     this.#lock = { key: config.key, uuid: config.uuid, also: config.also, permits: config.permits };
     this.attempts = lockAcquisitionAttempts;
     this.#operations = operations;
     this.#onReleaseFailure = onReleaseFailure;
     this.#lease = lease;
+    this.#renews = renew;
     this.#staysUntil = performance.now() + minHold;
     this.#validity = validityOf(granted, config.lease);
     this.#scheduleCheck();
@@ -140,10 +147,7 @@ export class Lock implements AsyncDisposable {
    * @param lease - Milliseconds for which the lock lasts from now, at least.
    */
   async extend(lease: number, options: Abortable = {}): Promise<void> {
-    this.throwIfLost();
-    if (this.#releasing !== undefined) {
-      throw new NotHeldError("not_held", "the lock was released");
-    }
+    this.#requireHeld();
     const ended = this.#ended.signal;
     const signal = options.signal === undefined ? ended : AbortSignal.any([ended, options.signal]);
     try {
@@ -157,6 +161,62 @@ export class Lock implements AsyncDisposable {
       throw error;
     }
     this.throwIfLost();
+  }
+
+  /**
+   * Waits until the other readers have left, and makes this `upgradable` reader the writer. No other
+   * writer gets in between. The result replaces this lock, and has a higher fencing token.
+   *
+   * If it rejects with a `ContendedError`, this lock is still held.
+   */
+  async upgrade({ wait, signal }: Abortable & { readonly wait?: number | undefined } = {}): Promise<Lock> {
+    this.#requireHeld();
+    this.#isUpgrading = true;
+    try {
+      return await this.#convert({ upgrade: true, wait, signal });
+    } finally {
+      this.#isUpgrading = false;
+    }
+  }
+
+  /**
+   * Makes this writer a reader. No other writer gets in between. The result replaces this lock, and has
+   * a higher fencing token. If it rejects, the lock is released.
+   */
+  async downgrade(): Promise<Lock> {
+    this.#requireHeld();
+    if (this.permit !== undefined || this.#lock.also !== undefined) {
+      throw new TypeError("only a lock with one key and one holder can be downgraded");
+    }
+    // Readers may get the lock as soon as the request is sent.
+    this.#end();
+    this.#releasing = Promise.resolve();
+    try {
+      const reader = await this.#convert({ downgrade: true });
+      if (remaining(this.#validity) === 0) {
+        await reader[Symbol.asyncDispose]();
+        throw new LockLostError("the lock was lost: its lease ended during the downgrade", undefined);
+      }
+      return reader;
+    } catch (error) {
+      await this.#operations.release(this.#lock).catch(() => {});
+      throw error;
+    }
+  }
+
+  async #convert(options: Omit<AcquireOptions, "key">): Promise<Lock> {
+    const lease = this.#lease;
+    const granted = await this.#operations.acquire({ ...options, key: this.key, lease }, this.uuid);
+    this.#end();
+    this.#releasing ??= Promise.resolve();
+    return new Lock(this.#operations, granted, { renew: this.#renews, lease, minHold: 0 }, this.#onReleaseFailure);
+  }
+
+  #requireHeld(): void {
+    this.throwIfLost();
+    if (this.#releasing !== undefined) {
+      throw new NotHeldError("not_held", "the lock was released");
+    }
   }
 
   /**
@@ -221,7 +281,9 @@ export class Lock implements AsyncDisposable {
       return true;
     } catch (error) {
       this.#failure = error;
-      this.#loseIfGone(error);
+      if (!this.#isUpgrading) {
+        this.#loseIfGone(error);
+      }
       return false;
     }
   }

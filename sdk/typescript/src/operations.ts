@@ -64,8 +64,10 @@ export class Operations {
   async acquire(options: AcquireOptions, uuid: string): Promise<Reply<Acquired>> {
     const { key, also, permits, shared, exclusive, signal, lease, wait, fifo } = options;
     const { retryAttempts, retryDelay, retryJitter } = options;
-    const lock = { key, uuid, also, permits, shared };
-    const fields = { ...lock, exclusive, lease, wait, retryAttempts, retryDelay, retryJitter, fifo };
+    const { take, upgradable, upgrade, downgrade } = options;
+    const lock = { key, uuid, also, permits, shared: upgradable === true || downgrade === true || shared };
+    const kind = { exclusive, take, upgradable, upgrade, downgrade };
+    const fields = { ...lock, ...kind, lease, wait, retryAttempts, retryDelay, retryJitter, fifo };
     const longestWait = longestWaitOf(options);
     const started = now();
     // The undo of an earlier acquire with the same uuid must not release this lock.

@@ -71,12 +71,20 @@ export interface AcquireOptions extends Abortable {
    * and `exclusive`.
    */
   readonly also?: readonly string[] | undefined;
-  /** How many owners can hold the lock at the same time. All clients must use the same number. */
+  /** How many owners can hold the lock at the same time. There are never more than any holder has asked for. */
   readonly permits?: number | undefined;
-  /** Whether to share the lock with others that use `shared`, but not with one that uses `exclusive`. */
+  /** Whether to share the lock with others that use `shared`, but not with a writer. */
   readonly shared?: boolean | undefined;
   /** Whether to wait until no owner holds the lock with `shared` or `permits`. */
   readonly exclusive?: boolean | undefined;
+  /** How many of the `permits` to take, all or none. By default one. */
+  readonly take?: number | undefined;
+  /** Like `shared`, with the right to upgrade. Only one reader has it. */
+  readonly upgradable?: boolean | undefined;
+  /** Makes `uuid`, an `upgradable` reader, the writer. A `Lock` has `upgrade()`. */
+  readonly upgrade?: boolean | undefined;
+  /** Makes `uuid`, which holds the lock alone, a reader. A `Lock` has `downgrade()`. */
+  readonly downgrade?: boolean | undefined;
 }
 
 /** A lock and its owner. The `config` of an acquire is one. */
@@ -141,6 +149,7 @@ export interface AcquireConfig {
   key: string;
   also?: readonly string[];
   permits?: number;
+  take?: number;
   exclusive?: boolean;
   /** The owner of the lock, including the note. */
   uuid: string;
@@ -165,6 +174,8 @@ export interface Acquired {
   fencingTokens?: Readonly<Record<string, number>>;
   /** With `permits` or `shared`: the number of the permit, from 1 on. No other owner has the same one. */
   permit?: number;
+  /** With a `take` above 1: the numbers of all permits. */
+  permitNumbers?: number[];
   /** Milliseconds for which the lock is valid, counted from the response. */
   validity: number;
 }
@@ -237,4 +248,13 @@ export interface StatusResponse {
   readonly queueLength: number;
   /** The number of owners that hold the lock with `permits` or `shared`. */
   readonly permitsHeld: number;
+  /** These owners, the one that has held the lock longest first. Only if there are any. */
+  readonly holders?: readonly {
+    readonly note: string | null;
+    readonly heldFor: number;
+    readonly remaining: number;
+    readonly permitNumbers: readonly number[];
+  }[];
+  /** The number of writers that wait for them; at most one for each proxy. Only if there are any. */
+  readonly writersWaiting?: number;
 }

@@ -30,6 +30,10 @@ const ACQUIRE: Synonyms<AcquireOptions> = {
   retryJitter: "jitter",
   fifo: "fair queue",
   exclusive: "write writer",
+  take: "count weight",
+  upgradable: "upgradeable",
+  upgrade: "",
+  downgrade: "",
   note: "description comment",
 };
 const LOCK: Synonyms<LockOptions> = { ...ACQUIRE, renew: "autorenew autoextend", minHold: "keep holdatleast" };
@@ -71,6 +75,7 @@ const PASSED_ON: ReadonlySet<string> = new Set([
   "fencingToken",
   "fencingTokens",
   "permit",
+  "permitNumbers",
   "attempts",
 ]);
 const LATER_CALLS: ReadonlySet<Call> = new Set(["extend", "release", "status"]);

@@ -85,7 +85,17 @@ impl Reading<'_> {
     /// The vote as it counts in format 3. The maximum lease may have been lowered since the client read it, and a
     /// placeholder may stand for the owner of an extension. After an eviction, only a fault can give the reason.
     pub(crate) fn limit(&self, command: &Command, vote: Vote) -> Vote {
-        let Some(settings) = self.marker.and_then(StoredMarker::settings) else { return vote };
+        let Some(settings) = self.marker.and_then(StoredMarker::settings) else {
+            // Clients of format 2 may still take permits without looking at the entries.
+            let is_void = command.can_grant()
+                && command.part().is_some()
+                && !matches!(vote, Vote::Failed(_) | Vote::Guarded { .. });
+            return if is_void {
+                Vote::Guarded { remaining: None, taken: vote.may_be_taken() }
+            } else {
+                vote
+            };
+        };
         match (command, vote) {
             (Command::Acquire { lease, .. }, Vote::Granted) if *lease > settings.max_lease => {
                 Vote::Guarded { remaining: None, taken: true }

@@ -1,10 +1,13 @@
 //! The rules of one node for rebuilds: the same as in `scan.lua`, `read.lua` and `store.lua`.
 
 use super::NodeState;
+use super::holders::{Holder, Holders};
 use crate::core::entry::Entry;
 use crate::core::heir::Heir;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::rebuild::StoredLock;
+use crate::core::rebuild::shares::{ShareId, StoredShare};
+use crate::core::share::SHARED_OWNER;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 
@@ -20,7 +23,18 @@ impl NodeState {
     pub(crate) fn stored_lock(&self, name: &Resource, now: WallTime) -> Option<StoredLock> {
         let lock = self.lock(name, now)?;
         let value = lock.entry.value(&lock.owner).into_bytes();
-        Some(StoredLock { value, lease: lock.expires.saturating_since(now) })
+        let mut stored =
+            StoredLock { value, lease: lock.expires.saturating_since(now), shares: None };
+        let entries = self.shares.get(name).into_iter().flat_map(|holders| &holders.entries);
+        let shares =
+            entries.filter(|(_, it)| it.expires > now).map(|((owner, _), it)| StoredShare {
+                owner: owner.clone(),
+                entry: it.entry,
+                slots: it.slots.clone(),
+                lease: it.expires.saturating_since(now),
+            });
+        stored.shares = stored.may_have_shares().then(|| shares.collect());
+        Some(stored)
     }
 
     /// Turns a placeholder into the lock of its heir, if that is this owner. The same rules as in `extend.lua`.
@@ -32,6 +46,17 @@ impl NodeState {
             && self.releases.highest(name).as_u64() < heir.entry.number()
         {
             self.set(name, heir.entry, owner, lock.expires);
+        }
+    }
+
+    /// Turns a placeholder into a shared lock, if that is its heir. The same rules as in `holders.lua`.
+    pub(super) fn inherit_shared(&mut self, name: &Resource, now: WallTime) {
+        if let Some(lock) = self.lock(name, now)
+            && let Some(heir) = Heir::of(lock.owner.as_str())
+            && heir.owner == SHARED_OWNER
+            && heir.waits(lock.expires.saturating_since(now)).is_zero()
+        {
+            self.settle(name);
         }
     }
 
@@ -47,18 +72,59 @@ impl NodeState {
         locks: &[(Resource, Option<StoredLock>)],
         now: WallTime,
     ) -> bool {
-        let present = self.marker.as_ref().and_then(|stored| stored.recovery.as_ref()?.claim(now));
-        if present.is_none_or(|present| present.id != claim) {
+        if !self.is_claimed(claim, now) {
             return false;
         }
         for (name, lock) in locks {
+            if !self.stored_lock(name, now).is_some_and(|present| present.may_have_shares()) {
+                self.shares.remove(name);
+            }
             self.locks.remove(name);
-            if let Some(StoredLock { value, lease }) = lock
-                && let Some((entry, owner)) = std::str::from_utf8(value).ok().and_then(Entry::parse)
-            {
-                self.set(name, entry, &OwnerId::unchecked(owner), now.plus(*lease));
+            let Some(StoredLock { value, lease, shares }) = lock else { continue };
+            if let Some(shares) = shares {
+                let holder = |it: &StoredShare| {
+                    (
+                        it.id(),
+                        Holder {
+                            entry: it.entry,
+                            slots: it.slots.clone(),
+                            expires: now.plus(it.lease),
+                        },
+                    )
+                };
+                let mut holders = Holders::default();
+                holders.entries.extend(shares.iter().map(holder));
+                self.shares.insert(name.clone(), holders);
+            }
+            match std::str::from_utf8(value).ok().and_then(Entry::parse) {
+                Some((_, SHARED_OWNER)) => self.settle(name),
+                Some((entry, owner)) => {
+                    self.set(name, entry, &OwnerId::unchecked(owner), now.plus(*lease));
+                }
+                None => {}
             }
         }
         true
+    }
+
+    /// Deletes entries of shared locks, if this claim rebuilds the node. Returns whether it does.
+    pub(crate) fn delete_shares(
+        &mut self,
+        claim: u64,
+        ended: &[(Resource, Vec<ShareId>)],
+        now: WallTime,
+    ) -> bool {
+        let is_claimed = self.is_claimed(claim, now);
+        for (name, ids) in ended.iter().filter(|_| is_claimed) {
+            for id in ids {
+                self.remove_entry(name, id, now);
+            }
+        }
+        is_claimed
+    }
+
+    fn is_claimed(&self, claim: u64, now: WallTime) -> bool {
+        let present = self.marker.as_ref().and_then(|stored| stored.recovery.as_ref()?.claim(now));
+        present.is_some_and(|present| present.id == claim)
     }
 }

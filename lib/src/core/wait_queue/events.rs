@@ -15,7 +15,6 @@ pub(crate) type Position = (u64, u64);
 
 /// How much of the lock a waiter needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(dead_code, reason = "readers and permits wait for ordinary locks")]
 pub(crate) enum Demand {
     /// All of it: a plain lock, or a writer.
     Exclusive,

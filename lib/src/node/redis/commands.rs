@@ -6,10 +6,13 @@ use std::borrow::Cow;
 use std::iter;
 use std::time::Duration;
 
-use redis::{Cmd, Pipeline, Script, Value};
+use redis::{Pipeline, Value};
 
 use super::keys::Keys;
-use super::scripts::{ACQUIRE, EXTEND, LEAVE_QUEUE, MARK, RELEASE, REPAIR, TRIM, UNDO, variant};
+use super::scripts::{
+    ACQUIRE, EXTEND, LEAVE_QUEUE, MARK, RELEASE, REPAIR, TRIM, UNDO, begin, script, variant,
+};
+use super::shares;
 use crate::core::command::{Command, NewLease, Turn};
 use crate::core::entry::Entry;
 use crate::core::marker::KEEP_TOKENS;
@@ -22,9 +25,10 @@ const PING_LIFE: Duration = Duration::from_secs(1);
 const TRIMMED_AT_ONCE: u32 = 1_000;
 
 /// The number of Redis commands for a command.
-pub(super) const fn count(command: &Command) -> usize {
+pub(super) fn count(command: &Command) -> usize {
     match command {
-        Command::Acquire { plain: true, .. } | Command::Inspect { .. } => 2,
+        Command::Acquire { plain: true, .. } => 2,
+        Command::Inspect { resource } if resource.part().is_none() => 2,
         _ => 1,
     }
 }
@@ -36,6 +40,9 @@ pub(super) fn add(write: &mut Pipeline, keys: &Keys, command: &Command, max_leas
         begin(write, "SET").arg(&*keys.ping()).arg("").arg("PX").arg(life);
         return;
     };
+    if let Some(part) = resource.part() {
+        return shares::add(write, keys, command, (resource, part), max_lease);
+    }
     let key = &*keys.of(resource.as_str());
     match command {
         Command::Acquire { owner, lease, call, token, plain, turn, .. } => {
@@ -132,23 +139,6 @@ fn acquire(
         let acquire = acquire.arg(format!("{:016x}", turn.request));
         acquire.arg(turn.ticket.as_u64()).arg(u8::from(!turn.accepted));
     }
-}
-
-/// Begins a command with enough capacity for the arguments of most commands, which avoids reallocations.
-fn begin<'a>(write: &'a mut Pipeline, name: &str) -> &'a mut Pipeline {
-    let mut command = Cmd::with_capacity(8, 256);
-    command.arg(name);
-    write.add_command(command)
-}
-
-/// Adds a call of a script, without its arguments.
-pub(super) fn script<'a>(
-    write: &'a mut Pipeline,
-    script: &Script,
-    keys: &[impl AsRef<str>],
-) -> &'a mut Pipeline {
-    let call = begin(write, "EVALSHA").arg(script.get_hash()).arg(keys.len());
-    keys.iter().fold(call, |call, key| call.arg(key.as_ref()))
 }
 
 /// Replaces the marker, unless another client has changed it or `latest` has passed.

@@ -11,7 +11,7 @@ use redis::Pipeline;
 
 use super::connection::Connection;
 use super::link::Connect;
-use super::replies;
+use super::values;
 use crate::core::vote::{Fault, FaultKind};
 
 /// The shortest time for a connection, its TLS handshake and the first commands.
@@ -81,7 +81,7 @@ impl Connector {
             commands.cmd("CLIENT").arg("ID");
             let answers = connection.send(&commands).await?;
             // If the server does not permit CLIENT KILL, locks that it takes late stay until their leases end.
-            let id = answers.last().and_then(replies::number);
+            let id = answers.last().and_then(values::number);
             self.earlier = id.map(|id| (Arc::clone(&connection.run_id), id));
             connection
                 .load_scripts()

@@ -15,7 +15,7 @@ use std::cmp::Ordering;
 use redis::Value;
 
 use super::connection::Connection;
-use super::replies;
+use super::values;
 use crate::core::marker::Marker;
 use crate::core::marker::stored::StoredMarker;
 use crate::core::vote::{Fault, FaultKind};
@@ -79,7 +79,7 @@ impl Server {
             }
             Value::ServerError(error) => return Err(error.into()),
             marker => {
-                let text = replies::text(&marker).ok_or_else(damaged)?;
+                let text = values::text(&marker).ok_or_else(damaged)?;
                 match format_of(text).ok_or_else(damaged)? {
                     (_, Some(1)) => (1, format1::parse_stopped(text)),
                     (format, _) if format > FORMAT => return Ok(Stored::Newer(format)),

@@ -11,7 +11,7 @@ use super::connection::Connection;
 use super::errors;
 use super::format::{self, unreadable};
 use super::info::Sections;
-use super::{commands, replies};
+use super::{commands, values};
 use crate::clock::Moment;
 use crate::core::marker::MarkerCommand;
 use crate::core::marker::change::Change;
@@ -69,10 +69,10 @@ impl CachedMarker {
 
     /// Reads the marker after some commands, and returns the server's time before them.
     pub(super) fn read(&mut self, time: &Value, marker: &Value, now: Moment) -> Option<WallTime> {
-        let time = replies::time(time)?;
+        let time = values::time(time)?;
         let text = match marker {
             Value::Nil => &[][..],
-            marker => replies::bytes(marker)?,
+            marker => values::bytes(marker)?,
         };
         // It changes every few seconds only.
         if self.text.as_deref() != Some(text) {
@@ -101,7 +101,7 @@ impl Found {
     fn new(answers: &[Value], run: ServerRun) -> Result<Self, Fault> {
         let [marker, time] = answers else { return Err(unreadable()) };
         let text = text(marker)?;
-        let time = replies::time(time).ok_or_else(unreadable)?;
+        let time = values::time(time).ok_or_else(unreadable)?;
         let stored = match &*text {
             "" => None,
             text => Some(StoredMarker::parse(text).ok_or_else(|| format::refusal(text))?),
@@ -205,6 +205,6 @@ fn text(marker: &Value) -> Result<String, Fault> {
         // In format 1, the marker is a hash.
         Value::ServerError(error) if error.code() == "WRONGTYPE" => Err(format::older(1)),
         Value::ServerError(error) => Err(errors::of_answer("GET", error.clone())),
-        marker => replies::text(marker).map(ToOwned::to_owned).ok_or_else(unreadable),
+        marker => values::text(marker).map(ToOwned::to_owned).ok_or_else(unreadable),
     }
 }

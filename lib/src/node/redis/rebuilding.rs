@@ -5,13 +5,16 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use redis::{FromRedisValue, Pipeline, Script};
+use redis::{FromRedisValue, Pipeline, Script, Value};
 
-use super::commands;
 use super::connection::Connection;
-use super::scripts::{INDEX, READ, SCAN, STORE};
+use super::scripts::{self, COPY_SHARES, INDEX, READ, SCAN, STORE};
+use super::{commands, shares};
+use crate::core::entry::Entry;
 use crate::core::names::Resource;
 use crate::core::rebuild::StoredLock;
+use crate::core::rebuild::shares::{ShareId, StoredShare};
+use crate::core::share::Slots;
 use crate::core::time::millis_ceil;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind};
@@ -21,24 +24,42 @@ use crate::node::recovery::Response;
 const PAGE: u32 = 500;
 
 impl Connection {
-    /// Sends one command, and loads its script if the server does not know it.
-    async fn call<T: FromRedisValue>(
+    /// Sends calls of one script, and loads it if the server does not know it.
+    async fn call_all<T: FromRedisValue>(
         &mut self,
         script: &Script,
         write: &Pipeline,
-    ) -> Result<T, Fault> {
+    ) -> Result<Vec<T>, Fault> {
+        if write.is_empty() {
+            return Ok(Vec::new());
+        }
         let mut answers = self.send(write).await?;
         if answers.iter().any(commands::lacks_script) {
             self.load(script).await?;
             answers = self.send(write).await?;
         }
-        let answer = answers.pop().ok_or_else(unreadable)?.extract_error()?;
-        redis::from_redis_value(answer).map_err(|_| unreadable())
+        let read = |answer: Value| {
+            redis::from_redis_value(answer.extract_error()?).map_err(|_| unreadable())
+        };
+        answers.into_iter().map(read).collect()
+    }
+
+    async fn call<T: FromRedisValue>(
+        &mut self,
+        script: &Script,
+        write: &Pipeline,
+    ) -> Result<T, Fault> {
+        self.call_all(script, write).await?.pop().ok_or_else(unreadable)
+    }
+
+    /// Sends writes of a rebuild for shared locks. Returns whether the claim was valid for all.
+    async fn write_shares(&mut self, write: &Pipeline) -> Result<bool, Fault> {
+        Ok(self.call_all::<bool>(&COPY_SHARES, write).await?.into_iter().all(|is_done| is_done))
     }
 
     async fn page(&mut self, script: &Script, cursor: u64) -> Result<Response, Fault> {
         let mut write = Pipeline::new();
-        let page = commands::script(&mut write, script, &[self.keys.tokens()]);
+        let page = scripts::script(&mut write, script, &[self.keys.tokens()]);
         page.arg(cursor).arg(PAGE).arg(self.keys.prefix());
         let (next, names): (u64, Vec<Vec<u8>>) = self.call(script, &write).await?;
         // Other keys can't be locks of everlock.
@@ -57,12 +78,32 @@ impl Connection {
     pub(super) async fn read(&mut self, names: &[Resource]) -> Result<Response, Fault> {
         let keys: Vec<_> = names.iter().map(|name| self.keys.of(name.as_str())).collect();
         let mut write = Pipeline::new();
-        commands::script(&mut write, &READ, &keys);
+        scripts::script(&mut write, &READ, &keys);
         let locks: Vec<(Vec<u8>, u64)> = self.call(&READ, &write).await?;
         let lock = |(value, left)| {
-            (left > 0).then(|| StoredLock { value, lease: Duration::from_millis(left) })
+            (left > 0).then(|| StoredLock {
+                value,
+                lease: Duration::from_millis(left),
+                shares: None,
+            })
         };
-        Ok(Response::Locks(locks.into_iter().map(lock).collect()))
+        let mut locks: Vec<_> = locks.into_iter().map(lock).collect();
+        let with_entries =
+            names.iter().zip(&mut locks).filter_map(|(name, lock)| Some((name, lock.as_mut()?)));
+        let with_entries: Vec<_> =
+            with_entries.filter(|(_, lock)| lock.may_have_shares()).collect();
+        write.clear();
+        for (name, _) in &with_entries {
+            shares::call(&mut write, &COPY_SHARES, (&self.keys, name), &[]).arg("read");
+        }
+        let all: Vec<(u64, Vec<String>)> = self.call_all(&COPY_SHARES, &write).await?;
+        for ((_, lock), (now, fields)) in with_entries.into_iter().zip(all) {
+            let shares = fields.chunks(2).map(|pair| stored_share(pair, now));
+            let mut shares = shares.collect::<Option<Vec<_>>>().ok_or_else(unreadable)?;
+            shares.retain(|share| !share.lease.is_zero());
+            lock.shares = Some(shares);
+        }
+        Ok(Response::Locks(locks))
     }
 
     pub(super) async fn store(
@@ -70,18 +111,54 @@ impl Connection {
         claim: u64,
         locks: &[(Resource, Option<StoredLock>)],
     ) -> Result<Response, Fault> {
+        let (shared, locks): (Vec<_>, Vec<_>) = locks
+            .iter()
+            .partition(|(_, lock)| lock.as_ref().is_some_and(StoredLock::may_have_shares));
+        let mut write = Pipeline::new();
+        for (name, lock) in
+            shared.into_iter().filter_map(|(name, lock)| Some((name, lock.as_ref()?)))
+        {
+            let call = shares::call(&mut write, &COPY_SHARES, (&self.keys, name), &[]).arg("store");
+            call.arg(claim).arg(&lock.value[..]).arg(millis_ceil(lock.lease));
+            call.arg(u8::from(lock.shares.is_some()));
+            for StoredShare { owner, entry, slots, lease } in lock.shares.iter().flatten() {
+                call.arg(shares::field(owner, slots.is_exclusive())).arg(entry.head());
+                call.arg(millis_ceil(*lease)).arg(slots.total).arg(Slots::text(&slots.numbers));
+            }
+        }
+        if !self.write_shares(&write).await? {
+            return Ok(Response::Done(false));
+        }
         let names = locks.iter().map(|(name, _)| self.keys.of(name.as_str()));
         let own = [self.keys.marker(), self.keys.tokens()].map(Cow::Borrowed);
         let keys: Vec<_> = own.into_iter().chain(names).collect();
         let mut write = Pipeline::new();
-        let call = commands::script(&mut write, &STORE, &keys).arg(claim);
+        let call = scripts::script(&mut write, &STORE, &keys).arg(claim);
         for (_, lock) in locks {
             match lock {
-                Some(StoredLock { value, lease }) => call.arg(&value[..]).arg(millis_ceil(*lease)),
+                Some(StoredLock { value, lease, .. }) => {
+                    call.arg(&value[..]).arg(millis_ceil(*lease))
+                }
                 None => call.arg("").arg(0),
             };
         }
         self.call(&STORE, &write).await.map(Response::Done)
+    }
+
+    pub(super) async fn delete_shares(
+        &mut self,
+        claim: u64,
+        ended: &[(Resource, Vec<ShareId>)],
+    ) -> Result<Response, Fault> {
+        let mut write = Pipeline::new();
+        for (name, ids) in ended {
+            let call = shares::call(&mut write, &COPY_SHARES, (&self.keys, name), &[]);
+            call.arg("delete").arg(claim);
+            for (owner, is_exclusive) in ids {
+                call.arg(shares::field(owner, *is_exclusive));
+            }
+        }
+        self.write_shares(&write).await.map(Response::Done)
     }
 
     /// The highest token of any lock. This is the last read of a rebuild, so it also checks the server's role
@@ -110,6 +187,18 @@ impl Connection {
         )]
         Ok(Response::Token(FencingToken::new(highest as u64)))
     }
+}
+
+/// Reads a field and its value in the hash of holders (see `holders.lua`), at this time in milliseconds.
+fn stored_share(pair: &[String], now: u64) -> Option<StoredShare> {
+    let [field, value] = pair else { return None };
+    let (entry, rest) = Entry::parse(value)?;
+    let (expiry, rest) = rest.split_once(' ')?;
+    let (total, numbers) = rest.split_once(' ')?;
+    // An entry lasts through the millisecond of its expiry.
+    let lease = Duration::from_millis((expiry.parse::<u64>().ok()? + 1).saturating_sub(now));
+    let slots = Slots::parse(numbers, total.parse().ok()?)?;
+    Some(StoredShare { owner: field.get(1..)?.into(), entry, slots, lease })
 }
 
 fn unreadable() -> Fault {

@@ -2,16 +2,18 @@
 //!
 //! Invariant: an answer that can't be read is a fault, and never a vote.
 
-use std::borrow::Cow;
 use std::time::Duration;
 
 use redis::Value;
 
+use super::shares;
+use super::values::{held, lock, number, queued, since, text};
 use crate::core::command::Command;
 use crate::core::entry::Entry;
 #[cfg(feature = "test-util")]
 use crate::core::marker::stored::{ServerRun, StoredMarker};
 use crate::core::node_state::Reading;
+#[cfg(feature = "test-util")]
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote};
@@ -61,12 +63,20 @@ pub fn read_answer(
         return reply(command, &values, None);
     };
     let (marker, run) = (text(marker).and_then(StoredMarker::parse), &ServerRun::new(run_id));
-    let reading = time(at).map(|time| Reading { time, marker: marker.as_ref(), run, highest_time });
+    let reading = super::values::time(at).map(|time| Reading {
+        time,
+        marker: marker.as_ref(),
+        run,
+        highest_time,
+    });
     reply(command, values, reading.as_ref())
 }
 
 /// `None` if the answer can't be read.
 fn read(command: &Command, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Reply> {
+    if command.part().is_some() {
+        return shares::read(command, values, reading);
+    }
     // If the node does not vote, its answers about other owners' locks don't count.
     let counted = |vote: Vote| Some(reading?.guarded(false).unwrap_or(vote));
     // Most scripts return a list that begins with a word.
@@ -152,50 +162,4 @@ fn read(command: &Command, values: &[Value], reading: Option<&Reading<'_>>) -> O
         _ => return None,
     };
     Some(Reply { accepted, subscribers, ..Reply::without_clock(vote) })
-}
-
-fn held(left: &Value, value: &Value) -> Option<Vote> {
-    // Other Redlock clients may set no expiry, which is -1.
-    let remaining = number(left).map(Duration::from_millis);
-    Some(Vote::Held { remaining, since: since(&lock(value)?) })
-}
-
-fn queued(position: &Value, length: &Value) -> Option<Vote> {
-    Some(Vote::Queued { position: number(position)?, length: number(length)? })
-}
-
-/// When a lock with this value was first taken; `None` if another client wrote it.
-fn since(value: &str) -> Option<u64> {
-    Entry::parse(value).map(|(entry, _)| entry.since())
-}
-
-/// A lock's value. Other clients' values may not be UTF-8.
-fn lock(value: &Value) -> Option<Cow<'_, str>> {
-    bytes(value).map(String::from_utf8_lossy)
-}
-
-/// The server's time: seconds and microseconds.
-pub(super) fn time(value: &Value) -> Option<WallTime> {
-    let (seconds, micros): (u64, u64) = redis::from_redis_value_ref(value).ok()?;
-    let micros = seconds.checked_mul(1_000_000)?.checked_add(micros)?;
-    Some(WallTime::from_micros(micros))
-}
-
-pub(super) fn number<T: TryFrom<i64>>(value: &Value) -> Option<T> {
-    match value {
-        Value::Int(number) => T::try_from(*number).ok(),
-        _ => None,
-    }
-}
-
-pub(super) fn bytes(value: &Value) -> Option<&[u8]> {
-    match value {
-        Value::BulkString(bytes) => Some(bytes),
-        Value::SimpleString(text) => Some(text.as_bytes()),
-        _ => None,
-    }
-}
-
-pub(super) fn text(value: &Value) -> Option<&str> {
-    std::str::from_utf8(bytes(value)?).ok()
 }

@@ -4,13 +4,15 @@
 
 use std::sync::LazyLock;
 
-use redis::Script;
+use redis::{Cmd, Pipeline, Script};
 
 use super::keys::CHANNEL;
+use crate::core::rebuild::shared_value;
+use crate::core::share::{BEHIND_WAITER, BEYOND_TOTAL, UPGRADABLE_SLOT};
 use crate::core::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
 
 /// The prefix of the members of `everlock~tokens` that have the number of a lock's last release.
-pub(super) const RELEASED: &str = "everlock~released:";
+const RELEASED: &str = "everlock~released:";
 
 macro_rules! scripts {
     ($($name:ident = $file:literal;)+) => {
@@ -20,15 +22,22 @@ macro_rules! scripts {
 }
 
 fn code(text: &str) -> String {
+    let text = text
+        .replace("--include holders.lua", include_str!("../scripts/holders.lua"))
+        .replace("--include tickets.lua", include_str!("../scripts/tickets.lua"));
     let needs_entry = text.contains(" entry(");
     let functions = if needs_entry { include_str!("../scripts/entry.lua") } else { "" };
     // The script's description stays first.
-    let (description, body) = text.split_once("\n\n").unwrap_or(("", text));
+    let (description, body) = text.split_once("\n\n").unwrap_or(("", &text));
     format!("{description}\n{functions}\n{body}")
         .replace("RELEASED", RELEASED)
         .replace("MAX_QUEUE", &MAX_QUEUE.to_string())
         .replace("TICKET_LIFE", &TICKET_LIFE.as_millis().to_string())
         .replace("CHANNEL", CHANNEL)
+        .replace("SHARED_VALUE", &shared_value())
+        .replace("UPGRADABLE_SLOT", &UPGRADABLE_SLOT.to_string())
+        .replace("BEHIND_WAITER", &BEHIND_WAITER.to_string())
+        .replace("BEYOND_TOTAL", &BEYOND_TOTAL.to_string())
 }
 
 scripts! {
@@ -44,18 +53,37 @@ scripts! {
     READ = "read.lua";
     STORE = "store.lua";
     INDEX = "index.lua";
+    SHARE = "share.lua";
+    HOLDER = "holder.lua";
+    RELEASE_SHARE = "release_share.lua";
+    WAITER = "waiter.lua";
+    COPY_SHARES = "copy_shares.lua";
 }
 
 /// The scripts that each connection loads. The others are loaded when they are needed.
-pub(super) static ALL: [&LazyLock<Script>; 8] =
-    [&ACQUIRE, &EXTEND, &REPAIR, &RELEASE, &UNDO, &LEAVE_QUEUE, &MARK, &TRIM];
+pub(super) static ALL: [&LazyLock<Script>; 12] = [
+    &ACQUIRE,
+    &EXTEND,
+    &REPAIR,
+    &RELEASE,
+    &UNDO,
+    &LEAVE_QUEUE,
+    &MARK,
+    &TRIM,
+    &SHARE,
+    &HOLDER,
+    &RELEASE_SHARE,
+    &WAITER,
+];
 
 /// The scripts that publish, each with its variant for a Redis Cluster.
-static SHARDED: LazyLock<[(&Script, Script); 3]> = LazyLock::new(|| {
+static SHARDED: LazyLock<[(&Script, Script); 5]> = LazyLock::new(|| {
     [
         (&*RELEASE, with_shards(include_str!("../scripts/release.lua"))),
         (&*UNDO, with_shards(include_str!("../scripts/undo.lua"))),
         (&*LEAVE_QUEUE, with_shards(include_str!("../scripts/leave_queue.lua"))),
+        (&*RELEASE_SHARE, with_shards(include_str!("../scripts/release_share.lua"))),
+        (&*WAITER, with_shards(include_str!("../scripts/waiter.lua"))),
     ]
 });
 
@@ -69,4 +97,21 @@ pub(super) fn variant(script: &'static Script, is_sharded: bool) -> &'static Scr
     let variants = if is_sharded { &SHARDED[..] } else { &[] };
     let found = variants.iter().find(|(plain, _)| std::ptr::eq(*plain, script));
     found.map_or(script, |(_, sharded)| sharded)
+}
+
+/// Begins a command with enough capacity for the arguments of most commands, which avoids reallocations.
+pub(super) fn begin<'a>(write: &'a mut Pipeline, name: &str) -> &'a mut Pipeline {
+    let mut command = Cmd::with_capacity(8, 256);
+    command.arg(name);
+    write.add_command(command)
+}
+
+/// Adds a call of a script, without its arguments.
+pub(super) fn script<'a>(
+    write: &'a mut Pipeline,
+    script: &Script,
+    keys: &[impl AsRef<str>],
+) -> &'a mut Pipeline {
+    let call = begin(write, "EVALSHA").arg(script.get_hash()).arg(keys.len());
+    keys.iter().fold(call, |call, key| call.arg(key.as_ref()))
 }

@@ -7,6 +7,7 @@
 -- Replies  granted | unfenced floor | held ttl value | not-a-lock | queued position length |
 --          queue-full length; and last, whether a new ticket is higher than all before it
 
+--include tickets.lua
 local call = redis.call
 local value, waiter = ARGV[1], ARGV[4]
 local ahead, length, accepted = 0, 0, 0
@@ -14,38 +15,9 @@ local ahead, length, accepted = 0, 0, 0
 local clock = call('TIME')
 local now = clock[1] * 1000000 + clock[2]
 
--- Records a token or a ticket. Returns 1 if it is higher than all before it, or else 0 and the highest one.
-local function raise(member, number)
-  if call('ZADD', KEYS[2], 'GT', 'CH', number, member) == 1 then return 1 end
-  local floor = tonumber(call('ZSCORE', KEYS[2], member))
-  local highest, lead = string.match(call('GET', KEYS[3]) or '', '^[23] (%d+) (%d+)')
-  if not highest then return 0, floor end
-  -- No higher number has counted. Without this, a client with a wrong clock could block the lock.
-  highest = math.max(highest, now) + lead * 1000
-  if floor <= highest then return 0, floor end
-  call('ZADD', KEYS[2], string.format('%.0f', highest), member)
-  return call('ZADD', KEYS[2], 'GT', 'CH', number, member), highest
-end
-
 if waiter then
-  local until_now = string.format('%.0f', now)
-  local expired = call('ZRANGEBYSCORE', KEYS[5], '-inf', until_now)
-  if expired[1] then
-    call('ZREM', KEYS[4], unpack(expired))
-    call('ZREM', KEYS[5], unpack(expired))
-  end
-  if ARGV[6] == '1' then
-    length = call('ZCARD', KEYS[4])
-    if length >= MAX_QUEUE and not call('ZSCORE', KEYS[4], waiter) then
-      return {'queue-full', length, 0}
-    end
-    accepted = raise(KEYS[4], ARGV[5])
-  end
-  call('ZADD', KEYS[4], 'GT', ARGV[5], waiter)
-  call('ZADD', KEYS[5], string.format('%.0f', now + TICKET_LIFE * 1000), waiter)
-  call('PEXPIRE', KEYS[4], TICKET_LIFE)
-  call('PEXPIRE', KEYS[5], TICKET_LIFE)
-  ahead, length = call('ZRANK', KEYS[4], waiter), call('ZCARD', KEYS[4])
+  ahead, length, accepted = join(KEYS[2], KEYS[3], KEYS[4], KEYS[5], now, waiter, ARGV[5], ARGV[6])
+  if not ahead then return {'queue-full', length, 0} end
   if ARGV[2] == '0' then return {'queued', ahead, length, accepted} end
 end
 
@@ -68,6 +40,6 @@ elseif held then
 end
 call('SET', KEYS[1], value, 'PX', lease)
 
-local fenced, floor = raise(KEYS[1], ARGV[3])
+local fenced, floor = raise(KEYS[2], KEYS[3], now, KEYS[1], ARGV[3])
 if fenced == 1 then return {'granted', accepted} end
 return {'unfenced', floor, accepted}

@@ -25,6 +25,7 @@ use crate::node::redis::{Located, RedisNode, Slots};
 use crate::redlock::cleanup::Cleanup;
 use crate::redlock::copies::Copies;
 use crate::redlock::first_quorum::FirstQuorum;
+use crate::redlock::freed_slots::FreedSlots;
 use crate::redlock::waiting::Waiting;
 use crate::redlock::{Inner, Redlock, upkeep};
 
@@ -113,6 +114,8 @@ impl RedlockBuilder {
             copies: Copies::default(),
             waiting: Waiting::default(),
             first_quorum: FirstQuorum::default(),
+            freed_slots: FreedSlots::default(),
+            has_seen_format_3: false.into(),
         });
         let ((), markers) = tokio::join!(inner.learn_time(), inner.maintenance.round());
         let max_lease = inner.settings.max_lease.unwrap_or(MIN_LEASE);

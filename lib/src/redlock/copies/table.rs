@@ -9,6 +9,7 @@ use super::HeldLock;
 use crate::clock::Moment;
 use crate::core::copies::{FIRST_PAUSE, next_pause};
 use crate::core::names::{OwnerId, Resource};
+use crate::core::share::Part;
 use crate::core::vote::Vote;
 
 /// The most locks that wait for nodes that are down. Others get their copies with their next extension.
@@ -76,6 +77,12 @@ pub(super) enum Step {
     Check(HeldLock, Sent),
 }
 
+/// The key of a lock in the table. Each holder of a shared lock has its own.
+fn id(key: &Resource, owner: &OwnerId) -> Resource {
+    let of_entry = |part: &Part| key.of_holder(&(owner.as_str().into(), part.is_exclusive()));
+    key.part().map_or_else(|| key.clone(), of_entry)
+}
+
 impl Table {
     fn set_phase(&mut self, key: &Resource, phase: Phase) {
         let Some(entry) = self.locks.get_mut(key) else { return };
@@ -88,7 +95,7 @@ impl Table {
     }
 
     fn entry(&mut self, key: &Resource, owner: &OwnerId) -> Option<&mut Entry> {
-        self.locks.get_mut(key).filter(|entry| entry.lock.owner == *owner)
+        self.locks.get_mut(&id(key, owner)).filter(|entry| entry.lock.owner == *owner)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -113,7 +120,7 @@ impl Table {
         if lock.remaining(now).is_zero() || self.locks.len() >= most {
             return false;
         }
-        let (key, soon) = (lock.key.clone(), now + FIRST_PAUSE);
+        let (key, soon) = (id(&lock.key, &lock.owner), now + FIRST_PAUSE);
         let entry = self.locks.entry(key.clone()).or_insert_with(|| Entry {
             lock: lock.clone(),
             lacking: BTreeSet::new(),
@@ -141,6 +148,7 @@ impl Table {
 
     pub(super) fn remove(&mut self, key: &Resource, owner: &OwnerId) {
         if self.entry(key, owner).is_some() {
+            let key = &id(key, owner);
             self.set_phase(key, Phase::Parked);
             self.locks.remove(key);
         }
@@ -167,7 +175,7 @@ impl Table {
             let entry = self.locks.get_mut(&key)?;
             let lock = entry.lock.clone();
             if lock.remaining(now).is_zero() {
-                self.remove(&key, &lock.owner);
+                self.remove(&lock.key, &lock.owner);
             } else if entry.lacking.iter().any(|node| are_up[*node]) {
                 let needs_new_number = entry.was_refused && entry.pause >= RELEASE_ARRIVED;
                 return Some(Step::Copy { lock, needs_new_number });
@@ -206,7 +214,7 @@ impl Table {
         // The entry may be for a later acquire or extension by now.
         let is_same = |entry: &&mut Entry| entry.lock.valid_until == lock.valid_until;
         let Some(entry) = self.entry(&lock.key, &lock.owner).filter(is_same) else {
-            self.set_phase(&lock.key, Phase::Due(now));
+            self.set_phase(&id(&lock.key, &lock.owner), Phase::Due(now));
             return Vec::new();
         };
         if is_held == Some(false) {
@@ -218,7 +226,7 @@ impl Table {
         // The replies to the copies take as long as those to the inspection.
         let next = now + entry.pause.min(longest).max(took);
         entry.pause = next_pause(entry.pause).min(longest.max(CLOCKS_APART));
-        self.set_phase(&lock.key, Phase::Due(next));
+        self.set_phase(&id(&lock.key, &lock.owner), Phase::Due(next));
         lacking
     }
 
@@ -251,14 +259,17 @@ impl Table {
 
     /// Whether this client has had the lock as another owner since. Replies may arrive that late.
     pub(super) fn is_outdated(&self, lock: &HeldLock) -> bool {
-        self.locks.get(&lock.key).is_some_and(|Entry { lock: known, .. }| {
+        self.locks.get(&id(&lock.key, &lock.owner)).is_some_and(|Entry { lock: known, .. }| {
             known.owner != lock.owner && known.since > lock.since && known.number > lock.number
         })
     }
 
     /// Takes the copies of another owner that were not checked yet, before this lock replaces its entry.
     pub(super) fn displaced(&mut self, lock: &HeldLock) -> Option<(HeldLock, Sent)> {
-        let entry = self.locks.get_mut(&lock.key).filter(|it| it.lock.owner != lock.owner)?;
+        let entry = self
+            .locks
+            .get_mut(&id(&lock.key, &lock.owner))
+            .filter(|it| it.lock.owner != lock.owner)?;
         Some((entry.lock.clone(), entry.sent.take()?))
     }
 }

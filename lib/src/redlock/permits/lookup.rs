@@ -7,12 +7,11 @@ use std::ops::RangeInclusive;
 use futures_util::future::try_join_all;
 
 use super::Permits;
-use crate::config::MAX_PERMITS;
 use crate::core::command::Command;
 use crate::core::lock_state::LockState;
 use crate::core::names::{InvalidName, OwnerId, Resource};
 use crate::core::vote::Vote;
-use crate::error::{ConfigError, Error};
+use crate::error::Error;
 use crate::redlock::lock_ref::Part;
 use crate::redlock::{LockRef, Redlock, quorum};
 
@@ -40,35 +39,18 @@ pub(super) fn may_hold(votes: &[Vote], owner: &OwnerId) -> bool {
 }
 
 impl Redlock {
-    /// Finds the keys of a lock on the nodes.
-    pub(in crate::redlock) async fn find(
+    /// The permits of format 2 that are held.
+    pub(in crate::redlock) async fn old_permits_held(
         &self,
-        held: LockRef,
-        is_release: bool,
-    ) -> Result<LockRef, Error> {
-        let token = held.token.filter(|_| held.named);
-        let held = held.with_key(&self.inner.namespace)?;
-        if let Some(token) = token.filter(|_| held.permits.is_none() && held.parts.is_empty()) {
-            return Box::pin(self.group(&held.resource).check_token(held, token, is_release)).await;
-        }
-        let Some(count) = held.permits else {
-            return Ok(held);
-        };
-        let (name, key) = (held.resource.clone(), held.resource);
-        let permits = Permits { redlock: self, name, key, count };
-        Box::pin(permits.held_by(held.owner, is_release)).await
-    }
-
-    /// The number of permits of a lock that are held.
-    pub(in crate::redlock) async fn permits_held(&self, name: &Resource) -> Result<u32, Error> {
-        let (name, key) = (name.clone(), self.inner.namespace.key(name)?);
-        let permits = Permits { redlock: self, name, key, count: MAX_PERMITS };
+        key: &Resource,
+    ) -> Result<Vec<(u32, LockState)>, Error> {
+        let permits = Permits { redlock: self, name: key.clone(), key: key.clone(), count: 0 };
         let Some(count) = permits.total().await else {
-            return Ok(0);
+            return Ok(Vec::new());
         };
-        let mut held = permits.inspect(1..=count).await?;
-        held.retain(|(_, votes)| matches!(LockState::of(votes), LockState::Held { .. }));
-        Ok(u32::try_from(held.len()).unwrap_or(u32::MAX))
+        let states = permits.inspect(1..=count).await?.into_iter();
+        let states = states.map(|(number, votes)| (number, LockState::of(&votes)));
+        Ok(states.filter(|(_, state)| matches!(state, LockState::Held { .. })).collect())
     }
 }
 
@@ -101,8 +83,11 @@ impl Permits<'_> {
     }
 
     /// Finds the permit of an owner, to extend or release it.
-    async fn held_by(&self, owner: OwnerId, is_release: bool) -> Result<LockRef, Error> {
-        ConfigError::check_number("permits", self.count, 1..=MAX_PERMITS)?;
+    pub(in crate::redlock) async fn held_by(
+        &self,
+        owner: OwnerId,
+        is_release: bool,
+    ) -> Result<LockRef, Error> {
         let (quorum, first) = (self.redlock.inner.quorum(), self.first(&owner));
         let sure = |votes| most_held(&votes, &owner).filter(|(_, nodes)| *nodes >= quorum);
         let mut own = sure(self.inspect(first..=first).await?);

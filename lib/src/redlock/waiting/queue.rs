@@ -58,7 +58,7 @@ impl Waiter {
 impl WaitQueue {
     pub(super) fn new(inner: &Inner, key: &Resource) -> Self {
         Self {
-            key: key.clone(),
+            key: key.whole(),
             clock: Arc::clone(&inner.clock),
             state: Mutex::new(wait_queue::WaitQueue::new(inner.quorum(), inner.clock.now())),
             sent: Mutex::default(),
@@ -114,8 +114,7 @@ impl WaitQueue {
             longest_delay: options.delay + options.jitter,
         };
         let turn = ticket.and_then(|ticket| ticket.accepted());
-        let number = turn.map_or_else(|| request.inner.number(), |turn| turn.ticket.as_u64());
-        let position = (number, request.id);
+        let position = (request.priority(turn), request.id);
         let waiter = Waiter { request: Arc::clone(request), ticket: ticket.cloned() };
         let progress = request.progress.lock().clone();
         let ahead = waiter.ahead(&progress);
@@ -220,7 +219,7 @@ impl Attempt {
         let (position, request) = (report.position, &report.waiter.request);
         let inner = &request.inner;
         let event = if let Some(lock) = acquired {
-            Event::Won { position, free: lock.free_permits(), lock, roll: roll(&*inner.entropy) }
+            Event::Won { position, free: None, lock, roll: roll(&*inner.entropy) }
         } else {
             let progress = request.progress.lock().clone();
             Event::Failed { position, ahead: report.waiter.ahead(&progress), progress }

@@ -54,6 +54,15 @@ pub(crate) async fn simulated_pair(nodes: usize) -> (World, Redlock, Redlock) {
     (world, one, other)
 }
 
+/// Like [`simulated_pair`], whose nodes have format 2, for any format.
+pub(crate) async fn pair_of_format(format: u32, nodes: usize) -> (World, Redlock, Redlock) {
+    let world = World::uninitialised(nodes);
+    let cluster = Cluster::of(world.nodes(), Arc::new(world.clock()), Arc::new(SystemEntropy));
+    cluster.init_with(with_format(format, LONGEST_LEASE)).await.unwrap();
+    let (one, other) = (world.client(1).await, world.client(2).await);
+    (world, one, other)
+}
+
 impl World {
     /// Creates and initialises `count` nodes.
     pub(crate) async fn of(count: usize) -> Self {

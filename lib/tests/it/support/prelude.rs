@@ -22,4 +22,4 @@ pub(crate) use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use super::redis::*;
 pub(crate) use super::requests::*;
-pub(crate) use super::{World, bare, simulated, simulated_pair};
+pub(crate) use super::{World, bare, pair_of_format, simulated, simulated_pair};

@@ -60,6 +60,8 @@ pub(crate) enum Wrong {
     Overtaken,
     /// A holder that renews lost its lock, although at most a minority of nodes had failed at a time.
     Lost,
+    /// A request that tries once was refused, although there was room and only a minority of nodes had failed.
+    Refused,
     /// A held lock is not on a node that has been reachable and free for 100 ms.
     Uncopied,
     /// A node does not vote again, although its peers and a client run.

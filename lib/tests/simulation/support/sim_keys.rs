@@ -1,6 +1,7 @@
 //! How the locks came to a node's present server and left it, for the checks of copies.
 
 use super::prelude::*;
+use super::sim_shares::CONVERTED;
 
 /// A rebuild reads its peers again this many microseconds after its first pass, or later.
 const SECOND_PASS: u64 = 290_000;
@@ -31,7 +32,8 @@ pub(crate) struct Keys {
 impl SimNode {
     /// Checks that no repair restores a lock after a release that found no lock here.
     pub(crate) fn note_command(&self, command: &Command, vote: &Vote) {
-        let Some(of) = lock_and_owner(command) else {
+        let Some(of) = lock_and_owner(command).filter(|(lock, _)| lock.as_str() != CONVERTED)
+        else {
             return;
         };
         let mut keys = self.keys.lock().unwrap();

@@ -17,7 +17,8 @@ impl Client {
             .lease(ms(50 + dice.below(350)))
             .wait(ms(dice.below(400)))
             .delay(ms(10 + dice.below(50)));
-        let kind = dice.index(4);
+        // In format 2, a plain lock does not wait for permits, and a request takes only one.
+        let kind = dice.index(if notes.terms.format == Format::Three { 6 } else { 4 });
         let (redlock, asked) = (self.redlock(), notes.now());
         let patience = ms(if dice.one_in(5) { dice.below(60) } else { 60_000 });
         let pair = [["s0", "s1"], ["s1", "s2"], ["s2", "s0"]][dice.index(3)];
@@ -74,6 +75,8 @@ async fn acquire(
     match kind {
         0 => redlock.acquire_all(pair, options).await,
         1 => redlock.acquire(NAME, options.exclusive()).await,
+        4 => redlock.acquire(NAME, options).await,
+        5 => redlock.acquire(NAME, options.permits(PERMITS).take(PERMITS)).await,
         _ => redlock.acquire(NAME, options.permits(PERMITS)).await,
     }
 }
@@ -81,9 +84,10 @@ async fn acquire(
 /// The checker's resources of a grant, with their tokens.
 fn holds(grant: &Grant) -> Vec<(usize, u64)> {
     if grant.resource().as_str() == NAME {
-        let permits = grant.permit().map_or(1..=PERMITS, |permit| permit..=permit);
+        let permits =
+            if grant.permit().is_some() { grant.permits() } else { (1..=PERMITS).collect() };
         let token = grant.token().as_u64();
-        return permits.map(|permit| (FIRST_PERMIT + permit as usize, token)).collect();
+        return permits.into_iter().map(|permit| (FIRST_PERMIT + permit as usize, token)).collect();
     }
     let tokens = grant.tokens().into_iter();
     tokens

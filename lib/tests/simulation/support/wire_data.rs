@@ -14,7 +14,7 @@ pub(crate) enum Rule {
     Kill,
 }
 
-const SCRIPTS: [&str; 11] = [
+const SCRIPTS: [&str; 15] = [
     "acquire",
     "extend",
     "repair",
@@ -26,6 +26,10 @@ const SCRIPTS: [&str; 11] = [
     "scan",
     "read",
     "store",
+    "share",
+    "holder",
+    "release_share",
+    "waiter",
 ];
 
 /// The name of the script with this code. The client changes constants in it, but not the first line.

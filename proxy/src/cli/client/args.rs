@@ -48,11 +48,11 @@ pub(in crate::cli) struct KeyArgs {
     /// Lock this key, too: all or none. Can be repeated
     #[arg(long, value_name = "KEY", conflicts_with_all = ["permits", "shared"])]
     also: Vec<String>,
-    /// How many owners can hold the lock at the same time. All clients must use the same number
+    /// How many owners can hold the lock at the same time
     #[arg(long, value_name = "NUMBER")]
     #[arg(value_parser = value_parser!(u32).range(1..=i64::from(MAX_PERMITS)))]
     permits: Option<u32>,
-    /// Share the lock with others that use --shared, but not with one that uses --exclusive
+    /// Share the lock with others that use --shared, but not with a writer
     #[arg(long, conflicts_with = "permits")]
     shared: bool,
 }

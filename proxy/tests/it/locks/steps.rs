@@ -243,6 +243,15 @@ async fn all_kinds_of_locks_work_with_two_of_five_nodes_down() {
             run(acquire, 0).await;
             run(format!("release {blocked} --uuid v"), 0).await;
         }
+        run("acquire pool --permits 3 --take 2 --uuid u --note batch".to_owned(), 0).await;
+        run("acquire pool --permits 3 --take 2 --wait 0s".to_owned(), 75).await;
+        let status = run("status pool".to_owned(), 0).await;
+        assert!(status.contains("\n  permit ") && status.contains("held by batch"), "{status}");
+        run("acquire doc --shared --upgradable --uuid u".to_owned(), 0).await;
+        run("acquire doc --upgrade --uuid u".to_owned(), 0).await;
+        run("acquire doc --shared --wait 0s".to_owned(), 75).await;
+        run("acquire doc --shared --downgrade --uuid u".to_owned(), 0).await;
+        run("acquire doc --shared --wait 0s".to_owned(), 0).await;
         run("lock job --min-hold 60s -- true".to_owned(), 0).await;
         run("acquire job --wait 0s".to_owned(), 75).await;
     }

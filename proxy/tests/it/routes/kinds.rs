@@ -59,10 +59,9 @@ async fn all_kinds_work_with_two_of_five_nodes_down() {
     assert_eq!(state["permitsHeld"], 2, "{state}");
     let (status, third) = acquire(&one, "w", json!({"permits": 2})).await;
     assert_eq!((status, &third["code"]), (409, &json!("contended")));
-    let (status, wrong) = acquire(&one, "w", json!({"permits": 3})).await;
-    assert_eq!(status, 400, "{wrong}");
-    let message = wrong["message"].as_str().unwrap();
-    assert!(message.contains("permits is 3: it takes 2"), "{message}");
+    assert_eq!(acquire(&one, "w", json!({"permits": 3})).await.0, 409);
+    assert_eq!(acquire(&one, "w", json!({})).await.0, 409);
+    assert_eq!(state["holders"].as_array().unwrap().len(), 2, "{state}");
     for config in [&first["config"], &second["config"]] {
         assert_eq!(with_config(&one, "extend", config).await, 200);
         assert_eq!(with_config(&one, "release", config).await, 200);
@@ -87,4 +86,52 @@ async fn all_kinds_work_with_two_of_five_nodes_down() {
     let reader = json!({"key": "rw", "shared": true});
     assert_eq!(acquire(&other, "u", reader).await.0, 409);
     assert_eq!(with_config(&other, "release", &writer["config"]).await, 200);
+}
+
+#[tokio::test]
+async fn a_reader_upgrades_and_downgrades_through_any_proxy() {
+    let nodes = RedisCluster::start(3);
+    let proxies = [
+        Proxy::over(&nodes, &[]).await.ready().await,
+        Proxy::over(&nodes, &[]).await.ready().await,
+    ];
+    let [one, other] = [proxies[0].client(), proxies[1].client()];
+    assert_eq!(acquire(&one, "u", json!({"upgrade": true})).await.0, 404);
+    assert_eq!(acquire(&one, "u", json!({"upgradable": true})).await.0, 200);
+    let (_, reader) = acquire(&other, "v", json!({"shared": true})).await;
+    assert_eq!(acquire(&other, "u", json!({"upgrade": true})).await.0, 409);
+    assert_eq!(with_config(&one, "release", &reader["config"]).await, 200);
+    let (status, writer) = acquire(&other, "u", json!({"upgrade": true, "wait": 5_000})).await;
+    assert_eq!((status, writer.get("permit")), (200, None), "{writer}");
+    assert_eq!(with_config(&one, "extend", &writer["config"]).await, 200);
+    assert_eq!(acquire(&one, "v", json!({"shared": true})).await.0, 409);
+    let (status, reader) = acquire(&one, "u", json!({"downgrade": true})).await;
+    assert_eq!(status, 200, "{reader}");
+    assert_eq!(with_config(&other, "release", &reader["config"]).await, 200);
+
+    let (status, three) = acquire(&one, "u", json!({"permits": 4, "take": 3, "wait": 5_000})).await;
+    assert_eq!(
+        (status, three["permitNumbers"].as_array().map(Vec::len)),
+        (200, Some(3)),
+        "{three}"
+    );
+    for wrong in [json!({"permits": 4, "take": 5}), json!({"upgrade": true, "downgrade": true})] {
+        assert_eq!(acquire(&one, "w", wrong).await.0, 400);
+    }
+}
+
+#[tokio::test]
+async fn the_limit_of_waiters_counts_keys() {
+    let proxy = Proxy::dev("--max-waiters 4", &[]).await.ready().await;
+    let client = proxy.client();
+    // One request alone always fits.
+    assert_eq!(acquire(&client, "u", json!({"also": ["b", "c", "d", "e"]})).await.0, 200);
+    let waiter = proxy.client();
+    let waiting = tokio::spawn(async move {
+        while acquire(&waiter, "v", json!({"also": ["b", "c"], "wait": 60_000})).await.0 == 429 {}
+    });
+    let is_full = async || acquire(&client, "w", json!({"key": "x", "also": ["y"]})).await.0 == 429;
+    assert!(everlock_testkit::eventually(everlock_testkit::SETTLED, is_full).await);
+    assert_eq!(acquire(&client, "w", json!({"key": "z"})).await.0, 200);
+    waiting.abort();
 }

@@ -11,8 +11,14 @@ use crate::outage::{Outage, OutageKind};
 use crate::record::{Note, Notes};
 use crate::{LONG_LEASE, micros, now};
 
-/// The longest hold of each key, in milliseconds. The first key is held until its process is killed.
-pub(super) const LONGEST_HOLDS: [u64; 3] = [1 << 40, 20_000, 2_000];
+/// The kind of each key, and its longest hold in milliseconds. The first key is held until its process is killed.
+pub(super) const HOLDS: [(Kind, u64); 5] = [
+    (Kind::Plain, 1 << 40),
+    (Kind::Plain, 20_000),
+    (Kind::Plain, 2_000),
+    (Kind::Permit, 10_000),
+    (Kind::Reader, 10_000),
+];
 /// The keys of the workers have lower numbers, and their permits higher ones.
 const FIRST_KEY: usize = 50;
 
@@ -26,13 +32,14 @@ pub(super) struct Holder<'a, L> {
     pub(super) config: &'a Config,
     pub(super) notes: &'a Notes,
     pub(super) locks: &'a L,
-    /// The index in [`LONGEST_HOLDS`].
+    /// The index in [`HOLDS`].
     pub(super) number: usize,
 }
 
 impl<L: Locks> Holder<'_, L> {
     pub(super) async fn run(self) {
         let dice = Dice::stream(self.config.seed, self.number as u64);
+        let (kind, longest) = HOLDS[self.number];
         for round in 0_u64.. {
             let owner = format!("{}-holder{}-{round}", self.config.id, self.number);
             let request = AcquireRequest {
@@ -43,14 +50,15 @@ impl<L: Locks> Holder<'_, L> {
                 retries: 2,
                 is_unnamed: dice.one_in(2),
                 fifo: false,
-                kind: Kind::Plain,
+                kind,
             };
             let is_free = self.probe(&request).await;
             let asked = now();
             if is_free && let Ok((grant, data)) = self.locks.acquire(&request).await {
+                let resource = kind.parts(request.key, &owner, &data)[0].resource;
                 let hold = Hold {
                     client: self.config.id,
-                    resource: request.key,
+                    resource,
                     owner: owner.clone(),
                     token: data.token,
                     asked,
@@ -58,11 +66,11 @@ impl<L: Locks> Holder<'_, L> {
                     valid_until: data.valid_until,
                     released: None,
                 };
-                let until = now() + micros(dice.millis(0, LONGEST_HOLDS[self.number]));
+                let until = now() + micros(dice.millis(0, longest));
                 if let Err(outage) = self.keep(&grant, hold, until).await {
                     self.notes.add(&Note::Outage(outage));
                 }
-                let (resource, token) = (request.key, L::released_up_to(&grant));
+                let token = L::released_up_to(&grant);
                 self.notes.add(&Note::Freed { resource, owner, token, at: now() });
                 self.locks.release(grant).await;
             }
@@ -85,10 +93,13 @@ impl<L: Locks> Holder<'_, L> {
     /// Renews the lock until that time. It ends with a renewal, so that no loss goes unseen.
     async fn keep(&self, grant: &L::Grant, mut hold: Hold, until: u64) -> Result<(), Outage> {
         self.notes.add(&Note::Held { hold: hold.clone(), fresh: true });
+        // Other holders of a shared lock may get higher tokens meanwhile.
+        let first_asked = Some(hold.asked).filter(|_| HOLDS[self.number].0 != Kind::Plain);
         while hold.acquired < until {
             hold = self.renew(grant, hold).await?;
             self.notes.add(&Note::Renewed);
-            self.notes.add(&Note::Held { hold: hold.clone(), fresh: false });
+            let asked = first_asked.unwrap_or(hold.asked);
+            self.notes.add(&Note::Held { hold: Hold { asked, ..hold.clone() }, fresh: false });
         }
         Ok(())
     }

@@ -79,6 +79,7 @@ impl Locks for Http {
             "key": format!("chaos-{}", request.key),
             "uuid": request.owner,
             "permits": (request.kind == Kind::Permit).then_some(PERMITS),
+            "shared": request.kind == Kind::Reader,
             "also": (request.kind == Kind::Pair).then(|| [format!("chaos-{}", request.key + 1)]),
         });
         let mut body = lock.clone();
@@ -108,8 +109,13 @@ impl Locks for Http {
         }
     }
 
-    async fn acquire_free(&self, name: &str) -> Result<Self::Grant, String> {
-        let lock = json!({ "key": name, "uuid": "owner" });
+    async fn acquire_free(&self, name: &str, kind: Kind) -> Result<Self::Grant, String> {
+        let lock = json!({
+            "key": name,
+            "uuid": "owner",
+            "permits": (kind == Kind::Permit).then_some(PERMITS),
+            "shared": kind == Kind::Reader,
+        });
         match self.post("/lock/acquire", &lock, ALL_RETRIES).await {
             Some((200, _)) => Ok(lock),
             answer => Err(format!("{answer:?}")),

@@ -45,6 +45,15 @@ async fn connect(nodes: &[String], places: Option<&Arc<Places>>) -> Redlock {
     }
 }
 
+fn of_kind(options: AcquireOptions, kind: Kind) -> AcquireOptions {
+    match kind {
+        Kind::Plain | Kind::Pair => options,
+        Kind::Permit => options.permits(PERMITS),
+        Kind::Reader => options.shared(),
+        Kind::Exclusive => options.exclusive(),
+    }
+}
+
 impl Locks for Library {
     /// The grant, and the client that acquired it.
     type Grant = (Grant, Redlock);
@@ -64,11 +73,7 @@ impl Locks for Library {
         } else {
             options.owner(OwnerId::new(request.owner).unwrap())
         };
-        let options = match request.kind {
-            Kind::Plain | Kind::Pair => options,
-            Kind::Permit => options.permits(PERMITS),
-            Kind::Exclusive => options.exclusive(),
-        };
+        let options = of_kind(options, request.kind);
         let resource = format!("chaos-{}", request.key);
         let own = self.fifo.get(request.worker).filter(|_| request.fifo);
         let redlock = own.map_or(&self.shared, |(redlock, _)| redlock);
@@ -95,8 +100,8 @@ impl Locks for Library {
         }
     }
 
-    async fn acquire_free(&self, name: &str) -> Result<Self::Grant, String> {
-        let acquired = self.shared.acquire(name, AcquireOptions::new()).await;
+    async fn acquire_free(&self, name: &str, kind: Kind) -> Result<Self::Grant, String> {
+        let acquired = self.shared.acquire(name, of_kind(AcquireOptions::new(), kind)).await;
         acquired.map(|grant| (grant, self.shared.clone())).map_err(|error| error.to_string())
     }
 

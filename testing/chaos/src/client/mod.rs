@@ -4,6 +4,7 @@
 mod free_names;
 mod holder;
 mod http;
+mod kinds;
 mod library;
 mod places;
 
@@ -21,6 +22,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+use self::kinds::{Kind, Part};
 use crate::record::{Note, Notes, Stay, Waited};
 use crate::{LEASE, now, register};
 use everlock_testkit::Dice;
@@ -29,12 +31,15 @@ use everlock_testkit::Dice;
 const WORKERS: usize = 3;
 
 /// A worker picks one of these keys at random. All requests for key 0 use FIFO, and half of those for key 1.
-const KEY_CHOICES: [usize; 9] = [0, 0, 0, 1, 2, 3, KEY_WITH_PERMITS, FIRST_PAIR, FIRST_PAIR + 1];
+const KEY_CHOICES: [usize; 10] =
+    [0, 0, 0, 1, 2, 3, KEY_WITH_PERMITS, KEY_WITH_READERS, FIRST_PAIR, FIRST_PAIR + 1];
 /// This lock has two permits. Sometimes an owner takes it exclusively.
 const KEY_WITH_PERMITS: usize = 4;
 const PERMITS: u32 = 2;
 /// This key and the two after it are locked in pairs.
 const FIRST_PAIR: usize = 5;
+/// This lock has readers. Sometimes a writer takes it.
+const KEY_WITH_READERS: usize = 8;
 
 /// A request that fails leaves the queue up to this many microseconds before the call returns.
 const LEFT_BEFORE: u64 = 100_000;
@@ -107,15 +112,6 @@ pub(crate) struct AcquireRequest<'a> {
     kind: Kind,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Plain,
-    Permit,
-    Exclusive,
-    /// This key and the next one.
-    Pair,
-}
-
 /// A client API: the library or HTTP.
 pub(crate) trait Locks {
     type Grant;
@@ -124,7 +120,7 @@ pub(crate) trait Locks {
     -> Result<(Self::Grant, GrantData), Miss>;
 
     /// Acquires a name that no other client uses, with the default options.
-    async fn acquire_free(&self, name: &str) -> Result<Self::Grant, String>;
+    async fn acquire_free(&self, name: &str, kind: Kind) -> Result<Self::Grant, String>;
 
     /// Called before a worker begins an acquire with FIFO.
     fn asks(&self, _worker: usize, _at: u64) {}
@@ -172,7 +168,7 @@ async fn work(config: &Config, notes: &Notes, locks: &impl Locks) -> io::Result<
             worker.section().await?;
         }
     });
-    let holders = (0..holder::LONGEST_HOLDS.len())
+    let holders = (0..holder::HOLDS.len())
         .map(|number| holder::Holder { config, notes, locks, number }.run());
     tokio::select! {
         ended = join_all(workers) => ended.into_iter().collect(),
@@ -200,8 +196,9 @@ impl<L: Locks> Worker<'_, L> {
         let fifo = key == 0 || key == 1 && self.dice.one_in(2);
         let retries = self.dice.below(if fifo { 40 } else { 8 });
         let kind = match key {
-            KEY_WITH_PERMITS if self.dice.one_in(3) => Kind::Exclusive,
+            KEY_WITH_PERMITS | KEY_WITH_READERS if self.dice.one_in(3) => Kind::Exclusive,
             KEY_WITH_PERMITS => Kind::Permit,
+            KEY_WITH_READERS => Kind::Reader,
             FIRST_PAIR.. => Kind::Pair,
             _ => Kind::Plain,
         };
@@ -237,14 +234,8 @@ impl<L: Locks> Worker<'_, L> {
         data: GrantData,
         grant: L::Grant,
     ) -> io::Result<()> {
-        // The checks treat each permit as a resource.
-        let permits = data.permit.map_or(1..=PERMITS, |permit| permit..=permit);
-        let resources: Vec<_> = match (request.kind, data.next) {
-            (Kind::Plain, _) => vec![(request.key, data.token)],
-            (_, Some(next)) => vec![(request.key, data.token), (request.key + 1, next)],
-            _ => permits.map(|permit| (100 + permit as usize, data.token)).collect(),
-        };
-        self.held(&resources, request.owner, asked, &data, true);
+        let resources = request.kind.parts(request.key, request.owner, &data);
+        self.held(&resources, asked, &data, true);
 
         let seen = match request.kind {
             Kind::Plain => Some(self.registers.read(request.key, data.token).await?),
@@ -265,7 +256,7 @@ impl<L: Locks> Worker<'_, L> {
             && let Some(valid_until) = self.locks.extend(&grant).await
         {
             let extended = GrantData { valid_until, ..data };
-            self.held(&resources, request.owner, asked, &extended, false);
+            self.held(&resources, asked, &extended, false);
         }
         let mut released_up_to = L::released_up_to(&grant);
         if let Some(seen) = seen {
@@ -281,11 +272,12 @@ impl<L: Locks> Worker<'_, L> {
             // Does not release the lock, so it ends with its lease.
             return Ok(());
         }
-        for (resource, token) in resources {
+        for Part { resource, owner, token } in resources {
             self.notes.add(&Note::Freed {
                 resource,
-                owner: request.owner.to_owned(),
-                token: released_up_to.max(token),
+                // Later readers must not count as released.
+                token: if owner == request.owner { released_up_to.max(token) } else { token },
+                owner: owner.to_owned(),
                 at: now(),
             });
         }
@@ -340,24 +332,17 @@ impl<L: Locks> Worker<'_, L> {
         let asked = now();
         let again = AcquireRequest { retries: 0, ..*request };
         let (_, data) = self.locks.acquire(&again).await.ok()?;
-        let resources = [(request.key, data.token)];
-        self.held(&resources, request.owner, asked, &data, false);
+        let resources = request.kind.parts(request.key, request.owner, &data);
+        self.held(&resources, asked, &data, false);
         Some(data.token)
     }
 
-    fn held(
-        &self,
-        resources: &[(usize, u64)],
-        owner: &str,
-        asked: u64,
-        data: &GrantData,
-        fresh: bool,
-    ) {
-        for (resource, token) in resources {
+    fn held(&self, resources: &[Part<'_>], asked: u64, data: &GrantData, fresh: bool) {
+        for Part { resource, owner, token } in resources {
             let hold = Hold {
                 client: self.config.id,
                 resource: *resource,
-                owner: owner.to_owned(),
+                owner: (*owner).to_owned(),
                 token: *token,
                 asked,
                 acquired: now(),

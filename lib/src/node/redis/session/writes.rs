@@ -6,6 +6,7 @@
 //! Invariant: the marker, the replication history and the number of evictions are read after the commands, so a
 //! loss of data before or between them is noticed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::FutureExt;
@@ -14,15 +15,17 @@ use redis::{Pipeline, RedisResult, Value};
 use super::Session;
 use crate::clock::Moment;
 use crate::core::command::Command;
+use crate::core::generation::Generations;
 use crate::core::marker::MAX_MAX_LEASE;
 use crate::core::marker::stored::StoredMarker;
 use crate::core::node_state::Reading;
+use crate::core::replies::Details;
 use crate::core::time::WallTime;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::node::redis::idle::asks_for_vote;
 use crate::node::redis::info::Sections;
 use crate::node::redis::task::QueuedCommand;
-use crate::node::redis::{commands, errors, replies};
+use crate::node::redis::{commands, errors, replies, shares};
 
 /// A server is asked this often whether it has got a replica or another eviction policy. It can't fail over and back
 /// sooner.
@@ -62,7 +65,8 @@ fn releases_first(requests: &mut [QueuedCommand]) -> usize {
     for next in 0..requests.len() {
         let QueuedCommand { command, is_repeated, .. } = &requests[next];
         let is_behind = |other: &QueuedCommand| other.command.resource() == command.resource();
-        let is_release = matches!(command, Command::Release { .. }) && !is_repeated;
+        let is_release =
+            matches!(command, Command::Release { .. }) && command.part().is_none() && !is_repeated;
         if is_release && !requests[shared..next].iter().any(is_behind) {
             requests[shared..=next].rotate_right(1);
             shared += 1;
@@ -79,6 +83,17 @@ fn to_ask_again(command: &Command, vote: Vote) -> Vote {
         }
         (Command::Acquire { .. }, Vote::Guarded { .. }) => Vote::Exists,
         (_, vote) => vote,
+    }
+}
+
+fn details(
+    command: &Command,
+    answers: &[Value],
+    generations: Option<&Arc<Generations>>,
+) -> Details {
+    Details {
+        generations: generations.filter(|_| command.needs_marker()).cloned(),
+        slots: shares::slots(command, answers).map(Arc::new),
     }
 }
 
@@ -239,8 +254,7 @@ impl Session<'_> {
                     reply.vote = to_ask_again(&request.command, reply.vote);
                 }
                 self.activity.answered(&request.command, &reply.vote, now);
-                let generations = generations.filter(|_| request.command.needs_marker());
-                request.sender.reply_with(reply, generations.cloned());
+                request.sender.reply_with(reply, details(&request.command, own, generations));
             } else if !request.command.can_grant() || request.sender.is_awaited() {
                 repeated.push(QueuedCommand { is_repeated: true, ..request });
             } else {

@@ -13,7 +13,7 @@ use redis::Value;
 use super::topology::{GRACE, Topology};
 use crate::core::layout::{Layout, Tag};
 use crate::core::vote::{Fault, FaultKind};
-use crate::node::redis::replies;
+use crate::node::redis::values;
 
 const KEY: &str = "everlock~layout";
 /// The tags of the slots in the middle of each sixth of all slots.
@@ -93,7 +93,7 @@ impl Directory<'_> {
         commands.cmd("GET").arg(&key);
         let mut connection = self.topology.primary(tag.slot())?.connection().await?;
         let answer = Value::Array(connection.send(&commands).await?).extract_error()?;
-        let copy = answer.as_sequence().and_then(<[Value]>::last).and_then(replies::bytes);
+        let copy = answer.as_sequence().and_then(<[Value]>::last).and_then(values::bytes);
         Ok(copy.map(|copy| String::from_utf8_lossy(copy).into_owned()))
     }
 }

@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use redis::Value;
 
 use crate::core::layout::SLOTS;
-use crate::node::redis::replies::{number, text};
 use crate::node::redis::url::Address;
+use crate::node::redis::values::{number, text};
 
 /// A server of a Redis Cluster. Another one may get its address.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]

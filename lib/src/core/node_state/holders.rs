@@ -1,0 +1,75 @@
+//! The entries of one shared lock on one node, and its recent tokens: the same rules as in `holders.lua`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use crate::core::entry::Entry;
+use crate::core::rebuild::shares::ShareId;
+use crate::core::share::{BEYOND_TOTAL, Slots};
+use crate::core::time::WallTime;
+use crate::core::token::FencingToken;
+
+/// Tokens are remembered for this many microseconds.
+const TOKEN_WINDOW: u64 = 2_000_000;
+
+#[derive(Clone, Debug)]
+pub(super) struct Holder {
+    pub(super) entry: Entry,
+    pub(super) slots: Slots,
+    pub(super) expires: WallTime,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Holders {
+    pub(super) entries: BTreeMap<ShareId, Holder>,
+    /// All tokens above `base` that the node has accepted.
+    tokens: BTreeSet<FencingToken>,
+    base: FencingToken,
+}
+
+impl Holders {
+    pub(super) fn above(base: FencingToken) -> Self {
+        Self { base, ..Self::default() }
+    }
+
+    /// Whether an entry with these slots conflicts with any other. An upgrade passes its owner's entry as a reader.
+    pub(super) fn conflicts(&self, id: &ShareId, slots: &Slots) -> bool {
+        let reader = (Arc::clone(&id.0), false);
+        let mut others = self.entries.iter().filter(|(of, _)| *of != id && **of != reader);
+        others.any(|(_, other)| slots.conflicts_with(&other.slots))
+    }
+
+    pub(super) fn taken(&self) -> BTreeSet<u16> {
+        self.entries.values().flat_map(|holder| holder.slots.numbers.iter().copied()).collect()
+    }
+
+    pub(super) fn lowest_total(&self) -> Option<u16> {
+        self.entries.values().map(|holder| holder.slots.total).min()
+    }
+
+    pub(super) fn expiries(&self) -> impl Iterator<Item = WallTime> {
+        self.entries.values().map(|holder| holder.expires)
+    }
+
+    /// The `since` of a refusal. It is the same on nodes that have the same holders.
+    pub(super) fn digest(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        for (id, holder) in &self.entries {
+            (id, &holder.slots.numbers).hash(&mut hasher);
+        }
+        BEYOND_TOTAL + 1 + (hasher.finish() >> 24)
+    }
+
+    /// Whether no other request can have got this token here.
+    pub(super) fn is_unused(&self, token: FencingToken) -> bool {
+        token > self.base && !self.tokens.contains(&token)
+    }
+
+    pub(super) fn reserve(&mut self, token: FencingToken, now: WallTime) {
+        let oldest = token.as_u64().min(now.as_micros()).saturating_sub(TOKEN_WINDOW);
+        self.base = self.base.max(FencingToken::new(oldest));
+        self.tokens = self.tokens.split_off(&self.base.next());
+        self.tokens.insert(token);
+    }
+}

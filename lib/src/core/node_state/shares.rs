@@ -1,0 +1,389 @@
+//! The rules of one node for readers and permits: the same as in `share.lua`, `holder.lua` and `release_share.lua`.
+//!
+//! Invariant: entries count only while the lock's key has the shared value or a placeholder. The shared value lasts
+//! exactly as long as the last entry.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::holders::{Holder, Holders};
+use super::{NodeState, Reading, marks};
+use crate::core::command::Command;
+use crate::core::entry::{Call, Entry};
+use crate::core::marker::stored::StoredMarker;
+use crate::core::names::{OwnerId, Resource};
+use crate::core::rebuild::PLACEHOLDER_SINCE;
+use crate::core::rebuild::shares::ShareId;
+use crate::core::share::{
+    Access, BEHIND_WAITER, BEYOND_TOTAL, MOST_OLD_PERMITS, Part, SHARED_OWNER, SHARED_SINCE, Slots,
+    Take, UPGRADABLE_SLOT,
+};
+use crate::core::time::WallTime;
+use crate::core::token::FencingToken;
+use crate::core::vote::{Fault, FaultKind, Vote};
+
+/// The state of a lock's key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Key {
+    Free,
+    Shared,
+    Placeholder,
+    Exclusive,
+}
+
+/// The arguments of an acquire.
+struct Asked<'a> {
+    take: &'a Take,
+    id: ShareId,
+    call: Call,
+    token: FencingToken,
+    expires: WallTime,
+    /// The vote if other waiters are ahead in the queue.
+    queued: Option<Vote>,
+}
+
+fn id_of(owner: &OwnerId, part: &Part) -> ShareId {
+    (owner.as_str().into(), part.is_exclusive())
+}
+
+impl NodeState {
+    /// The slots that go with the reply to a command that was just executed.
+    pub(crate) fn slots_of(&self, command: &Command) -> Option<Slots> {
+        let (Command::Acquire { resource, owner, .. } | Command::Extend { resource, owner, .. }) =
+            command
+        else {
+            return None;
+        };
+        let id = id_of(owner, resource.part()?);
+        Some(self.shares.get(resource)?.entries.get(&id)?.slots.clone())
+    }
+
+    /// The vote on a command for a part of a lock.
+    pub(super) fn vote_on_part(
+        &mut self,
+        reading: &Reading<'_>,
+        command: &Command,
+        (lock, part): (&Resource, &Part),
+        accepted: &mut bool,
+    ) -> Vote {
+        let now = reading.time;
+        let key = self.open(lock, now);
+        match (command, part) {
+            (Command::Acquire { owner, lease, call, token, turn, .. }, Part::Take(take)) => {
+                let queued = match turn.map(|turn| self.join(reading, lock, turn, accepted)) {
+                    Some(full @ Vote::QueueFull { .. }) => return full,
+                    place => place.filter(|it| matches!(it, Vote::Queued { position: 1.., .. })),
+                };
+                let (id, expires) = (id_of(owner, part), now.plus(*lease));
+                let asked = Asked { take, id, call: *call, token: *token, expires, queued };
+                let vote = self.take(reading, lock, key, &asked);
+                vote.unwrap_or_else(|refusal| reading.guarded(false).unwrap_or(refusal))
+            }
+            (Command::Extend { owner, number, lease, .. }, _) => {
+                let max_lease = reading.marker.map(StoredMarker::max_lease).unwrap_or_default();
+                let extend = |remaining| lease.apply_to(remaining, max_lease);
+                let vote =
+                    self.extend_entry(now, (lock, key), &id_of(owner, part), *number, extend);
+                reading.guarded(false).unwrap_or(vote)
+            }
+            (Command::Repair { owner, number, since, lease, .. }, Part::Entry(slots)) => {
+                let entry = Entry::Held { number: *number, since: *since };
+                let copy = Holder { entry, slots: slots.clone(), expires: now.plus(*lease) };
+                self.copy_entry(reading, (lock, key), id_of(owner, part), copy)
+            }
+            (Command::Release { owner, up_to, .. }, _) => {
+                self.release_entry(now, (lock, key), &id_of(owner, part), *up_to)
+            }
+            (Command::Undo { owner, call, .. }, _) => {
+                let id = id_of(owner, part);
+                let deleted =
+                    self.entry_of(lock, &id).is_some_and(|it| it.entry == Entry::Call(*call));
+                if deleted {
+                    self.remove_entry(lock, &id, now);
+                }
+                Vote::Undone { deleted }
+            }
+            (Command::Inspect { .. }, Part::Find { owner, is_exclusive }) => {
+                let holder = self.entry_of(lock, &(Arc::clone(owner), *is_exclusive));
+                holder.map_or(Vote::Absent, |holder| Vote::Holder {
+                    owner: Arc::clone(owner),
+                    remaining: Some(holder.expires.saturating_since(now)),
+                    since: Some(holder.entry.since()),
+                })
+            }
+            (_, Part::Mark { limit }) => {
+                let is_open = matches!(key, Key::Free | Key::Shared);
+                marks::vote(
+                    self.marks.entry(lock.clone()).or_default(),
+                    command,
+                    *limit,
+                    is_open,
+                    now,
+                )
+            }
+            _ => Vote::Failed(Fault::unsent(FaultKind::Unexpected, "not a command for this part")),
+        }
+    }
+
+    /// Removes the entries that have expired or don't count, and returns the state of the key.
+    fn open(&mut self, lock: &Resource, now: WallTime) -> Key {
+        self.inherit_shared(lock, now);
+        let key = match self.lock(lock, now) {
+            None => Key::Free,
+            Some(held) if held.owner.as_str() == SHARED_OWNER => Key::Shared,
+            Some(held) if held.entry.since() == PLACEHOLDER_SINCE => Key::Placeholder,
+            Some(_) => Key::Exclusive,
+        };
+        if matches!(key, Key::Free | Key::Exclusive) {
+            self.shares.remove(lock);
+        } else if let Some(holders) = self.shares.get_mut(lock) {
+            holders.entries.retain(|_, holder| holder.expires > now);
+        }
+        key
+    }
+
+    /// Gives a shared or free key the lease of its last entry.
+    pub(super) fn settle(&mut self, lock: &Resource) {
+        if let Some(expires) = self.shares.get(lock).and_then(|all| all.expiries().max()) {
+            let entry = Entry::Held { number: SHARED_SINCE, since: SHARED_SINCE };
+            self.set(lock, entry, &OwnerId::unchecked(SHARED_OWNER), expires);
+        } else {
+            self.locks.remove(lock);
+            self.shares.remove(lock);
+        }
+    }
+
+    fn entry_of(&self, lock: &Resource, id: &ShareId) -> Option<&Holder> {
+        self.shares.get(lock)?.entries.get(id)
+    }
+
+    pub(super) fn remove_entry(&mut self, lock: &Resource, id: &ShareId, now: WallTime) {
+        self.shares.get_mut(lock).map(|holders| holders.entries.remove(id));
+        if self.holder(lock, now).is_some_and(|owner| owner.as_str() == SHARED_OWNER) {
+            self.settle(lock);
+        }
+    }
+
+    /// Stores an entry. The first one raises the floor above all tokens that the last exclusive holder may have used.
+    fn put_entry(&mut self, lock: &Resource, id: ShareId, holder: Holder) {
+        let holders = self.shares.entry(lock.clone()).or_insert_with(|| {
+            let base = self.tokens.highest(lock).last_of_grant();
+            self.tokens.raise(lock, base);
+            Holders::above(base)
+        });
+        holders.entries.insert(id, holder);
+        self.settle(lock);
+    }
+
+    /// The vote if another owner has the key.
+    fn held_by_another(&self, lock: &Resource, key: Key, now: WallTime) -> Option<Vote> {
+        let is_blocked = matches!(key, Key::Exclusive | Key::Placeholder);
+        self.lock(lock, now).filter(|_| is_blocked).map(|held| held.held(now))
+    }
+
+    /// The error is the vote of a refusal.
+    fn take(
+        &mut self,
+        reading: &Reading<'_>,
+        lock: &Resource,
+        key: Key,
+        asked: &Asked<'_>,
+    ) -> Result<Vote, Vote> {
+        let (Asked { take, id, call, token, .. }, now) = (asked, reading.time);
+        let (reader, writer) = ((Arc::clone(&id.0), false), (Arc::clone(&id.0), true));
+        let has_key = self.holder(lock, now).is_some_and(|owner| owner.as_str() == &*id.0);
+        let converts = take.is_downgrade && (has_key || self.entry_of(lock, &writer).is_some());
+        let own = self.entry_of(lock, id).filter(|_| !converts).cloned();
+        let may_upgrade = |it: &Holder| it.slots.numbers.contains(&UPGRADABLE_SLOT);
+        let lacks_lock = take.is_downgrade && !converts
+            || take.access == Access::Upgrade
+                && !self.entry_of(lock, &reader).is_some_and(may_upgrade);
+        if lacks_lock && own.is_none() {
+            return Err(Vote::Absent);
+        }
+        let is_repeated =
+            |it: &Holder| matches!(it.entry, Entry::Call(of) if of.request() == call.request());
+        if let Some(queued) = asked.queued.clone().filter(|_| own.as_ref().is_none_or(is_repeated))
+        {
+            return Err(queued);
+        }
+        if let Some(held) = self.held_by_another(lock, key, now).filter(|_| !(converts && has_key))
+        {
+            return Err(held);
+        }
+        let mut holder = Holder {
+            entry: Entry::Call(*call),
+            slots: Slots::any(take.access),
+            expires: asked.expires,
+        };
+        if converts {
+            if let Some(holders) = self.shares.get_mut(lock) {
+                holders.entries.retain(|of, _| of.0 != id.0);
+            }
+            holder.entry = holder.entry.held_at(call.number());
+            holder.slots.numbers.push(take.low_start.unwrap_or(take.start));
+        } else if let Some(own) = own {
+            holder.slots.merge(&own.slots);
+            let (numbers, range) = (&holder.slots.numbers, take.access.range());
+            let fits = numbers.len() >= take.access.count().into()
+                && numbers.iter().all(|number| range.contains(number));
+            if !fits || self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.slots)) {
+                return Err(self.refusal(lock, now, None));
+            }
+            if !is_repeated(&own) || own.entry.number() > call.number() {
+                holder.entry = own.entry.held_at(call.number());
+            }
+            holder.expires = holder.expires.max(own.expires);
+        } else {
+            holder.slots.numbers = self.free_slots(lock, take, id, now)?;
+        }
+        self.tokens.lower_if_too_high(lock, reading);
+        self.put_entry(lock, id.clone(), holder);
+        let floor = self.tokens.highest(lock);
+        let is_highest = self.tokens.raise(lock, *token);
+        let is_released = self.releases.highest(&lock.of_holder(id)).as_u64() >= call.number();
+        let holders = self.shares.entry(lock.clone()).or_default();
+        let counts =
+            is_highest || take.taken.is_some() && !is_released && holders.is_unused(*token);
+        if counts {
+            holders.reserve(*token, now);
+        }
+        Ok(reading.taken(*token, counts, (!counts).then_some(floor)))
+    }
+
+    fn refusal(&self, lock: &Resource, now: WallTime, since: Option<u64>) -> Vote {
+        let holders = self.shares.get(lock);
+        let ends = holders.and_then(|all| all.expiries().min()).unwrap_or(now);
+        let since = since.or(holders.map(Holders::digest)).or(Some(BEYOND_TOTAL));
+        Vote::Held { remaining: Some(ends.saturating_since(now)), since }
+    }
+
+    /// The slots for a new entry. The error is the vote of a refusal.
+    fn free_slots(
+        &self,
+        lock: &Resource,
+        take: &Take,
+        id: &ShareId,
+        now: WallTime,
+    ) -> Result<Vec<u16>, Vote> {
+        let held = |key: Resource| self.holder(&key, now);
+        let old_total = lock.old_permit(None).ok().and_then(held);
+        let old_total = old_total.map(|total| total.as_str().parse().unwrap_or(0));
+        if old_total.is_some() && !take.counts_old_permits {
+            return Err(Vote::Exists);
+        }
+        let old = (1..=MOST_OLD_PERMITS).filter(|_| take.counts_old_permits);
+        let owner_of = |number: u16| lock.old_permit(Some(number)).ok().and_then(held);
+        let old = old.filter(|number| owner_of(*number).is_some());
+        // If the owner repeats its request, it releases its old permit once it has the entry.
+        let (own, old): (Vec<_>, Vec<_>) =
+            old.partition(|number| owner_of(*number).is_some_and(|it| it.as_str() == &*id.0));
+        let own = own.last().copied().filter(|own| own >= take.access.range().start());
+        let (start, low_start) = own.map_or((take.start, take.low_start), |own| (own, None));
+        let (holders, mut taken): (_, BTreeSet<_>) =
+            (self.shares.get(lock), old.into_iter().collect());
+        if take.access == Access::Upgrade {
+            let has_others = holders.is_some_and(|all| all.conflicts(id, &Slots::any(take.access)));
+            let is_alone = !has_others && taken.is_empty();
+            return is_alone.then(Vec::new).ok_or_else(|| self.refusal(lock, now, None));
+        }
+        taken.extend(holders.iter().flat_map(|all| all.taken()));
+        if taken.last().is_some_and(|highest| *highest > take.access.total()) {
+            return Err(self.refusal(lock, now, Some(BEYOND_TOTAL)));
+        }
+        let marks = self.marks.get(lock).into_iter().flatten();
+        let marks = marks.filter(|it| it.expires > now && it.turn.ticket.as_u64() < take.priority);
+        let mark = marks.min_by_key(|mark| mark.limit);
+        let limits = [holders.and_then(Holders::lowest_total), old_total, mark.map(|it| it.limit)];
+        let range = take.access.range();
+        let range = *range.start()..=limits.into_iter().flatten().fold(*range.end(), u16::min);
+        let (later, lower) = (start..=*range.end(), *range.start()..start);
+        let low = low_start.map(|start| (start..=MOST_OLD_PERMITS).chain(1..start));
+        let wanted: Box<dyn Iterator<Item = u16>> = match &take.taken {
+            Some(numbers) => Box::new(numbers.iter().copied()),
+            None => Box::new(low.into_iter().flatten().chain(later).chain(lower)),
+        };
+        let needed = take.taken.as_ref().map_or(take.access.count().into(), Vec::len);
+        let free = wanted.filter(|number| range.contains(number) && !taken.contains(number));
+        let mut free: Vec<_> = free.take(needed).collect();
+        free.sort_unstable();
+        match mark {
+            _ if free.len() == needed => Ok(free),
+            Some(mark) => Err(Vote::Held {
+                remaining: Some(mark.expires.saturating_since(now)),
+                since: Some(BEHIND_WAITER),
+            }),
+            None => Err(self.refusal(lock, now, None)),
+        }
+    }
+
+    fn extend_entry(
+        &mut self,
+        now: WallTime,
+        (lock, key): (&Resource, Key),
+        id: &ShareId,
+        number: u64,
+        extend: impl FnOnce(Duration) -> Duration,
+    ) -> Vote {
+        if let Some(held) = self.held_by_another(lock, key, now) {
+            return held;
+        }
+        let Some(mut holder) = self.entry_of(lock, id).cloned() else { return Vote::Absent };
+        let remaining = holder.expires.saturating_since(now);
+        if self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.slots)) {
+            return Vote::Held { remaining: Some(remaining), since: Some(PLACEHOLDER_SINCE) };
+        }
+        let (remaining, since) = (extend(remaining), Some(holder.entry.since()));
+        (holder.entry, holder.expires) = (holder.entry.held_at(number), now.plus(remaining));
+        self.put_entry(lock, id.clone(), holder);
+        Vote::Extended { remaining, since }
+    }
+
+    fn copy_entry(
+        &mut self,
+        reading: &Reading<'_>,
+        (lock, key): (&Resource, Key),
+        id: ShareId,
+        mut copy: Holder,
+    ) -> Vote {
+        let released = self.releases.highest(&lock.of_holder(&id)).as_u64();
+        if reading.marker.is_none() || released >= copy.entry.number() {
+            return Vote::Absent;
+        }
+        if let Some(own) = self.entry_of(lock, &id) {
+            copy.slots.merge(&own.slots);
+            copy.entry = own.entry.held_at(copy.entry.number());
+            copy.expires = copy.expires.max(own.expires);
+        }
+        if self.held_by_another(lock, key, reading.time).is_some()
+            || self.shares.get(lock).is_some_and(|all| all.conflicts(&id, &copy.slots))
+        {
+            return Vote::Exists;
+        }
+        self.put_entry(lock, id, copy);
+        Vote::Granted
+    }
+
+    fn release_entry(
+        &mut self,
+        now: WallTime,
+        (lock, key): (&Resource, Key),
+        id: &ShareId,
+        up_to: u64,
+    ) -> Vote {
+        let entry = self.entry_of(lock, id).map(|holder| holder.entry);
+        if let Some(number) = entry.map(Entry::number).filter(|number| *number > up_to) {
+            return Vote::Newer { number };
+        }
+        if !matches!(entry, Some(Entry::Call(_))) {
+            self.tokens.raise(lock, FencingToken::new(up_to));
+            self.releases.raise(&lock.of_holder(id), FencingToken::new(up_to));
+        }
+        let Some(entry) = entry else {
+            return self.held_by_another(lock, key, now).unwrap_or(Vote::Absent);
+        };
+        self.remove_entry(lock, id, now);
+        Vote::Released { since: Some(entry.since()) }
+    }
+}

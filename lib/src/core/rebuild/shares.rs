@@ -1,0 +1,64 @@
+//! Decides which readers and permits a rebuilt node gets.
+//!
+//! It gets the entries of all peers, also those that conflict. A node extends no entry while another one conflicts
+//! with it, so these act like a placeholder.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::core::entry::Entry;
+use crate::core::share::Slots;
+use crate::core::vote::majority;
+
+/// Tells the entries of a lock apart: the owner id, and whether it is the entry of an upgrade.
+pub(crate) type ShareId = (Arc<str>, bool);
+
+/// One owner's entry of a shared lock on one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct StoredShare {
+    pub(crate) owner: Arc<str>,
+    pub(crate) entry: Entry,
+    pub(crate) slots: Slots,
+    /// The rest of its lease.
+    pub(crate) lease: Duration,
+}
+
+impl StoredShare {
+    pub(crate) fn id(&self) -> ShareId {
+        (Arc::clone(&self.owner), self.slots.is_exclusive())
+    }
+}
+
+/// The entries of several nodes, with those of the same owner together.
+pub(crate) fn by_owner<'a>(
+    nodes: impl IntoIterator<Item = &'a [StoredShare]>,
+) -> BTreeMap<ShareId, Vec<&'a StoredShare>> {
+    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for share in nodes.into_iter().flatten() {
+        all.entry(share.id()).or_default().push(share);
+    }
+    all
+}
+
+/// The entries in a witness that may have been on a quorum of the cluster's `nodes`, as held copies.
+pub(crate) fn copies(witness: &[&[StoredShare]], nodes: usize) -> Vec<StoredShare> {
+    let unread = nodes - witness.len();
+    let merged = |seen: Vec<&StoredShare>| {
+        let mut copy = (*seen.first()?).clone();
+        for one in &seen {
+            copy.slots.merge(&one.slots);
+            copy.lease = copy.lease.max(one.lease);
+            let number = copy.entry.number().max(one.entry.number());
+            copy.entry = Entry::Held { number, since: copy.entry.since().min(one.entry.since()) };
+        }
+        (seen.len() + unread >= majority(nodes)).then_some(copy)
+    };
+    by_owner(witness.iter().copied()).into_values().filter_map(merged).collect()
+}
+
+/// The entries of the rebuilt node that are not among the `copies` of a later witness.
+pub(crate) fn ended(own: &[StoredShare], copies: &[StoredShare]) -> Vec<ShareId> {
+    let held = by_owner([copies]);
+    own.iter().map(StoredShare::id).filter(|id| !held.contains_key(id)).collect()
+}

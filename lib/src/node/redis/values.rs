@@ -1,0 +1,56 @@
+//! Reads the values in the answers of Redis.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use redis::Value;
+
+use crate::core::entry::Entry;
+use crate::core::time::WallTime;
+use crate::core::vote::Vote;
+
+pub(super) fn held(left: &Value, value: &Value) -> Option<Vote> {
+    // Other Redlock clients may set no expiry, which is -1.
+    let remaining = number(left).map(Duration::from_millis);
+    Some(Vote::Held { remaining, since: since(&lock(value)?) })
+}
+
+pub(super) fn queued(position: &Value, length: &Value) -> Option<Vote> {
+    Some(Vote::Queued { position: number(position)?, length: number(length)? })
+}
+
+/// When a lock with this value was first taken; `None` if another client wrote it.
+pub(super) fn since(value: &str) -> Option<u64> {
+    Entry::parse(value).map(|(entry, _)| entry.since())
+}
+
+/// A lock's value. Other clients' values may not be UTF-8.
+pub(super) fn lock(value: &Value) -> Option<Cow<'_, str>> {
+    bytes(value).map(String::from_utf8_lossy)
+}
+
+/// The server's time: seconds and microseconds.
+pub(super) fn time(value: &Value) -> Option<WallTime> {
+    let (seconds, micros): (u64, u64) = redis::from_redis_value_ref(value).ok()?;
+    let micros = seconds.checked_mul(1_000_000)?.checked_add(micros)?;
+    Some(WallTime::from_micros(micros))
+}
+
+pub(super) fn number<T: TryFrom<i64>>(value: &Value) -> Option<T> {
+    match value {
+        Value::Int(number) => T::try_from(*number).ok(),
+        _ => None,
+    }
+}
+
+pub(super) fn bytes(value: &Value) -> Option<&[u8]> {
+    match value {
+        Value::BulkString(bytes) => Some(bytes),
+        Value::SimpleString(text) => Some(text.as_bytes()),
+        _ => None,
+    }
+}
+
+pub(super) fn text(value: &Value) -> Option<&str> {
+    std::str::from_utf8(bytes(value)?).ok()
+}

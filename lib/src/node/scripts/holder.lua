@@ -1,0 +1,54 @@
+-- Extends, copies or finds one entry of a shared lock.
+-- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   ARGV[1]  the operation   ARGV[2]  the field
+-- extend   ARGV[3…6]  the number, and the lease as for extend.lua
+--          Replies  extended ttl head total slots | held ttl value | refused ttl 0 | absent
+-- copy     ARGV[3…6]  the head, the lease in milliseconds, the total and the slots
+--          Replies  granted | exists | absent
+-- find     Replies  found ttl head | absent
+
+--include holders.lua
+local operation, field = ARGV[1], ARGV[2]
+local state, value = state_of_key()
+if state == 'not-a-lock' then return value end
+local is_blocked = state == 'exclusive' or state == 'placeholder'
+local own = (state == 'shared' or state == 'placeholder') and read(field)
+if own and own.expiry < now_ms then own = nil end
+
+if operation == 'find' then return own and {'found', own.expiry - now_ms, own.head} or {'absent'} end
+
+if state == 'shared' then remove_expired() end
+if operation == 'extend' then
+  if is_blocked then return {'held', call('PTTL', LOCK), value} end
+  if not own then return {'absent'} end
+  local left = own.expiry - now_ms
+  -- A rebuild has copied both entries. Either may be the one that is held.
+  if conflicts(field, own.total, own.slots, own) then return {'refused', left, 0} end
+  left = math.max(left, math.min(ARGV[4] + (ARGV[6] == '1' and left or 0), ARGV[5]))
+  -- A full server only lets scripts write that have written before.
+  call('ZREM', INDEX, '')
+  write(field, held_at(own, ARGV[3]), now_ms + left, own.total, own.slots)
+  settle(last_expiry(), 0)
+  -- A rebuild finds locks by their names in this set.
+  call('ZADD', TOKENS, 'GT', 1, LOCK)
+  return {'extended', left, own.head, own.total, own.slots}
+end
+
+local head, expiry, total, slots = ARGV[3], now_ms + ARGV[4], ARGV[5] + 0, ARGV[6]
+local number, released = sub(head, 1, 16), call('ZSCORE', TOKENS, release_record(field)) or 0
+if call('EXISTS', KEYS[5]) == 0 or tonumber(released) >= tonumber(number) then return {'absent'} end
+if own then
+  -- The owner keeps the slots of both entries, since either may count.
+  local all, seen = {}, {}
+  for _, slot in ipairs(numbers_of(slots .. ',' .. own.slots)) do
+    if not seen[slot] then all[#all + 1], seen[slot] = slot, true end
+  end
+  table.sort(all)
+  head, expiry = held_at(own, number), math.max(expiry, own.expiry)
+  total, slots = math.min(total, own.total), table.concat(all, ',')
+end
+if is_blocked or state == 'shared' and conflicts(field, total, slots, own) then return {'exists'} end
+if state == 'free' then begin() end
+write(field, head, expiry, total, slots)
+settle(last_expiry(), 0)
+call('ZADD', TOKENS, 'GT', 1, LOCK)
+return {'granted'}

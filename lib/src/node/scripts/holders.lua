@@ -1,0 +1,124 @@
+-- Functions for the entries of a shared lock (see core/share.rs). Scripts that include them have these first keys:
+-- KEYS[1]  the lock
+-- KEYS[2]  a hash of its entries. A field is `s`, or `x` for an upgrade, and the owner. Its value is the head of
+--          an entry (core/entry.rs), the expiry in milliseconds, the total, and the slots.
+-- KEYS[3]  a sorted set for searches. Its scores are: below zero, minus each recent token; from 1, the slots;
+--          from TOTALS, the totals; from EXPIRIES, the expiries.
+-- KEYS[4]  the highest token of each lock
+
+local call, sub = redis.call, string.sub
+local LOCK, HOLDERS, INDEX, TOKENS = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
+local TOTALS, EXPIRIES = 20000, '40000'
+-- No token up to this member's is accepted. With a long member, Redis keeps the set as a skip list, which is faster.
+local BASE = 'the base of the recent tokens, which is a member of more than 64 bytes'
+local clock = call('TIME')
+local now_ms = clock[1] * 1000 + math.floor(clock[2] / 1000)
+
+-- A number as text. Redis would convert it more slowly.
+local function digits(number) return string.format('%d', number) end
+
+local function numbers_of(slots)
+  local numbers = {}
+  for number in string.gmatch(slots, '%d+') do numbers[#numbers + 1] = tonumber(number) end
+  return numbers
+end
+
+-- An entry, also if it has expired.
+local function read(field)
+  local value = call('HGET', HOLDERS, field)
+  local holder = value and entry(value)
+  if not holder then return nil end
+  local expiry, total, slots = string.match(holder.owner, '^(%d+) (%d+) (.*)')
+  holder.head, holder.owner = sub(value, 1, 34), ''
+  holder.expiry, holder.total, holder.slots = tonumber(expiry), tonumber(total), slots
+  return holder
+end
+
+local function remove(field, holder)
+  call('HDEL', HOLDERS, field)
+  call('ZREM', INDEX, 'e' .. field, 'n' .. field)
+  for slot in string.gmatch(holder and holder.slots or '', '%d+') do call('ZREM', INDEX, slot .. field) end
+end
+
+-- Stores an entry. The other arguments are more scores and members for the sorted set.
+local function write(field, head, expiry, total, slots, ...)
+  call('HSET', HOLDERS, field, string.format('%s%d %d %s', head, expiry, total, slots))
+  if string.find(slots, '^%d+$') then
+    return call('ZADD', INDEX, digits(expiry), 'e' .. field, digits(TOTALS + total), 'n' .. field, slots, slots .. field, ...)
+  end
+  call('ZADD', INDEX, digits(expiry), 'e' .. field, digits(TOTALS + total), 'n' .. field, ...)
+  for slot in string.gmatch(slots, '%d+') do call('ZADD', INDEX, slot, slot .. field) end
+end
+
+-- The value of the lock's key, and its state: free, shared, placeholder, exclusive or not-a-lock. A placeholder
+-- becomes the shared value if that is its heir and the other leases have ended (core/heir.rs).
+local function state_of_key()
+  local value = redis.pcall('GET', LOCK)
+  if not value then return 'free' end
+  if value == 'SHARED_VALUE' then return 'shared', value end
+  if type(value) == 'table' then return 'not-a-lock', value end
+  local lock = entry(value)
+  if not lock or lock.since ~= '0000000000000000' then return 'exclusive', value end
+  local time, heir = string.match(lock.owner, '; the last (%d+) ms are for (.*)')
+  if heir == 'SHARED_VALUE' and call('PTTL', LOCK) < tonumber(time) then return 'shared', heir end
+  return 'placeholder', value
+end
+
+local function remove_expired()
+  for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, EXPIRIES, '(' .. digits(now_ms))) do
+    local field = sub(member, 2)
+    remove(field, read(field))
+  end
+end
+
+local function last_expiry() return tonumber(call('ZRANGE', INDEX, '-1', '-1', 'WITHSCORES')[2]) or 0 end
+
+-- Gives the lock's key the shared value until `last`, the expiry of the last entry. The other keys last up to a
+-- second longer, so that they seldom change: only if `last` is in a later second than the expiry `before`.
+local function settle(last, before)
+  if last < now_ms then return call('DEL', LOCK, HOLDERS, INDEX) end
+  call('SET', LOCK, 'SHARED_VALUE', 'PXAT', digits(last))
+  if last - last % 1000 > before then
+    local life = digits(last - last % 1000 + 1002 - now_ms)
+    call('PEXPIRE', HOLDERS, life)
+    call('PEXPIRE', INDEX, life)
+  end
+end
+
+-- Begins a lock without entries. Its tokens must be above all that the last exclusive holder may have used.
+local function begin()
+  local floor = tonumber(call('ZSCORE', TOKENS, LOCK)) or 0
+  local base = digits(floor - floor % 64 + 63)
+  -- This write comes first, since a full server refuses it.
+  call('ZADD', TOKENS, base, LOCK)
+  call('DEL', HOLDERS, INDEX)
+  call('ZADD', INDEX, '-' .. base, BASE)
+end
+
+-- Whether an entry conflicts with any other. `own` is the entry that it replaces. An upgrade passes its owner's
+-- entry as a reader.
+local function conflicts(field, total, slots, own)
+  if total == 0 then
+    local owners = (own and 1 or 0) + (call('ZSCORE', INDEX, 'es' .. sub(field, 2)) and 1 or 0)
+    return call('ZCOUNT', INDEX, EXPIRIES, '+inf') > owners
+  end
+  local highest = 0
+  for _, slot in ipairs(numbers_of(slots)) do
+    for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, slot, slot)) do
+      if member ~= slot .. field then return true end
+    end
+    highest = slot
+  end
+  local function has_others(min, max, own_members)
+    return call('ZCOUNT', INDEX, min, max) > own_members
+  end
+  local beyond = 0
+  for _, slot in ipairs(numbers_of(own and own.slots or '')) do
+    if slot > total then beyond = beyond + 1 end
+  end
+  return has_others(total + 1, TOTALS - 1, beyond)
+    or has_others(TOTALS, TOTALS + highest - 1, own and own.total < highest and 1 or 0)
+end
+
+-- The member of the set of tokens with the number of an entry's last release.
+local function release_record(field) return 'RELEASED' .. LOCK .. ' ' .. field end

@@ -1,0 +1,172 @@
+-- Acquires an entry of a shared lock: for a reader, for permits, or for an upgrade.
+-- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   KEYS[6]  the marks of waiters (see waiter.lua)
+-- KEYS[7]  the number of permits in format 2   KEYS[8], KEYS[9]  the queue, and the expiry of each ticket
+-- KEYS[10…]  the permits of format 2, if they are to be counted
+-- ARGV[1]  the field   ARGV[2]  the head of its entry   ARGV[3]  the lease in milliseconds   ARGV[4]  the token
+-- ARGV[5]  the total, the number of slots, the lowest, the first and the highest one to try, the priority, 1
+--          for a downgrade, and the first of the low slots to try before, or 0 (see `Take` in core/share.rs)
+-- ARGV[6]  `=` and the slots of an earlier round, or empty   ARGV[7…9]  see tickets.lua
+-- Replies  granted total slots | unfenced total slots floor | held ttl value | refused ttl since | old-permits |
+--          absent | not-a-lock | queued position length | queue-full length;
+--          and last, whether a new ticket is higher than all before it
+
+--include holders.lua
+--include tickets.lua
+local field, head, token = ARGV[1], ARGV[2], ARGV[4]
+local total, count, lowest, start, highest, priority, downgrade, low =
+  string.match(ARGV[5], '(%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d) (%d+)')
+total, count, lowest, start, highest, low = total + 0, count + 0, lowest + 0, start + 0, highest + 0, low + 0
+local taken = ARGV[6] ~= '' and sub(ARGV[6], 2)
+local now = clock[1] * 1000000 + clock[2]
+
+local ahead, length, accepted = 0, 0, 0
+if ARGV[7] then
+  ahead, length, accepted = join(TOKENS, KEYS[5], KEYS[8], KEYS[9], now, ARGV[7], ARGV[8], ARGV[9])
+  if not ahead then return {'queue-full', length, 0} end
+end
+
+-- Nodes with the same holders give the same `since`, so that the client can tell them from colliding attempts.
+local function refusal(since)
+  local first = tonumber(call('ZRANGEBYSCORE', INDEX, EXPIRIES, '+inf', 'WITHSCORES', 'LIMIT', 0, 1)[2])
+  if not since and first then
+    local holders = table.concat(call('ZRANGEBYSCORE', INDEX, 1, TOTALS, 'LIMIT', 0, 1000), ' ')
+    since = BEYOND_TOTAL + 1 + tonumber(sub(redis.sha1hex(holders), 1, 7), 16)
+  end
+  return {'refused', (first or now_ms) - now_ms, since or BEYOND_TOTAL, accepted}
+end
+
+-- The slots for a new entry, or nil and the reply.
+local function free_slots(is_shared)
+  local has_more = call('EXISTS', KEYS[6], KEYS[7]) > 0
+  local old_total, old, highest_old = has_more and redis.pcall('GET', KEYS[7]), {}, 0
+  if old_total and not KEYS[10] then return nil, {'old-permits', accepted} end
+  for i = 10, #KEYS do
+    local permit = redis.pcall('GET', KEYS[i])
+    if type(permit) == 'string' and sub(permit, 35) == sub(field, 2) then
+      -- The owner repeats its request. It releases this permit once it has the entry.
+      if i - 9 >= lowest then start, low = i - 9, 0 end
+    elseif permit then
+      old[i - 9], highest_old = true, i - 9
+    end
+  end
+  if total == 0 then
+    if highest_old > 0 or conflicts(field, 0, '') then return nil, refusal() end
+    return ''
+  end
+  if highest_old > total or is_shared and total < UPGRADABLE_SLOT
+    and call('ZCOUNT', INDEX, digits(total + 1), '19999') > 0 then
+    return nil, refusal(BEYOND_TOTAL)
+  end
+  local limit, mark_limit, mark_expiry = highest, math.huge, nil
+  if old_total then limit = math.min(limit, type(old_total) == 'string' and tonumber(sub(old_total, 35)) or 0) end
+  local least = is_shared and call('ZRANGEBYSCORE', INDEX, '20000', '(' .. digits(TOTALS + limit), 'WITHSCORES', 'LIMIT', '0', '1')[2]
+  if least then limit = least - TOTALS end
+  local marks = has_more and call('ZRANGEBYSCORE', KEYS[6], digits(now_ms), '+inf', 'WITHSCORES') or {}
+  for i = 1, #marks, 2 do
+    local number, most = string.match(marks[i], '^(%d+) (%d+)')
+    if number + 0 < priority + 0 and most + 0 < mark_limit then mark_limit, mark_expiry = most + 0, marks[i + 1] end
+  end
+  limit = math.min(limit, mark_limit)
+
+  local found, wanted = {}, taken and numbers_of(taken)
+  if wanted then count = #wanted end
+  -- Collects free slots by bisection.
+  local function search(from, to)
+    if from > to or #found == count then return end
+    local used = is_shared and call('ZCOUNT', INDEX, digits(from), digits(to)) or 0
+    if used == 0 then
+      for slot = from, to do
+        if #found == count then return end
+        if not old[slot] then found[#found + 1] = slot end
+      end
+    elseif used <= to - from then
+      local middle = math.floor((from + to) / 2)
+      search(from, middle)
+      search(middle + 1, to)
+    end
+  end
+  if wanted then
+    for _, slot in ipairs(wanted) do search(math.max(slot, lowest), math.min(slot, limit)) end
+  else
+    local function search_around(first, last)
+      search(first, math.min(first, last))
+      search(first + 1, last)
+      search(lowest, math.min(first - 1, last))
+    end
+    if low > 0 then search_around(low, math.min(100, limit)) end
+    search_around(start, limit)
+  end
+  if #found == count then
+    if count == 1 then return digits(found[1]) end
+    table.sort(found)
+    return table.concat(found, ',')
+  end
+  return nil, mark_expiry and {'refused', mark_expiry - now_ms, BEHIND_WAITER, accepted} or refusal()
+end
+
+local state, value = state_of_key()
+if state == 'not-a-lock' then return {state, accepted} end
+local has_entries = state == 'shared' or state == 'placeholder'
+if has_entries then remove_expired() end
+local own = has_entries and read(field)
+
+local has_key, writer
+if downgrade == '1' then
+  local lock = state == 'exclusive' and entry(value)
+  has_key, writer = lock and lock.owner == sub(field, 2), has_entries and read('x' .. sub(field, 2))
+  if not (has_key or writer or own) then return {'absent', accepted} end
+elseif total == 0 and not own then
+  if not (has_entries and call('ZSCORE', INDEX, 'UPGRADABLE_SLOTs' .. sub(field, 2))) then return {'absent', accepted} end
+end
+local asked = own and entry(head)
+-- An earlier round of this request does not let it overtake the waiters ahead of it.
+local repeated = own and own.request == asked.request
+if ahead > 0 and (repeated or not own) then return {'queued', ahead, length, accepted} end
+if state ~= 'free' and state ~= 'shared' and not has_key then
+  return {'held', call('PTTL', LOCK), value, accepted}
+end
+
+local expiry, slots = now_ms + ARGV[3], nil
+if has_key or writer then
+  if writer then
+    remove('x' .. sub(field, 2), writer)
+    remove(field, own)
+  end
+  -- An undo would leave a gap for another writer.
+  head, slots = sub(head, 1, 16) .. '+' .. sub(head, 1, 16) .. ' ', digits(low > 0 and low or start)
+elseif own then
+  local numbers = numbers_of(own.slots)
+  total, slots, expiry = math.min(total, own.total), own.slots, math.max(expiry, own.expiry)
+  local fits = #numbers >= count and (numbers[1] or lowest) >= lowest and (numbers[#numbers] or 0) <= highest
+  if not fits or conflicts(field, total, slots, own) then return refusal() end
+  if not repeated or own.number > asked.number then head = held_at(own, asked.number) end
+else
+  local reply
+  slots, reply = free_slots(state == 'shared')
+  if not slots then return reply end
+end
+local before = 0
+if state == 'shared' then before = last_expiry() else begin() end
+
+local counts, floor = raise(TOKENS, KEYS[5], now, LOCK, token)
+if counts == 0 and taken then
+  local base = -(tonumber(call('ZSCORE', INDEX, BASE)) or 0)
+  local released = tonumber(call('ZSCORE', TOKENS, release_record(field))) or 0
+  local is_unused = token + 0 > base and not call('ZSCORE', INDEX, 't' .. token)
+  if is_unused and released < tonumber(sub(ARGV[2], 1, 16)) then counts = 1 end
+end
+if counts == 1 then
+  write(field, head, expiry, total, slots, '-' .. token, 't' .. token)
+  -- Now and then, tokens that are two seconds old are forgotten. No lower one is accepted after that.
+  if token % 61 == 0 then
+    local base = math.max(math.min(token + 0, now) - 2000000, -(tonumber(call('ZSCORE', INDEX, BASE)) or 0))
+    local kept, all = call('ZCOUNT', INDEX, '-inf', '(-' .. digits(base)), call('ZCOUNT', INDEX, '-inf', '(0')
+    if all > kept then call('ZREMRANGEBYRANK', INDEX, kept, all - 1) end
+    call('ZADD', INDEX, '-' .. digits(base), BASE)
+  end
+else
+  write(field, head, expiry, total, slots)
+end
+settle(math.max(expiry, before), before)
+if counts == 1 then return {'granted', total, slots, accepted} end
+return {'unfenced', total, slots, floor, accepted}

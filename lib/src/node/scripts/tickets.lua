@@ -1,0 +1,36 @@
+-- Functions for tokens and tickets. `tokens` and `marker` are keys, and `now` is the time in microseconds.
+
+-- Records a token or a ticket. Returns 1 if it is higher than all before it, or else 0 and the highest one.
+local function raise(tokens, marker, now, member, number)
+  local call = redis.call
+  if call('ZADD', tokens, 'GT', 'CH', number, member) == 1 then return 1 end
+  local floor = tonumber(call('ZSCORE', tokens, member))
+  local highest, lead = string.match(call('GET', marker) or '', '^[23] (%d+) (%d+)')
+  if not highest then return 0, floor end
+  -- No higher number has counted. Without this, a client with a wrong clock could block the lock.
+  highest = math.max(highest, now) + lead * 1000
+  if floor <= highest then return 0, floor end
+  call('ZADD', tokens, string.format('%.0f', highest), member)
+  return call('ZADD', tokens, 'GT', 'CH', number, member), highest
+end
+
+-- Adds a waiter to the queue, or renews its ticket. `is_new` is 1 if no quorum has accepted that yet. Returns the
+-- number of waiters ahead, or nil if the queue is full; its length; and whether a new ticket is the highest one.
+local function join(tokens, marker, queue, expiries, now, waiter, ticket, is_new)
+  local call, accepted = redis.call, 0
+  local expired = call('ZRANGEBYSCORE', expiries, '-inf', string.format('%.0f', now))
+  if expired[1] then
+    call('ZREM', queue, unpack(expired))
+    call('ZREM', expiries, unpack(expired))
+  end
+  if is_new == '1' then
+    local length = call('ZCARD', queue)
+    if length >= MAX_QUEUE and not call('ZSCORE', queue, waiter) then return nil, length end
+    accepted = raise(tokens, marker, now, queue, ticket)
+  end
+  call('ZADD', queue, 'GT', ticket, waiter)
+  call('ZADD', expiries, string.format('%.0f', now + TICKET_LIFE * 1000), waiter)
+  call('PEXPIRE', queue, TICKET_LIFE)
+  call('PEXPIRE', expiries, TICKET_LIFE)
+  return call('ZRANK', queue, waiter), call('ZCARD', queue), accepted
+end

@@ -1,0 +1,27 @@
+-- Sets, removes or counts the marks of waiters. A mark keeps later readers and permits from slots above its limit.
+-- KEYS[1]  the lock   KEYS[2]  the marks by their expiry in milliseconds
+-- ARGV[1]  set, remove or count   ARGV[2]  the mark: its priority, its limit and its request
+-- Replies  marks and the number of those with a limit of zero | left and whether other waiters are woken
+
+local call = redis.call
+if ARGV[1] == 'remove' then
+  call('ZREM', KEYS[2], ARGV[2])
+  local value = redis.pcall('GET', KEYS[1])
+  if value and value ~= 'SHARED_VALUE' then return {'left', 0} end
+  redis.pcall('PUBLISH', 'CHANNEL' .. KEYS[1], string.match(ARGV[2], '^%d+'))
+  return {'left', 1}
+end
+
+local clock = call('TIME')
+local now = clock[1] * 1000 + math.floor(clock[2] / 1000)
+if ARGV[1] == 'set' then
+  call('ZADD', KEYS[2], now + TICKET_LIFE, ARGV[2])
+  call('PEXPIRE', KEYS[2], TICKET_LIFE)
+  local expired = call('ZCOUNT', KEYS[2], '-inf', now - 1)
+  if expired > 0 then call('ZREMRANGEBYRANK', KEYS[2], 0, expired - 1) end
+end
+local writers = 0
+for _, mark in ipairs(call('ZRANGEBYSCORE', KEYS[2], now, '+inf')) do
+  if string.find(mark, '^%d+ 0 ') then writers = writers + 1 end
+end
+return {'marks', writers}

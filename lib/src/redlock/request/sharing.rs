@@ -1,0 +1,101 @@
+//! The parts of a request that deal with other requests: its priority, its slots, and collisions.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::Request;
+use crate::clock::Moment;
+use crate::config::Conversion;
+use crate::core::command::Turn;
+use crate::core::progress::FailedAttempt;
+use crate::core::replies::Replies;
+use crate::core::schedule::collision_pause;
+use crate::core::share::{Access, MOST_OLD_PERMITS, SHARED_SINCE, Take};
+use crate::core::vote::Vote;
+use crate::core::vote_count::Failure;
+
+/// How often a request without retries tries again after it has collided with other attempts. Readers and permits
+/// try more often, since many of them must succeed at once.
+const MAX_COLLISIONS: u32 = 4;
+const MAX_SHARED_COLLISIONS: u32 = 16;
+/// An upgrade has a priority below this, so it goes before all waiters. They wait for its read lock.
+const UPGRADE_PRIORITIES: u64 = 1_000_000;
+
+impl Request {
+    /// The request's place among the waiters: lower numbers go first.
+    pub(in crate::redlock) fn priority(&self, turn: Option<Turn>) -> u64 {
+        let first = || match self.options.conversion {
+            Some(_) => self.id % UPGRADE_PRIORITIES,
+            None => self.inner.number(),
+        };
+        turn.map_or_else(|| *self.priority.get_or_init(first), |turn| turn.ticket.as_u64())
+    }
+
+    /// The entry that the next round asks for; `None` if the request is for the whole lock.
+    pub(in crate::redlock) fn take(
+        &self,
+        turn: Option<Turn>,
+        taken: Option<Vec<u16>>,
+    ) -> Option<Take> {
+        let (access, is_downgrade) =
+            (self.options.access?, self.options.conversion == Some(Conversion::Downgrade));
+        // Requests of the same owner should get the same slots. After a collision, others are better.
+        let random = if is_downgrade || self.attempts() == 0 {
+            BuildHasherDefault::<DefaultHasher>::default().hash_one(&self.owner)
+        } else {
+            self.inner.entropy.bits()
+        };
+        let freed =
+            (self.attempts() == 0 && !is_downgrade).then(|| self.inner.freed_slots.take(&self.key));
+        let start = freed.flatten().filter(|slot| access.range().contains(slot));
+        let (start, priority) = (start.unwrap_or_else(|| access.slot(random)), self.priority(turn));
+        let counts_old_permits = self.counts_old_permits.load(Ordering::Relaxed);
+        let is_low = access == Access::Read
+            && (is_downgrade || !self.had_other_slots.load(Ordering::Relaxed));
+        let low_start = is_low.then_some((start - 1) % MOST_OLD_PERMITS + 1);
+        Some(Take { access, start, low_start, taken, priority, is_downgrade, counts_old_permits })
+    }
+
+    /// Notes what a round that failed has shown of readers and permits.
+    pub(in crate::redlock) fn learn(&self, replies: &Replies, reason: Failure) {
+        self.had_other_slots.fetch_or(replies.has_other_slots(), Ordering::Relaxed);
+        for vote in replies.votes().flatten() {
+            match (vote, self.options.access, reason) {
+                (Vote::Exists, Some(_), _) => {
+                    self.counts_old_permits.store(true, Ordering::Relaxed);
+                }
+                (Vote::Held { since: Some(since), .. }, access, Failure::Contended { .. }) => {
+                    let of_writer = (*since == SHARED_SINCE).then_some(0);
+                    if let Some(limit) = access.map_or(of_writer, |it| it.limit_for_others(*since))
+                    {
+                        let _ = self.limit_for_others.set(limit);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Whether the request must resolve collisions itself, since it has no retries.
+    pub(in crate::redlock) const fn tries_once(&self) -> bool {
+        self.options.most_retries() == 0 && !self.options.fifo
+    }
+
+    /// How long to pause before the attempt that has `started` then is repeated. `None` unless it may have failed
+    /// only because of other attempts, and the request has no retries.
+    pub(in crate::redlock) fn pause_after_collision(
+        &self,
+        earlier: u32,
+        started: Moment,
+    ) -> Option<Duration> {
+        let most =
+            if self.options.access.is_some() { MAX_SHARED_COLLISIONS } else { MAX_COLLISIONS };
+        let FailedAttempt { reason, votes, at, roll, .. } =
+            self.progress.lock().last_failure.clone();
+        let has_collided = matches!(reason, Failure::Contended { .. })
+            && votes?.is_refused_by_quorum() != Some(true);
+        (has_collided && self.tries_once() && earlier < most)
+            .then(|| collision_pause(earlier, at.saturating_since(started), roll))
+    }
+}

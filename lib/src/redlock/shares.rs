@@ -1,0 +1,214 @@
+//! Readers and permits, upgrades and downgrades, and writers that wait for all of them.
+//!
+//! In format 3, each holder has an entry on the nodes (`core/share.rs`), and a writer is a plain lock. In format 2,
+//! each permit is a lock of its own (`permits.rs`). Such permits stay valid after an upgrade.
+//!
+//! Invariant: a command for an entry is sent only after a node has shown format 3. Other implementations of `Node`
+//! would take it for a command about the whole lock.
+
+use std::sync::atomic::Ordering;
+
+use super::permits::Permits;
+use super::request::Acquired;
+use super::{Grant, Inner, LockRef, Redlock};
+use crate::config::{AcquireOptions, Conversion, MAX_PERMITS, MIN_LEASE};
+use crate::core::command::{Command, NewLease};
+use crate::core::names::{OwnerId, Resource};
+use crate::core::replies::Replies;
+use crate::core::share::{Access, MOST_OLD_PERMITS, Part};
+use crate::core::vote::Vote;
+use crate::error::{ConfigError, Error};
+
+/// The name that the caller gave, and its key on the nodes.
+type Names = (Resource, Resource);
+
+impl Redlock {
+    /// The highest number of permits or readers: [`MAX_PERMITS`], or 100 while the nodes are not known to have format 3.
+    pub fn max_permits(&self) -> u32 {
+        if self.inner.knows_format_3() { MAX_PERMITS } else { MOST_OLD_PERMITS.into() }
+    }
+
+    /// Acquires a lock with any of the options for readers, writers and permits.
+    pub(super) async fn acquire_shared(
+        &self,
+        names: Names,
+        mut options: AcquireOptions,
+    ) -> Result<Grant, Error> {
+        let Some(access) = options.requested_access() else {
+            return self.acquire_exclusive(names, options).await;
+        };
+        let group = self.group(&names.1);
+        if !group.knows_format_3() {
+            let deadline = group.clock.now() + options.longest_wait();
+            match options.old_permits() {
+                Some(count) => {
+                    if let Some(grant) = self.old_permits(&names, count).acquire(&options).await? {
+                        return Ok(grant);
+                    }
+                    group.has_seen_format_3.store(true, Ordering::Relaxed);
+                    options = options.only_wait(group.remaining(deadline));
+                }
+                None => group.require_format_3().await?,
+            }
+        }
+        let (key, conversion) = (names.1.clone(), options.conversion);
+        options.access = Some(access);
+        let acquired = self.acquire_key(names, options, false).await?;
+        let (has_old_permits, grant) = (acquired.has_old_permits, acquired.take());
+        // If the owner has repeated a request from before the upgrade, the entry has the slot of its old permit.
+        let slots = grant.key.part().and_then(Part::slots).filter(|_| has_old_permits);
+        let old =
+            slots.iter().flat_map(|slots| &slots.numbers).filter(|slot| **slot <= MOST_OLD_PERMITS);
+        for permit in old.filter_map(|slot| key.old_permit(Some(*slot)).ok()) {
+            group.release_in_background(LockRef::by_key(permit, grant.owner.clone()));
+        }
+        match conversion {
+            Some(Conversion::Upgrade) => {
+                group.release_in_background(LockRef::of_entry(&key, &grant.owner, Access::Read));
+            }
+            Some(Conversion::Downgrade) => group.release_exclusive(&key, &grant.owner),
+            Some(Conversion::UpgradeOfGuard) | None => {}
+        }
+        Ok(grant)
+    }
+
+    fn old_permits(&self, (name, key): &Names, count: u32) -> Permits<'_> {
+        Permits { redlock: self, name: name.clone(), key: key.clone(), count }
+    }
+
+    /// A plain lock waits for all entries. This one also waits for permits of format 2.
+    async fn acquire_exclusive(
+        &self,
+        names: Names,
+        options: AcquireOptions,
+    ) -> Result<Grant, Error> {
+        let (group, permits) =
+            (self.group(&names.1), self.old_permits(&names, MOST_OLD_PERMITS.into()));
+        let deadline = group.clock.now() + options.longest_wait();
+        if group.knows_format_3() {
+            // Both requests share a round trip. If the second one is dropped, it is undone.
+            let lacks_old =
+                async { group.lacks_old_permits(&names.1).await.then_some(()).ok_or(()) };
+            let acquiring =
+                async { Ok(self.acquire_key(names.clone(), options.clone(), false).await) };
+            if let Ok(((), acquired)) = tokio::try_join!(biased; lacks_old, acquiring) {
+                let acquired = Some(acquired?).filter(Acquired::is_valid);
+                if let Some(acquired) = acquired {
+                    return Ok(acquired.take());
+                }
+            }
+        }
+        let options = options.only_wait(group.remaining(deadline));
+        permits.acquire(&options).await?.ok_or_else(Error::lost_early)
+    }
+
+    /// Finds the keys of a lock on the nodes.
+    pub(super) async fn find(&self, held: LockRef, is_release: bool) -> Result<LockRef, Error> {
+        let token = held.token.filter(|_| held.named);
+        let held = held.with_key(&self.inner.namespace)?;
+        let group = self.group(&held.resource);
+        match (held.permits, token) {
+            (None, Some(token)) if held.parts.is_empty() => {
+                Box::pin(group.check_token(held, token, is_release)).await
+            }
+            (None, _) => Ok(held),
+            (Some(count), _) => {
+                let options = AcquireOptions::new().permits(count).checked(MIN_LEASE)?;
+                if let Some(count) = options.old_permits().filter(|_| !group.knows_format_3()) {
+                    return self.find_old_permit(held, count, is_release).await;
+                }
+                group.require_format_3().await?;
+                Ok(LockRef::of_entry(&held.resource, &held.owner, Access::Read))
+            }
+        }
+    }
+
+    async fn find_old_permit(
+        &self,
+        held: LockRef,
+        count: u32,
+        is_release: bool,
+    ) -> Result<LockRef, Error> {
+        let permits = self.old_permits(&(held.resource.clone(), held.resource), count);
+        Box::pin(permits.held_by(held.owner, is_release)).await
+    }
+
+    /// Looks for a lock that was given by its name, and that the nodes don't have as it was `tried`. Its owner may
+    /// have upgraded it, or have got it in the other format.
+    pub(super) async fn find_elsewhere(
+        &self,
+        (named, tried): (LockRef, &LockRef),
+        error: &Error,
+        is_release: bool,
+    ) -> Option<LockRef> {
+        if !matches!(error, Error::NotHeld { .. } | Error::HeldByAnother { .. }) {
+            return None;
+        }
+        let held = named.with_key(&self.inner.namespace).ok()?;
+        let (key, owner) = (&held.resource, &held.owner);
+        if held.permits.is_none() {
+            return error
+                .shows_shared_lock()
+                .then(|| LockRef::of_entry(key, owner, Access::Upgrade));
+        }
+        if tried.resource.part().is_none() {
+            self.group(key).require_format_3().await.ok()?;
+            return Some(LockRef::of_entry(key, owner, Access::Read));
+        }
+        let count = self.old_permits(&(key.clone(), key.clone()), 0).total().await?;
+        self.find_old_permit(held, count, is_release).await.ok()
+    }
+}
+
+impl Inner {
+    pub(super) fn knows_format_3(&self) -> bool {
+        self.maintenance.token_lead().is_some() || self.has_seen_format_3.load(Ordering::Relaxed)
+    }
+
+    /// Sends a command to all nodes, and waits until a quorum has given this vote, or all have replied.
+    async fn ask_for(&self, command: &Command, wanted: &Vote) -> Replies {
+        let (mut replies, mut driver) =
+            (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
+        driver.send(&self.nodes, command);
+        let verdict = |replies: &Replies| {
+            let count = replies.votes().filter(|vote| *vote == Some(wanted)).count();
+            (count >= self.quorum() || replies.pending() == 0).then_some(())
+        };
+        driver.outcome(&*self.clock, &mut replies, verdict).await;
+        replies
+    }
+
+    /// Fails unless the nodes have format 3. They may have been upgraded a moment ago.
+    async fn require_format_3(&self) -> Result<(), Error> {
+        if self.knows_format_3() {
+            return Ok(());
+        }
+        let replies = self.ask_for(&Command::Ping, &Vote::Pong).await;
+        if replies.has_format_3() {
+            self.has_seen_format_3.store(true, Ordering::Relaxed);
+            return Ok(());
+        }
+        if !replies.votes().any(|vote| vote == Some(&Vote::Pong)) {
+            return Err(Error::unavailable(super::quorum::report(&self.nodes, replies.votes())));
+        }
+        let bounds = "3 for more than 100 permits, for several at once, and for upgrades and downgrades: \
+            run `everlock cluster upgrade`";
+        Err(ConfigError::out_of_bounds("the format of the nodes", &2, bounds).into())
+    }
+
+    /// Whether a quorum of nodes with format 3 shows that no permit of format 2 is held. Then none ever will be.
+    async fn lacks_old_permits(&self, key: &Resource) -> bool {
+        let Ok(resource) = key.old_permit(None) else { return true };
+        // An inspection would not do: nodes that have lost their data find every lock free.
+        let (owner, lease) = (OwnerId::unchecked("none"), NewLease::AtLeast(MIN_LEASE));
+        let extend = Command::Extend { resource, owner, number: self.number(), lease };
+        let replies = self.ask_for(&extend, &Vote::Absent).await;
+        replies.of_format_3().filter(|vote| **vote == Vote::Absent).count() >= self.quorum()
+    }
+
+    /// Releases the exclusive lock of an owner, also if that is an upgrade.
+    pub(super) fn release_exclusive(&self, key: &Resource, owner: &OwnerId) {
+        self.release_in_background(LockRef::by_key(key.whole(), owner.clone()));
+        self.release_in_background(LockRef::of_entry(key, owner, Access::Upgrade));
+    }
+}
