@@ -1,6 +1,7 @@
 //! The client: each operation sends a command to all nodes, and a quorum of responses decides.
 
 mod acquire;
+mod attempt;
 mod builder;
 mod cleanup;
 mod copies;

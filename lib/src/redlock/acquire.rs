@@ -11,7 +11,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::request::{Acquired, Request};
+use super::attempt::Acquired;
+use super::request::Request;
 use super::round::Round;
 use super::ticket::Ticket;
 use super::waiting::wait;

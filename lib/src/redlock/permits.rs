@@ -19,7 +19,7 @@ use std::time::Duration;
 use futures_util::future::{select_ok, try_join_all};
 
 use self::lookup::may_hold;
-use super::request::Acquired;
+use super::attempt::Acquired;
 use super::{Grant, LockRef, Redlock};
 use crate::clock::Moment;
 use crate::config::{AcquireOptions, DEFAULT_LEASE, MAX_DELAY};

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::acquire::Reported;
-use super::request::Acquired;
+use super::attempt::Acquired;
 use super::{Grant, Guard, Redlock};
 use crate::clock::Moment;
 use crate::config::{AcquireOptions, MAX_TOGETHER};

@@ -8,8 +8,8 @@
 
 use std::sync::atomic::Ordering;
 
+use super::attempt::Acquired;
 use super::permits::Permits;
-use super::request::Acquired;
 use super::{Grant, Inner, LockRef, Redlock};
 use crate::config::{AcquireOptions, Conversion, MAX_PERMITS, MIN_LEASE};
 use crate::core::command::{Command, NewLease};

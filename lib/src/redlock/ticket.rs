@@ -94,16 +94,6 @@ impl Drop for Ticket {
     }
 }
 
-/// The length of the queue, if it is full on so many nodes that no quorum can accept another ticket.
-pub(super) fn length_if_full(count: &VoteCount, quorum: usize) -> Option<u32> {
-    let votes = count.replies().votes();
-    let full = votes.clone().filter_map(|vote| match vote {
-        Some(Vote::QueueFull { length }) => Some(*length),
-        _ => None,
-    });
-    (votes.count() - full.clone().count() < quorum).then(|| full.max())?
-}
-
 /// The number of requests with earlier tickets, as a quorum of nodes reports it.
 pub(super) fn requests_ahead(count: &VoteCount) -> u32 {
     let votes = count.replies().votes();

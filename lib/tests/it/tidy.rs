@@ -81,8 +81,6 @@ fn each_dependency_is_used_only_where_it_belongs() {
 #[test]
 fn no_modules_import_each_other_in_a_circle() {
     let circles = imports::circles(&files("src", "rs"));
-    // `redlock/` still has one.
-    let circles: Vec<_> = circles.into_iter().filter(|it| !it.starts_with("redlock::")).collect();
     assert!(circles.is_empty(), "{}", circles.join("\n"));
 }
 
