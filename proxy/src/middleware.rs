@@ -123,8 +123,8 @@ async fn respond(
     headers::check_origin(origins, parts)?;
     let (headers, limits) = (&parts.headers, &app.limits);
     // Authenticates before the body is read.
-    let caller = || {
-        let caller = app.authenticator.authenticate(headers::bearer(headers))?;
+    let caller = async || {
+        let caller = app.authenticator.authenticate(headers::bearer(headers)).await?;
         let of_held = matches!(route.operation, Operation::Extend | Operation::Release);
         app.identity_limits.request(&caller, of_held)?;
         Ok::<_, Problem>(caller)
@@ -136,23 +136,23 @@ async fn respond(
     };
     match route.operation {
         Operation::Acquire => {
-            let caller = caller()?;
+            let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
             let _permits = (app.identity_limits.acquire(&caller)?, app.begin_acquire()?);
             handlers::acquire(app, &caller, request, &log.attempts).await
         }
         Operation::Extend => {
-            let caller = caller()?;
+            let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
             handlers::extend(app, &caller, request).await
         }
         Operation::Release => {
-            let caller = caller()?;
+            let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
             handlers::release(app, &caller, request).await
         }
         Operation::Status => {
-            let caller = caller()?;
+            let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
             handlers::status(app, &caller, request).await
         }
@@ -162,7 +162,7 @@ async fn respond(
         Operation::DeleteApiKey => {
             handlers::delete_api_key(app, body::json(headers, body, limits).await?).await
         }
-        Operation::Usage => handlers::usage(app, &caller()?).await,
+        Operation::Usage => handlers::usage(app, &caller().await?).await,
         Operation::Healthz => Ok(handlers::health::alive()),
         Operation::Readyz => Ok(handlers::health::ready(app, false).await),
         Operation::Openapi => Ok(openapi::answer()),

@@ -181,9 +181,11 @@ impl Node for RedisNode {
         Box::pin(async move {
             let mut connection = self.connection().await?;
             let response = match request.for_server(&connection.run_id)? {
-                Request::Mark(change) => Response::Marked(Box::new(
-                    connection.mark_for_upkeep(change, &self.hints).await?,
-                )),
+                Request::Mark(change) => {
+                    let marked = connection.mark_for_upkeep(change, &self.hints).await?;
+                    self.data.note_marker(marked.marker());
+                    Response::Marked(Box::new(marked))
+                }
                 Request::Scan(cursor) => connection.scan(cursor).await?,
                 Request::Index(cursor) => connection.index(cursor).await?,
                 Request::Read(names) => connection.read(&names).await?,

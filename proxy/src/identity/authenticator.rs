@@ -78,7 +78,7 @@ impl Authenticator {
     /// Whether valid API keys are accepted at the moment.
     pub(crate) fn is_ready(&self) -> bool {
         let keys = self.0.as_ref();
-        keys.is_none_or(|keys| keys.revocations.is_fresh())
+        keys.is_none_or(|keys| keys.revocations.is_ready())
     }
 
     /// Whether clients can create API keys from licences.
@@ -91,18 +91,19 @@ impl Authenticator {
     ///
     /// Missing, malformed, unknown and deleted keys cause the same error, which does not reveal whether a
     /// key exists.
-    pub(crate) fn authenticate(&self, key: Option<&str>) -> Result<Caller, Problem> {
+    pub(crate) async fn authenticate(&self, key: Option<&str>) -> Result<Caller, Problem> {
         let Some(keys) = &self.0 else {
             return Ok(Caller::anonymous());
         };
         let verified = key.and_then(|key| keys.secrets.verify(key));
         let revocations = &keys.revocations;
+        let is_fresh = verified.is_some() && revocations.catch_up().await;
         let valid = verified.filter(|key| {
             !revocations.is_deleted(key.secret, &key.id)
                 && !keys.endings.is_ended(key, &key.identity)
         });
         let valid = valid.ok_or_else(unauthenticated)?;
-        if !revocations.is_fresh() {
+        if !is_fresh {
             let message =
                 "no quorum of nodes responds: the proxy does not know which API keys were deleted";
             return Err(Problem::new(Code::AuthUnavailable, message));
@@ -215,6 +216,8 @@ impl Authenticator {
             let message = "there is no such API key of this licence";
             return Err(Problem::new(Code::ApiKeyNotFound, message));
         };
+        // The limits count the deletions of all proxies. Without a majority, the deletion fails anyway.
+        keys.revocations.catch_up().await;
         keys.revocations.delete(secret, id).await
     }
 

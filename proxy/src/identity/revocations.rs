@@ -1,6 +1,6 @@
 //! Deleted API keys, in a set on all nodes that only grows.
 //!
-//! A majority of nodes confirms each deletion, and each proxy reads all nodes twice a second. Any two
+//! A majority of nodes confirms each deletion, and each proxy reads all nodes (`pace.rs`). Any two
 //! majorities have a node in common. So a proxy that has read a majority of *complete* nodes knows all
 //! deletions that were confirmed before.
 //!
@@ -12,7 +12,10 @@
 //! Invariant: a proxy accepts API keys only while its last reading of a majority of complete nodes is at
 //! most [`MAX_AGE`] old.
 
+mod pace;
+
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -21,8 +24,10 @@ use everlock::entropy::{Entropy as _, SystemEntropy};
 use everlock::majority;
 use futures_util::future::join_all;
 use parking_lot::RwLock;
+use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::pace::{Found, Pace, READ_EVERY};
 use super::api_key::{KeyId, Owner};
 use super::notice::{Notice, Subject};
 use super::script::{Call, Script, script};
@@ -32,13 +37,12 @@ use crate::problem::{Code, Problem};
 
 /// Including the time of a request, all proxies refuse a deleted key within five seconds.
 const MAX_AGE: Duration = Duration::from_secs(4);
-/// The time between two readings, also while a node is not complete.
-const READ_EVERY: Duration = Duration::from_millis(500);
-const READ_INCOMPLETE_EVERY: Duration = Duration::from_millis(50);
+/// How long the first requests of an idle proxy wait for a reading. There is time for a second one.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
 /// How long to wait for unreachable nodes if no majority is complete.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long a node remembers that a proxy has read the set.
-const READERS_LIFE: Duration = Duration::from_secs(15);
+/// A node remembers that a proxy has read the set for this many pauses of an idle one.
+const READERS_LIFE: u32 = 3;
 /// Members in one command.
 const PAGE: usize = 1_000;
 /// Deleted keys of one secret, about 50 MB in each proxy and node. A new secret has a new set.
@@ -65,6 +69,9 @@ struct DeletedKeys {
     mark: String,
     readers: String,
     state: RwLock<State>,
+    pace: Pace,
+    /// Changes with `State::read_at`.
+    read: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -75,6 +82,8 @@ struct State {
     notices: HashMap<Subject, u64>,
     /// The start of the last reading of a majority of complete nodes.
     read_at: Option<Moment>,
+    /// Whether the last reading was one of these.
+    is_readable: bool,
 }
 
 /// The state of reading one node.
@@ -105,6 +114,8 @@ impl Revocations {
                 mark: format!("{prefix}~revoked-mark:{secret}"),
                 readers: format!("{prefix}~accepting:{secret}"),
                 state: RwLock::default(),
+                pace: Pace::new(secrets.len()),
+                read: watch::Sender::new(()),
             })
         };
         Self { store, sets: secrets.iter().map(set).collect() }
@@ -139,13 +150,25 @@ impl Revocations {
         }
     }
 
-    /// Whether this proxy knows all keys that were deleted more than [`MAX_AGE`] ago.
-    pub(crate) fn is_fresh(&self) -> bool {
-        let now = SystemClock.now();
-        let is_recent = |read_at: Moment| now.saturating_since(read_at) <= MAX_AGE;
-        let mut sets = self.sets.iter();
-        self.store.nodes().is_empty()
-            || sets.all(|set| set.state.read().read_at.is_some_and(is_recent))
+    /// Whether this proxy knows the deleted keys, or is idle and could read them the last time.
+    pub(crate) fn is_ready(&self) -> bool {
+        let is_ready = |set: &Arc<DeletedKeys>| set.is_fresh() || set.state.read().is_readable;
+        self.store.nodes().is_empty() || self.sets.iter().all(is_ready)
+    }
+
+    /// Notes a request. Returns whether this proxy knows all keys that were deleted more than [`MAX_AGE`] ago. If
+    /// it was idle, it reads them first.
+    pub(crate) async fn catch_up(&self) -> bool {
+        self.sets.iter().for_each(|set| set.pace.used());
+        let is_fresh = || self.sets.iter().all(|set| set.is_fresh());
+        if self.store.nodes().is_empty() || is_fresh() {
+            return true;
+        }
+        if self.is_ready() {
+            let all = join_all(self.sets.iter().map(|set| set.until_fresh()));
+            let _ = Box::pin(tokio::time::timeout(CATCH_UP_WITHIN, all)).await;
+        }
+        is_fresh()
     }
 
     /// Whether proxies with this secret and prefix use these nodes. Fails if no majority responds.
@@ -196,39 +219,59 @@ impl DeletedKeys {
         script
     }
 
-    async fn read_forever(self: Arc<Self>, store: Store) {
-        let nodes = store.nodes();
-        let mut cursors: Vec<_> = nodes.iter().map(|_| Cursor::default()).collect();
-        let mut majority_since = None;
-        loop {
-            let all_complete = self.read_all(&store, &mut cursors, &mut majority_since);
-            let pause = if all_complete.await { READ_EVERY } else { READ_INCOMPLETE_EVERY };
-            tokio::time::sleep(pause).await;
+    fn is_fresh(&self) -> bool {
+        let read_at = self.state.read().read_at;
+        read_at.is_some_and(|read_at| SystemClock.now().saturating_since(read_at) <= MAX_AGE)
+    }
+
+    async fn until_fresh(&self) {
+        let mut read = self.read.subscribe();
+        while !self.is_fresh() {
+            self.pace.hurry();
+            let _ = read.changed().await;
         }
     }
 
-    /// Reads all nodes once, and starts to add missing members. Returns whether all nodes that responded
-    /// are complete. `majority_since` is the time since which a majority has always responded.
+    async fn read_forever(self: Arc<Self>, store: Store) {
+        let nodes = store.nodes();
+        let mut cursors: Vec<_> = nodes.iter().map(|_| Cursor::default()).collect();
+        let (mut majority_since, mut used_at) = (None, SystemClock.now());
+        loop {
+            let epochs = store.epochs();
+            let found = self.read_all(&store, &mut cursors, &mut majority_since).await;
+            self.pace.pause(found, &mut used_at, || store.epochs() != epochs).await;
+        }
+    }
+
+    /// Reads all nodes once, and starts to add missing members. `majority_since` is the time since which a
+    /// majority has always responded.
     async fn read_all(
         self: &Arc<Self>,
         store: &Store,
         cursors: &mut [Cursor],
         majority_since: &mut Option<Moment>,
-    ) -> bool {
+    ) -> Found {
         let (started, nodes) = (SystemClock.now(), store.nodes());
-        let reading = nodes.iter().zip(&mut *cursors);
-        let reading = reading.map(|(node, cursor)| self.read_node(store, node, cursor));
+        let (majority, complete) = (majority(nodes.len()), AtomicUsize::new(0));
+        let reading = nodes.iter().zip(&mut *cursors).map(|(node, cursor)| {
+            let complete = &complete;
+            async move {
+                self.read_node(store, node, cursor).await?;
+                // Requests that wait must not be delayed by a node that hangs.
+                if cursor.is_complete() && complete.fetch_add(1, Ordering::Relaxed) + 1 == majority {
+                    self.state.write().read_at = Some(started);
+                    self.read.send_replace(());
+                }
+                Ok::<_, Unavailable>(())
+            }
+        });
         let responded = join_all(reading).await;
         let read = nodes.iter().zip(cursors).zip(responded);
         let read = read.filter_map(|(node, responded)| responded.is_ok().then_some(node));
         let mut read: Vec<_> = read.collect();
 
-        let majority = majority(nodes.len());
-        let complete = read.iter().filter(|(_, cursor)| cursor.is_complete());
-        let complete = complete.count();
-        if complete >= majority {
-            self.state.write().read_at = Some(started);
-        }
+        let complete = complete.into_inner();
+        self.state.write().is_readable = complete >= majority;
         if read.len() < majority {
             *majority_since = None;
         } else {
@@ -253,7 +296,13 @@ impl DeletedKeys {
                 })));
             }
         }
-        complete == read.len()
+        if complete < read.len() {
+            Found::Incomplete
+        } else if complete < majority || read.iter().any(|(_, cursor)| cursor.was_behind) {
+            Found::Unsettled
+        } else {
+            Found::Settled
+        }
     }
 
     /// Reads the new members of one node.
@@ -267,7 +316,7 @@ impl DeletedKeys {
         loop {
             let mut script = READ.key(&self.set);
             script.key(&self.mark).key(&self.readers);
-            script.arg(cursor.index).arg(PAGE).arg(millis(READERS_LIFE));
+            script.arg(cursor.index).arg(PAGE).arg(millis(self.pace.idle_pause * READERS_LIFE));
             let ((mark, members), run): ((String, Vec<Vec<u8>>), _) =
                 node.call_with_history(&script).await?;
             if (&run, &mark) != (&cursor.run, &cursor.mark) {

@@ -67,6 +67,11 @@ impl Store {
         &self.nodes
     }
 
+    /// Numbers that change when the lock client notices that a node may have lost data. This sends no command.
+    pub(super) fn epochs(&self) -> Vec<[u64; 2]> {
+        self.nodes.iter().map(|node| [node.data.sessions(), node.data.epoch()]).collect()
+    }
+
     /// Reports that a node has another server or other data than before.
     pub(super) fn note_loss(&self) {
         self.losses.send_replace(());

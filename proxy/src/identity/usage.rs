@@ -157,6 +157,11 @@ impl UsageCounters {
         });
     }
 
+    /// Whether any counter was used within this time.
+    fn is_used_within(&self, time: Duration, now: Moment) -> bool {
+        self.all.lock().values().any(|counter| counter.is_used_within(time, now))
+    }
+
     fn counter(&self, licence: &Licence) -> Arc<Counter> {
         let record = licence.record();
         let mut all = self.all.lock();

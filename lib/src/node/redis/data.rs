@@ -1,5 +1,6 @@
 //! Access to a node's server for other data than locks. The proxy keeps API keys and usage there.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,6 +9,7 @@ use redis::aio::MultiplexedConnection;
 
 use super::keys::Keys;
 use super::link::Connect;
+use crate::core::marker::Marker;
 
 /// A node, for data of its user. This is not part of the stable interface.
 #[derive(Clone, derive_more::Debug)]
@@ -16,11 +18,12 @@ pub struct DataNode {
     connect: Connect,
     keys: Keys,
     sessions: Arc<AtomicU64>,
+    epoch: Arc<AtomicU64>,
 }
 
 impl DataNode {
     pub(super) fn new(connect: Connect, keys: Keys) -> Self {
-        Self { connect, keys, sessions: Arc::default() }
+        Self { connect, keys, sessions: Arc::default(), epoch: Arc::default() }
     }
 
     pub(super) fn count_session(&self) {
@@ -30,6 +33,18 @@ impl DataNode {
     /// How often the client has connected to the node. An older connection may lead to a server that was replaced.
     pub fn sessions(&self) -> u64 {
         self.sessions.load(Ordering::Relaxed)
+    }
+
+    /// Notes the marker that the upkeep has read.
+    pub(super) fn note_marker(&self, marker: Option<&Marker>) {
+        let mut hasher = DefaultHasher::new();
+        marker.map(|it| (&it.cluster.id, it.voting_from.as_micros(), it.floor_base)).hash(&mut hasher);
+        self.epoch.store(hasher.finish(), Ordering::Relaxed);
+    }
+
+    /// A number that changes within five seconds after the node has lost data, also without a new connection.
+    pub fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Relaxed)
     }
 
     /// The key on the server. All keys of a node are in one hash slot.

@@ -157,6 +157,8 @@ fn raise<'a>(fields: &mut Fields, others: impl IntoIterator<Item = (&'a String, 
 
 /// The time between two reports.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
+/// A proxy without usage of its own looks this often for usage that others have left.
+const LOOK_IDLE_EVERY: Duration = Duration::from_mins(2);
 /// The longest time of one report, and the lease of its lock.
 const LEASE: Duration = Duration::from_secs(30);
 /// Events in one request.
@@ -183,8 +185,21 @@ pub(crate) async fn report_all(
     // No identity has a dot, so no client can hold this lock.
     let resource = Resource::new(format!("{prefix}:.everlock:report"));
     let resource = resource.expect("the prefix is bounded, and has no '~'");
+    let (mut losses, mut rests_until) = (counters.store.store.losses(), Moment::default());
     loop {
         tokio::time::sleep(REPORT_EVERY).await;
+        let now = SystemClock.now();
+        let has_lost = losses.has_changed().unwrap_or(false);
+        if now < rests_until && !has_lost && !counters.is_used_within(2 * REPORT_EVERY, now) {
+            continue;
+        }
+        losses.mark_unchanged();
+        // The lock would cost an idle proxy more than all of its other commands.
+        if counters.store.unreported().await.is_ok_and(|records| records.is_empty()) {
+            rests_until = now + LOOK_IDLE_EVERY;
+            continue;
+        }
+        rests_until = now;
         let lease = redlock.max_lease().map_or(LEASE, |most| most.min(LEASE));
         let options = AcquireOptions::new().lease(lease);
         // If another proxy holds the lock, that one reports.

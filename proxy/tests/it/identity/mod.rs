@@ -5,6 +5,7 @@ mod canaries;
 mod deleted_keys;
 mod emptied_nodes;
 mod endings;
+mod idle;
 mod isolation;
 mod licence_file;
 pub(crate) mod licences;
