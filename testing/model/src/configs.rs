@@ -48,6 +48,8 @@ fn of_fixed_servers() -> Vec<Named> {
             config.lost_data = true;
         }),
         named::<locks::Config>("one-owner", SHORT, one_owner),
+        named::<crate::minimum::Config>("minimum-short", SHORT, |config| config.minimum = 2),
+        named::<crate::minimum::Config>("minimum-long", SHORT, |config| config.minimum = 5),
         named::<locks::Config>("three-nodes", SHORT, three_nodes),
         named::<locks::Config>("three-nodes-extend", LONG, |config| {
             three_nodes(config);

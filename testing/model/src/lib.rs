@@ -11,6 +11,7 @@
 //! They need all nodes: three are explored completely, and more by random walks. [`settings`] explores
 //! changes of the maximum lease and the recovery wait, and [`evictions`] servers that delete locks.
 //! [`shares`] and [`share_tokens`] explore the readers and permits of format 3.
+//! [`minimum`] explores locks that stay after their job has ended.
 
 /// Defines the rules of a model.
 macro_rules! rules {
@@ -38,6 +39,7 @@ pub mod configs;
 pub mod evictions;
 pub mod generations;
 pub mod locks;
+pub mod minimum;
 pub mod node;
 pub mod permits;
 pub mod rebuild;

@@ -9,6 +9,7 @@ mod copies;
 mod evictions;
 mod generations;
 mod locks;
+mod minimum;
 mod node;
 mod permits;
 mod rebuild;
