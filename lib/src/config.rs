@@ -5,6 +5,7 @@
 mod credentials;
 mod kinds;
 mod namespace;
+mod place;
 mod tls;
 
 use std::sync::Arc;
@@ -18,8 +19,11 @@ pub(crate) use self::credentials::Provider;
 pub(crate) use self::kinds::Conversion;
 pub(crate) use self::namespace::Namespace;
 pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
+#[doc(hidden)]
+pub use self::place::QueuePlace;
 pub use self::tls::NodeTls;
 pub(crate) use self::tls::crypto_provider;
+pub use crate::core::minimum::MAX_MIN_HOLD;
 use crate::core::names::OwnerId;
 use crate::core::schedule::SHORTEST_DELAY;
 use crate::core::share::{Access, MOST_PERMITS};
@@ -89,12 +93,18 @@ pub struct AcquireOptions {
     /// How long a [`Guard`](crate::Guard) renews the lock; after that, the lock expires. By default
     /// there is no limit. Locks without a guard ignore this.
     pub(crate) max_hold: Option<Duration>,
-    /// The shortest time for which a [`Guard`](crate::Guard) holds the lock, up to the cluster's maximum
-    /// lease. If the guard is released or dropped earlier, or the process dies, the lock stays until this time
-    /// is over, or until its lease ends if that is later. By default zero. Locks without a guard ignore this.
+    /// The shortest time for which a [`Guard`](crate::Guard) holds the lock, up to [`MAX_MIN_HOLD`]. The lock is
+    /// free when this time is over and the guard is released or dropped. If the process dies, it is free when this
+    /// time and the lease are over. By default zero. Locks without a guard ignore this.
     ///
-    /// Use it for a short job that several machines start at about the same time, and that must run once.
+    /// Use it for a job that several machines start at about the same time, and that must run once.
+    ///
+    /// With permits, `shared` or `exclusive`, and on nodes of format 2, the limit is the cluster's maximum lease.
+    /// After an earlier release, the lock then stays until its lease ends, if that is later.
     pub(crate) min_hold: Duration,
+    /// The minimum hold that the nodes keep.
+    #[setters(skip)]
+    pub(crate) kept_by_nodes: Duration,
     /// Whether to wait in strict order: first in, first out, across all processes.
     ///
     /// Each waiter has a ticket on the nodes, which it renews once a second. If a waiter dies, those
@@ -151,6 +161,9 @@ pub struct AcquireOptions {
     /// Counts the attempts while they are made, for callers that may drop the future.
     #[setters(rename = "count_attempts")]
     pub(crate) counter: Option<AttemptCounter>,
+    /// With `fifo`: the waiter's place from an earlier request, or for a later one.
+    #[setters(skip)]
+    pub(crate) place: Option<QueuePlace>,
     /// The caller's retries, if the request waits without a limit on them.
     #[setters(skip)]
     pub(crate) reported_retries: Option<u32>,
@@ -171,6 +184,7 @@ impl Default for AcquireOptions {
             owner: None,
             max_hold: None,
             min_hold: Duration::ZERO,
+            kept_by_nodes: Duration::ZERO,
             fifo: false,
             permits: None,
             take: 1,
@@ -179,6 +193,7 @@ impl Default for AcquireOptions {
             conversion: None,
             access: None,
             counter: None,
+            place: None,
             reported_retries: None,
             has_waited: Arc::default(),
         }
@@ -189,6 +204,13 @@ impl AcquireOptions {
     /// The defaults: see the constants of this module.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Waits in this place of the queue. This is not part of the stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_place(self, place: QueuePlace) -> Self {
+        Self { fifo: true, place: Some(place), ..self }
     }
 
     /// The lease to request.
@@ -209,11 +231,12 @@ impl AcquireOptions {
         self.wait(wait)
     }
 
-    /// The options to acquire the lock with for a guard. The first lease covers the shortest time, so that the
-    /// lock stays if the process dies.
-    pub(crate) fn for_guard(&self) -> Self {
-        let lease = self.lease_time().max(self.min_hold);
-        self.clone().lease(lease)
+    /// Gives the lock a minimum hold without a guard, if the nodes keep these. This is not part of the stable
+    /// interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn kept_by_nodes(self, minimum: Duration) -> Self {
+        Self { min_hold: minimum, kept_by_nodes: minimum, ..self }
     }
 
     /// The highest number of retries after the first attempt.
@@ -240,7 +263,7 @@ impl AcquireOptions {
     /// Checks the bounds for a cluster with this maximum lease, which also limits the default lease.
     pub(crate) fn checked(mut self, max_lease: Duration) -> Result<Self, ConfigError> {
         let lease = *self.lease.get_or_insert(DEFAULT_LEASE.min(max_lease));
-        ConfigError::check_lease("min_hold", self.min_hold, Duration::ZERO..=max_lease)?;
+        ConfigError::check("min_hold", self.min_hold, Duration::ZERO..=MAX_MIN_HOLD)?;
         ConfigError::check_lease("lease", lease, MIN_LEASE..=max_lease)?;
         ConfigError::check("delay", self.delay, Duration::ZERO..=MAX_DELAY)?;
         self.delay = self.delay.max(SHORTEST_DELAY);

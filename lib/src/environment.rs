@@ -30,10 +30,10 @@ impl Environment {
         }
     }
 
-    /// The owner id of these options, or a new one.
+    /// The owner id of these options, or a new one. It carries their minimum hold.
     pub(crate) fn owner_id(&self, options: &AcquireOptions) -> OwnerId {
         let new = || entropy::owner_id(&*self.entropy, self.clock.wall());
-        options.owner.clone().unwrap_or_else(new)
+        options.owner.clone().unwrap_or_else(new).with_minimum(options.kept_by_nodes)
     }
 
     /// Begins to trace an operation.

@@ -11,6 +11,7 @@ mod freed_slots;
 mod grant;
 mod guard;
 mod lock_ref;
+mod minimum;
 mod permits;
 mod quorum;
 mod release;

@@ -139,6 +139,10 @@ pub(crate) struct StatusResponse {
     pub(crate) queue_length: u32,
     /// The number of owners that hold the lock with `permits` or `shared`.
     pub(crate) permits_held: u32,
+    /// Only if it is true: the holder has released the lock, which stays for the rest of its `minHold`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub(crate) finished: bool,
     /// These owners, the one that has held the lock longest first. Only if there are any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
@@ -175,6 +179,7 @@ impl From<LockStatus> for StatusResponse {
         };
         Self {
             locked: holder.is_some(),
+            finished: holder.is_some_and(|holder| holder.finished),
             held_for: holder.and_then(|holder| holder.held_for).map(millis),
             remaining: holder.and_then(|holder| holder.remaining).map(millis_up),
             note: status.holder.and_then(|holder| holder.note),

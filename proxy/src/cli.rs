@@ -181,7 +181,7 @@ impl Commands {
     async fn run(self, matches: &ArgMatches) -> Outcome {
         match self {
             Self::Lock(args) => args.run(matches).await,
-            Self::Acquire(args) => with_field("acquired", args.acquire(matches)).await,
+            Self::Acquire(args) => Box::pin(with_field("acquired", args.acquire(matches))).await,
             Self::Extend(args) => with_field("extended", args.extend(matches)).await,
             Self::Release(args) => with_field("released", args.release(matches)).await,
             Self::Status(args) => args.status(matches).await,

@@ -5,6 +5,7 @@ mod linked;
 mod outage;
 
 use everlock::clock::{Clock as _, SystemClock};
+use everlock::config::QueuePlace;
 use everlock::{AttemptCounter, ConfigError, Error};
 use hyper::StatusCode;
 
@@ -149,6 +150,7 @@ pub(crate) async fn acquire(
     request: AcquireRequest,
     attempts: &AttemptCounter,
 ) -> Handled {
+    let request = request.on(&app.redlock);
     let (mut config, options) =
         request.check(caller.max_wait(app.limits.max_wait), caller.max_lease(app.max_lease()))?;
     if config.is_reader {
@@ -216,6 +218,7 @@ fn failed(config: Config, attempts: u32, problem: &Problem, position: Option<u32
     let body = AcquireResponse {
         // The first attempt may have been dropped before it was counted.
         lock_acquisition_attempts: Some(attempts.max(1)),
+        place: config.place.as_ref().and_then(QueuePlace::text),
         config: Some(config),
         code: Some(problem.code),
         message: Some(problem.message.clone()),

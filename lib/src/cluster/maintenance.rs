@@ -87,6 +87,11 @@ impl Maintenance {
         (lead > 0).then(|| Duration::from_micros(lead))
     }
 
+    /// Whether a quorum of nodes has named the cluster, and it has format 2.
+    pub(crate) fn has_format_2(&self) -> bool {
+        self.max_lease.load(Ordering::Acquire) > 0 && self.token_lead().is_none()
+    }
+
     /// Whether too many clocks have jumped, so that no quorum of votes can count.
     pub(crate) fn clocks_disagree(&self) -> bool {
         self.clocks.lock().disagree()
@@ -248,9 +253,9 @@ impl Maintenance {
             if named.count() >= majority(markers.len()) {
                 let settings = memory.settings.as_ref();
                 let max_lease = settings.map_or(cluster.max_lease, |settings| settings.max_lease);
-                self.max_lease.store(micros(max_lease), Ordering::Relaxed);
                 self.token_lead
                     .store(settings.map_or(0, |_| micros(TOKEN_LEAD)), Ordering::Relaxed);
+                self.max_lease.store(micros(max_lease), Ordering::Release);
             }
         }
         memory.settings.clone()

@@ -35,6 +35,7 @@ pub(crate) mod hold_outcome;
 pub(crate) mod layout;
 pub(crate) mod lock_state;
 pub(crate) mod marker;
+pub(crate) mod minimum;
 pub(crate) mod names;
 pub(crate) mod node_state;
 pub(crate) mod progress;

@@ -8,6 +8,9 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+use std::time::Duration;
+
+use super::time::millis_ceil;
 
 use super::share::Part;
 
@@ -179,19 +182,59 @@ impl Borrow<str> for Resource {
 /// It is enough to extend and release the lock.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
 #[debug("OwnerId({} bytes)", _0.len())]
-pub struct OwnerId(Arc<str>);
+pub struct OwnerId(Arc<str>, Minimum);
+
+/// The minimum hold in milliseconds that an owner's commands have (`minimum.rs`). Owners that differ only in it are
+/// equal.
+#[derive(Clone, Copy, Default)]
+struct Minimum(u32);
+
+impl PartialEq for Minimum {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Minimum {}
+
+impl PartialOrd for Minimum {
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Minimum {
+    fn cmp(&self, _: &Self) -> std::cmp::Ordering {
+        std::cmp::Ordering::Equal
+    }
+}
+
+impl std::hash::Hash for Minimum {
+    fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
+}
 
 impl OwnerId {
     /// Checks an owner id. Returns an error if it is empty or too long.
     pub fn new(id: impl Into<Arc<str>>) -> Result<Self, InvalidName> {
         let id = id.into();
         bounded("owner", &id, MAX_OWNER_BYTES)?;
-        Ok(Self(id))
+        Ok(Self(id, Minimum::default()))
     }
 
     /// The owner in a stored value, which may be that of a placeholder.
     pub(crate) fn unchecked(id: &str) -> Self {
-        Self(id.into())
+        Self(id.into(), Minimum::default())
+    }
+
+    /// The same owner, for commands with this minimum hold.
+    pub(crate) fn with_minimum(mut self, minimum: Duration) -> Self {
+        self.1 = Minimum(u32::try_from(millis_ceil(minimum)).unwrap_or(u32::MAX));
+        self
+    }
+
+    /// The minimum hold of this owner's commands; zero for an ordinary lock.
+    pub(crate) const fn minimum(&self) -> Duration {
+        Duration::from_millis(self.1.0 as u64)
     }
 
     /// Adds a note, which [`Redlock::status`](crate::Redlock::status) shows to others: for example the host and

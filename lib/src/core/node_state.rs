@@ -5,6 +5,7 @@
 //!
 //! Invariant: a node grants a lock to one owner at a time, and only with a token higher than all before it.
 
+mod finishing;
 mod holders;
 mod marks;
 mod reading;
@@ -24,6 +25,7 @@ use super::entry::{Call, Entry};
 use super::marker::change::Change;
 use super::marker::stored::{ServerRun, StoredMarker};
 use super::marker::{HEADROOM, Marker, MarkerCommand};
+use super::minimum::rest;
 use super::names::{OwnerId, Resource};
 use super::share::SHARED_OWNER;
 use super::ticket_queue::{MAX_QUEUE, Queue, count};
@@ -187,7 +189,8 @@ impl NodeState {
                         return reading.guarded(false).unwrap_or(place);
                     }
                 }
-                let (mut entry, mut expires) = (Entry::Call(*call), now.plus(*lease));
+                let lease = owner.minimum().max(*lease);
+                let (mut entry, mut expires) = (Entry::Call(*call), now.plus(lease));
                 if let Some(lock) = self.lock(resource, now) {
                     if *plain {
                         self.tokens.raise(resource, *token);
@@ -229,8 +232,12 @@ impl NodeState {
             }
             Command::Repair { owner, number, since, lease, .. } => {
                 let entry = Entry::Held { number: *number, since: *since };
-                let copy = Lock { entry, owner: owner.clone(), expires: now.plus(*lease) };
+                let lease = rest(owner.minimum(), *since, *number).max(*lease);
+                let copy = Lock { entry, owner: owner.clone(), expires: now.plus(lease) };
                 self.repair(reading, resource, copy)
+            }
+            Command::Release { owner, up_to, .. } if !owner.minimum().is_zero() => {
+                self.finish(now, resource, owner, *up_to)
             }
             Command::Release { owner, up_to, .. } => self.release(now, resource, owner, *up_to),
             // The same rules as in `undo.lua`.
@@ -293,7 +300,7 @@ impl NodeState {
         // lock at the same time. Its client must not restore it later.
         let (vote, raises) = match self.lock(resource, now) {
             None => (Vote::Absent, true),
-            Some(lock) if lock.owner != *owner => (lock.held(now), true),
+            Some(lock) if !lock.belongs_to(owner) => (lock.held(now), true),
             Some(Lock { entry, .. }) if entry.number() > up_to => {
                 return Vote::Newer { number: entry.number() };
             }

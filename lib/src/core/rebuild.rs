@@ -12,6 +12,7 @@ use std::time::Duration;
 use self::shares::StoredShare;
 use super::entry::Entry;
 use super::heir::{Heir, PLACEHOLDER};
+use super::minimum::FINISHED;
 use super::share::{SHARED_OWNER, SHARED_SINCE};
 use super::vote::majority;
 
@@ -88,8 +89,13 @@ impl Candidate {
         self.numbers.is_none()
     }
 
+    /// A job stays the same owner when it finishes.
+    fn job(&self) -> &[u8] {
+        self.owner.strip_prefix(FINISHED.as_bytes()).unwrap_or(&self.owner)
+    }
+
     fn has_owner_of(&self, other: &Self) -> bool {
-        self.owner == other.owner && self.is_foreign() == other.is_foreign()
+        self.job() == other.job() && self.is_foreign() == other.is_foreign()
     }
 
     /// Whether this may be the same acquisition as an earlier candidate. A later attempt of the owner is not.
@@ -117,6 +123,10 @@ pub(crate) fn candidates(witness: &[Option<&StoredLock>], nodes: usize) -> Vec<C
         };
         known.lease = known.lease.max(one.lease);
         let both = known.numbers.zip(one.numbers);
+        if both.is_some_and(|(known, one)| one.1 > known.1) {
+            // The latest entry says whether the job has finished.
+            known.owner.clone_from(&one.owner);
+        }
         known.numbers = both.map(|(known, one)| (known.0.min(one.0), known.1.max(one.1)));
     }
     owners
@@ -202,6 +212,16 @@ mod tests {
         ] {
             assert_eq!(copy(&candidates(&witness, nodes)), expected, "{witness:?}");
         }
+    }
+
+    #[test]
+    fn a_job_that_finishes_during_a_rebuild_keeps_its_lock() {
+        let (runs, finished) = (call("a", 5, 9), held(&format!("{FINISHED}a"), (5, 8), 9));
+        let (one, other) = (Some(&runs), Some(&finished));
+        let both = candidates(&[one, other, None, None], 5);
+        assert_eq!(copy(&both), Some(finished.clone()));
+        let later = remaining(&candidates(&[one, None], 3), candidates(&[other, None], 3));
+        assert_eq!(copy(&later), Some(finished));
     }
 
     #[test]

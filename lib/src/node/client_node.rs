@@ -111,7 +111,7 @@ fn answer(attempt: &Command, command: &Command) -> Option<Vote> {
     }
     match command {
         Command::Release { owner: releasing, up_to, .. }
-            if owner == releasing && call.number() <= *up_to =>
+            if owner == releasing && call.number() <= *up_to && releasing.minimum().is_zero() =>
         {
             Some(Vote::Absent)
         }

@@ -134,7 +134,11 @@ impl Inner {
         if outcome != HoldOutcome::Done {
             return Err(self.hold_error("extend", outcome, replies));
         }
-        let confirmed = confirmed_for(replies.counted(), self.nodes.len()).unwrap_or_default();
+        let mut confirmed = confirmed_for(replies.counted(), self.nodes.len()).unwrap_or_default();
+        if let (NewLease::AtLeast(lease), false) = (lease, held.owner.minimum().is_zero()) {
+            // The key lasts for the minimum. An outage must end the validity as soon as without one.
+            confirmed = confirmed.min(lease);
+        }
         let valid_until = self.settings.drift.valid_until(round.started, confirmed);
         let extension = self.extended(held, valid_until)?;
         if let Some(lock) = round.lock(held, valid_until) {

@@ -153,7 +153,7 @@ impl From<&Grant> for LockRef {
         Self {
             resource: grant.key.clone(),
             named: false,
-            owner: grant.owner.clone(),
+            owner: grant.owner.clone().with_minimum(Duration::ZERO),
             validity: Some(grant.validity.clone()),
             token: Some(grant.token),
             permits: None,

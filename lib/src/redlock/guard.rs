@@ -161,7 +161,7 @@ impl Guard {
     ///
     /// The error is [`Error::Lost`] if the lock was lost before, else one of [`Redlock::release`]. All clones
     /// of [`Guard::held`] are no longer valid, even after an error. Within
-    /// [`min_hold`](AcquireOptions::min_hold), the lock stays instead. If the future is dropped, the release
+    /// [`min_hold`](AcquireOptions::min_hold), the lock stays until that is over. If the future is dropped, the release
     /// continues in the background.
     pub async fn release(mut self) -> Result<(), Error> {
         self.renewal = None;
@@ -178,7 +178,7 @@ impl Guard {
             return Ok(());
         }
         let (grant, age) = (&self.held.grant, self.age());
-        let released = self.redlock.release_with_age(grant.into(), Some(age)).await;
+        let released = self.redlock.release_with_age(grant.with_minimum(), Some(age)).await;
         released.map(drop)
     }
 
@@ -195,9 +195,9 @@ impl Guard {
         is_held
     }
 
-    /// Whether the lock must stay until its lease ends. The first lease covers `min_hold`.
+    /// Whether the lock must stay until its lease ends. The first lease covers a `min_hold` that the nodes don't keep.
     fn must_stay(&self) -> bool {
-        self.age() < self.options.min_hold
+        !self.held.has_minimum() && self.age() < self.options.min_hold
     }
 
     fn age(&self) -> Duration {
@@ -240,7 +240,7 @@ impl Drop for Guard {
             if self.must_stay() {
                 self.held.expire();
             } else {
-                self.redlock.release_in_background(&self.held.grant);
+                self.redlock.finish_in_background(&self.held.grant);
             }
         }
     }
@@ -268,7 +268,7 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let options = options.checked(self.inner.max_lease())?;
-        let grant = self.acquire(resource, options.for_guard()).await?;
+        let grant = self.acquire(resource, self.for_guard(&options)?).await?;
         Ok(self.guard(grant, options))
     }
 

@@ -1,6 +1,7 @@
 //! The lock that an extension or a release is for.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::shared_validity::Validity;
 use crate::clock::Moment;
@@ -89,6 +90,19 @@ impl LockRef {
         Self { permits: Some(permits), ..self }
     }
 
+    /// Respects this minimum hold of the acquire: a release leaves the lock until then, and an extension is valid for
+    /// its own lease only. It must follow [`LockRef::also`]. This is not part of the stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn min_hold(self, minimum: Duration) -> Self {
+        if minimum.is_zero() {
+            return self;
+        }
+        let part = |part: &Part| Part { held: part.held.clone().min_hold(minimum), ..*part };
+        let parts = self.parts.iter().map(part).collect();
+        Self { owner: self.owner.with_minimum(minimum), parts, ..self }
+    }
+
     pub(super) fn with_parts(self, parts: impl Into<Arc<[Part]>>) -> Self {
         Self { parts: parts.into(), ..self }
     }
@@ -147,6 +161,9 @@ impl LockRef {
 
 impl From<(&Resource, &OwnerId)> for LockRef {
     fn from((resource, owner): (&Resource, &OwnerId)) -> Self {
-        Self { named: true, ..Self::by_key(resource.clone(), owner.clone()) }
+        Self {
+            named: true,
+            ..Self::by_key(resource.clone(), owner.clone().with_minimum(Duration::ZERO))
+        }
     }
 }

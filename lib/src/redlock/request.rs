@@ -144,6 +144,9 @@ impl Request {
         }
         match reason {
             Failure::Contended { free_in, .. } => {
+                if let Some(place) = &self.options.place {
+                    place.time_out();
+                }
                 let age = inner.clock.now().saturating_since(at);
                 let retry_after = free_in.map(|left| left.saturating_sub(age));
                 Error::Contended { attempts, retry_after, report }

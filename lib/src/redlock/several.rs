@@ -78,7 +78,7 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let options = options.checked(self.inner.max_lease())?;
-        let grant = self.acquire_all(resources, options.for_guard()).await?;
+        let grant = self.acquire_all(resources, self.for_guard(&options)?).await?;
         Ok(self.guard(grant, options))
     }
 
@@ -195,7 +195,7 @@ impl Redlock {
         }
         // The first locks have used up a part of their lease.
         let mut untaken = Untaken(self, take_all(held));
-        self.extend(untaken.1.as_ref()?, options.lease_time()).await.ok()?;
+        self.extend(untaken.1.as_ref()?.with_minimum(), options.lease_time()).await.ok()?;
         untaken.1.take()
     }
 }

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use super::{Inner, Redlock, quorum};
 use crate::core::command::Command;
 use crate::core::lock_state::LockState;
+use crate::core::minimum::finished_owner;
 use crate::core::names::{Resource, note};
 use crate::core::share::{Part, SHARED_SINCE};
 use crate::core::share_state::{self, ShareHolder};
@@ -46,6 +47,8 @@ pub struct Holder {
     pub remaining: Option<Duration>,
     /// The numbers of its permits; empty if it holds the lock alone.
     pub permits: Vec<u32>,
+    /// Whether the holder has released the lock, which stays for its [`min_hold`](crate::AcquireOptions::min_hold).
+    pub finished: bool,
 }
 
 impl Redlock {
@@ -120,6 +123,7 @@ impl Inner {
             note: since.and_then(|_| note(&owner)).map(str::to_owned),
             held_for: since.map(|since| self.age(since)),
             remaining,
+            finished: finished_owner(&owner).is_some(),
             permits,
         })
     }

@@ -3,7 +3,8 @@
 //! A ticket is proposed with a round of an attempt. Once a quorum of nodes has accepted it, the request keeps it until
 //! it has the lock or gives up. Before that, each round proposes a higher one.
 //!
-//! Invariant: when the request ends, each ticket that it proposed is removed from the queue on every node.
+//! Invariant: when the request ends, each ticket that it proposed is removed from the queue on every node. Only
+//! the ticket of a [`QueuePlace`] may stay until it expires, for the waiter's next request.
 
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use super::cleanup::RETRY_FOR;
 use super::request::Request;
 use super::{Redlock, quorum};
 use crate::clock::Moment;
+use crate::config::QueuePlace;
 use crate::core::command::{Command, Turn};
 use crate::core::names::Resource;
 use crate::core::token::FencingToken;
@@ -38,10 +40,12 @@ impl Ticket {
     pub(super) fn new(request: &Arc<Request>) -> Arc<Self> {
         let inner = &request.inner;
         let ticket = FencingToken::new(inner.number());
+        let earlier = request.options.place.as_ref().and_then(QueuePlace::turn);
+        let new = || Turn { request: inner.entropy.bits(), ticket, accepted: false };
         Arc::new(Self {
             request: Arc::clone(request),
             asked: inner.clock.now(),
-            turn: Mutex::new(Turn { request: inner.entropy.bits(), ticket, accepted: false }),
+            turn: Mutex::new(earlier.unwrap_or_else(new)),
         })
     }
 
@@ -70,6 +74,9 @@ impl Ticket {
         let mut turn = self.turn.lock();
         if !turn.accepted && count.accepted() >= inner.quorum() {
             turn.accepted = true;
+            if let Some(place) = &self.request.options.place {
+                place.accept(*turn);
+            }
             let took = inner.clock.now().saturating_since(self.asked);
             inner.event(&Event::Queued { took });
         }
@@ -87,6 +94,9 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         let (request, turn) = (&self.request, *self.turn.get_mut());
+        if request.options.place.as_ref().is_some_and(|place| place.keeps(turn)) {
+            return;
+        }
         for node in 0..request.inner.nodes.len() {
             let command = Command::LeaveQueue { resource: request.key.clone(), turn };
             request.inner.cleanup.send(node, command, RETRY_FOR, None);

@@ -76,7 +76,7 @@ impl Redlock {
     {
         let resource = resource.try_into().map_err(Into::into)?;
         let options = options.checked(self.inner.max_lease())?;
-        let grant = self.acquire_for(resource, options.for_guard(), true).await?;
+        let grant = self.acquire_for(resource, self.for_guard(&options)?, true).await?;
         let guard = self.guard(grant, options);
         let value = work(guard.held()).await;
         let valid_to_the_end = guard.is_valid();

@@ -47,6 +47,7 @@ mod loss_handlers;
 mod managed_servers;
 mod membership;
 mod min_validity;
+mod minimum;
 mod minority_down;
 mod names;
 mod nodes_failing;

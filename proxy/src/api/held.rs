@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use everlock::config::MIN_LEASE;
+use everlock::config::{MAX_MIN_HOLD, MIN_LEASE};
 use everlock::protocol::NewLease;
 use everlock::{LockRef, MAX_OWNER_BYTES, OwnerId, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
 
-use super::{MAX_KEY_BYTES, check_also, check_length, check_permits, lease_time};
+use super::{MAX_KEY_BYTES, check_also, check_length, check_permits, integer, lease_time};
 use crate::millis::millis;
 use crate::problem::{Code, Problem};
 
@@ -47,6 +47,9 @@ pub(crate) struct ExtendRequest {
     /// `shared` of the acquire.
     #[schema(default = false)]
     shared: Option<bool>,
+    /// `config.minHold` in the response to the acquire. With it, the validity is at most `lease`.
+    #[schema(value_type = Option<u64>, minimum = 0, maximum = 2_678_400_000_u64, default = 0)]
+    min_hold: Option<Number>,
 }
 
 /// A request to release a lock.
@@ -74,6 +77,10 @@ pub(crate) struct ReleaseRequest {
     /// `shared` of the acquire.
     #[schema(default = false)]
     shared: Option<bool>,
+    /// `config.minHold` in the response to the acquire. The lock stays until this time after the acquire. Without
+    /// it, the lock is free at once.
+    #[schema(value_type = Option<u64>, minimum = 0, maximum = 2_678_400_000_u64, default = 0)]
+    min_hold: Option<Number>,
 }
 
 /// The lock to extend or release. Its fields are within their bounds.
@@ -83,6 +90,7 @@ pub(crate) struct Held {
     pub(crate) also: Vec<String>,
     pub(crate) permits: Option<u32>,
     pub(crate) owner: OwnerId,
+    min_hold: Duration,
     pub(crate) soft_fail: bool,
 }
 
@@ -98,6 +106,7 @@ impl ExtendRequest {
         } else {
             return Err(Problem::invalid("lease and extendBy are missing: it takes one of them"));
         };
+        let has_permits = self.permits.is_some() || self.shared == Some(true);
         let held = ReleaseRequest {
             key: self.key,
             uuid: self.uuid,
@@ -105,6 +114,7 @@ impl ExtendRequest {
             also: self.also,
             permits: self.permits,
             shared: self.shared,
+            min_hold: self.min_hold.filter(|_| !has_permits),
         };
         Ok((held.check()?, lease))
     }
@@ -120,7 +130,14 @@ impl ReleaseRequest {
         if permits.is_some() && !also.is_empty() {
             return Err(Problem::invalid("permits can't be combined with also"));
         }
+        let min_hold = integer("minHold", self.min_hold, 0..=millis(MAX_MIN_HOLD))?.unwrap_or(0);
+        if permits.is_some() && min_hold > 0 {
+            let message = "minHold can't be combined with permits or shared here: the lease covers it, so \
+                           send no release before it is over";
+            return Err(Problem::invalid(message));
+        }
         Ok(Held {
+            min_hold: Duration::from_millis(min_hold),
             key: self.key,
             also,
             permits,
@@ -138,7 +155,7 @@ impl Held {
             Some(permits) => held.permits(permits),
             None => held,
         };
-        held.also(self.also.iter().map(|key| resource(key)))
+        held.also(self.also.iter().map(|key| resource(key))).min_hold(self.min_hold)
     }
 }
 

@@ -6,9 +6,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use everlock::config::{DEFAULT_LEASE, MAX_DELAY, MAX_PERMITS, MAX_RETRIES, MIN_LEASE};
+use everlock::config::{
+    DEFAULT_LEASE, MAX_DELAY, MAX_MIN_HOLD, MAX_PERMITS, MAX_RETRIES, MIN_LEASE, QueuePlace,
+};
 use everlock::protocol::SHORTEST_DELAY;
-use everlock::{AcquireOptions, Grant, MAX_OWNER_BYTES, OwnerId, Resource};
+use everlock::{AcquireOptions, Grant, MAX_OWNER_BYTES, OwnerId, Redlock, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
@@ -89,9 +91,28 @@ pub(crate) struct AcquireRequest {
     /// Make `uuid`, which holds the lock alone, a reader.
     #[schema(default = false)]
     downgrade: Option<bool>,
+    /// Milliseconds for which the lock stays at least, also if it is not extended, and if it is released with the
+    /// same `minHold`. If the response has no `config.minHold`, the lease was raised to this time instead.
+    #[schema(value_type = Option<u64>, minimum = 0, maximum = 2_678_400_000_u64, default = 0)]
+    min_hold: Option<Number>,
+    /// With `fifo`: if the wait ends, keep the place in the queue for three seconds, and return it as `place`.
+    #[schema(default = false)]
+    keep_place: Option<bool>,
+    /// With `fifo`: wait in this `place` of an earlier response for the same key.
+    #[schema(min_length = 32, max_length = 32)]
+    place: Option<String>,
+    /// Whether the nodes keep no minimum holds.
+    #[serde(skip)]
+    #[schema(ignore)]
+    has_format_2: bool,
 }
 
 impl AcquireRequest {
+    /// The request for the nodes of this client.
+    pub(crate) fn on(self, redlock: &Redlock) -> Self {
+        Self { has_format_2: self.min_hold.is_some() && !redlock.keeps_minimums(), ..self }
+    }
+
     /// Checks the request against the bounds of its fields, and returns the options for the library. A
     /// deployment may set lower maxima.
     pub(crate) fn check(
@@ -126,7 +147,10 @@ impl AcquireRequest {
         }
         let take = integer("take", self.take, 1..=MAX_PERMITS.into())?;
         let is_reader = self.shared == Some(true) || upgradable || downgrade;
-        let config = Config {
+        let place = check_place(self.fifo, self.keep_place, self.place.as_deref())?;
+        let mut config = Config {
+            min_hold: None,
+            place: place.clone(),
             take: take.and_then(|take| take.try_into().ok()),
             is_reader,
             also: check_also(self.also)?,
@@ -143,6 +167,10 @@ impl AcquireRequest {
             soft_fail: self.soft_fail.unwrap_or(false),
         };
         config.check_retries(max_wait)?;
+        if upgrade && self.min_hold.is_some() {
+            return Err(Problem::invalid("minHold can't be combined with upgrade"));
+        }
+        config.add_min_hold(self.min_hold, self.has_format_2, max_lease)?;
         let mut options = AcquireOptions::new()
             .lease(Duration::from_millis(config.lease))
             .delay(Duration::from_millis(config.retry_delay))
@@ -165,6 +193,12 @@ impl AcquireRequest {
         } else if downgrade {
             options = options.downgrade();
         }
+        if let Some(min_hold) = config.min_hold {
+            options = options.kept_by_nodes(Duration::from_millis(min_hold));
+        }
+        if let Some(place) = place {
+            options = options.in_place(place);
+        }
         if let Some(retries) = config.retry_attempts {
             options = options.retries(u32::try_from(retries).unwrap_or(MAX_RETRIES));
         }
@@ -172,8 +206,26 @@ impl AcquireRequest {
     }
 }
 
+/// The place in the queue that a request continues or keeps, if it has one.
+fn check_place(
+    fifo: Option<bool>,
+    keeps: Option<bool>,
+    text: Option<&str>,
+) -> Result<Option<QueuePlace>, Problem> {
+    let keeps = keeps.unwrap_or(false);
+    if !keeps && text.is_none() {
+        return Ok(None);
+    }
+    if fifo != Some(true) {
+        return Err(Problem::invalid("keepPlace and place need fifo: set it to true"));
+    }
+    let invalid =
+        || Problem::invalid("place is not valid: it takes the place of an earlier response");
+    QueuePlace::new(text, keeps).map(Some).ok_or_else(invalid)
+}
+
 /// The options that the acquire used.
-#[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = AcquireConfig)]
 #[allow(clippy::struct_excessive_bools, reason = "they are fields of the API")]
@@ -214,12 +266,40 @@ pub(crate) struct Config {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     exclusive: bool,
+    /// In milliseconds; needed to extend and release the lock. Only if the nodes keep a minimum hold.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) min_hold: Option<u64>,
+    #[serde(skip)]
+    #[schema(ignore)]
+    pub(crate) place: Option<QueuePlace>,
     #[serde(skip)]
     #[schema(ignore)]
     pub(crate) soft_fail: bool,
 }
 
 impl Config {
+    /// Adds the minimum hold. If the nodes can't keep it, the lease covers it.
+    fn add_min_hold(
+        &mut self,
+        given: Option<Number>,
+        has_format_2: bool,
+        max_lease: u64,
+    ) -> Result<(), Problem> {
+        if has_format_2 || self.permits.is_some() || self.exclusive {
+            let field = if has_format_2 {
+                "minHold in format 2"
+            } else {
+                "minHold with permits, shared or exclusive"
+            };
+            self.lease = self.lease.max(lease_time(field, given, 0..=max_lease)?.unwrap_or(0));
+        } else {
+            let min_hold = integer("minHold", given, 0..=millis(MAX_MIN_HOLD))?;
+            self.min_hold = min_hold.filter(|time| *time > 0);
+        }
+        Ok(())
+    }
+
     /// The options for the advisor. `wait` counts as the number of retries that fit into it.
     pub(crate) fn setting(&self) -> Setting {
         let step = (self.retry_delay + self.retry_jitter).max(millis(SHORTEST_DELAY));
@@ -314,6 +394,10 @@ pub(crate) struct AcquireResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) position: Option<u32>,
+    /// With `keepPlace`, if the request had a place in the queue: send it with the next request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) place: Option<String>,
 }
 
 impl AcquireResponse {

@@ -5,6 +5,7 @@
 //! the machine is suspended.
 
 mod args;
+mod place;
 mod proxy;
 
 use std::time::Duration;
@@ -18,12 +19,13 @@ use everlock::{Error, LockRef, OwnerId, Redlock, Report, Resource};
 use serde_json::{Value, json};
 
 pub(super) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
+use self::place::Place;
 use self::proxy::Proxy;
 use super::MAX_WAIT;
 use super::output::{Failure, Result, print_stderr};
 use crate::api::{AcquireRequest, AcquireResponse, StatusResponse};
 use crate::config::duration;
-use crate::millis::millis;
+use crate::millis::{millis, millis_up};
 
 /// The field of a response with the number of attempts.
 const ATTEMPTS: &str = "lockAcquisitionAttempts";
@@ -49,8 +51,9 @@ pub(super) struct Lock {
 
 pub(super) struct Options {
     pub(super) lease: Duration,
-    /// The shortest lease to use if the other one is not allowed. `None` if it was given as a flag.
-    pub(super) least_lease: Option<Duration>,
+    /// Whether a shorter lease will do if this one is not allowed.
+    pub(super) is_default_lease: bool,
+    pub(super) min_hold: Duration,
     /// How long to wait while another owner holds the lock.
     pub(super) wait: Duration,
     pub(super) retry: RetryArgs,
@@ -109,6 +112,9 @@ impl Options {
         if let Some(field) = self.retry.conversion {
             body[field] = json!(true);
         }
+        if !self.min_hold.is_zero() {
+            body["minHold"] = json!(millis_up(self.min_hold));
+        }
         body
     }
 }
@@ -118,6 +124,8 @@ pub(super) struct Acquired {
     /// The response of the HTTP API, without `config`.
     pub(super) answer: Value,
     pub(super) lease: Duration,
+    /// The minimum hold that the nodes keep. If it is zero, the lease covers the one that was asked for.
+    pub(super) min_hold: Duration,
     pub(super) valid_until: Moment,
 }
 
@@ -141,10 +149,13 @@ impl LockClient {
             options.wait.saturating_sub(waited)
         };
         let (mut attempts, mut is_unclear, mut was_outage) = (0, false, false);
+        let mut place = Place::default();
         loop {
             let acquired = match &self.server {
                 Server::Nodes(redlock) => acquire(redlock, lock, options, left()).await,
-                Server::Proxy(proxy) => proxy.acquire(lock, options, left(), &mut is_unclear).await,
+                Server::Proxy(proxy) => {
+                    proxy.acquire(lock, options, left(), &mut place, &mut is_unclear).await
+                }
             };
             let answer = match &acquired {
                 Ok(acquired) => &acquired.answer,
@@ -173,7 +184,10 @@ impl LockClient {
                 print_stderr(&format!("{failure}; still waiting (--patience limits this)"));
             }
             was_outage = is_outage;
-            let delay = options.retry.retry_delay.max(SHORTEST_DELAY);
+            // The nodes keep a place for seconds only.
+            let has_waited = failure.code() == "contended" && place.is_kept();
+            let delay = if has_waited { Duration::ZERO } else { options.retry.retry_delay };
+            let delay = delay.max(SHORTEST_DELAY);
             tokio::time::sleep(delay.min(left)).await;
         }
     }
@@ -181,12 +195,22 @@ impl LockClient {
     /// Extends the lock to at least `lease` from now, and returns the end of its validity. Can be
     /// repeated. `within` is the timeout of a request to a proxy.
     pub(super) async fn extend(&self, lease: Duration, within: Duration) -> Result<Moment> {
+        self.renew(lease, Duration::ZERO, within).await
+    }
+
+    /// Like [`LockClient::extend`], for a lock with the minimum hold in [`Acquired`].
+    pub(super) async fn renew(
+        &self,
+        lease: Duration,
+        min_hold: Duration,
+        within: Duration,
+    ) -> Result<Moment> {
         match &self.server {
             Server::Nodes(redlock) => {
-                let extended = redlock.extend(self.lock.held()?, lease).await;
+                let extended = redlock.extend(self.lock.held()?.min_hold(min_hold), lease).await;
                 Ok(extended?.valid_until())
             }
-            Server::Proxy(proxy) => proxy.extend(&self.lock, lease, within).await,
+            Server::Proxy(proxy) => proxy.extend(&self.lock, lease, min_hold, within).await,
         }
     }
 
@@ -209,13 +233,18 @@ impl LockClient {
     }
 
     pub(super) async fn release(&self) -> Result<()> {
+        self.finish(Duration::ZERO).await
+    }
+
+    /// Releases the lock, which stays for the rest of the minimum hold in [`Acquired`].
+    pub(super) async fn finish(&self, min_hold: Duration) -> Result<()> {
         match &self.server {
             Server::Nodes(redlock) => {
-                let released = redlock.release(self.lock.held()?).await;
+                let released = redlock.release(self.lock.held()?.min_hold(min_hold)).await;
                 redlock.drained(FINISH_WITHIN).await;
                 Ok(released.map(drop)?)
             }
-            Server::Proxy(proxy) => proxy.release(&self.lock).await,
+            Server::Proxy(proxy) => proxy.release(&self.lock, min_hold).await,
         }
     }
 
@@ -238,13 +267,10 @@ async fn acquire(
     wait: Duration,
 ) -> Result<Acquired> {
     let most = redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE);
-    let lease = match options.least_lease {
-        Some(least) => options.lease.min(most).max(least),
-        None => options.lease,
-    };
+    let lease = if options.is_default_lease { options.lease.min(most) } else { options.lease };
     let request = options.request(lock, Some(lease), wait.min(MAX_WAIT));
     let request: AcquireRequest = serde_json::from_value(request).expect("all fields have values");
-    let (_, request) = request.check(MAX_WAIT, most)?;
+    let (config, request) = request.on(redlock).check(MAX_WAIT, most)?;
     let acquired = if lock.also.is_empty() {
         redlock.acquire(lock.key.as_str(), request).await
     } else {
@@ -255,7 +281,8 @@ async fn acquire(
             let prefix = (!lock.also.is_empty()).then_some(0);
             Ok(Acquired {
                 answer: json!(AcquireResponse::granted(&grant, prefix)),
-                lease,
+                lease: Duration::from_millis(config.lease),
+                min_hold: Duration::from_millis(config.min_hold.unwrap_or(0)),
                 valid_until: grant.valid_until(),
             })
         }
@@ -287,6 +314,15 @@ impl Lock {
             "shared": self.permits == Some(MAX_PERMITS),
             "uuid": self.uuid.as_str(),
         })
+    }
+
+    /// The same for a lock whose minimum hold the nodes keep, unless it is zero.
+    fn request_with(&self, min_hold: Duration) -> Value {
+        let mut body = self.request();
+        if !min_hold.is_zero() {
+            body["minHold"] = json!(millis(min_hold));
+        }
+        body
     }
 
     /// The lock for the library.

@@ -21,6 +21,7 @@ use std::time::Duration;
 use clap::{ArgMatches, Args, ValueEnum};
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::cluster::LONGEST_MAX_LEASE;
+use everlock::config::MAX_MIN_HOLD;
 use everlock::{Error, OwnerId};
 
 use self::processes::Program;
@@ -36,6 +37,9 @@ const DEFAULT_LEASE: Duration = Duration::from_secs(15);
 const MIN_LEASE: Duration = Duration::from_secs(1);
 /// Service managers often use this time between SIGTERM and SIGKILL, too.
 const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(5);
+/// The bounds of `--max-hold`.
+const SHORTEST_MAX_HOLD: Duration = Duration::from_millis(1);
+const LONGEST_MAX_HOLD: Duration = Duration::from_hours(365 * 24);
 
 /// Variables of the command, and the fields of the HTTP API's response that they have.
 const VARIABLES: [(&str, &str); 3] = [
@@ -74,10 +78,13 @@ pub(super) struct LockArgs {
     /// the lease [default: 5s, or a third of the lease]
     #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, LONGEST_MAX_LEASE / 2))]
     kill_after: Option<Duration>,
-    /// Hold the lock for at least this time, also if the command ends earlier. With it, a short job
-    /// that several machines start at about the same time runs once
-    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, LONGEST_MAX_LEASE))]
+    /// Hold the lock for at least this time, up to 31 days, also if the command ends earlier. With it, a
+    /// job that several machines start at about the same time runs once
+    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, MAX_MIN_HOLD))]
     min_hold: Option<Duration>,
+    /// End the command if it runs for longer than this time, and exit with 76 [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = duration(SHORTEST_MAX_HOLD, LONGEST_MAX_HOLD))]
+    max_hold: Option<Duration>,
     /// Text for `everlock status` [default: the names of this host and of the command]
     #[arg(long, value_name = "TEXT", value_parser = note)]
     note: Option<String>,
@@ -101,9 +108,9 @@ impl LockArgs {
         let uuid = OwnerId::fresh().with_note(&note).map_err(Error::from)?;
         let no_wait = self.if_held.map(|_| Duration::ZERO);
         let mut options = Options {
-            // The first lease covers the shortest time, so that it needs no release.
-            lease: lease.max(min_hold),
-            least_lease: self.lease.is_none().then_some(min_hold),
+            lease,
+            is_default_lease: self.lease.is_none(),
+            min_hold,
             wait: self.wait.or(no_wait).unwrap_or(Duration::MAX),
             retry: self.retry,
         };
@@ -134,16 +141,25 @@ impl LockArgs {
                 variables.push((variable, value.to_string()));
             }
         }
-        let held = HeldLock::new(&client, &acquired);
+        let held = HeldLock::new(&client, &acquired, self.max_hold);
         let program = Program { command: self.command, variables };
         let ended = supervise(program, &held, kill_after, &mut signals).await;
         // A command that can't run here may run on another machine.
-        let has_run = matches!(&ended, Ok(status) if !matches!(status.code(), Some(126 | 127)));
-        let must_stay = has_run && SystemClock.now().saturating_since(acquired_at) < min_hold;
-        let released = if must_stay { Ok(()) } else { client.release().await };
+        let has_run = match &ended {
+            Ok(status) => !matches!(status.code(), Some(126 | 127)),
+            Err(_) => held.is_held_too_long(),
+        };
+        // Only the lease covers a minimum that the nodes don't keep.
+        let must_stay = acquired.min_hold.is_zero()
+            && SystemClock.now().saturating_since(acquired_at) < min_hold;
+        let released = match (has_run, must_stay) {
+            (false, _) => client.release().await,
+            (true, false) => client.finish(acquired.min_hold).await,
+            (true, true) => Ok(()),
+        };
         let status = ended?;
         if let Some(failure) = released.err().filter(|failure| !failure.is_not_held()) {
-            let lease = shown(acquired.lease);
+            let lease = shown(acquired.lease.max(min_hold));
             print_stderr(&format!(
                 "the lock could not be released, and ends within {lease}: {failure}"
             ));

@@ -66,7 +66,8 @@ impl AcquireArgs {
     pub(super) async fn acquire(self, matches: &ArgMatches) -> Result<ExitCode> {
         let mut options = Options {
             lease: self.lease.unwrap_or(DEFAULT_LEASE),
-            least_lease: self.lease.is_none().then_some(Duration::ZERO),
+            is_default_lease: self.lease.is_none(),
+            min_hold: Duration::ZERO,
             wait: self.wait,
             retry: self.retry,
         };
@@ -200,7 +201,7 @@ impl StatusArgs {
 
 /// The state of a lock in one line, such as `held by web-1 import for 2.3s, free in 27.7s at most`. Each
 /// reader or holder of permits has another line.
-fn describe(status: &StatusResponse) -> String {
+pub(super) fn describe(status: &StatusResponse) -> String {
     // Milliseconds of long times would only distract.
     let time = |millis: u64| {
         let unit = if millis < 10_000 { 1 } else { 1_000 };
@@ -220,7 +221,13 @@ fn describe(status: &StatusResponse) -> String {
         Some(state),
         note,
         held_for.map(|time| format!(" for {time}")),
-        remaining.map(|time| format!(", free in {time} unless it is extended")),
+        remaining.map(|time| {
+            if status.finished {
+                format!(", finished, free in {time} when its minimum hold is over")
+            } else {
+                format!(", free in {time} unless it is extended")
+            }
+        }),
         queue.map(|length| format!("; {length} wait in the queue")),
         status.writers_waiting.map(|count| format!("; writers waiting: {count}")),
     ];

@@ -40,7 +40,15 @@ pub(crate) fn duration(least: Duration, most: Duration) -> impl Parser<Duration>
 
 /// Formats a duration as [`duration`] parses it.
 pub(crate) fn shown(duration: Duration) -> String {
-    humantime::format_duration(duration).to_string()
+    const DAY: u64 = 24 * 60 * 60;
+    // humantime would write 31 days as `1month 13h 26m 24s`.
+    let days = Some(duration.as_secs() / DAY).filter(|days| *days >= 30).unwrap_or(0);
+    let rest = duration.saturating_sub(Duration::from_secs(days * DAY));
+    match (days, humantime::format_duration(rest)) {
+        (0, rest) => rest.to_string(),
+        _ if rest.is_zero() => format!("{days}days"),
+        (_, rest) => format!("{days}days {rest}"),
+    }
 }
 
 /// Returns a parser of numbers within these bounds.

@@ -258,7 +258,8 @@ impl DeletedKeys {
             async move {
                 self.read_node(store, node, cursor).await?;
                 // Requests that wait must not be delayed by a node that hangs.
-                if cursor.is_complete() && complete.fetch_add(1, Ordering::Relaxed) + 1 == majority {
+                if cursor.is_complete() && complete.fetch_add(1, Ordering::Relaxed) + 1 == majority
+                {
                     self.state.write().read_at = Some(started);
                     self.read.send_replace(());
                 }

@@ -6,6 +6,7 @@ mod contended;
 mod descendants;
 mod endings;
 mod gateway;
+mod jobs;
 mod losses;
 mod names;
 mod nested;

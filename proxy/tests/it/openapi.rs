@@ -170,6 +170,7 @@ async fn the_documented_bounds_are_enforced() {
                 if field == "take" {
                     body["permits"] = json!(10_000);
                 }
+                body["fifo"] = json!(["keepPlace", "place"].contains(&field.as_str()));
                 body[field] = value;
                 let path = format!("/lock/{route}");
                 let answer = client.post(&path, body.to_string()).await;
@@ -204,6 +205,11 @@ fn probes(field: &str, schema: &Value, required: bool) -> Vec<(Value, bool)> {
         if !["lease", "extendBy", "wait"].contains(&field) {
             probes.push((json!(most), true));
         }
+    } else if field == "place" {
+        assert_eq!([&schema["minLength"], &schema["maxLength"]], [32, 32]);
+        probes.extend(
+            [31, 32, 33].map(|length| (json!(format!("{:0<length$}", "0001")), length == 32)),
+        );
     } else if of_type("string") {
         let bound = |name: &str| usize::try_from(schema[name].as_u64().unwrap()).unwrap();
         assert_eq!(bound("minLength"), 1);

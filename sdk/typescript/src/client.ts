@@ -195,7 +195,21 @@ export class Everlock {
   async lock(options: LockOptions): Promise<Lock> {
     this.#check("lock", options);
     const uuid = ownerOf(options);
-    let granted = await this.#operations.acquire({ ...options, lease: firstLease(options) }, uuid);
+    checkHold(options);
+    const { renew = true, minHold = 0 } = options;
+    const maxHold = options.maxHold ?? Infinity;
+    let granted = await this.#operations.acquire(options, uuid);
+    if ((granted.body.config.minHold ?? granted.body.config.lease) < minHold) {
+      // A server of an earlier release has ignored the minimum, so the lease must cover it.
+      try {
+        const config = { ...granted.body.config, lease: minHold };
+        const { body, ...reply } = await this.#operations.extend({ ...config, signal: options.signal });
+        granted = { ...reply, body: { ...granted.body, config, validity: body.validity } };
+      } catch (error) {
+        this.#operations.undo(granted.body.config);
+        throw error;
+      }
+    }
     const { lease } = granted.body.config;
     if (remainingMs(granted, lease) < lease / 2) {
       // The response was slow, or did not say how long the server waited. A second acquire with the
@@ -217,9 +231,8 @@ export class Everlock {
         throw error;
       }
     }
-    const { renew = true, minHold = 0 } = options;
     // Renewals need not cover `minHold` again.
-    const hold = { renew, minHold, lease: Math.min(lease, options.lease ?? DEFAULT_LEASE) };
+    const hold = { renew, minHold, maxHold, lease: Math.min(lease, options.lease ?? DEFAULT_LEASE) };
     return new Lock(this.#operations, granted, hold, this.#onReleaseFailure);
   }
 
@@ -295,19 +308,18 @@ function prefixOf({ prefix }: ClientOptions): string {
   return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
 }
 
-/** The lease to acquire a lock with. It covers `minHold`, even if the process dies. */
-function firstLease({ lease, minHold = 0 }: LockOptions): number | undefined {
-  if (minHold === 0) {
-    return lease;
-  }
-  const renewal = lease ?? DEFAULT_LEASE;
-  // The server gets only the larger of the two, and the other one must be valid, too.
-  for (const [name, value, least] of [["lease", renewal, MIN_LEASE], ["minHold", minHold, 0]] as const) {
-    if (!(Number.isInteger(value) && value >= least)) {
+/** Checks the times that the server may not see, or only after the lock was acquired. */
+function checkHold({ lease, minHold, maxHold }: LockOptions): void {
+  const times = [
+    ["lease", minHold ? lease : undefined, MIN_LEASE],
+    ["minHold", minHold, 0],
+    ["maxHold", maxHold === Infinity ? undefined : maxHold, 1],
+  ] as const;
+  for (const [name, value, least] of times) {
+    if (isGiven(value) && !(Number.isInteger(value) && Number(value) >= least)) {
       throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes an integer of at least ${least}`);
     }
   }
-  return Math.max(renewal, minHold);
 }
 
 /** Returns the response of the server if the error is a result with `softFail`; else throws it. */

@@ -43,8 +43,10 @@ interface HoldOptions {
   readonly renew: boolean;
   /** The lease of renewals. */
   readonly lease: number;
-  /** The lock is not released earlier than this. Its first lease is at least as long. */
+  /** The lock stays for this long. Unless the server keeps it, its first lease is at least as long. */
   readonly minHold: number;
+  /** The lock is not renewed after this time. */
+  readonly maxHold: number;
 }
 
 /** A held lock. `await using` releases it at the end of the block. */
@@ -72,8 +74,10 @@ export class Lock implements AsyncDisposable {
   readonly #onReleaseFailure: ((error: EverlockError) => void) | undefined;
   readonly #lease: number;
   readonly #renews: boolean;
-  /** The end of `minHold` on the monotonic clock. A change of the wall clock must not end it early. */
+  /** No release is sent before this time on the monotonic clock. A change of the wall clock must not end it early. */
   readonly #staysUntil: number;
+  /** The end of `maxHold` on the monotonic clock. */
+  readonly #renewsUntil: number;
   /** Aborted when the lock is lost. */
   readonly #lost = new AbortController();
   /** Aborted when the lock is lost or released. */
@@ -90,7 +94,7 @@ export class Lock implements AsyncDisposable {
   constructor(
     operations: Operations,
     granted: Reply<Acquired>,
-    { renew, lease, minHold }: HoldOptions,
+    { renew, lease, minHold, maxHold }: HoldOptions,
     onReleaseFailure: ((error: EverlockError) => void) | undefined,
   ) {
     const { config, fencingToken, lockAcquisitionAttempts } = granted.body;
@@ -100,13 +104,15 @@ export class Lock implements AsyncDisposable {
     this.fencingTokens = granted.body.fencingTokens ?? { [config.key]: fencingToken };
     this.permit = granted.body.permit;
     this.permitNumbers = granted.body.permitNumbers ?? (this.permit === undefined ? [] : [this.permit]);
-    this.#lock = { key: config.key, uuid: config.uuid, also: config.also, permits: config.permits };
+    const { key, uuid, also, permits } = config;
+    this.#lock = { key, uuid, also, permits, minHold: config.minHold };
     this.attempts = lockAcquisitionAttempts;
     this.#operations = operations;
     this.#onReleaseFailure = onReleaseFailure;
     this.#lease = lease;
     this.#renews = renew;
-    this.#staysUntil = performance.now() + minHold;
+    this.#staysUntil = performance.now() + (config.minHold === undefined ? minHold : 0);
+    this.#renewsUntil = performance.now() + maxHold;
     this.#validity = validityOf(granted, config.lease);
     this.#scheduleCheck();
     if (renew) {
@@ -199,7 +205,7 @@ export class Lock implements AsyncDisposable {
       }
       return reader;
     } catch (error) {
-      await this.#operations.release(this.#lock).catch(() => {});
+      await this.#operations.release({ ...this.#lock, minHold: undefined }).catch(() => {});
       throw error;
     }
   }
@@ -209,7 +215,8 @@ export class Lock implements AsyncDisposable {
     const granted = await this.#operations.acquire({ ...options, key: this.key, lease }, this.uuid);
     this.#end();
     this.#releasing ??= Promise.resolve();
-    return new Lock(this.#operations, granted, { renew: this.#renews, lease, minHold: 0 }, this.#onReleaseFailure);
+    const hold = { renew: this.#renews, lease, minHold: 0, maxHold: this.#renewsUntil - performance.now() };
+    return new Lock(this.#operations, granted, hold, this.#onReleaseFailure);
   }
 
   #requireHeld(): void {
@@ -222,7 +229,7 @@ export class Lock implements AsyncDisposable {
   /**
    * Releases the lock. Further calls return the same promise.
    *
-   * Within `minHold`, no request is sent: the lock is no longer held here, but stays until its lease ends.
+   * Within `minHold`, the lock is no longer held here, but stays until that time is over.
    *
    * Rejects with a {@link LockLostError} if the lock was lost before. If the release fails for another
    * reason, the lock ends with its lease.
@@ -266,6 +273,9 @@ export class Lock implements AsyncDisposable {
     while (!signal.aborted) {
       await sleep(Math.max(Math.min(pause, this.remainingMs), MIN_PAUSE), signal, false).catch(() => {});
       this.#check();
+      if (performance.now() >= this.#renewsUntil) {
+        return;
+      }
       if (!signal.aborted) {
         pause = (await this.#renewOnce(signal)) ? this.#lease * RENEW_AFTER : this.remainingMs * RETRY_AFTER;
       }
@@ -315,7 +325,8 @@ export class Lock implements AsyncDisposable {
   /** Notices that the lock has expired. */
   #check(): void {
     if (!this.#ended.signal.aborted && this.remainingMs === 0) {
-      const reason = this.#failure === undefined ? "its lease ended" : "it could not be renewed before its lease ended";
+      const ended = performance.now() >= this.#renewsUntil ? "it was held for longer than maxHold" : "its lease ended";
+      const reason = this.#failure === undefined ? ended : "it could not be renewed before its lease ended";
       this.#lose(reason, this.#failure);
     }
   }

@@ -63,11 +63,12 @@ export class Operations {
   /** Acquires a lock for this uuid. */
   async acquire(options: AcquireOptions, uuid: string): Promise<Reply<Acquired>> {
     const { key, also, permits, shared, exclusive, signal, lease, wait, fifo } = options;
-    const { retryAttempts, retryDelay, retryJitter } = options;
+    const { retryAttempts, retryDelay, retryJitter, minHold, keepPlace, place } = options;
     const { take, upgradable, upgrade, downgrade } = options;
     const lock = { key, uuid, also, permits, shared: upgradable === true || downgrade === true || shared };
     const kind = { exclusive, take, upgradable, upgrade, downgrade };
-    const fields = { ...lock, ...kind, lease, wait, retryAttempts, retryDelay, retryJitter, fifo };
+    const waiting = { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place };
+    const fields = { ...lock, ...kind, lease, minHold, ...waiting };
     const longestWait = longestWaitOf(options);
     const started = now();
     // The undo of an earlier acquire with the same uuid must not release this lock.
@@ -133,7 +134,8 @@ export class Operations {
 
   /** Releases, in the background, a lock that may have been acquired. */
   undo(held: HeldLock): void {
-    const lock = heldLock(held);
+    // No job has run, so the lock must not stay.
+    const lock = heldLock({ ...held, minHold: undefined });
     const undone = this.#track(lock, async (stopped) => {
       for (const delay of UNDO_DELAYS) {
         await sleep(delay, stopped);
@@ -190,8 +192,8 @@ export class Operations {
 }
 
 /** Without the other options, which may contain the `config` of an acquire. */
-function heldLock({ key, uuid, also, permits, shared }: HeldLock): HeldLock {
-  return { key, uuid, also, permits, shared };
+function heldLock({ key, uuid, also, permits, shared, minHold }: HeldLock): HeldLock {
+  return { key, uuid, also, permits, shared, minHold };
 }
 
 /** The longest time that an acquire waits for its lock, by the server's defaults. */

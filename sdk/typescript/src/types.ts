@@ -85,6 +85,18 @@ export interface AcquireOptions extends Abortable {
   readonly upgrade?: boolean | undefined;
   /** Makes `uuid`, which holds the lock alone, a reader. A `Lock` has `downgrade()`. */
   readonly downgrade?: boolean | undefined;
+  /**
+   * Milliseconds for which the lock stays after it was acquired, at least, even if it is released
+   * earlier or the process dies. Default 0, at most 31 days. With `permits`, `shared` and `exclusive`, and
+   * on nodes of format 2, the lease is raised to this time instead.
+   *
+   * Use it for a job that several machines start at about the same time, and that must run once.
+   */
+  readonly minHold?: number | undefined;
+  /** With `fifo` and `softFail`: if the wait ends, keep the place in the queue for three seconds, and return it. */
+  readonly keepPlace?: boolean | undefined;
+  /** With `fifo`: wait in this `place` of an earlier result for the same key. */
+  readonly place?: string | undefined;
 }
 
 /** A lock and its owner. The `config` of an acquire is one. */
@@ -99,6 +111,8 @@ export interface HeldLock {
   readonly permits?: number | undefined;
   /** Whether the lock was acquired with `shared`. The `config` of an acquire has `permits` instead. */
   readonly shared?: boolean | undefined;
+  /** `config.minHold` of the acquire. A release with it leaves the lock until that time is over. */
+  readonly minHold?: number | undefined;
 }
 
 /** The options of `release`. */
@@ -134,12 +148,9 @@ export interface StatusOptions extends Abortable {
 /** The options of `lock` and `withLock`. */
 export interface LockOptions extends AcquireOptions {
   /**
-   * Milliseconds for which the lock stays after it was acquired, at least, even if it is released
-   * earlier or the process dies. Default 0. The server's maximum lease is also the maximum of this.
-   *
-   * Use it for a short job that several machines start at about the same time, and that must run once.
+   * Milliseconds after which the lock is not renewed any more. It is lost when its lease ends. Default no limit.
    */
-  readonly minHold?: number | undefined;
+  readonly maxHold?: number | undefined;
   /** Whether the lease is extended as long as the lock is held. Default true. */
   readonly renew?: boolean | undefined;
 }
@@ -151,6 +162,8 @@ export interface AcquireConfig {
   permits?: number;
   take?: number;
   exclusive?: boolean;
+  /** Only if the server keeps the minimum hold. Otherwise `lease` covers it. */
+  minHold?: number;
   /** The owner of the lock, including the note. */
   uuid: string;
   lease: number;
@@ -199,6 +212,8 @@ export interface NotAcquired extends Failure {
   lockAcquisitionAttempts?: number;
   /** With `fifo`: how many waiters were ahead of this request. */
   position?: number;
+  /** With `keepPlace`: the place in the queue, for the next acquire. */
+  place?: string;
 }
 
 /** The result of `acquire` with `softFail`. */
@@ -257,4 +272,6 @@ export interface StatusResponse {
   }[];
   /** The number of writers that wait for them; at most one for each proxy. Only if there are any. */
   readonly writersWaiting?: number;
+  /** Whether the holder has released the lock, which stays for the rest of its `minHold`. */
+  readonly finished?: boolean;
 }

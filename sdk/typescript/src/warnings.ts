@@ -18,6 +18,7 @@ const RELEASE: Synonyms<ReleaseOptions> = {
   also: "keys resources",
   permits: "limit concurrency",
   shared: "read reader",
+  minHold: "keep holdatleast",
 };
 const LEASE = "ttl duration expire expires expiry expiration expiresin leasetime leaseduration lockduration timeout";
 const EXTEND: Synonyms<ExtendOptions> = { ...RELEASE, lease: LEASE, extendBy: "by extend extension" };
@@ -35,8 +36,10 @@ const ACQUIRE: Synonyms<AcquireOptions> = {
   upgrade: "",
   downgrade: "",
   note: "description comment",
+  keepPlace: "",
+  place: "ticket",
 };
-const LOCK: Synonyms<LockOptions> = { ...ACQUIRE, renew: "autorenew autoextend", minHold: "keep holdatleast" };
+const LOCK: Synonyms<LockOptions> = { ...ACQUIRE, renew: "autorenew autoextend", maxHold: "holdatmost maxduration" };
 const CLIENT: Synonyms<ClientOptions> = {
   endpoint: "url baseurl host",
   apiKey: "key token",

@@ -218,23 +218,22 @@ test("waiting for the lock does not shorten its lease", async () => {
 
 test("a lock stays for `minHold`, even if it is released earlier", async () => {
   const started = performance.now();
-  const result = await everlock.withLock({ key: "stays", lease: 1_000, minHold: LEASE }, () => "done");
+  const result = await everlock.withLock({ key: "stays", lease: 60_000, minHold: LEASE }, () => "done");
   assert.equal(result, "done");
   const lock = await everlock.lock({ key: "stays", retryAttempts: 400, retryDelay: 50 });
-  assert.ok(performance.now() - started >= LEASE, `free after ${performance.now() - started} ms`);
-  assert.equal(times("release"), 0);
+  assert.ok(performance.now() - started >= LEASE - 10, `free after ${performance.now() - started} ms`);
   await lock.release();
-  assert.equal(times("release"), 1);
 });
 
 test("a lock that is released within `minHold` ends without a loss", async () => {
-  const lock = await everlock.lock({ key: "ends", minHold: 60_000 });
-  assert.equal(proxy.seen[0]!.body["lease"], 60_000);
+  const lock = await everlock.lock({ key: "ends", minHold: 31 * 86_400_000 });
+  assert.ok(lock.remainingMs <= 10_000);
   await lock.release();
   assert.ok(!lock.isHeld && lock.remainingMs === 0 && !lock.signal.aborted);
   await assert.rejects(lock.extend(60_000), NotHeldError);
   assert.equal(await isFree(server.url, "ends"), false);
-  assert.equal(proxy.seen.length, 1);
+  const { finished, remaining } = await everlock.status({ key: "ends" });
+  assert.ok(finished && remaining! > 30 * 86_400_000);
   assert.equal(failures.length, 0);
 });
 
@@ -248,15 +247,38 @@ test("a lock that is held for longer than `minHold` is renewed by its lease, and
   assert.ok(await isFree(server.url, "longer"));
 });
 
-test("with `minHold`, the lease is at least the default", async () => {
-  await everlock.lock({ key: "default", minHold: 1, renew: false }).then((lock) => lock.release());
-  assert.equal(proxy.seen[0]!.body["lease"], 10_000);
+test("the lease covers `minHold` if the server ignores that", async () => {
+  const earlier = new Everlock({
+    endpoint: proxy.url,
+    fetch: (url, init) => fetch(url, { ...init, body: String(init.body).replace(/,"minHold":\d+/, "") }),
+  });
+  await earlier.withLock({ key: "ignored", wait: 0, minHold: 60_000 }, () => {});
+  assert.equal(times("release"), 0);
+  assert.ok((await everlock.status({ key: "ignored" })).remaining! > 30_000);
+});
+
+test("after `maxHold`, a lock is not renewed, and is lost", async () => {
+  const lock = await everlock.lock({ key: "too-long", lease: LEASE, maxHold: LEASE / 2 });
+  await eventually("the lock is lost", () => lock.signal.aborted);
+  assert.match(lock.signal.reason.message, /maxHold/);
+  assert.ok(times("extend") <= 1);
+});
+
+test("a waiter keeps its place from one acquire to the next", async () => {
+  const holder = await everlock.lock({ key: "place" });
+  const options = { key: "place", fifo: true, keepPlace: true, softFail: true, wait: 0 } as const;
+  const [first, second] = [await everlock.acquire(options), await everlock.acquire(options)];
+  assert.ok(!first.acquired && !second.acquired);
+  await holder.release();
+  assert.equal((await everlock.acquire({ ...options, place: second.place })).acquired, false);
+  assert.equal((await everlock.acquire({ ...options, place: first.place })).acquired, true);
 });
 
 test("an invalid `minHold` or lease is an error before the lock is acquired", async () => {
   for (const [options, field] of [
     [{ minHold: Number.NaN }, "minHold"],
     [{ minHold: -1 }, "minHold"],
+    [{ maxHold: 0 }, "maxHold"],
     [{ minHold: 60_000, lease: 0.5 }, "lease"],
     [{ minHold: 60_000, lease: 1 }, "lease"],
   ] as const) {

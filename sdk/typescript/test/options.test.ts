@@ -72,7 +72,7 @@ test("an unknown option is ignored, with one warning that names the likely optio
   const first = await everlock.acquire(untyped({ key: "typo-1", ttl: 60_000, retry_attempts: 0 }));
   assert.equal(first.acquired && first.config.lease, 10_000);
   await everlock.withLock(untyped({ key: "typo-2", laese: 1, timeoutMs: 1, "tenant\u202E": 1 }), () => {});
-  await everlock.acquire(untyped({ key: "typo-3", ttl: 60_000, minHold: 1_000, unset: undefined }));
+  await everlock.acquire(untyped({ key: "typo-3", ttl: 60_000, maxHold: 1_000, unset: undefined }));
   await everlock.extend(untyped({ ...first.config, extend_by: 1 }));
   await everlock.release(untyped({ ...first.config, softfail: true }));
   await assert.rejects(everlock.status(untyped({ name: "typo-1" })), InvalidRequestError);
@@ -82,7 +82,7 @@ test("an unknown option is ignored, with one warning that names the likely optio
     '"laese" is not an option of lock, and is ignored: did you mean lease?',
     '"timeoutMs" is not an option of lock, and is ignored: did you mean lease or wait?',
     '"tenant\\u202e" is not an option of lock, and is ignored',
-    '"minHold" is not an option of acquire, and is ignored: use lock or withLock',
+    '"maxHold" is not an option of acquire, and is ignored: use lock or withLock',
     '"extend_by" is not an option of extend, and is ignored: did you mean extendBy?',
     '"softfail" is not an option of release, and is ignored: did you mean softFail?',
     '"name" is not an option of status, and is ignored: did you mean key?',

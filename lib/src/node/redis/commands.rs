@@ -10,12 +10,13 @@ use redis::{Pipeline, Value};
 
 use super::keys::Keys;
 use super::scripts::{
-    ACQUIRE, EXTEND, LEAVE_QUEUE, MARK, RELEASE, REPAIR, TRIM, UNDO, begin, script, variant,
+    ACQUIRE, EXTEND, FINISH, LEAVE_QUEUE, MARK, RELEASE, REPAIR, TRIM, UNDO, begin, script, variant,
 };
 use super::shares;
 use crate::core::command::{Command, NewLease, Turn};
 use crate::core::entry::Entry;
 use crate::core::marker::KEEP_TOKENS;
+use crate::core::minimum::rest;
 use crate::core::names::Resource;
 use crate::core::time::{WallTime, micros, millis_ceil};
 use crate::core::token::FencingToken;
@@ -46,7 +47,8 @@ pub(super) fn add(write: &mut Pipeline, keys: &Keys, command: &Command, max_leas
     let key = &*keys.of(resource.as_str());
     match command {
         Command::Acquire { owner, lease, call, token, plain, turn, .. } => {
-            let (value, lease) = (Entry::Call(*call).value(owner), millis_ceil(*lease));
+            let value = Entry::Call(*call).value(owner);
+            let lease = millis_ceil(owner.minimum().max(*lease));
             if *plain {
                 let set = begin(write, "SET").arg(key).arg(value);
                 set.arg("NX").arg("PX").arg(lease);
@@ -73,7 +75,12 @@ pub(super) fn add(write: &mut Pipeline, keys: &Keys, command: &Command, max_leas
             let (number, since) = (*number, *since);
             let value = Entry::Held { number, since }.value(owner);
             let repair = script(write, &REPAIR, &[key, keys.tokens(), keys.marker()]);
-            repair.arg(value).arg(millis_ceil(*lease));
+            repair.arg(value).arg(millis_ceil(rest(owner.minimum(), since, number).max(*lease)));
+        }
+        Command::Release { owner, up_to, publish, .. } if !owner.minimum().is_zero() => {
+            let finish = script(write, variant(&FINISH, keys.is_sharded), &[keys.tokens(), key]);
+            let finish = finish.arg(format!("{up_to:016}")).arg(owner.as_str());
+            finish.arg(millis_ceil(owner.minimum())).arg(publish.then(|| keys.channel(resource)));
         }
         Command::Release { .. } => release(write, keys, iter::once(command)),
         Command::Undo { owner, call, publish, .. } => {

@@ -38,7 +38,9 @@ impl DataNode {
     /// Notes the marker that the upkeep has read.
     pub(super) fn note_marker(&self, marker: Option<&Marker>) {
         let mut hasher = DefaultHasher::new();
-        marker.map(|it| (&it.cluster.id, it.voting_from.as_micros(), it.floor_base)).hash(&mut hasher);
+        marker
+            .map(|it| (&it.cluster.id, it.voting_from.as_micros(), it.floor_base))
+            .hash(&mut hasher);
         self.epoch.store(hasher.finish(), Ordering::Relaxed);
     }
 

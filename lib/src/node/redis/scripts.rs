@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use redis::{Cmd, Pipeline, Script};
 
 use super::keys::CHANNEL;
+use crate::core::minimum::FINISHED;
 use crate::core::rebuild::shared_value;
 use crate::core::share::{BEHIND_WAITER, BEYOND_TOTAL, UPGRADABLE_SLOT};
 use crate::core::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
@@ -31,6 +32,7 @@ fn code(text: &str) -> String {
     let (description, body) = text.split_once("\n\n").unwrap_or(("", &text));
     format!("{description}\n{functions}\n{body}")
         .replace("RELEASED", RELEASED)
+        .replace("FINISHED", FINISHED)
         .replace("MAX_QUEUE", &MAX_QUEUE.to_string())
         .replace("TICKET_LIFE", &TICKET_LIFE.as_millis().to_string())
         .replace("CHANNEL", CHANNEL)
@@ -45,6 +47,7 @@ scripts! {
     EXTEND = "extend.lua";
     REPAIR = "repair.lua";
     RELEASE = "release.lua";
+    FINISH = "finish.lua";
     UNDO = "undo.lua";
     LEAVE_QUEUE = "leave_queue.lua";
     MARK = "mark.lua";
@@ -61,11 +64,12 @@ scripts! {
 }
 
 /// The scripts that each connection loads. The others are loaded when they are needed.
-pub(super) static ALL: [&LazyLock<Script>; 12] = [
+pub(super) static ALL: [&LazyLock<Script>; 13] = [
     &ACQUIRE,
     &EXTEND,
     &REPAIR,
     &RELEASE,
+    &FINISH,
     &UNDO,
     &LEAVE_QUEUE,
     &MARK,
@@ -77,9 +81,10 @@ pub(super) static ALL: [&LazyLock<Script>; 12] = [
 ];
 
 /// The scripts that publish, each with its variant for a Redis Cluster.
-static SHARDED: LazyLock<[(&Script, Script); 5]> = LazyLock::new(|| {
+static SHARDED: LazyLock<[(&Script, Script); 6]> = LazyLock::new(|| {
     [
         (&*RELEASE, with_shards(include_str!("../scripts/release.lua"))),
+        (&*FINISH, with_shards(include_str!("../scripts/finish.lua"))),
         (&*UNDO, with_shards(include_str!("../scripts/undo.lua"))),
         (&*LEAVE_QUEUE, with_shards(include_str!("../scripts/leave_queue.lua"))),
         (&*RELEASE_SHARE, with_shards(include_str!("../scripts/release_share.lua"))),

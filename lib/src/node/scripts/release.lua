@@ -14,7 +14,9 @@ local function release(key, order)
   -- The key's value is not a lock: returns the error. The other locks are still released.
   if type(held) == 'table' then return held end
   -- Another client's value may end like the owner, so the separators of an entry are checked, too.
-  local kind = held and sub(held, 35) == owner and string.byte(held, 34) == 32 and sub(held, 17, 17)
+  -- The owner of a finished job may end its minimum hold.
+  local kind = held and (sub(held, 35) == owner or sub(held, 35) == 'FINISHED' .. owner)
+  kind = kind and string.byte(held, 34) == 32 and sub(held, 17, 17)
   kind = (kind == ':' or kind == '+') and kind
   -- The value of another Redlock client is only the owner.
   if kind or held == owner then

@@ -19,7 +19,7 @@ pub(super) async fn renew(redlock: Redlock, held: Held, options: AcquireOptions)
     let lost = loop {
         let not_after = options.max_hold.map(|max_hold| since + max_hold);
         let mut renewal = Renewal::new(held.valid_until()).not_after(not_after);
-        if options.min_hold > lease {
+        if options.min_hold > lease && !held.has_minimum() {
             // The first lease is longer than the others. A loss must be noticed as soon as with them.
             renewal = renewal.interval(lease.mul_f64(1.0 - RENEW_AT));
         }
@@ -34,9 +34,9 @@ pub(super) async fn renew(redlock: Redlock, held: Held, options: AcquireOptions)
     if held.loss.report(lost) {
         let held_for = inner.clock.now().saturating_since(since);
         inner.event(&Event::Lost { reason: lost, held: held_for });
-        if held_for >= options.min_hold {
+        if held_for >= options.min_hold || held.has_minimum() {
             // Nodes may have executed an extension whose response was lost.
-            redlock.release_in_background(&held);
+            redlock.finish_in_background(&held);
         }
     }
 }
@@ -49,7 +49,7 @@ impl Redlock {
         lease: Duration,
         renewal: &Renewal,
     ) -> LossReason {
-        let renew = async || match self.extend(grant, lease).await {
+        let renew = async || match self.extend(grant.with_minimum(), lease).await {
             Ok(extension) => Renewed::Until(extension.valid_until()),
             Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Renewed::Gone,
             // The lock was released with a clone of the grant.

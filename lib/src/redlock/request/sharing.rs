@@ -16,7 +16,8 @@ use crate::core::vote::Vote;
 use crate::core::vote_count::Failure;
 
 /// How often a request without retries tries again after it has collided with other attempts. Readers and permits
-/// try more often, since many of them must succeed at once.
+/// try more often, since many of them must succeed at once. So do jobs with a minimum hold, or all machines could
+/// skip one.
 const MAX_COLLISIONS: u32 = 4;
 const MAX_SHARED_COLLISIONS: u32 = 16;
 /// An upgrade has a priority below this, so it goes before all waiters. They wait for its read lock.
@@ -89,8 +90,8 @@ impl Request {
         earlier: u32,
         started: Moment,
     ) -> Option<Duration> {
-        let most =
-            if self.options.access.is_some() { MAX_SHARED_COLLISIONS } else { MAX_COLLISIONS };
+        let persists = self.options.access.is_some() || !self.options.min_hold.is_zero();
+        let most = if persists { MAX_SHARED_COLLISIONS } else { MAX_COLLISIONS };
         let FailedAttempt { reason, votes, at, roll, .. } =
             self.progress.lock().last_failure.clone();
         let has_collided = matches!(reason, Failure::Contended { .. })

@@ -12,18 +12,13 @@ use everlock::clock::{Clock as _, Moment, SystemClock};
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use super::{Acquired, Failure, Lock, Options, Result};
+use super::{Acquired, Failure, Lock, Options, Place, Result};
 use crate::api::StatusResponse;
 use crate::cli::http::refusal;
 use crate::http_client::{HttpClient, HttpResponse};
 use crate::millis::millis;
 use crate::routes::Operation;
 
-/// The longest wait of one request. Many load balancers have a timeout of a minute.
-const LONGEST_WAIT: Duration = Duration::from_secs(25);
-/// Longer with `--fifo` and `--exclusive`: each new request starts at the end of the queue, and readers
-/// may come first.
-const LONGEST_QUEUED_WAIT: Duration = Duration::from_mins(5);
 /// If a proxy refuses a wait, it is halved, down to this.
 const SHORTEST_WAIT: Duration = Duration::from_secs(1);
 /// The timeout of an acquire, in addition to its wait.
@@ -57,23 +52,25 @@ impl Proxy {
         &self,
         lock: &Lock,
         options: &Options,
-        wait: Duration,
+        whole_wait: Duration,
+        place: &mut Place,
         is_unclear: &mut bool,
     ) -> Result<Acquired> {
         let retry = &options.retry;
-        let longest =
-            if retry.fifo || retry.exclusive { LONGEST_QUEUED_WAIT } else { LONGEST_WAIT };
-        let mut wait = wait.min(longest);
+        let mut wait = whole_wait.min(place.longest_wait(retry));
         let wait_until = SystemClock.now() + wait;
         let mut lease = Some(options.lease);
         let mut give_up_at = None;
         let is_served = Cell::new(false);
         let failure = loop {
             let left = wait_until.saturating_since(SystemClock.now());
-            let body = options.request(lock, lease, wait.min(left));
-            let refused = tokio::select! {
+            let mut body = options.request(lock, lease, wait.min(left));
+            if retry.fifo {
+                place.add_to(&mut body, wait == whole_wait);
+            }
+            let mut refused = tokio::select! {
                 acquired = self.send(Operation::Acquire, &body, wait + RESPONSE_WITHIN) => match acquired {
-                    Ok(acquired) => return Ok(acquired),
+                    Ok(acquired) => return self.cover_minimum(lock, options, acquired).await,
                     Err(refused) => refused,
                 },
                 failure = self.until_unresponsive(retry.patience(), &is_served) => {
@@ -81,6 +78,7 @@ impl Proxy {
                     break failure;
                 }
             };
+            place.take_from(&mut refused.failure);
             *is_unclear |= refused.retry_after.is_some();
             let is_invalid = refused.failure.code() == "invalid_request";
             let now = SystemClock.now();
@@ -93,18 +91,32 @@ impl Proxy {
                     tokio::time::sleep(pause).await;
                 }
                 // The proxy may have a lower maximum lease. Without `lease`, it uses its own default.
-                None if is_invalid
-                    && lease > options.least_lease
-                    && options.least_lease.is_some() =>
-                {
-                    lease = options.least_lease.filter(|least| !least.is_zero());
-                }
+                None if is_invalid && options.is_default_lease && lease.is_some() => lease = None,
                 // The proxy may have a lower `--max-wait`.
                 None if is_invalid && wait > SHORTEST_WAIT => wait /= 2,
                 _ => break refused.failure,
             }
         };
         Err(failure)
+    }
+
+    /// Makes the lease cover the minimum hold, if a proxy of an earlier release has ignored that.
+    async fn cover_minimum(
+        &self,
+        lock: &Lock,
+        options: &Options,
+        acquired: Acquired,
+    ) -> Result<Acquired> {
+        if acquired.min_hold.max(acquired.lease) >= options.min_hold {
+            return Ok(acquired);
+        }
+        match self.extend(lock, options.min_hold, Duration::ZERO, RELEASE_WITHIN).await {
+            Ok(valid_until) => Ok(Acquired { valid_until, ..acquired }),
+            Err(failure) => {
+                self.abandon(lock).await;
+                Err(failure)
+            }
+        }
     }
 
     /// Completes with an error when the proxy has not responded to health checks for this time. Sets `is_served`
@@ -134,9 +146,10 @@ impl Proxy {
         &self,
         lock: &Lock,
         lease: Duration,
+        min_hold: Duration,
         within: Duration,
     ) -> Result<Moment> {
-        let mut body = lock.request();
+        let mut body = lock.request_with(min_hold);
         body["lease"] = json!(millis(lease));
         self.repeat(Operation::Extend, &body, within).await
     }
@@ -154,8 +167,8 @@ impl Proxy {
         extended.map(|done| done.valid_until).map_err(|refused| refused.failure)
     }
 
-    pub(super) async fn release(&self, lock: &Lock) -> Result<()> {
-        let body = lock.request();
+    pub(super) async fn release(&self, lock: &Lock, min_hold: Duration) -> Result<()> {
+        let body = lock.request_with(min_hold);
         let released = self.repeat(Operation::Release, &body, RELEASE_WITHIN);
         released.await.map(drop)
     }
@@ -223,6 +236,7 @@ impl Proxy {
             return Ok(Acquired {
                 valid_until: valid_until(sent, &response, &answer),
                 lease: Duration::from_millis(config["lease"].as_u64().unwrap_or_default()),
+                min_hold: Duration::from_millis(config["minHold"].as_u64().unwrap_or_default()),
                 answer,
             });
         }

@@ -13,11 +13,15 @@ use rustix::process::{Signal, getpid};
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 
 use super::nesting;
-use crate::cli::client::{Acquired, Lock, LockClient, Options};
+use crate::cli::client::{Acquired, LockClient, Options};
 use crate::cli::output::{Failure, Result, print_stderr};
+use crate::cli::steps::describe;
 
 /// A shorter wait is not shown.
 const SHOW_AFTER: Duration = Duration::from_millis(700);
+/// While a wait is shown, the holder is read this often. It is shown without one if that takes too long.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+const LOOK_WITHIN: Duration = Duration::from_secs(1);
 /// The signals that end the wait for a lock.
 pub(super) const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 /// The signals that are meant for the command. They must not end everlock while it waits for the lock.
@@ -91,14 +95,15 @@ pub(in crate::cli) async fn wait_for(
         biased;
         signal = signals.next_ending() => signal,
         acquired = client.acquire(options) => return Ok(acquired),
-        never = show_wait(&client.lock) => match never {},
+        never = show_wait(client) => match never {},
     };
     client.abandon().await;
     Err(signal)
 }
 
 /// Shows on a terminal that the command waits. A wait for itself is shown everywhere.
-async fn show_wait(lock: &Lock) -> Infallible {
+async fn show_wait(client: &LockClient) -> Infallible {
+    let lock = &client.lock;
     tokio::time::sleep(SHOW_AFTER).await;
     // The quotes escape characters that control terminals.
     if let Some(key) = nesting::conflict(lock) {
@@ -107,9 +112,34 @@ async fn show_wait(lock: &Lock) -> Infallible {
              same lock, it waits for itself: remove one of the two, or set --wait"
         ));
     } else if stderr().is_terminal() {
-        print_stderr(&format!("waiting for the lock {:?}", lock.key));
+        return show_holders(client).await;
     }
     std::future::pending().await
+}
+
+/// Shows who holds the lock, and again when another holder has it.
+async fn show_holders(client: &LockClient) -> Infallible {
+    let waiting = format!("waiting for the lock {:?}", client.lock.key);
+    let (mut is_first, mut last) = (true, None);
+    loop {
+        let status = tokio::time::timeout(LOOK_WITHIN, client.status()).await;
+        let status = status.ok().and_then(Result::ok);
+        if let Some(status) = status.filter(|it| it.locked || it.permits_held > 0) {
+            let holder = (status.note.clone(), status.finished);
+            let is_same = last
+                .as_ref()
+                .is_some_and(|(known, held_for)| *known == holder && status.held_for >= *held_for);
+            if !is_same {
+                let state = describe(&status);
+                print_stderr(&format!("{waiting}: {}", state.lines().next().unwrap_or_default()));
+            }
+            last = Some((holder, status.held_for));
+        } else if is_first {
+            print_stderr(&waiting);
+        }
+        is_first = false;
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
 }
 
 /// The signals that this process ignores, as a bit mask. Always 0 on systems other than Linux.

@@ -20,6 +20,7 @@ use super::signals::{ENDING, OF_COMMAND, Signals};
 use super::warden::{KILL_EVERY, KILLED_WITHIN, READ_CLOCK_EVERY};
 use crate::cli::client::{Acquired, LockClient};
 use crate::cli::output::{Failure, Result};
+use crate::config::shown;
 
 /// After a longer time between two readings, everlock or the machine was suspended.
 const SUSPENDED: Duration = Duration::from_secs(1);
@@ -33,23 +34,38 @@ const LONGEST_RENEWAL: Duration = Duration::from_secs(3);
 pub(super) struct HeldLock<'a> {
     client: &'a LockClient,
     lease: Duration,
+    min_hold: Duration,
+    /// `--max-hold`, and its end.
+    max_hold: Option<(Duration, Moment)>,
     renewal: Renewal,
     /// The failure of the last renewal.
     failure: RefCell<Option<Failure>>,
 }
 
 impl<'a> HeldLock<'a> {
-    pub(super) fn new(client: &'a LockClient, acquired: &Acquired) -> Self {
+    pub(super) fn new(
+        client: &'a LockClient,
+        acquired: &Acquired,
+        max_hold: Option<Duration>,
+    ) -> Self {
+        let max_hold = max_hold.map(|time| (time, SystemClock.now() + time));
         Self {
             client,
             lease: acquired.lease,
-            renewal: Renewal::new(acquired.valid_until),
+            min_hold: acquired.min_hold,
+            max_hold,
+            renewal: Renewal::new(acquired.valid_until).not_after(max_hold.map(|(_, end)| end)),
             failure: RefCell::default(),
         }
     }
 
     fn valid_until(&self) -> Moment {
         self.renewal.valid_until()
+    }
+
+    /// Whether `--max-hold` is over.
+    pub(super) fn is_held_too_long(&self) -> bool {
+        self.max_hold.is_some_and(|(_, end)| SystemClock.now() >= end)
     }
 
     /// Renews the lock until it is lost.
@@ -60,7 +76,7 @@ impl<'a> HeldLock<'a> {
     async fn renew(&self) -> Renewed {
         let left = self.valid_until().saturating_since(SystemClock.now());
         let within = LONGEST_RENEWAL.min(left / 2);
-        let extended = self.client.extend(self.lease, within).await;
+        let extended = self.client.renew(self.lease, self.min_hold, within).await;
         let renewed = match &extended {
             Ok(valid_until) => Renewed::Until(*valid_until),
             Err(failure) if failure.is_not_held() => Renewed::Gone,
@@ -75,6 +91,8 @@ impl<'a> HeldLock<'a> {
         let now = SystemClock.now();
         let why = if lost == Some(LossReason::Gone) {
             return Some("it is not held any more".to_owned());
+        } else if let Some((time, _)) = self.max_hold.filter(|(_, end)| now >= *end) {
+            return Some(format!("it was held for --max-hold, {}", shown(time)));
         } else if now >= self.valid_until() {
             "its validity ended"
         } else if now + kill_after >= self.valid_until() {

@@ -190,10 +190,12 @@ async fn ctrl_c_also_ends_the_surrounding_script() {
 #[tokio::test]
 async fn a_long_wait_is_shown() {
     let bench = Bench::start(Mode::Nodes).await;
-    let (code, ..) = bench.run(&words("acquire k --uuid a --lease 60s")).await;
+    let (code, ..) = bench.run(&words("acquire k --uuid a#web-1/import --lease 60s")).await;
     assert_eq!(code, Some(0));
     let mut terminal = shell(&bench).await;
     terminal.type_keys("everlock lock k --wait 3s -- true; echo code=$?\r");
-    terminal.until_shown("everlock: waiting for the lock \"k\"", SOON).await;
+    terminal
+        .until_shown("everlock: waiting for the lock \"k\": held by web-1/import for ", SOON)
+        .await;
     terminal.until_shown("code=75", SOON).await;
 }

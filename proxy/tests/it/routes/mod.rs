@@ -3,6 +3,7 @@
 mod acquire;
 mod extend;
 mod health;
+mod jobs;
 mod kinds;
 mod release;
 mod status;

@@ -65,8 +65,9 @@ fn releases_first(requests: &mut [QueuedCommand]) -> usize {
     for next in 0..requests.len() {
         let QueuedCommand { command, is_repeated, .. } = &requests[next];
         let is_behind = |other: &QueuedCommand| other.command.resource() == command.resource();
-        let is_release =
-            matches!(command, Command::Release { .. }) && command.part().is_none() && !is_repeated;
+        let is_release = matches!(command, Command::Release { owner, .. } if owner.minimum().is_zero())
+            && command.part().is_none()
+            && !is_repeated;
         if is_release && !requests[shared..next].iter().any(is_behind) {
             requests[shared..=next].rotate_right(1);
             shared += 1;

@@ -1,0 +1,140 @@
+//! Hazard: a lock with a minimum hold is free too early or too late, or its holder misses a loss.
+
+use everlock::cluster::Cluster;
+use everlock::config::MAX_MIN_HOLD;
+
+use crate::support::prelude::*;
+
+const HOUR: Duration = Duration::from_hours(1);
+
+fn job(minimum: Duration) -> AcquireOptions {
+    once().lease(15 * SECOND).min_hold(minimum)
+}
+
+/// Nodes in memory that have format 3, and a client.
+async fn in_format_3(nodes: usize) -> (World, Redlock) {
+    let world = World::uninitialised(nodes);
+    let cluster = Cluster::of(world.nodes(), Arc::new(world.clock()), Arc::new(Dice::new(0)));
+    cluster.init_with(with_format(3, 5 * MINUTE)).await.unwrap();
+    let client = world.client(100).await;
+    (world, client)
+}
+
+/// The steps that nodes in memory and Redis must answer alike.
+async fn finishes(client: &Redlock) {
+    let owner = OwnerId::new("secret#nightly").unwrap();
+    let guard = client.lock_all(["r", "s"], job(MAX_MIN_HOLD).owner(owner.clone())).await.unwrap();
+    assert!(guard.remaining() <= 15 * SECOND);
+    let holder = async |name| client.status(name).await.unwrap().holder.unwrap();
+    let running = holder("r").await;
+    assert!(!running.finished && running.remaining > Some(MAX_MIN_HOLD.saturating_sub(MINUTE)));
+    guard.release().await.unwrap();
+    for name in ["r", "s"] {
+        let finished = holder(name).await;
+        assert!(finished.finished && finished.note.as_deref() == Some("nightly"), "{finished:?}");
+        assert!(finished.remaining > Some(MAX_MIN_HOLD.saturating_sub(MINUTE)));
+        assert_contended(&client.acquire(name, once()).await);
+        assert_contended(&client.acquire(name, once().owner(owner.clone())).await);
+    }
+    let name = Resource::new("r").unwrap();
+    let lock = LockRef::from((&name, &owner));
+    assert!(client.extend(lock.clone(), SECOND).await.is_err());
+    let stranger = client.release(LockRef::from((&name, &OwnerId::fresh())).min_hold(SECOND)).await;
+    assert!(matches!(stranger, Err(Error::HeldByAnother { .. })), "{stranger:?}");
+    // A repeated release succeeds, and never makes the hold longer.
+    client.release(lock.clone().min_hold(HOUR)).await.unwrap();
+    client.release(lock.clone().min_hold(MAX_MIN_HOLD)).await.unwrap();
+    assert!(holder("r").await.remaining <= Some(HOUR));
+    client.release(lock).await.unwrap();
+
+    let guard = client.lock("r", job(ms(700))).await.unwrap();
+    guard.release().await.unwrap();
+    let left = client.status("r").await.unwrap().holder.and_then(|holder| holder.remaining);
+    assert!(left <= Some(ms(700)), "{left:?}");
+    let next = client.lock("r", patient().min_hold(ms(1))).await.unwrap();
+    sleep(ms(20)).await;
+    next.release().await.unwrap();
+    assert_eq!(client.status("r").await.unwrap().holder, None);
+}
+
+#[tokio::test]
+async fn a_finished_job_keeps_its_lock_for_the_rest_of_its_minimum() {
+    let ((_cluster, on_redis), (_world, in_memory)) = tokio::join!(real(3), in_format_3(3));
+    tokio::join!(finishes(&on_redis), finishes(&in_memory));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_on_ten_machines_runs_once_in_each_period() {
+    let (world, _) = in_format_3(5).await;
+    let clients = join_all((0..10).map(|seed| world.client(seed))).await;
+    for _ in 0..3 {
+        let next = Instant::now() + 10 * SECOND;
+        let runs = clients.iter().zip(0..).map(async |(client, number)| {
+            sleep(ms(800) * number).await;
+            client.with_lock("r", job(9 * SECOND), async |_| sleep(SECOND).await).await.is_ok()
+        });
+        assert_eq!(join_all(runs).await.into_iter().filter(|has_run| *has_run).count(), 1);
+        tokio::time::sleep_until(next).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_is_not_skipped_if_the_votes_are_split() {
+    let (world, _) = in_format_3(3).await;
+    let clients = join_all((0..3).map(|seed| world.client_with_links(seed))).await;
+    let runs = clients.iter().enumerate().map(async |(own, (client, links))| {
+        // Each client reaches its own node first.
+        for (node, link) in links.iter().enumerate() {
+            link.always(Mishap::RequestDelayed(ms(if node == own { 1 } else { 10 })));
+        }
+        // Votes tell owners apart by the time of their calls.
+        sleep(ms(1) * u32::try_from(own).unwrap()).await;
+        client.lock("r", job(HOUR)).await.is_ok()
+    });
+    assert_eq!(join_all(runs).await.into_iter().filter(|has_run| *has_run).count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_is_noticed_as_soon_as_without_a_minimum() {
+    let (world, client) = in_format_3(3).await;
+    let lease = 15 * SECOND;
+    let guard = client.lock("gone", job(HOUR)).await.unwrap();
+    sleep(MINUTE).await;
+    assert!(guard.remaining() <= lease);
+    client.release((guard.resource(), guard.owner())).await.unwrap();
+    assert_eq!(timeout(lease / 3, guard.lost()).await, Ok(LossReason::Gone));
+
+    let guard = client.lock("r", job(HOUR)).await.unwrap();
+    sleep(MINUTE).await;
+    world.always(Mishap::Refused(FaultKind::Refused));
+    assert_eq!(timeout(lease, guard.lost()).await, Ok(LossReason::Expired));
+    world.heal();
+    sleep(MINUTE).await;
+    assert_contended(&client.acquire("r", once()).await);
+}
+
+#[tokio::test]
+async fn a_finished_job_survives_the_loss_of_each_node_in_turn() {
+    let (cluster, client) = real(3).await;
+    cluster.kill(2);
+    client.lock("r", job(HOUR)).await.unwrap().release().await.unwrap();
+    for node in [2, 1, 0] {
+        cluster.restart(node);
+        let has_copy = async || !locks_on(&cluster[node]).is_empty();
+        assert!(eventually(SLOW_STEP, has_copy).await && all_vote(&client, SLOW_STEP).await);
+    }
+    let holder = client.status("r").await.unwrap().holder.unwrap();
+    assert!(holder.finished && holder.remaining > Some(58 * MINUTE), "{holder:?}");
+    assert_contended(&client.acquire("r", once()).await);
+}
+
+#[tokio::test]
+async fn in_format_2_the_lease_covers_the_minimum() {
+    let cluster = RedisCluster::start(3);
+    let client = format_2_client(&cluster, MINUTE).await;
+    let error = client.lock("r", job(HOUR)).await.unwrap_err();
+    assert!(error.to_string().contains("format 2"), "{error}");
+    client.lock("r", job(30 * SECOND)).await.unwrap().release().await.unwrap();
+    let holder = client.status("r").await.unwrap().holder.unwrap();
+    assert!(!holder.finished && holder.remaining > Some(15 * SECOND), "{holder:?}");
+}
