@@ -12,6 +12,7 @@
 //! changes of the maximum lease and the recovery wait, and [`evictions`] servers that delete locks.
 //! [`shares`] and [`share_tokens`] explore the readers and permits of format 3.
 //! [`minimum`] explores locks that stay after their job has ended.
+//! [`revocations`] explores how an operator ends a stuck lock.
 
 /// Defines the rules of a model.
 macro_rules! rules {
@@ -43,6 +44,7 @@ pub mod minimum;
 pub mod node;
 pub mod permits;
 pub mod rebuild;
+pub mod revocations;
 pub mod run;
 pub mod settings;
 pub mod share_tokens;

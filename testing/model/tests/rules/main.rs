@@ -13,6 +13,7 @@ mod minimum;
 mod node;
 mod permits;
 mod rebuild;
+mod revocations;
 mod settings;
 mod shares;
 mod tickets;
