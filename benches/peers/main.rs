@@ -13,6 +13,7 @@ mod http;
 mod http_peers;
 mod hung;
 mod kinds;
+mod list;
 mod one_key;
 mod own_keys;
 mod rebuild;
@@ -64,13 +65,14 @@ impl Plan {
 type Part = (&'static str, fn(Plan) -> Vec<Table>);
 
 /// In the order of the report.
-const PARTS: [Part; 9] = [
+const PARTS: [Part; 10] = [
     ("own-keys", own_keys::run),
     ("one-key", one_key::run),
     ("two-processes", two_processes::run),
     ("hung", hung::run),
     ("kinds", kinds::run),
     ("scale", scale::run),
+    ("list", list::run),
     ("redis-cluster", redis_cluster::run),
     ("rebuild", rebuild::run),
     ("http", http::run),

@@ -53,7 +53,7 @@ async fn held(plan: Plan) -> Vec<Row> {
 }
 
 /// Acquires these locks and keeps them, up to 256 at a time.
-async fn hold(redlock: &Redlock, which: std::ops::Range<u64>) {
+pub(crate) async fn hold(redlock: &Redlock, which: std::ops::Range<u64>) {
     let mut running = JoinSet::new();
     for number in which {
         if running.len() >= 256 {

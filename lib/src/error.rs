@@ -69,6 +69,14 @@ pub enum Error {
         /// The response of each node.
         report: Report,
     },
+    /// The lock was [revoked](crate::Redlock::revoke), so its holder can't extend it or acquire it again. It is valid as
+    /// before: end the work within that time, and then release it.
+    #[error("the lock was revoked: end the work, and then release it")]
+    #[non_exhaustive]
+    Revoked {
+        /// The response of each node.
+        report: Report,
+    },
     /// The lock was held, and its validity has ended.
     #[error("the lock was lost: its validity ended")]
     Lost,
@@ -126,6 +134,7 @@ impl Error {
             Self::Unavailable { .. } => "unavailable",
             Self::NotHeld { .. } => "not_held",
             Self::HeldByAnother { .. } => "held_by_another",
+            Self::Revoked { .. } => "revoked",
             Self::Lost => "lost",
             Self::Config(error) => error.code(),
         }
@@ -139,6 +148,7 @@ impl Error {
             | Self::NotALock { report, .. }
             | Self::Unavailable { report, .. }
             | Self::NotHeld { report }
+            | Self::Revoked { report }
             | Self::HeldByAnother { report, .. } => Some(report),
             Self::Lost | Self::Config(_) => None,
         }
@@ -193,6 +203,18 @@ pub enum ConfigError {
         /// The allowed values.
         bounds: String,
     },
+    /// A [list](crate::Redlock::list) can't continue at this cursor.
+    #[error("the cursor {problem}: list again without a cursor")]
+    #[non_exhaustive]
+    BadCursor {
+        /// The reason.
+        problem: &'static str,
+    },
+    /// A lock can't be [revoked](crate::Redlock::revoke), since another Redlock client holds it.
+    #[error(
+        "another Redlock client holds the lock, and would ignore a revocation: stop that client"
+    )]
+    ForeignLock,
     /// No nodes were given.
     #[error("no nodes: give the URL of at least one Redis server")]
     NoNodes,
@@ -277,7 +299,10 @@ impl ConfigError {
     /// operation, otherwise `configuration`.
     pub const fn code(&self) -> &'static str {
         match self {
-            Self::Name(_) | Self::OutOfBounds { .. } => "invalid_request",
+            Self::Name(_)
+            | Self::OutOfBounds { .. }
+            | Self::BadCursor { .. }
+            | Self::ForeignLock => "invalid_request",
             _ => "configuration",
         }
     }

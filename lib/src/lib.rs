@@ -27,6 +27,7 @@ pub use crate::core::marker::Cause;
 pub use crate::core::names::{
     InvalidName, MAX_OWNER_BYTES, MAX_RESOURCE_BYTES, NodeId, OwnerId, Resource,
 };
+pub use crate::core::survey::{Acquisition, ListedKind};
 pub use crate::core::token::FencingToken;
 pub use crate::core::validity::LossReason;
 pub use crate::core::vote::{Fault, FaultKind, Reply, Report, Vote, majority};
@@ -37,6 +38,7 @@ pub use crate::redlock::{
     Extension, Grant, Guard, Held, Holder, LockRef, LockStatus, Outcome, Readiness, Redlock,
     RedlockBuilder, Released,
 };
+pub use crate::redlock::{ListedHolder, ListedLock, LockPage, Revocation};
 
 /// The commands, the votes and the rules of the protocol.
 ///

@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::core::hold_outcome::HoldOutcome;
 use crate::core::marker::Cause;
 use crate::core::names::NodeId;
+use crate::core::survey::Acquisition;
 use crate::core::validity::LossReason;
 use crate::core::vote::{Fault, Vote};
 
@@ -85,6 +86,14 @@ pub enum Event<'a> {
         /// The reason.
         reason: LossReason,
         /// How long the guard held the lock.
+        held: Duration,
+    },
+    /// This client is about to [revoke](crate::Redlock::revoke) an acquisition.
+    #[non_exhaustive]
+    Revoking {
+        /// The acquisition.
+        acquisition: Acquisition,
+        /// How long it has held the lock.
         held: Duration,
     },
     /// A node responded to a clean-up command, or the command was given up. These are undos, repeated

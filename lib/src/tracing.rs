@@ -18,7 +18,7 @@
 //!
 //! | level | content |
 //! |---|---|
-//! | warn | a lock is lost; a node is down or guarded; a rebuild or a clean-up has failed; the clocks disagree |
+//! | warn | a lock is lost or revoked; a node is down or guarded; a rebuild or a clean-up has failed; the clocks disagree |
 //! | info | a node is up, or was rebuilt |
 //! | debug | an acquire waits or ends; a release; an extension |
 //! | trace | each round of requests; a span `command` for each command to a node |
@@ -100,6 +100,9 @@ fn write_operation(event: &Event<'_>) {
             debug!(target: TARGET, outcome = name(outcome), ?took, "extension ended");
         }
         Event::Lost { reason, held } => warn!(target: TARGET, ?reason, ?held, "lock lost"),
+        Event::Revoking { acquisition, held } => {
+            warn!(target: TARGET, %acquisition, ?held, "revoking a lock");
+        }
         _ => {}
     }
 }

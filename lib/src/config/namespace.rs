@@ -36,6 +36,11 @@ impl Namespace {
         Ok(Self { prefix: format!("{global_prefix}:{identity}:"), ..Self::default() })
     }
 
+    /// The text before each name.
+    pub(crate) fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
     /// The warning about a name that had a prefix already, if there was one.
     pub(crate) fn warning(&self) -> Option<String> {
         self.warning.get().cloned()

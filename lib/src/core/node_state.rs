@@ -11,6 +11,7 @@ mod marks;
 mod reading;
 mod rebuilding;
 mod shares;
+mod surveying;
 mod tokens;
 
 pub(crate) use reading::Reading;
@@ -20,13 +21,14 @@ use std::collections::HashMap;
 use self::holders::Holders;
 use self::marks::Mark;
 use self::tokens::Tokens;
-use super::command::{Command, Turn};
+use super::command::{Command, NewLease, Turn};
 use super::entry::{Call, Entry};
 use super::marker::change::Change;
 use super::marker::stored::{ServerRun, StoredMarker};
 use super::marker::{HEADROOM, Marker, MarkerCommand};
 use super::minimum::rest;
 use super::names::{OwnerId, Resource};
+use super::revocation;
 use super::share::SHARED_OWNER;
 use super::ticket_queue::{MAX_QUEUE, Queue, count};
 use super::time::WallTime;
@@ -51,6 +53,8 @@ pub struct NodeState {
     tickets: Tokens,
     /// The number of the last release of each lock, unless that release found the entry of a call.
     releases: Tokens,
+    /// Whether a revocation was ever stored among the locks.
+    has_revocations: bool,
     commands: u32,
 }
 
@@ -119,6 +123,7 @@ impl NodeState {
     }
 
     fn set(&mut self, resource: &Resource, entry: Entry, owner: &OwnerId, expires: WallTime) {
+        self.has_revocations |= owner.as_str() == revocation::OWNER;
         let owner = owner.clone();
         let lock = Lock { entry, owner, expires };
         self.locks.insert(resource.clone(), lock);
@@ -200,6 +205,11 @@ impl NodeState {
                         let held = lock.held(now);
                         return reading.guarded(false).unwrap_or(held);
                     }
+                    if let Some(refusal) =
+                        self.if_revoked(resource, owner.as_str(), lock.entry, now)
+                    {
+                        return reading.guarded(false).unwrap_or(refusal);
+                    }
                     if !lock.is_of(*call) || lock.entry.number() > call.number() {
                         entry = lock.entry.held_at(call.number());
                     }
@@ -214,21 +224,8 @@ impl NodeState {
                 reading.taken(*token, is_highest, floor.filter(|_| !is_highest))
             }
             Command::RenewTicket { turn, .. } => self.join(reading, resource, *turn, accepted),
-            // The same rules as in `extend.lua`.
             Command::Extend { owner, number, lease, .. } => {
-                self.inherit(resource, owner, now);
-                let vote = match self.lock(resource, now) {
-                    None => Vote::Absent,
-                    Some(lock) if lock.owner != *owner => lock.held(now),
-                    Some(Lock { entry, expires, .. }) => {
-                        let (entry, remaining) = (*entry, expires.saturating_since(now));
-                        let max_lease = reading.marker.map(StoredMarker::max_lease);
-                        let remaining = lease.apply_to(remaining, max_lease.unwrap_or_default());
-                        self.set(resource, entry.held_at(*number), owner, now.plus(remaining));
-                        Vote::Extended { remaining, since: Some(entry.since()) }
-                    }
-                };
-                reading.guarded(false).unwrap_or(vote)
+                self.extend(reading, resource, owner, *number, *lease)
             }
             Command::Repair { owner, number, since, lease, .. } => {
                 let entry = Entry::Held { number: *number, since: *since };
@@ -273,6 +270,37 @@ impl NodeState {
         }
     }
 
+    /// The same rules as in `extend.lua`.
+    fn extend(
+        &mut self,
+        reading: &Reading<'_>,
+        resource: &Resource,
+        owner: &OwnerId,
+        number: u64,
+        lease: NewLease,
+    ) -> Vote {
+        let now = reading.time;
+        self.inherit(resource, owner, now);
+        let own = self.lock(resource, now).filter(|lock| lock.owner == *owner);
+        if let Some(refusal) =
+            own.and_then(|lock| self.if_revoked(resource, owner.as_str(), lock.entry, now))
+        {
+            return reading.guarded(false).unwrap_or(refusal);
+        }
+        let vote = match self.lock(resource, now) {
+            None => Vote::Absent,
+            Some(lock) if lock.owner != *owner => lock.held(now),
+            Some(Lock { entry, expires, .. }) => {
+                let (entry, remaining) = (*entry, expires.saturating_since(now));
+                let max_lease = reading.marker.map(StoredMarker::max_lease);
+                let remaining = lease.apply_to(remaining, max_lease.unwrap_or_default());
+                self.set(resource, entry.held_at(number), owner, now.plus(remaining));
+                Vote::Extended { remaining, since: Some(entry.since()) }
+            }
+        };
+        reading.guarded(false).unwrap_or(vote)
+    }
+
     /// The same rules as in `repair.lua`.
     fn repair(&mut self, reading: &Reading<'_>, resource: &Resource, mut copy: Lock) -> Vote {
         let base = match reading.marker {
@@ -290,7 +318,7 @@ impl NodeState {
             copy.entry = lock.entry.held_at(copy.entry.number());
             copy.expires = copy.expires.max(lock.expires);
         }
-        self.locks.insert(resource.clone(), copy);
+        self.set(resource, copy.entry, &copy.owner, copy.expires);
         Vote::Granted
     }
 

@@ -51,7 +51,7 @@ impl Drift {
 pub enum LossReason {
     /// Its validity ended before a renewal succeeded.
     Expired,
-    /// The nodes responded that it is not held, or held by another owner.
+    /// The nodes responded that it is not held, held by another owner, or revoked.
     Gone,
     /// It was held for the longest time that the options allow.
     HeldTooLong,

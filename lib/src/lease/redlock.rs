@@ -144,6 +144,7 @@ impl Backend for RedlockBackend {
         match self.redlock.extend(grant, self.options.ttl()).await {
             Ok(extension) => Ok(Some(extension.valid_until())),
             Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(None),
+            // A lost term is released at once, while its work may still run. So a revoked one lasts until it expires.
             Err(error) => Err(lease_error(error)),
         }
     }

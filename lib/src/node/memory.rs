@@ -30,6 +30,7 @@ use crate::core::marker::{MarkerCommand, MarkerState};
 use crate::core::names::{NodeId, Resource};
 use crate::core::node_state::NodeState;
 use crate::core::replies::Details;
+use crate::core::survey::Seen;
 use crate::core::vote::{Reply, Vote};
 
 /// An in-memory node.
@@ -62,7 +63,7 @@ impl State {
         Marked { time, run: self.run.clone(), stored }
     }
 
-    fn recover(&mut self, request: Request, now: WallTime) -> Response {
+    fn recover(&mut self, request: Request, subscribers: &Subscribers, now: WallTime) -> Response {
         match request {
             Request::Mark(change) => Response::Marked(Box::new(self.mark(change, now))),
             Request::Scan(_) | Request::Index(_) => {
@@ -70,6 +71,24 @@ impl State {
             }
             Request::Read(names) => {
                 Response::Locks(names.iter().map(|name| self.node.stored_lock(name, now)).collect())
+            }
+            Request::Find { start, cursor } => {
+                let (names, next) = self.node.find(&start, cursor, now);
+                Response::Page { names, next }
+            }
+            Request::Lacking(names) => {
+                let lacking = names.iter().filter(|name| self.node.holder(name, now).is_none());
+                Response::Page { names: lacking.cloned().collect(), next: 0 }
+            }
+            Request::Shorten { lock, owner, most } => {
+                Response::Done(self.node.shorten(&lock, &owner, most, now))
+            }
+            Request::Survey(names) => {
+                let survey = |name| {
+                    let seen = self.node.survey(name, now);
+                    Seen { waiters: seen.waiters.max(subscribers.count(name)), ..seen }
+                };
+                Response::Surveyed(names.iter().map(survey).collect())
             }
             Request::Store { claim, locks } => Response::Done(self.node.store(claim, &locks, now)),
             Request::DeleteShares { claim, ended } => {
@@ -191,7 +210,7 @@ impl Node for MemoryNode {
         Box::pin(async move {
             let mut state = self.state.lock();
             let request = request.for_server(&state.run.id)?;
-            Ok(RecoveryReply(state.recover(request, self.clock.wall())))
+            Ok(RecoveryReply(state.recover(request, &self.subscribers, self.clock.wall())))
         })
     }
 

@@ -1,4 +1,4 @@
-//! The requests of format 3: changes of the marker, and the steps of a rebuild.
+//! The requests of format 3: changes of the marker, the steps of a rebuild, and the reads of a list.
 //!
 //! Their content is private, so that the format can change. A node that wraps another one passes them on.
 
@@ -13,6 +13,7 @@ use crate::core::marker::stored::Marked;
 use crate::core::names::Resource;
 use crate::core::rebuild::StoredLock;
 use crate::core::rebuild::shares::ShareId;
+use crate::core::survey::Seen;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind};
 
@@ -46,6 +47,21 @@ pub(super) enum Request {
     /// Adds the next held locks of the whole server to the index, after an upgrade.
     Index(u64),
     Read(Arc<[Resource]>),
+    /// Like `Scan`, for the keys that begin with `start`.
+    Find {
+        start: String,
+        cursor: u64,
+    },
+    /// Returns those of the locks that the node does not have.
+    Lacking(Arc<[Resource]>),
+    /// Lets the lock of a revoked owner last for this time at most.
+    Shorten {
+        lock: Resource,
+        owner: String,
+        most: Duration,
+    },
+    /// Reads the holders and the waiters of locks.
+    Survey(Arc<[Resource]>),
     Store {
         claim: u64,
         locks: Vec<(Resource, Option<StoredLock>)>,
@@ -74,6 +90,7 @@ pub(super) enum Response {
         next: u64,
     },
     Locks(Vec<Option<StoredLock>>),
+    Surveyed(Vec<Seen>),
     Token(FencingToken),
     Done(bool),
 }
@@ -119,6 +136,33 @@ impl RecoveryClient<'_> {
     /// The names of some held locks, and the next cursor unless these are the last.
     pub(crate) async fn scan(self, cursor: u64) -> Result<(Vec<Resource>, Option<u64>), Fault> {
         self.page(Request::Scan(cursor)).await
+    }
+
+    /// Like [`RecoveryClient::scan`], for the keys that begin with `start`.
+    pub(crate) async fn find(
+        self,
+        start: &str,
+        cursor: u64,
+    ) -> Result<(Vec<Resource>, Option<u64>), Fault> {
+        self.page(Request::Find { start: start.to_owned(), cursor }).await
+    }
+
+    /// Those of the locks that the node does not have.
+    pub(crate) async fn lacking(self, names: &Arc<[Resource]>) -> Result<Vec<Resource>, Fault> {
+        Ok(self.page(Request::Lacking(Arc::clone(names))).await?.0)
+    }
+
+    /// Returns whether the owner's lock now lasts for `most` at most. Only a revoked one is shortened.
+    pub(crate) async fn shorten(self, lock: &Resource, owner: &str, most: Duration) -> bool {
+        let request = Request::Shorten { lock: lock.clone(), owner: owner.to_owned(), most };
+        matches!(self.send(request).await, Ok(Response::Done(true)))
+    }
+
+    pub(crate) async fn survey(self, names: &Arc<[Resource]>) -> Result<Vec<Seen>, Fault> {
+        match self.send(Request::Survey(Arc::clone(names))).await? {
+            Response::Surveyed(locks) if locks.len() == names.len() => Ok(locks),
+            _ => Err(unsupported()),
+        }
     }
 
     /// Adds the names of all held locks to the index. Returns their number.

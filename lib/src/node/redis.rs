@@ -25,6 +25,7 @@ mod info;
 mod keys;
 mod link;
 mod listener;
+mod listing;
 mod login;
 mod marker;
 mod moves;
@@ -189,6 +190,12 @@ impl Node for RedisNode {
                 Request::Scan(cursor) => connection.scan(cursor).await?,
                 Request::Index(cursor) => connection.index(cursor).await?,
                 Request::Read(names) => connection.read(&names).await?,
+                Request::Find { start, cursor } => connection.find(&start, cursor).await?,
+                Request::Lacking(names) => connection.lacking(&names).await?,
+                Request::Shorten { lock, owner, most } => {
+                    connection.shorten(&lock, &owner, most).await?
+                }
+                Request::Survey(names) => connection.survey(&names).await?,
                 Request::Store { claim, locks } => connection.store(claim, &locks).await?,
                 Request::DeleteShares { claim, ended } => {
                     connection.delete_shares(claim, &ended).await?

@@ -57,6 +57,10 @@ impl Subscribers {
         self.0.lock().keys().cloned().collect()
     }
 
+    pub(crate) fn count(&self, resource: &Resource) -> u32 {
+        self.0.lock().get(resource).map_or(0, Vec::len).try_into().unwrap_or(u32::MAX)
+    }
+
     pub(crate) fn has(&self, resource: &Resource) -> bool {
         self.0.lock().contains_key(resource)
     }

@@ -149,7 +149,9 @@ impl<'a> Reported<'a> {
     pub(super) fn end<T>(mut self, result: Result<T, Error>) -> Result<T, Error> {
         self.outcome = match result {
             Ok(_) => AcquireOutcome::Acquired,
-            Err(Error::Contended { .. } | Error::QueueFull { .. }) => AcquireOutcome::Contended,
+            Err(Error::Contended { .. } | Error::QueueFull { .. } | Error::Revoked { .. }) => {
+                AcquireOutcome::Contended
+            }
             Err(Error::NotALock { .. }) => AcquireOutcome::NotALock,
             Err(_) => AcquireOutcome::Unavailable,
         };

@@ -11,6 +11,7 @@ use super::shared_validity::Validity;
 use super::{Grant, Inner, LockRef};
 use crate::core::command::Command;
 use crate::core::progress::FailedAttempt;
+use crate::core::revocation;
 use crate::core::share::Part;
 use crate::core::token_range::TokenRange;
 use crate::core::vote_count::{Failure, Won};
@@ -87,6 +88,9 @@ impl Request {
 
     fn record_failure(&self, reason: Failure, round: &Round) {
         let (at, roll) = (self.inner.clock.now(), roll(&*self.inner.entropy));
+        let is_revoked = matches!(reason, Failure::Contended { .. })
+            && revocation::is_refused(round.votes.replies().votes());
+        self.is_revoked.store(is_revoked, Ordering::Relaxed);
         let progress = &mut *self.progress.lock();
         // The time of the attempt uses up no retries.
         progress.schedule.after(reason, at, roll);

@@ -53,7 +53,7 @@ impl Redlock {
     ///
     /// A lock that has expired or was released is not acquired again. The error is [`Error::Lost`] if the
     /// given grant is no longer valid, and [`Error::NotHeld`] or [`Error::HeldByAnother`] if the nodes report
-    /// it. If a minority of the nodes lacks the lock's key, they get it in the background.
+    /// it. After [`Error::Revoked`], the lock stays valid as before. If a minority of the nodes lacks the lock's key, they get it in the background.
     pub async fn extend(
         &self,
         held: impl Into<LockRef>,

@@ -8,6 +8,7 @@ mod renewal;
 
 use std::ops::Deref;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -51,6 +52,14 @@ impl Held {
         self.loss.token.child_token()
     }
 
+    /// Whether the lock is lost because it was [revoked](Redlock::revoke). The reason is [`LossReason::Gone`] then.
+    ///
+    /// The nodes keep such a lock until the guard is released or dropped, or until its lease ends. So if the work ends
+    /// soon, it does not overlap with that of the next holder.
+    pub fn is_revoked(&self) -> bool {
+        self.loss.is_revoked.load(Ordering::Acquire)
+    }
+
     /// Calls `handler` once when the lock is lost, or at once if it was lost before. It is not called for a
     /// release. [`Grant::is_valid`] is `false` by then. The handler must not block; its panic is caught.
     pub fn on_lost(&self, handler: impl FnOnce(LossReason) + Send + 'static) {
@@ -74,6 +83,8 @@ pub(super) struct LossSignal {
     token: CancellationToken,
     /// How the guard ended: released or lost.
     end: OnceLock<Result<(), LossReason>>,
+    /// Set before the loss is reported.
+    is_revoked: AtomicBool,
     handlers: Mutex<Vec<Handler>>,
 }
 
@@ -82,7 +93,14 @@ type Handler = Box<dyn FnOnce(LossReason) + Send>;
 impl LossSignal {
     fn new(since: Moment) -> Arc<Self> {
         let token = CancellationToken::new();
-        Arc::new(Self { since, token, end: OnceLock::new(), handlers: Mutex::default() })
+        let is_revoked = AtomicBool::new(false);
+        Arc::new(Self {
+            since,
+            token,
+            end: OnceLock::new(),
+            is_revoked,
+            handlers: Mutex::default(),
+        })
     }
 
     /// Calls the handlers after a loss, and drops them after a release.
@@ -166,6 +184,10 @@ impl Guard {
     pub async fn release(mut self) -> Result<(), Error> {
         self.renewal = None;
         if !self.end() {
+            if self.is_revoked() {
+                // If this fails, it is repeated in the background.
+                let _ = self.redlock.release(&self.held.grant).await;
+            }
             return Err(Error::Lost);
         }
         if self.pass_on_locally() {
@@ -242,6 +264,8 @@ impl Drop for Guard {
             } else {
                 self.redlock.finish_in_background(&self.held.grant);
             }
+        } else if unreleased && self.is_revoked() {
+            self.redlock.release_in_background(&self.held.grant);
         }
     }
 }

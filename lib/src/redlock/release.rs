@@ -13,6 +13,7 @@ use super::{Grant, Inner, LockRef, Redlock, quorum};
 use crate::core::command::Command;
 use crate::core::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
 use crate::core::replies::Replies;
+use crate::core::revocation::is_refused;
 use crate::core::vote::{Reply, Report, Vote};
 use crate::error::Error;
 use crate::observer::Event;
@@ -258,6 +259,9 @@ impl Inner {
         let report = quorum::report(&self.nodes, replies.counted());
         let usable = replies.votes().filter(|vote| *vote != Some(&Vote::NotALock)).count();
         match outcome {
+            HoldOutcome::HeldByAnother | HoldOutcome::NotHeld if is_refused(replies.votes()) => {
+                Error::Revoked { report }
+            }
             HoldOutcome::HeldByAnother => {
                 Error::HeldByAnother { retry_after: replies.free_in(), report }
             }

@@ -43,6 +43,8 @@ pub(super) struct Request {
     /// Traces the commands to the nodes, also those that the queue's task sends.
     pub(super) trace: Option<Arc<dyn Trace>>,
     pub(super) progress: Mutex<Progress>,
+    /// Whether the nodes have refused its last own attempt, since the owner holds the lock and is revoked.
+    pub(super) is_revoked: AtomicBool,
     /// Notified when the request may have the lock, or has left the queue.
     pub(super) changed: Notify,
     /// Its place among the waiters, unless it has a ticket.
@@ -89,6 +91,7 @@ impl Request {
                 },
                 patience: inner.settings.patience,
             }),
+            is_revoked: AtomicBool::new(false),
             changed: Notify::new(),
             priority: OnceLock::new(),
             limit_for_others: OnceLock::new(),
@@ -119,7 +122,7 @@ impl Request {
 
     /// When to try again. `None` if the request must give up.
     pub(super) fn next_attempt(&self) -> Option<Moment> {
-        self.progress.lock().next_attempt()
+        self.progress.lock().next_attempt().filter(|_| !self.is_revoked.load(Ordering::Relaxed))
     }
 
     /// How much of the lock the request needs.
@@ -143,6 +146,7 @@ impl Request {
             return Error::QueueFull { attempts, length, report };
         }
         match reason {
+            _ if self.is_revoked.load(Ordering::Relaxed) => Error::Revoked { report },
             Failure::Contended { free_in, .. } => {
                 if let Some(place) = &self.options.place {
                     place.time_out();

@@ -23,11 +23,15 @@ impl NodeState {
         owner: &OwnerId,
         up_to: u64,
     ) -> Vote {
+        let is_revoked =
+            |lock: &Lock| self.if_revoked(resource, owner.as_str(), lock.entry, now).is_some();
+        let is_revoked = self.lock(resource, now).is_some_and(is_revoked);
         let before = self.lock(resource, now).map(|lock| (lock.entry, lock.expires));
         let vote = self.release(now, resource, owner, up_to);
         if let (Vote::Released { .. }, Some((entry, expires))) = (&vote, before) {
             self.tokens.raise(resource, FencingToken::new(up_to));
             self.releases.raise(resource, FencingToken::new(up_to));
+            let expires = if is_revoked { now } else { expires };
             let expires = expires.min(now.plus(rest(owner.minimum(), entry.since(), up_to)));
             let finished = OwnerId::unchecked(&format!("{FINISHED}{}", owner.as_str()));
             self.set(resource, entry.held_at(up_to), &finished, expires);

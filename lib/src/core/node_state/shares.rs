@@ -202,6 +202,9 @@ impl NodeState {
         if lacks_lock && own.is_none() {
             return Err(Vote::Absent);
         }
+        if own.is_some() || take.is_downgrade || take.access == Access::Upgrade {
+            self.refusal_of(lock, &id.0, now).map_or(Ok(()), Err)?;
+        }
         let is_repeated =
             |it: &Holder| matches!(it.entry, Entry::Call(of) if of.request() == call.request());
         if let Some(queued) = asked.queued.clone().filter(|_| own.as_ref().is_none_or(is_repeated))
@@ -330,6 +333,9 @@ impl NodeState {
             return held;
         }
         let Some(mut holder) = self.entry_of(lock, id).cloned() else { return Vote::Absent };
+        if let Some(refusal) = self.if_revoked(lock, &id.0, holder.entry, now) {
+            return refusal;
+        }
         let remaining = holder.expires.saturating_since(now);
         if self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.slots)) {
             return Vote::Held { remaining: Some(remaining), since: Some(PLACEHOLDER_SINCE) };

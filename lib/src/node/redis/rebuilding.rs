@@ -44,7 +44,7 @@ impl Connection {
         answers.into_iter().map(read).collect()
     }
 
-    async fn call<T: FromRedisValue>(
+    pub(super) async fn call<T: FromRedisValue>(
         &mut self,
         script: &Script,
         write: &Pipeline,
@@ -57,10 +57,15 @@ impl Connection {
         Ok(self.call_all::<bool>(&COPY_SHARES, write).await?.into_iter().all(|is_done| is_done))
     }
 
-    async fn page(&mut self, script: &Script, cursor: u64) -> Result<Response, Fault> {
+    pub(super) async fn page(
+        &mut self,
+        script: &Script,
+        cursor: u64,
+        pattern: Option<&str>,
+    ) -> Result<Response, Fault> {
         let mut write = Pipeline::new();
         let page = scripts::script(&mut write, script, &[self.keys.tokens()]);
-        page.arg(cursor).arg(PAGE).arg(self.keys.prefix());
+        page.arg(cursor).arg(PAGE).arg(self.keys.prefix()).arg(pattern);
         let (next, names): (u64, Vec<Vec<u8>>) = self.call(script, &write).await?;
         // Other keys can't be locks of everlock.
         let name = |name: Vec<u8>| self.keys.lock(str::from_utf8(&name).ok()?);
@@ -68,11 +73,11 @@ impl Connection {
     }
 
     pub(super) async fn scan(&mut self, cursor: u64) -> Result<Response, Fault> {
-        self.page(&SCAN, cursor).await
+        self.page(&SCAN, cursor, None).await
     }
 
     pub(super) async fn index(&mut self, cursor: u64) -> Result<Response, Fault> {
-        self.page(&INDEX, cursor).await
+        self.page(&INDEX, cursor, None).await
     }
 
     pub(super) async fn read(&mut self, names: &[Resource]) -> Result<Response, Fault> {
@@ -201,6 +206,6 @@ fn stored_share(pair: &[String], now: u64) -> Option<StoredShare> {
     Some(StoredShare { owner: field.get(1..)?.into(), entry, slots, lease })
 }
 
-fn unreadable() -> Fault {
+pub(super) fn unreadable() -> Fault {
     Fault::maybe_executed(FaultKind::Unexpected, "the server's answer can't be read")
 }

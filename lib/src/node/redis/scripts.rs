@@ -9,6 +9,7 @@ use redis::{Cmd, Pipeline, Script};
 use super::keys::CHANNEL;
 use crate::core::minimum::FINISHED;
 use crate::core::rebuild::shared_value;
+use crate::core::revocation;
 use crate::core::share::{BEHIND_WAITER, BEYOND_TOTAL, UPGRADABLE_SLOT};
 use crate::core::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
 
@@ -28,9 +29,12 @@ fn code(text: &str) -> String {
         .replace("--include tickets.lua", include_str!("../scripts/tickets.lua"));
     let needs_entry = text.contains(" entry(");
     let functions = if needs_entry { include_str!("../scripts/entry.lua") } else { "" };
+    let needs_check = text.contains(" is_revoked(");
+    let check = if needs_check { include_str!("../scripts/revoked.lua") } else { "" };
     // The script's description stays first.
     let (description, body) = text.split_once("\n\n").unwrap_or(("", &text));
-    format!("{description}\n{functions}\n{body}")
+    format!("{description}\n{functions}\n{check}\n{body}")
+        .replace("REVOCATION", revocation::KEY_PREFIX)
         .replace("RELEASED", RELEASED)
         .replace("FINISHED", FINISHED)
         .replace("MAX_QUEUE", &MAX_QUEUE.to_string())
@@ -61,6 +65,9 @@ scripts! {
     RELEASE_SHARE = "release_share.lua";
     WAITER = "waiter.lua";
     COPY_SHARES = "copy_shares.lua";
+    LACKING = "lacking.lua";
+    SHORTEN = "shorten.lua";
+    SURVEY = "survey.lua";
 }
 
 /// The scripts that each connection loads. The others are loaded when they are needed.

@@ -26,6 +26,9 @@ if type(held) == 'table' then return {'not-a-lock', accepted} end
 local lease = tonumber(ARGV[2])
 local present, asked = held and entry(held), held and entry(value)
 local is_own = present and present.owner == asked.owner
+if is_own and is_revoked(KEYS[2], KEYS[1], present.owner, present.since) then
+  return {'held', call('PTTL', KEYS[1]), REFUSAL, accepted}
+end
 -- An earlier round of this request has the lock, and is being undone. It does not let the request overtake
 -- the waiters ahead of it.
 local repeated = is_own and present.request == asked.request

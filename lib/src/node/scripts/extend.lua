@@ -20,6 +20,7 @@ if lock and lock.since == '0000000000000000' then
 end
 -- The value of another Redlock client is only the owner.
 if (lock and lock.owner or held) ~= ARGV[2] then return {'held', left, held} end
+if lock and is_revoked(KEYS[2], KEYS[1], lock.owner, lock.since) then return {'held', left, REFUSAL} end
 
 left = math.max(left, 0)
 local asked = ARGV[3] + (ARGV[5] == '1' and left or 0)

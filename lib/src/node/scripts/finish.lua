@@ -15,6 +15,7 @@ if is_own then
   local rest = ARGV[3] - math.floor(math.max(number - lock.since, 0) / 1000)
   -- The release may be late, or the acquire may have had no minimum.
   rest = math.min(rest, call('PTTL', key))
+  if is_revoked(KEYS[1], key, ARGV[2], lock.since) then rest = 0 end
   -- A full server only lets scripts write that have written before.
   call('DEL', key)
   if rest > 0 then call('SET', key, number .. '+' .. lock.since .. ' ' .. finished, 'PX', rest) end

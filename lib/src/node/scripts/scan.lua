@@ -1,9 +1,9 @@
--- Lists the next held locks, for a rebuild. Their names are members of the set of tokens.
+-- Lists the next held locks, for a rebuild or a list. Their names are members of the set of tokens.
 -- KEYS[1]  the highest token of each lock
--- ARGV[1]  the cursor, 0 at first   ARGV[2]  about how many members to look at
+-- ARGV[1]  the cursor, 0 at first   ARGV[2]  about how many members to look at   ARGV[4]  a pattern, if any
 -- Replies  the next cursor, 0 at the end, and the names of keys that exist
 
-local page = redis.call('ZSCAN', KEYS[1], ARGV[1], 'COUNT', ARGV[2])
+local page = redis.call('ZSCAN', KEYS[1], ARGV[1], 'MATCH', ARGV[4] or '*', 'COUNT', ARGV[2])
 local names, held = {}, {}
 for i = 1, #page[2], 2 do
   -- The member with an infinite score is no key (see mark.lua), and neither are the records of releases.
@@ -13,9 +13,10 @@ end
 -- Most names belong to released locks, so one command looks at many. A key that the user may not read is an error.
 for first = 1, #names, 50 do
   local last = math.min(first + 49, #names)
-  if redis.call('EXISTS', unpack(names, first, last)) > 0 then
+  local found = redis.call('EXISTS', unpack(names, first, last))
+  if found > 0 then
     for i = first, last do
-      if redis.call('EXISTS', names[i]) == 1 then held[#held + 1] = names[i] end
+      if found > last - first or redis.call('EXISTS', names[i]) == 1 then held[#held + 1] = names[i] end
     end
   end
 end

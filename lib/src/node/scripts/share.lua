@@ -118,6 +118,14 @@ if downgrade == '1' then
 elseif total == 0 and not own then
   if not (has_entries and call('ZSCORE', INDEX, 'UPGRADABLE_SLOTs' .. sub(field, 2))) then return {'absent', accepted} end
 end
+-- A revoked owner can neither repeat its request, nor upgrade or downgrade.
+if own or downgrade == '1' or total == 0 then
+  local owner = sub(field, 2)
+  local function refuses(holder) return holder and is_revoked(TOKENS, LOCK, owner, holder.since) end
+  if refuses(has_key and entry(value)) or has_entries and (refuses(read('s' .. owner)) or refuses(read('x' .. owner))) then
+    return {'held', call('PTTL', LOCK), REFUSAL, accepted}
+  end
+end
 local asked = own and entry(head)
 -- An earlier round of this request does not let it overtake the waiters ahead of it.
 local repeated = own and own.request == asked.request

@@ -2,6 +2,7 @@
 //!
 //! If the task is dropped during an extension, nodes may still execute that. The guard's release covers it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::Held;
@@ -23,7 +24,8 @@ pub(super) async fn renew(redlock: Redlock, held: Held, options: AcquireOptions)
             // The first lease is longer than the others. A loss must be noticed as soon as with them.
             renewal = renewal.interval(lease.mul_f64(1.0 - RENEW_AT));
         }
-        let lost = redlock.until_lost(&held, lease, &renewal).await;
+        let lost =
+            redlock.until_lost_or_revoked(&held, lease, &renewal, &held.loss.is_revoked).await;
         // The caller may have extended the lock, too.
         if lost != LossReason::Expired || !held.is_valid() {
             break lost;
@@ -34,7 +36,8 @@ pub(super) async fn renew(redlock: Redlock, held: Held, options: AcquireOptions)
     if held.loss.report(lost) {
         let held_for = inner.clock.now().saturating_since(since);
         inner.event(&Event::Lost { reason: lost, held: held_for });
-        if held_for >= options.min_hold || held.has_minimum() {
+        // A revoked lock still keeps others out while the work ends. The guard releases it.
+        if (held_for >= options.min_hold || held.has_minimum()) && !held.is_revoked() {
             // Nodes may have executed an extension whose response was lost.
             redlock.finish_in_background(&held);
         }
@@ -49,9 +52,24 @@ impl Redlock {
         lease: Duration,
         renewal: &Renewal,
     ) -> LossReason {
+        self.until_lost_or_revoked(grant, lease, renewal, &AtomicBool::default()).await
+    }
+
+    /// Sets `is_revoked` if that is the reason.
+    async fn until_lost_or_revoked(
+        &self,
+        grant: &Grant,
+        lease: Duration,
+        renewal: &Renewal,
+        is_revoked: &AtomicBool,
+    ) -> LossReason {
         let renew = async || match self.extend(grant.with_minimum(), lease).await {
             Ok(extension) => Renewed::Until(extension.valid_until()),
             Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Renewed::Gone,
+            Err(Error::Revoked { .. }) => {
+                is_revoked.store(true, Ordering::Release);
+                Renewed::Gone
+            }
             // The lock was released with a clone of the grant.
             Err(Error::Lost) if grant.was_released() => Renewed::Gone,
             Err(_) => Renewed::Unknown,

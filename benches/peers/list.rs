@@ -1,0 +1,54 @@
+//! Lists many held locks.
+
+use everlock::clock::{Clock as _, SystemClock};
+use everlock_benches::{Meter, connect, runtime};
+use everlock_testkit::RedisCluster;
+
+use crate::Plan;
+use crate::scale::{hold, memory};
+use crate::table::{Row, Table};
+
+const HELD: [u64; 2] = [10_000, 100_000];
+
+pub(crate) fn run(plan: Plan) -> Vec<Table> {
+    vec![Table {
+        title: "Listing locks",
+        about: "One client reads all pages of the held locks from five nodes. The memory is the \
+                most that its process grows by meanwhile.",
+        rows: runtime(1).block_on(rows(plan)),
+    }]
+}
+
+async fn rows(plan: Plan) -> Vec<Row> {
+    let nodes = RedisCluster::start(5);
+    let redlock = connect(nodes.urls()).await;
+    let (mut rows, mut present) = (Vec::new(), 0);
+    for wanted in HELD {
+        hold(&redlock, present..wanted).await;
+        assert!(redlock.drained(plan.time * 10).await, "all nodes have the locks");
+        present = wanted;
+        let mut row = Row::of(&format!("{wanted} held"), "everlock");
+        for _ in 0..plan.rounds {
+            let (meter, started, before) =
+                (Meter::start(&nodes), SystemClock.now(), memory("VmRSS:"));
+            let (mut cursor, mut listed, mut most) = (None, 0, before);
+            loop {
+                let page = redlock.list("", cursor.as_deref()).await.expect("the nodes answer");
+                listed += page.locks.len() as u64;
+                most = most.max(memory("VmRSS:"));
+                cursor = page.cursor;
+                if cursor.is_none() {
+                    break;
+                }
+            }
+            assert_eq!(listed, wanted, "each lock is listed once");
+            row.add(vec![
+                ("time, ms", SystemClock.now().saturating_since(started).as_secs_f64() * 1e3),
+                ("client CPU, ms", meter.own_micros() as f64 / 1e3),
+                ("memory, KiB", (most - before) as f64 / 1_024.0),
+            ]);
+        }
+        rows.push(row);
+    }
+    rows
+}

@@ -1,0 +1,54 @@
+-- Reads the holders and the waiters of locks, for a list or a revocation.
+-- KEYS[1]  the highest token of each lock   KEYS[2…]  the locks, at most 2,000
+-- ARGV[1]  the prefix of the node's keys   ARGV[2]  NUMSUB, or SHARDNUMSUB if channels are sharded
+-- Replies  for each lock, its waiters and then four fields for each holder: its value, the rest of its lease or -1 if
+--          that never ends, whether it is revoked, and its total if it is an entry of a shared lock or else 0
+
+local call, sub, prefix = redis.call, string.sub, ARGV[1]
+
+local function companion(key, suffix)
+  local colon = string.find(key, ':', #prefix + 1, true) or #key + 1
+  return sub(key, 1, colon - 1) .. suffix .. sub(key, colon)
+end
+
+-- This runs for every lock, so it avoids patterns. The value of another client has no revocation.
+local function add(lock, key, value, left, total)
+  local since, last = sub(value, 17, 17) == '+' and sub(value, 18, 33) or sub(value, 1, 16), #lock
+  local revoked = is_revoked(KEYS[1], key, sub(value, 35), since)
+  lock[last + 1], lock[last + 2], lock[last + 3], lock[last + 4] = value, left, revoked and 1 or 0, total
+end
+
+-- Adds the entries of a shared lock (see holders.lua), and counts the marks of its waiters.
+local function add_entries(lock, key)
+  local clock = call('TIME')
+  local now = clock[1] * 1000 + math.floor(clock[2] / 1000)
+  local entries = call('HGETALL', companion(key, '~holders'))
+  for i = 1, #entries, 2 do
+    local head, expiry, total = string.match(entries[i + 1], '^(%S+ )(%d+) (%d+)')
+    if expiry + 0 >= now then add(lock, key, head .. sub(entries[i], 2), expiry - now, total + 0) end
+  end
+  lock[1] = math.max(lock[1], call('ZCOUNT', companion(key, '~marks'), string.format('%d', now), '+inf'))
+end
+
+local channels, queues, locks = {}, {}, {}
+for i = 2, #KEYS do
+  queues[i - 1], channels[i - 1] = companion(KEYS[i], '~queue'), 'CHANNEL' .. KEYS[i]
+end
+-- Few locks have a queue, so one command looks at all. Without a permission, only the waiters are missing.
+local has_queues = redis.pcall('EXISTS', unpack(queues)) ~= 0
+local subscribers = redis.pcall('PUBSUB', ARGV[2], unpack(channels))
+
+for i = 2, #KEYS do
+  local key = KEYS[i]
+  local queued = has_queues and tonumber(redis.pcall('ZCARD', queues[i - 1])) or 0
+  local lock, value = {math.max(queued, subscribers[2 * i - 2] or 0)}, redis.pcall('GET', key)
+  if value == 'SHARED_VALUE' then
+    add_entries(lock, key)
+  elseif type(value) == 'string' then
+    add(lock, key, value, call('PTTL', key), 0)
+  elseif value and not string.find(value.err, 'WRONGTYPE') then
+    return value
+  end
+  locks[i - 1] = lock
+end
+return locks
