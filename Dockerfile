@@ -25,6 +25,7 @@ COPY --from=builder /out/everlock /everlock
 FROM scratch
 COPY --from=binary /everlock /usr/local/bin/everlock
 COPY LICENSE-APACHE LICENSE-MIT /usr/share/licenses/everlock/
+COPY proxy/src/admin/console/uplot/LICENSE /usr/share/licenses/everlock/LICENSE-uPlot
 # A number, since the image has no /etc/passwd. deploy/kubernetes uses the same one.
 USER 65532:65532
 EXPOSE 8080

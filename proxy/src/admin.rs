@@ -9,6 +9,7 @@ mod advice;
 mod events;
 mod force_release;
 mod inspect;
+mod locks;
 
 use std::io;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use self::access::Access;
 use self::events::{Events, Stream};
 use self::inspect::{Inspection, Subject};
+use self::locks::Locks;
 use crate::app::App;
 use crate::body;
 use crate::config::{Settings, ShownSetting};
@@ -47,6 +49,7 @@ const UPKEEP: Duration = Duration::from_secs(5);
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
+const TEXT: &str = "text/plain; charset=utf-8";
 const EVENTS: &str = "text/event-stream";
 const SVG: &str = "image/svg+xml";
 /// The content type of Prometheus' text format.
@@ -55,6 +58,15 @@ const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; \
                       frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types";
+
+/// The paths that take POST, and only from the console's own site.
+const POSTED: [&str; 5] = [
+    "/console/activity",
+    "/console/locks",
+    "/console/inspect",
+    "/console/revoke",
+    "/console/force-release",
+];
 
 /// Headers of all responses.
 const HEADERS: [(HeaderName, &str); 4] = [
@@ -70,6 +82,7 @@ pub struct AdminState {
     access: Access,
     allow_force_release: bool,
     events: Arc<Events>,
+    locks: Locks,
     settings: Vec<ShownSetting>,
     drift_factor: f64,
 }
@@ -82,6 +95,7 @@ impl AdminState {
             access: Access { listen: settings.admin_listen?, token: settings.admin_token.clone() },
             allow_force_release: settings.allow_force_release,
             events: Events::new(app, settings.allow_force_release),
+            locks: Locks::default(),
             settings: settings.shown.clone(),
             drift_factor: settings.client.drift_factor,
         })
@@ -104,9 +118,9 @@ impl AdminState {
         }
         let token = self.access.check_token(&parts.headers);
         let is_operator = token.is_ok();
-        if matches!(path, "/console/inspect" | "/console/force-release") {
+        if POSTED.contains(&path) {
             token?;
-            return self.lock_request(parts, body).await;
+            return Box::pin(self.posted(parts, body)).await;
         }
         // The files of the console contain no data.
         if !is_health && path != "/" && !path.starts_with("/console/") {
@@ -118,6 +132,14 @@ impl AdminState {
             "/" => file(HTML, include_str!("admin/console/page/index.html")),
             "/console/style.css" => file(CSS, include_str!("admin/console/page/style.css")),
             "/console/console.js" => file(SCRIPT, include_str!("admin/console/page/console.js")),
+            "/console/dom.js" => file(SCRIPT, include_str!("admin/console/page/dom.js")),
+            "/console/locks.js" => file(SCRIPT, include_str!("admin/console/page/locks.js")),
+            "/console/charts.js" => file(SCRIPT, include_str!("admin/console/page/charts.js")),
+            "/console/uplot.js" => {
+                file(SCRIPT, include_str!("admin/console/uplot/uPlot.iife.min.js"))
+            }
+            "/console/uplot.css" => file(CSS, include_str!("admin/console/uplot/uPlot.min.css")),
+            "/console/uplot.txt" => file(TEXT, include_str!("admin/console/uplot/LICENSE")),
             "/console/icon.svg" => file(SVG, include_str!("admin/console/page/icon.svg")),
             "/healthz" => health::alive(),
             "/readyz" => health::ready(app, is_operator).await,
@@ -149,23 +171,41 @@ impl AdminState {
         Ok(answer)
     }
 
-    /// Inspects a lock, or releases it by force.
-    async fn lock_request(&self, parts: &Parts, body: &mut Incoming) -> Handled {
+    /// Serves one of the paths that take POST.
+    async fn posted(&self, parts: &Parts, body: &mut Incoming) -> Handled {
         let (app, path) = (&self.app, parts.uri.path());
         if parts.method != Method::POST {
             return Err(Problem::method_not_allowed(path, "POST"));
         }
         self.access.check_same_origin(&parts.headers)?;
-        if path == "/console/inspect" {
-            let subject: Subject = body::json(&parts.headers, body, &app.limits).await?;
-            let inspection = Inspection::of(app, &subject.check(app)?.1).await?;
-            return Ok(Answer::json(StatusCode::OK, &inspection.response()));
-        }
-        if !self.allow_force_release {
-            let message = "this proxy does not release locks by force: see --allow-force-release";
+        let changes = matches!(path, "/console/revoke" | "/console/force-release");
+        if changes && !self.allow_force_release {
+            let message = "this proxy does not revoke locks or release them by force: see --allow-force-release";
             return Err(Problem::new(Code::Forbidden, message));
         }
-        force_release::release(app, body::json(&parts.headers, body, &app.limits).await?).await
+        let body = body::bytes(&parts.headers, body, &app.limits).await?;
+        match path {
+            "/console/activity" => {
+                let rebuilds = app.redlock.rebuilds().await;
+                let rebuilds: Vec<_> = rebuilds
+                    .iter()
+                    .map(|(node, copied)| json!({"node": node.as_str(), "copiedLocks": copied}))
+                    .collect();
+                let activity = json!({"rebuilds": rebuilds, "seen": app.insights.recent()});
+                Ok(Answer::json(StatusCode::OK, &activity))
+            }
+            "/console/locks" => {
+                self.locks.list(app, body::parse(&body)?, self.allow_force_release).await
+            }
+            "/console/inspect" => {
+                let subject: Subject = body::parse(&body)?;
+                let inspection = Inspection::of(app, &subject.check(app)?.1).await?;
+                Ok(Answer::json(StatusCode::OK, &inspection.response()))
+            }
+            "/console/revoke" => locks::revoke(app, body::parse(&body)?).await,
+            "/console/force-release" => force_release::release(app, body::parse(&body)?).await,
+            _ => Err(Problem::no_such_path()),
+        }
     }
 }
 

@@ -4,9 +4,14 @@
 //! JSON, and `Duration` in the rest of the proxy.
 
 mod held;
+mod listing;
 mod locks;
 
 pub(crate) use self::held::{ExtendRequest, ExtendResponse, Held, ReleaseRequest, ReleaseResponse};
+pub(crate) use self::listing::{
+    ListRequest, ListResponse, ListedHolder, ListedLock, RevokeRequest, RevokeResponse,
+    check_acquisition, keep_first,
+};
 pub(crate) use self::locks::{AcquireRequest, AcquireResponse, Config};
 
 use std::ops::RangeInclusive;

@@ -138,6 +138,11 @@ impl App {
         self.limits.max_lease.map_or(known, |most| most.min(known))
     }
 
+    /// The beginning of the keys of all identities on the nodes.
+    pub(crate) fn start_of_keys(&self) -> String {
+        format!("{}:", self.prefix)
+    }
+
     /// The key on the nodes. Clients choose only its last part. Prefix and identity contain no `:`, so
     /// no identity can use the keys of another one.
     pub(crate) fn resource(&self, identity: &Identity, key: &str) -> Resource {

@@ -15,6 +15,7 @@ mod client;
 mod cluster;
 mod http;
 mod keys;
+mod listing;
 mod lock;
 mod output;
 mod serve;
@@ -94,6 +95,12 @@ enum Commands {
     Release(Box<steps::HeldArgs>),
     /// Show whether a lock is held, by which holder and for how long
     Status(Box<steps::StatusArgs>),
+    /// Show the held locks, with their holders and waiters
+    #[command(after_help = listing::LIST_AFTER)]
+    List(Box<listing::ListArgs>),
+    /// End a lock whose holder is stuck: it can't be renewed any more
+    #[command(after_help = listing::REVOKE_AFTER)]
+    Revoke(Box<listing::RevokeArgs>),
     /// Initialise the Redis nodes, show their state, repair them and change their limits
     #[command(subcommand)]
     Cluster(ClusterCommands),
@@ -185,6 +192,8 @@ impl Commands {
             Self::Extend(args) => with_field("extended", args.extend(matches)).await,
             Self::Release(args) => with_field("released", args.release(matches)).await,
             Self::Status(args) => args.status(matches).await,
+            Self::List(args) => args.run(matches).await,
+            Self::Revoke(args) => args.run(matches).await,
             Self::Cluster(ClusterCommands::Init(args)) => args.run().await,
             Self::Cluster(ClusterCommands::Status(args)) => args.run().await,
             Self::Cluster(ClusterCommands::Repair(args)) => args.run().await,

@@ -139,7 +139,7 @@ pub struct Settings {
     /// Allow an admin listener without a token on an address that other machines can reach
     #[arg(long)]
     allow_unauthenticated_admin: bool,
-    /// Let operators end locks by force through the admin listener. Needs the admin token, except on a
+    /// Let operators revoke locks in the console, and end them by force through the admin listener. Needs the admin token, except on a
     /// loopback address
     #[arg(long)]
     pub(crate) allow_force_release: bool,

@@ -2,6 +2,7 @@
 
 pub(crate) mod health;
 mod linked;
+pub(crate) mod listing;
 mod outage;
 
 use everlock::clock::{Clock as _, SystemClock};
@@ -101,7 +102,12 @@ pub(crate) async fn usage(app: &App, caller: &Caller) -> Handled {
 
 /// Converts the error of a lock operation. `softFail` applies to errors of the lock, not to errors of the
 /// request or the proxy. Messages of the nodes are only logged, since they contain addresses.
-fn failure(app: &App, operation: &'static str, error: &Error, soft_fail: bool) -> Problem {
+pub(crate) fn failure(
+    app: &App,
+    operation: &'static str,
+    error: &Error,
+    soft_fail: bool,
+) -> Problem {
     let (code, message) = match error {
         Error::Contended { .. } => (Code::Contended, "the lock is held by others"),
         Error::QueueFull { .. } => (Code::QueueFull, "too many requests wait for the lock"),
@@ -110,6 +116,9 @@ fn failure(app: &App, operation: &'static str, error: &Error, soft_fail: bool) -
             Code::NotHeld,
             "the lock does not exist: it was never acquired, has expired, or was released",
         ),
+        Error::Revoked { .. } => {
+            (Code::Revoked, "the lock was revoked: end the work, and then release it")
+        }
         Error::NotALock { .. } => {
             (Code::NotALock, "the key on the nodes holds something other than a lock")
         }
@@ -122,8 +131,12 @@ fn failure(app: &App, operation: &'static str, error: &Error, soft_fail: bool) -
             };
             return Problem { soft_fail, ..problem };
         }
-        // The maximum lease was not known before the first node responded.
-        Error::Config(ConfigError::OutOfBounds { .. }) => {
+        // For example, the maximum lease was not known before the first node responded.
+        Error::Config(
+            ConfigError::OutOfBounds { .. }
+            | ConfigError::BadCursor { .. }
+            | ConfigError::ForeignLock,
+        ) => {
             return Problem::invalid(error.to_string());
         }
         other => {
@@ -181,7 +194,9 @@ pub(crate) async fn acquire(
     if let Some(pending) = &mut pending {
         pending.outcome = match &acquired {
             Ok(_) => Outcome::Acquired,
-            Err(Error::Contended { .. } | Error::QueueFull { .. }) => Outcome::Contended,
+            Err(Error::Contended { .. } | Error::QueueFull { .. } | Error::Revoked { .. }) => {
+                Outcome::Contended
+            }
             Err(Error::Unavailable { .. }) => Outcome::Unavailable,
             Err(_) => Outcome::Cancelled,
         };

@@ -24,7 +24,7 @@ use thiserror::Error;
 
 use crate::config::pem::normalised;
 
-/// The limit for the body of a response.
+/// The default limit for the body of a response.
 const MAX_BODY: usize = 256 * 1024;
 
 /// The TLS configuration of a client that trusts the authorities in this PEM, or the public ones.
@@ -90,6 +90,8 @@ pub(crate) struct HttpClient {
     is_insecure: bool,
     /// The token in the header `Authorization` of all requests.
     pub(crate) token: Option<String>,
+    /// The limit for the body of a response.
+    pub(crate) max_body: usize,
 }
 
 impl HttpClient {
@@ -122,6 +124,7 @@ impl HttpClient {
             base: url.as_str().trim_end_matches('/').to_owned(),
             is_insecure: url.scheme() == "http" && !is_local,
             token: None,
+            max_body: MAX_BODY,
         })
     }
 
@@ -152,14 +155,17 @@ impl HttpClient {
         if let Some(body) = body {
             request = request.json(body);
         }
-        let response = tokio::time::timeout(timeout, send(request)).await;
+        let response = tokio::time::timeout(timeout, send(request, self.max_body)).await;
         let response = response.unwrap_or_else(|_| Err(("timeout", "no response in time".into())));
         response.map_err(|(code, reason)| HttpError { code, url: self.url.clone(), reason })
     }
 }
 
 /// Returns the response, or the code and the reason of an error.
-async fn send(request: RequestBuilder) -> Result<HttpResponse, (&'static str, String)> {
+async fn send(
+    request: RequestBuilder,
+    max_body: usize,
+) -> Result<HttpResponse, (&'static str, String)> {
     let response = request.send().await.map_err(|error| {
         // The first cause is clear, such as "connection refused".
         let error = error.without_url();
@@ -168,7 +174,7 @@ async fn send(request: RequestBuilder) -> Result<HttpResponse, (&'static str, St
         ("unavailable", first.unwrap_or_default())
     })?;
     let (status, headers) = (response.status(), response.headers().clone());
-    let body = Limited::new(Body::from(response), MAX_BODY).collect().await;
+    let body = Limited::new(Body::from(response), max_body).collect().await;
     let body = body.map_err(|_| {
         let reason = "the response is too large or incomplete";
         ("unexpected_response", reason.to_owned())

@@ -234,6 +234,15 @@ impl Insights {
         }
     }
 
+    /// The number of acquires for a key that have not ended.
+    pub(crate) fn waiting_for(&self, identity: &str, key: &str) -> u32 {
+        let mut count = 0;
+        self.update(identity, key, |state, name, _| {
+            count = state.waiters.get(name).map_or(0, BTreeMap::len);
+        });
+        count.try_into().unwrap_or(u32::MAX)
+    }
+
     /// The recorded requests; `None` if nothing is recorded.
     pub fn report(&self) -> Option<Report> {
         let state = &mut *self.0.as_ref()?.lock();

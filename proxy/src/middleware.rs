@@ -156,6 +156,17 @@ async fn respond(
             let request = body::parse(&lock_body().await?)?;
             handlers::status(app, &caller, request).await
         }
+        Operation::List => {
+            let caller = caller().await?;
+            let request = body::parse(&lock_body().await?)?;
+            // The boxes keep the future of other requests small.
+            Box::pin(handlers::listing::list(app, &caller, request)).await
+        }
+        Operation::Revoke => {
+            let caller = caller().await?;
+            let request = body::parse(&lock_body().await?)?;
+            Box::pin(handlers::listing::revoke(app, &caller, request)).await
+        }
         Operation::CreateApiKey => {
             handlers::create_api_key(app, body::json(headers, body, limits).await?).await
         }

@@ -59,9 +59,15 @@ fn document() -> Value {
     }
     let mut schemas = json!(schemas.into_iter().collect::<BTreeMap<_, _>>());
     // The middleware adds this field to the responses of the lock routes.
-    for name in
-        ["AcquireResponse", "ExtendResponse", "ReleaseResponse", "StatusResponse", "Problem"]
-    {
+    for name in [
+        "AcquireResponse",
+        "ExtendResponse",
+        "ReleaseResponse",
+        "StatusResponse",
+        "ListResponse",
+        "RevokeResponse",
+        "Problem",
+    ] {
         schemas[name]["properties"]["warnings"] = json!({
             "description": "For people: the unknown fields of a lock request, which were ignored, and \
                             the fields that were probably meant. Absent if there are none.",

@@ -32,6 +32,8 @@ pub(crate) enum Code {
     HeldByAnother,
     /// The lock does not exist: it was never acquired, has expired, or was released.
     NotHeld,
+    /// An operator has revoked the lock. It is valid as before: end the work, and then release it.
+    Revoked,
     /// Too many requests with `fifo` wait for the lock.
     QueueFull,
     /// The key on the nodes holds something other than a lock. Retries don't help.
@@ -88,9 +90,11 @@ impl Code {
     /// The HTTP status.
     pub(crate) const fn status(self) -> StatusCode {
         match self {
-            Self::Contended | Self::HeldByAnother | Self::QueueFull | Self::NotALock => {
-                StatusCode::CONFLICT
-            }
+            Self::Contended
+            | Self::HeldByAnother
+            | Self::Revoked
+            | Self::QueueFull
+            | Self::NotALock => StatusCode::CONFLICT,
             Self::NotHeld | Self::NotFound | Self::ApiKeyNotFound => StatusCode::NOT_FOUND,
             Self::Unavailable
             | Self::Draining

@@ -12,8 +12,8 @@ use utoipa::openapi::{RefOr, Schema};
 
 use crate::api::{
     AcquireRequest, AcquireResponse, ApiKeyResponse, CreateKeyRequest, DeleteKeyRequest,
-    ExtendRequest, ExtendResponse, ReleaseRequest, ReleaseResponse, StatusRequest, StatusResponse,
-    UsageResponse,
+    ExtendRequest, ExtendResponse, ListRequest, ListResponse, ReleaseRequest, ReleaseResponse,
+    RevokeRequest, RevokeResponse, StatusRequest, StatusResponse, UsageResponse,
 };
 use crate::handlers::health::{Health, Readiness};
 use crate::problem::{Code, Problem};
@@ -45,6 +45,17 @@ pub(crate) enum Operation {
     /// Changes nothing. The lock may change before the response arrives, so use this for people and
     /// dashboards, and not to decide whether a lock can be acquired.
     Status,
+    /// List the held locks
+    ///
+    /// Returns a page of the locks of the API key's identity, and changes nothing. The pages are no
+    /// snapshot: a lock that changes meanwhile may be missing, or appear twice.
+    List,
+    /// Revoke a lock
+    ///
+    /// Its holder can't extend it or repeat its acquire any more. The lock is free when the holder
+    /// releases it or its lease ends, so the next holder does not overlap with it. Repeat the request
+    /// only with an `acquisition`: without one, it may revoke the next holder.
+    Revoke,
     /// Create an API key
     ///
     /// For the holder of a licence key. The path exists only on deployments with licences.
@@ -155,7 +166,7 @@ const LOCK: &[Code] = &[Code::NotALock, Code::Unavailable];
 const HELD: &[Code] = &[Code::HeldByAnother, Code::NotHeld];
 const WAIT: &[Code] = &[Code::Contended, Code::QueueFull, Code::AllowanceUsed, Code::Draining];
 
-pub(crate) static ROUTES: [Route; 11] = [
+pub(crate) static ROUTES: [Route; 13] = [
     Route {
         operation: Operation::Acquire,
         method: Method::POST,
@@ -163,7 +174,7 @@ pub(crate) static ROUTES: [Route; 11] = [
         request: Some(schema::<AcquireRequest>),
         success: "The lock is acquired. With `softFail`, also the errors 409 and 503 of the lock itself.",
         response: Some(schema::<AcquireResponse>),
-        errors: &[ANY, BODY, KEY, LICENCE, LOCK, WAIT],
+        errors: &[ANY, BODY, KEY, LICENCE, LOCK, WAIT, &[Code::Revoked]],
     },
     Route {
         operation: Operation::Extend,
@@ -172,7 +183,7 @@ pub(crate) static ROUTES: [Route; 11] = [
         request: Some(schema::<ExtendRequest>),
         success: "The lock is extended. With `softFail`, also the errors 404, 409 and 503 of the lock itself.",
         response: Some(schema::<ExtendResponse>),
-        errors: &[ANY, BODY, KEY, LICENCE, LOCK, HELD],
+        errors: &[ANY, BODY, KEY, LICENCE, LOCK, HELD, &[Code::Revoked]],
     },
     Route {
         operation: Operation::Release,
@@ -191,6 +202,24 @@ pub(crate) static ROUTES: [Route; 11] = [
         success: "The state of the lock.",
         response: Some(schema::<StatusResponse>),
         errors: &[ANY, BODY, KEY, LICENCE, &[Code::Unavailable]],
+    },
+    Route {
+        operation: Operation::List,
+        method: Method::POST,
+        path: "/lock/list",
+        request: Some(schema::<ListRequest>),
+        success: "A page of the held locks.",
+        response: Some(schema::<ListResponse>),
+        errors: &[ANY, BODY, KEY, LICENCE, &[Code::Unavailable]],
+    },
+    Route {
+        operation: Operation::Revoke,
+        method: Method::POST,
+        path: "/lock/revoke",
+        request: Some(schema::<RevokeRequest>),
+        success: "The lock is revoked.",
+        response: Some(schema::<RevokeResponse>),
+        errors: &[ANY, BODY, KEY, LICENCE, HELD, &[Code::Unavailable]],
     },
     Route {
         operation: Operation::CreateApiKey,

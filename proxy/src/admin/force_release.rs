@@ -11,8 +11,9 @@ use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::inspect::{Inspection, Subject, fingerprint};
+use super::inspect::{Inspection, Subject};
 use crate::app::App;
+use crate::handlers::listing::fingerprint;
 use crate::insights::TroubleKind;
 use crate::problem::{Answer, Code, Handled, Problem};
 

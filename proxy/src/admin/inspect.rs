@@ -7,18 +7,16 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use everlock::{NodeId, Resource, Vote, majority};
-use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use crate::advisor::shown;
 use crate::api::{MAX_KEY_BYTES, check_length};
 use crate::app::App;
+use crate::handlers::listing::fingerprint;
 use crate::identity::Identity;
 use crate::millis::millis_up;
 use crate::problem::Problem;
 
-/// Enough to distinguish the holders of one lock.
-const FINGERPRINT_BYTES: usize = 6;
 /// Nodes report the time of an acquire, not its token. The library proposes that time, rounded down to a
 /// multiple of this.
 const TOKEN_STEP: u64 = 64;
@@ -77,10 +75,6 @@ struct Node {
     remaining_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<u64>,
-}
-
-pub(super) fn fingerprint(text: &str) -> String {
-    data_encoding::HEXLOWER.encode(&digest(&SHA256, text.as_bytes()).as_ref()[..FINGERPRINT_BYTES])
 }
 
 /// The holder in a node's response, and the rest of its lease.

@@ -5,6 +5,7 @@
 //! the machine is suspended.
 
 mod args;
+mod listing;
 mod place;
 mod proxy;
 
@@ -19,6 +20,7 @@ use everlock::{Error, LockRef, OwnerId, Redlock, Report, Resource};
 use serde_json::{Value, json};
 
 pub(super) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
+pub(super) use self::listing::ListClient;
 use self::place::Place;
 use self::proxy::Proxy;
 use super::MAX_WAIT;

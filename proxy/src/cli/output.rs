@@ -92,7 +92,7 @@ impl Failure {
     fn exit_code(&self) -> u8 {
         match self.code() {
             "contended" | "queue_full" => CONTENDED,
-            "not_held" | "held_by_another" | "lost" => NOT_HELD,
+            "not_held" | "held_by_another" | "revoked" | "lost" => NOT_HELD,
             "configuration" | "invalid_request" => MISUSED,
             _ => FAILED,
         }

@@ -165,7 +165,8 @@ async fn extend_both(
         }
         // A rival that does not know the user's name relies on the customer's name.
         (Ok(one), Ok(other)) => Ok(min_by_key(one, other, Extension::valid_until)),
-        (Ok(_), Err(error @ Error::Unavailable { .. })) => Err(error),
+        (Ok(_), Err(error @ Error::Unavailable { .. }))
+        | (_, Err(error @ Error::Revoked { .. })) => Err(error),
         (of_user, of_customer) => either(of_user, of_customer),
     }
 }

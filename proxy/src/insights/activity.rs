@@ -59,6 +59,17 @@ struct Minute {
     counts: Counts,
     /// For each second, the oldest first.
     acquires: Vec<u64>,
+    /// The same seconds in detail, for the charts of the console.
+    seconds: Vec<Point>,
+    p50_micros: Option<u64>,
+    p99_micros: Option<u64>,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Point {
+    #[serde(flatten)]
+    counts: Counts,
     p50_micros: Option<u64>,
     p99_micros: Option<u64>,
 }
@@ -88,6 +99,11 @@ impl Activity {
         for ago in (1..=SECONDS).rev() {
             let second = self.seconds.iter().find(|second| second.number + ago == second_of(now));
             minute.acquires.push(second.map_or(0, |second| second.acquires));
+            minute.seconds.push(second.map_or_else(Point::default, |second| Point {
+                counts: second.counts,
+                p50_micros: second.took.quantile(0.5),
+                p99_micros: second.took.quantile(0.99),
+            }));
             if let Some(second) = second {
                 minute.counts += second.counts;
                 took += &second.took;
@@ -187,7 +203,8 @@ mod tests {
         for second in [39, 40, 99, 99, 100] {
             activity.acquire_ended(&"a".into(), &end, at(second));
         }
-        let Minute { counts, acquires, p99_micros, .. } = activity.minute(at(100));
+        let Minute { counts, acquires, seconds, p99_micros, .. } = activity.minute(at(100));
+        assert_eq!((seconds[58].p50_micros, seconds[59].p50_micros), (None, Some(40)));
         assert_eq!((acquires.len(), acquires[0], acquires[59]), (60, 1, 2));
         assert_eq!((counts.acquired, counts.attempts, p99_micros), (3, 6, Some(40)));
         assert_eq!(activity.seconds.len(), 3);

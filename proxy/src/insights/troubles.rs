@@ -32,11 +32,13 @@ pub(crate) enum TroubleKind {
     NodeUp,
     NodeDown,
     NodeGuarded,
+    RebuildFailed,
     Unavailable,
     /// A lease had ended before its release or extension.
     Lapsed,
     /// An operator released a lock.
     Forced,
+    Revoked,
 }
 
 #[derive(Debug, Default)]
@@ -90,6 +92,15 @@ impl Insights {
             Event::NodeGuarded { node, cause, .. } => {
                 let why = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
                 (node, TroubleKind::NodeGuarded, format!("waits before it votes{why}"))
+            }
+            Event::Rebuilt { node, locks, .. } => (
+                node,
+                TroubleKind::NodeUp,
+                format!("was rebuilt with {locks} locks, and votes again"),
+            ),
+            Event::RebuildFailed { node, fault, .. } => {
+                let what = format!("could not be rebuilt: {fault}");
+                return self.trouble(TroubleKind::RebuildFailed, node.as_str(), &what);
             }
             Event::Answered { node, vote: Vote::Pong | Vote::Guarded { .. }, took, .. } => {
                 state.lock().troubles.latencies.insert((*node).clone(), *took);

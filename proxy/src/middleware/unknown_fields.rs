@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize as _};
 use utoipa::PartialSchema;
 use utoipa::openapi::{RefOr, Schema};
 
-use crate::api::{AcquireRequest, ExtendRequest, ReleaseRequest, StatusRequest};
+use crate::api::{
+    AcquireRequest, ExtendRequest, ListRequest, ReleaseRequest, RevokeRequest, StatusRequest,
+};
 use crate::body::without_mark;
 use crate::problem::Answer;
 use crate::routes::Operation;
@@ -58,7 +60,7 @@ struct Fields {
 
 /// Returns a warning for each unknown field in the body of this operation.
 pub(super) fn warnings(operation: Operation, body: &[u8]) -> Vec<String> {
-    static FIELDS: LazyLock<[(Operation, Fields); 4]> = LazyLock::new(|| {
+    static FIELDS: LazyLock<[(Operation, Fields); 6]> = LazyLock::new(|| {
         let earlier = [names::<AcquireRequest>(), names::<ExtendRequest>()].concat();
         let later = |own| Fields { own, passed_on: earlier.clone() };
         [
@@ -66,6 +68,8 @@ pub(super) fn warnings(operation: Operation, body: &[u8]) -> Vec<String> {
             (Operation::Extend, later(names::<ExtendRequest>())),
             (Operation::Release, later(names::<ReleaseRequest>())),
             (Operation::Status, later(names::<StatusRequest>())),
+            (Operation::List, Fields { own: names::<ListRequest>(), passed_on: Vec::new() }),
+            (Operation::Revoke, Fields { own: names::<RevokeRequest>(), passed_on: Vec::new() }),
         ]
     });
     let Some((_, fields)) = FIELDS.iter().find(|(known, _)| *known == operation) else {

@@ -6,6 +6,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { mkdirSync, readFileSync } from 'node:fs';
+import { createServer } from 'node:http';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { chromium } from 'playwright-core';
@@ -16,6 +17,7 @@ const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.mi
 const HOSTILE = '<img src=x onerror="window.pwned=1"><script>window.pwned=1</script>';
 const DESKTOP = { width: 1280, height: 900 };
 const PHONE = { width: 360, height: 740 };
+const LONG = `tenant/${'0123456789abcdef'.repeat(30)}/export`;
 const TOKEN = 'a-token-for-operators-0123456789abcdef';
 const KEYS = [
   () => 'nightly-report', (turn) => `order:${1000 + (turn % 40)}:pay`, () => 'nightly-report',
@@ -28,6 +30,8 @@ before(async () => {
   nodes = await cluster(5);
   adminPort = await freePort();
   served = await serve();
+  await hold('stuck-import', 's3cret#web-1/import.sh');
+  await hold(LONG, `s3cret#${'a-long-host-name'.repeat(7)}`);
   clients = load(served, KEYS, { clients: 10 });
   browser = await chromium.launch({
     executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium',
@@ -42,7 +46,9 @@ after(async () => {
   await nodes?.stop();
 }, { timeout: 4 * SOON });
 
-const serve = () => proxy([...nodes.flags, '--admin-listen', `127.0.0.1:${adminPort}`]);
+const serve = () => proxy([...nodes.flags, '--admin-listen', `127.0.0.1:${adminPort}`, '--allow-force-release']);
+const hold = (key, uuid, at = served) => ask(at, '/lock/acquire', { key, uuid, lease: 300_000 });
+const extend = (key, uuid, at = served) => ask(at, '/lock/extend', { key, uuid, lease: 300_000 });
 
 /** Opens the console. Also returns its errors, warnings and requests to other hosts. */
 async function open({ url = served.admin, path = '/', scheme = 'dark', viewport = DESKTOP } = {}) {
@@ -62,11 +68,11 @@ const text = (page, selector) => page.locator(selector).innerText();
 const seen = (page, what, condition, argument) => until(what, () => page.evaluate(condition, argument));
 const live = (page) => seen(page, 'live', () => document.querySelector('#verdict').textContent.startsWith('Quorum'));
 
-async function shoot(page, name) {
+async function shoot(page, name, options) {
   const folder = process.env.CONSOLE_SHOTS;
   if (!folder) return;
   mkdirSync(folder, { recursive: true });
-  await page.screenshot({ path: join(folder, `${name}.png`), fullPage: true });
+  await page.screenshot({ path: join(folder, `${name}.png`), fullPage: true, ...options });
 }
 
 async function violations(page) {
@@ -114,6 +120,7 @@ test('markup in names is shown as text', { timeout: 3 * SOON }, async () => {
   for (let turn = 0; turn < 40; turn += 1) await ask(served, '/lock/acquire', { key: HOSTILE, uuid: 'x', retryAttempts: 0 });
   const { page, wrong, close } = await open();
   await seen(page, 'the key', (key) => [...document.querySelectorAll('#keys td')].some((cell) => cell.textContent === key), HOSTILE);
+  await page.waitForSelector('#held tr >> text=onerror');
   assert.equal(await page.evaluate(() => globalThis.pwned), undefined);
   assert.equal(await page.locator('main img').count(), 0);
   assert.deepEqual(wrong, []);
@@ -129,12 +136,124 @@ test('a name does not change the direction of text', { timeout: 3 * SOON }, asyn
   await close();
 });
 
+const column = (page, id, index) => page.locator(`#${id} td:nth-child(${index})`).allInnerTexts();
+
+test('it shows the locks of other proxies, longest first, with their waiters and a search', { timeout: 3 * SOON }, async () => {
+  const other = await proxy([...nodes.flags, '--admin-listen', '127.0.0.1:0']);
+  const batch = await Promise.all(Array.from({ length: 120 }, (_, number) => hold(`batch:${number}`, `id#Worker-${number}`, other)));
+  const waiting = [1, 2, 3].map(() => ask(served, '/lock/acquire', { key: 'batch:7', wait: 60_000, lease: 10 }));
+  const { page, wrong, close } = await open();
+  await page.waitForSelector('#awaited tr:has-text("batch:7"):has(td:nth-child(7):text-is("3"))');
+  assert.equal((await column(page, 'held', 1))[0], 'stuck-import');
+  assert.equal(await page.getAttribute('#held tr:nth-child(2) td:first-child span', 'title'), LONG);
+  assert.match(await text(page, '#held-count'), /^the first 100 of 1[23]\d, longest first/);
+  assert.ok(!(await page.content()).includes('s3cret'));
+  await page.fill('#search', 'worker-119');
+  await page.waitForSelector('#held-count:has-text("1 found among")');
+  assert.deepEqual(await column(page, 'held', 1), ['batch:119']);
+  await Promise.all(batch.map(({ config }) => ask(other, '/lock/release', config)));
+  await Promise.all(waiting);
+  assert.deepEqual(wrong, []);
+
+  await page.goto(other.admin);
+  await page.waitForSelector('#no-revoke:visible');
+  assert.equal(await page.locator('#held button').count(), 0);
+  await close();
+  await other.stop();
+});
+
+test('the charts draw the rate, the wait and the failures', { timeout: 3 * SOON }, async () => {
+  await ask(served, '/lock/acquire', { key: 'stuck-import', wait: 0 });
+  const { page, wrong, close } = await open();
+  for (const chart of ['rate', 'wait', 'errors']) {
+    // Axes are grey and lie on the last rows of pixels, as do the values of zero.
+    await seen(page, `a line in ${chart}`, (id) => {
+      const canvas = document.querySelector(`#${id} canvas`);
+      if (!canvas) return false;
+      const { data } = canvas.getContext('2d').getImageData(0, 0, canvas.width, 0.7 * canvas.height);
+      return data.some((red, at) => at % 4 === 0 && data[at + 3] > 200 && Math.abs(red - data[at + 2]) > 60);
+    }, chart);
+  }
+  await seen(page, 'the last second', () => Number(document.querySelectorAll('#rate .u-value')[1].textContent) > 0);
+  assert.deepEqual(wrong, []);
+  await close();
+});
+
+test('a lock is revoked after a question, and never a later holder', { timeout: 3 * SOON }, async () => {
+  const key = `revoke-me/${LONG.slice(0, 400)}`;
+  await hold(key, 'first#web-1');
+  const { page, close } = await open({ viewport: PHONE });
+  await page.fill('#search', 'revoke-me');
+  await page.waitForSelector('#held-count:has-text("1 found among")');
+  await page.click('#held button');
+  await page.keyboard.press('Enter');
+  await page.waitForSelector('#revoke', { state: 'hidden' });
+  assert.equal((await extend(key, 'first#web-1')).extended, true, 'the default is to cancel');
+
+  await page.click('#held button');
+  assert.deepEqual(await violations(page), []);
+  await ask(served, '/lock/release', { key, uuid: 'first#web-1' });
+  await hold(key, 'second#web-2');
+  await page.click('#revoke-yes');
+  await page.waitForSelector('#revoke-error:has-text("nothing was revoked")');
+  await shoot(page, 'revoke', { fullPage: false });
+  assert.equal((await extend(key, 'second#web-2')).extended, true);
+
+  await page.click('#revoke-no');
+  await page.click('#held tr:has-text("web-2") button');
+  await page.click('#revoke-yes');
+  await page.waitForSelector('#held td >> text="revoked"');
+  assert.equal((await extend(key, 'second#web-2')).code, 'revoked');
+  await page.waitForSelector('#problems >> text=was revoked through the console');
+  await close();
+});
+
+test('a page of another site can neither read nor revoke locks', { timeout: 3 * SOON }, async () => {
+  const { locks: [{ key, holders: [{ acquisition }] }] } = await ask(served, '/lock/list', { prefix: 'stuck-import' });
+  const site = createServer((_, response) => response.setHeader('content-type', 'text/html').end('<title>another site</title>'));
+  await new Promise((done) => { site.listen(0, '127.0.0.1', done); });
+  const { page, close } = await open({ url: `http://127.0.0.1:${site.address().port}` });
+  const results = await page.evaluate(async ([admin, body]) => {
+    const headers = { 'content-type': 'application/json', 'x-everlock-console': '1' };
+    const sent = [['locks', { headers }], ['revoke', { headers }], ['revoke', { mode: 'no-cors', body: new Blob([body]) }]]
+      .map(([route, options]) => fetch(`${admin}/console/${route}`, { method: 'POST', body, ...options }));
+    return (await Promise.allSettled(sent)).map(({ value }) => value?.type ?? 'refused');
+  }, [served.admin, JSON.stringify({ key, acquisition })]);
+  assert.deepEqual(results.slice(0, 2), ['refused', 'refused']);
+  assert.equal((await extend(key, 's3cret#web-1/import.sh')).extended, true);
+  await close();
+  site.close();
+});
+
+test('a node that lost its data is shown while it is rebuilt, and afterwards among the problems', { timeout: 3 * SOON }, async () => {
+  const { page, close } = await open();
+  await live(page);
+  // A rebuild is shorter than the interval of the page, so the page gets a state that this test has caught.
+  const headers = { 'x-everlock-console': '1', 'content-type': 'application/json' };
+  await nodes.flush(4);
+  const state = await until('the rebuild', async () => {
+    const activity = await (await fetch(`${served.admin}/console/activity`, { method: 'POST', headers, body: '{}' })).json();
+    const readyz = await (await fetch(`${served.admin}/readyz`)).json();
+    if (activity.rebuilds.length && readyz.nodes[4].state === 'guarded') return { activity, readyz };
+    if (readyz.nodes[4].state === 'up' && JSON.stringify(activity).includes('was rebuilt')) await nodes.flush(4);
+    return false;
+  });
+  for (const [route, json] of Object.entries(state)) await page.route(`**/${route}`, (asked) => asked.fulfill({ json }));
+  await page.waitForSelector(`#nodes li[data-state=rebuilding][data-node="${nodes.names[4]}"]:has-text("locks are copied so far")`);
+  await shoot(page, 'rebuilding');
+  await page.unrouteAll();
+  await page.waitForSelector('#problems >> text=was rebuilt with');
+  await page.waitForSelector('#verdict.good');
+  await close();
+});
+
 for (const [scheme, viewport, name] of [
   ['dark', DESKTOP, 'desktop-dark'], ['light', DESKTOP, 'desktop-light'], ['light', PHONE, 'phone'],
 ]) {
   test(`the page is accessible: ${name}`, { timeout: 3 * SOON }, async () => {
     const { page, wrong, close } = await open({ scheme, viewport });
     await page.waitForSelector('#keys tr >> text=nightly-report');
+    await page.waitForSelector('#held tr >> text=stuck-import');
     assert.deepEqual(await violations(page), []);
     const [wide, shown] = await page.evaluate(() => [document.documentElement.scrollWidth, innerWidth]);
     assert.ok(wide <= shown, `the page is ${wide} px wide, the screen ${shown} px`);
@@ -174,6 +293,7 @@ test('dead nodes and a lost quorum are shown within seconds', { timeout: 4 * SOO
   await nodes.kill(2);
   await page.waitForSelector('#verdict.bad', { timeout: 10_000 });
   assert.match(await text(page, '#verdict'), /no quorum.*2 of 5 nodes vote, 3 are needed/);
+  await page.waitForSelector('#locks-stale:visible');
   await shoot(page, 'no-quorum');
   await close();
 });

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { chromium } from 'playwright-core';
 
-import { cluster, load, proxy } from './servers.mjs';
+import { ask, cluster, load, proxy } from './servers.mjs';
 
 const TARGET = fileURLToPath(new URL('../../../docs/console.png', import.meta.url));
 const KEYS = [
@@ -17,7 +17,12 @@ const KEYS = [
 ];
 
 const nodes = await cluster(5, { durable: true });
-const served = await proxy([...nodes.flags, '--admin-listen', '127.0.0.1:0']);
+const served = await proxy([...nodes.flags, '--admin-listen', '127.0.0.1:0', '--allow-force-release']);
+for (const [key, note] of [['billing:close-month', 'web-1/close.sh'], ['leader', 'scheduler-2']]) {
+  await ask(served, '/lock/acquire', { key, uuid: `id#${note}`, lease: 120_000 });
+}
+// The last of these still wait when the pictures are taken.
+const waiters = setInterval(() => ask(served, '/lock/acquire', { key: 'billing:close-month', wait: 12_000 }).catch(() => {}), 4_000);
 const clients = load(served, KEYS, { clients: 8, hold: 90, pause: 200 });
 const browser = await chromium.launch({
   executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium',
@@ -29,7 +34,11 @@ async function shot(path, { fullPage, ...context }) {
   const page = await opened.newPage();
   await page.goto(served.admin);
   await page.waitForSelector('#keys tr >> text=nightly-report');
-  await page.screenshot({ path, fullPage });
+  await page.waitForSelector('#awaited tr >> text=close-month');
+  // The picture in the manual ends below the charts.
+  const { y, height } = await page.locator('section:has(.charts)').boundingBox();
+  const clip = fullPage ? undefined : { x: 0, y: 0, width: context.viewport.width, height: y + height + 10 };
+  await page.screenshot({ path, fullPage: true, clip });
   await opened.close();
 }
 
@@ -42,6 +51,7 @@ try {
     await shot(join(folder, 'console-phone.png'), { viewport: { width: 360, height: 740 }, fullPage: true });
   }
 } finally {
+  clearInterval(waiters);
   await clients.stop();
   await browser.close();
   await served.stop();

@@ -3,12 +3,14 @@
 use crate::support::run;
 
 /// Each command and the start of its description.
-const COMMANDS: [(&[&str], &str); 23] = [
+const COMMANDS: [(&[&str], &str); 25] = [
     (&["serve"], "Run the lock service"),
     (&["lock"], "Run a command while holding a lock"),
     (&["acquire"], "Acquire a lock"),
     (&["extend"], "Extend the lease"),
     (&["status"], "Show whether a lock is held"),
+    (&["list"], "Show the held locks"),
+    (&["revoke"], "End a lock whose holder is stuck"),
     (&["release"], "Release a lock"),
     (&["cluster"], "Initialise the Redis nodes"),
     (&["cluster", "init"], "Initialise new Redis nodes"),

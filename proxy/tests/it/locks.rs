@@ -13,6 +13,7 @@ mod nested;
 mod outages;
 mod renewals;
 mod steps;
+mod stuck;
 mod terminal;
 
 use std::path::{Path, PathBuf};

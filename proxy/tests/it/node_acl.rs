@@ -59,6 +59,7 @@ fn the_user_has_exactly_the_needed_permissions() {
     }
     // Only a Redis Cluster uses it, and Redis 6.2 refuses a rule for it.
     assert!(needed.remove("spublish") && DOCUMENT.contains("+spublish"));
+    assert!(needed.remove("pubsub") && needed.insert("pubsub|numsub".to_owned()));
     assert!(needed.len() > CONNECTION.len() + 20, "{needed:?}");
     let permitted: BTreeSet<_> =
         rules().split(' ').filter_map(|rule| rule.strip_prefix('+').map(str::to_owned)).collect();
@@ -131,6 +132,12 @@ async fn use_all(proxy: &Proxy, api_key: &str) {
         let (second, released) = tokio::join!(acquire("second", json!({"fifo": fifo})), async {
             tokio::time::sleep(std::time::Duration::from_millis(300)).await;
             assert_eq!(holder.extend("k", "first").await.status, 200);
+            let waits = async || {
+                holder.post("/lock/list", &json!({})).await.json["locks"][0]["waiters"] == 1
+            };
+            assert!(eventually(SOON, waits).await);
+            assert_eq!(holder.post("/lock/revoke", &json!({"key": "k"})).await.status, 200);
+            assert_eq!(holder.extend("k", "first").await.code(), "revoked");
             holder.release("k", "first").await
         });
         assert_eq!((second.status, released.status), (200, 200), "{second:?}");

@@ -1,6 +1,7 @@
 /** The client: the class that programs construct and call. */
 
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError, UnavailableError } from "./errors.js";
+import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { Lock, remainingMs } from "./lock.js";
 import { checkNames, describe, isGiven, isText } from "./names.js";
 import { Operations } from "./operations.js";
@@ -39,6 +40,7 @@ const SOFT_CODES: ReadonlySet<string> = new Set([
   "queue_full",
   "held_by_another",
   "not_held",
+  "revoked",
   "not_a_lock",
   "unavailable",
   "draining",
@@ -180,6 +182,31 @@ export class Everlock {
   async status(options: StatusOptions): Promise<StatusResponse> {
     this.#check("status", options);
     return this.#operations.status(options);
+  }
+
+  /**
+   * Returns a page of the held locks, and changes nothing. For the next page, pass its `cursor`.
+   *
+   * The pages are no snapshot: a lock that changes meanwhile may be missing, or appear twice. After an
+   * {@link InvalidRequestError} about the cursor, list again without one.
+   */
+  async list(options: ListOptions = {}): Promise<ListResponse> {
+    if (typeof options !== "object" || options === null || (isGiven(options.prefix) && !isText(options.prefix))) {
+      throw new InvalidRequestError("invalid_request", 'list takes an object such as { prefix: "jobs:" }');
+    }
+    this.#warnings.checkOptions("list", options);
+    return this.#operations.list(options);
+  }
+
+  /**
+   * Revokes a lock whose holder is stuck: it can't be extended any more. The lock is free when the holder
+   * releases it or its lease ends, so the next holder does not overlap with it.
+   *
+   * Rejects with a `NotHeldError` if the lock is free, or not held by this `acquisition`.
+   */
+  async revoke(options: RevokeOptions): Promise<RevokeResponse> {
+    this.#check("revoke", options);
+    return this.#operations.revoke(options);
   }
 
   /**

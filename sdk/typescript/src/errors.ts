@@ -13,6 +13,7 @@ type KnownErrorCode =
   | "queue_full"
   | "held_by_another"
   | "not_held"
+  | "revoked"
   | "not_a_lock"
   | "unavailable"
   | "lost"
@@ -127,7 +128,7 @@ export class ContendedError extends EverlockError {
   }
 }
 
-/** The lock to extend or release does not exist, or is held under another uuid. */
+/** The lock to extend or release does not exist, is held under another uuid, or was revoked. */
 export class NotHeldError extends EverlockError {
   override readonly name = "NotHeldError";
 
@@ -137,7 +138,7 @@ export class NotHeldError extends EverlockError {
   }
 }
 
-/** A lock was lost while it was in use: its renewal failed, or another client released it. */
+/** A lock was lost while it was in use: its renewal failed, it was revoked, or another client released it. */
 export class LockLostError extends EverlockError {
   override readonly name = "LockLostError";
   /** The result of the routine of `withLock`, if it ended without an error. */

@@ -333,7 +333,7 @@ export class Lock implements AsyncDisposable {
 
   /** Notices that the server does not know the lock any more. */
   #loseIfGone(error: unknown): void {
-    if (error instanceof EverlockError && ["not_held", "held_by_another", "not_a_lock"].includes(error.code)) {
+    if (error instanceof EverlockError && ["not_held", "held_by_another", "revoked", "not_a_lock"].includes(error.code)) {
       this.#lose(error.message, error);
     }
   }

@@ -8,6 +8,7 @@
 
 import { elapsedSince, now, sleep, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
+import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import type { Operation } from "./response.js";
 import { type RetryPolicy, isTransient, retrying } from "./retry.js";
 import { type Reply, type RequestBody, type Target, post } from "./transport.js";
@@ -130,6 +131,22 @@ export class Operations {
   async status({ key, signal }: StatusOptions): Promise<StatusResponse> {
     const send = (): Promise<Reply<StatusResponse>> => this.#post("status", { key }, this.#timeoutMs, signal);
     return (await retrying(this.#retry, signal, isTransient, send)).body;
+  }
+
+  /** Reads a page of the held locks. */
+  async list({ prefix, cursor, signal }: ListOptions): Promise<ListResponse> {
+    const fields = { prefix: this.#prefix + (prefix ?? ""), cursor };
+    const send = (): Promise<Reply<ListResponse>> => post(this.#target, "list", fields, this.#timeoutMs, signal);
+    const { body } = await retrying(this.#retry, signal, isTransient, send);
+    return { ...body, locks: body.locks.map((lock) => ({ ...lock, key: lock.key.slice(this.#prefix.length) })) };
+  }
+
+  /** Revokes a lock. */
+  async revoke({ key, acquisition, signal }: RevokeOptions): Promise<RevokeResponse> {
+    // Without an acquisition, a second request might revoke the next holder.
+    const mayRetry = (error: unknown): error is EverlockError => isTransient(error) && (!error.ambiguous || !!acquisition);
+    const send = (): Promise<Reply<RevokeResponse>> => this.#post("revoke", { key, acquisition }, this.#timeoutMs, signal);
+    return (await retrying(this.#retry, signal, mayRetry, send)).body;
   }
 
   /** Releases, in the background, a lock that may have been acquired. */

@@ -19,16 +19,20 @@ import {
 } from "./errors.js";
 
 /** A lock operation, as in its path. */
-export type Operation = "acquire" | "extend" | "release" | "status";
+export type Operation = "acquire" | "extend" | "release" | "status" | "list" | "revoke";
 
 /** The field of a response that tells whether the operation succeeded. */
 const OUTCOMES = { acquire: "acquired", extend: "extended", release: "released" } as const;
+
+/** A field that only the successful responses to the other operations have. */
+const RESULTS = { status: "locked", list: "locks", revoke: "holders" } as const;
 
 const CLASSES = new Map<ErrorCode, typeof EverlockError>([
   ["contended", ContendedError],
   ["queue_full", ContendedError],
   ["held_by_another", NotHeldError],
   ["not_held", NotHeldError],
+  ["revoked", NotHeldError],
   ["not_a_lock", InvalidRequestError],
   ["invalid_request", InvalidRequestError],
   ["body_too_large", InvalidRequestError],
@@ -53,7 +57,7 @@ type Body = Readonly<Record<string, unknown>>;
 export function read(operation: Operation, uuid: string | undefined, response: Response, text: string): Body {
   const { status, headers } = response;
   const json = parse(text);
-  const outcome = operation === "status" ? statusOutcome(json) : json?.[OUTCOMES[operation]];
+  const outcome = hasOutcome(operation) ? json?.[OUTCOMES[operation]] : outcomeOf(json, RESULTS[operation]);
   if (json !== undefined && outcome === true && status === 200 && (operation !== "acquire" || isGrant(json, uuid))) {
     return json;
   }
@@ -87,9 +91,13 @@ function notFromApi({ status, headers }: Response): string {
   return `the response is not from the lock API: status ${status}, ${type}`;
 }
 
-/** The outcome of `status`, whose responses have no field for it. Undefined if another server responded. */
-function statusOutcome(body: Body | undefined): boolean | undefined {
-  if (typeof body?.["locked"] === "boolean") {
+function hasOutcome(operation: Operation): operation is keyof typeof OUTCOMES {
+  return operation in OUTCOMES;
+}
+
+/** The outcome of an operation whose responses have no field for it. Undefined if another server responded. */
+function outcomeOf(body: Body | undefined, result: string): boolean | undefined {
+  if (typeof body?.[result] === "boolean" || Array.isArray(body?.[result])) {
     return true;
   }
   return typeof body?.["code"] === "string" ? false : undefined;
@@ -103,7 +111,7 @@ function isGrant(body: Body, uuid: string | undefined): boolean {
 
 /** The code of a response without one: from another server with this API, or from a load balancer. */
 function codeOf(status: number, operation: Operation, isAnswer: boolean): ErrorCode {
-  if (isAnswer && operation !== "status" && [200, 404, 409].includes(status)) {
+  if (isAnswer && hasOutcome(operation) && [200, 404, 409].includes(status)) {
     const notHeld = status === 409 ? "held_by_another" : "not_held";
     return operation === "acquire" ? "contended" : notHeld;
   }

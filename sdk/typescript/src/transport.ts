@@ -41,7 +41,7 @@ export interface Reply<T> {
 export async function post<T>(
   target: Target,
   operation: Operation,
-  fields: RequestBody,
+  fields: Partial<RequestBody>,
   timeoutMs: number,
   signal: AbortSignal | undefined,
 ): Promise<Reply<T>> {

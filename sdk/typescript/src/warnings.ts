@@ -4,6 +4,7 @@
  * Unknown options are not errors, since programs may pass objects that have other properties, too.
  */
 
+import type { ListOptions, RevokeOptions } from "./listing.js";
 import type { RetryOptions } from "./retry.js";
 import type { AcquireOptions, ClientOptions, ExtendOptions, LockOptions, ReleaseOptions, StatusOptions } from "./types.js";
 
@@ -11,6 +12,8 @@ import type { AcquireOptions, ClientOptions, ExtendOptions, LockOptions, Release
 type Synonyms<T> = Readonly<Record<keyof T, string>>;
 
 const STATUS: Synonyms<StatusOptions> = { key: "name resource lock lockname lockkey", signal: "abortsignal" };
+const LIST: Synonyms<ListOptions> = { prefix: "match pattern startswith", cursor: "next page", signal: STATUS.signal };
+const REVOKE: Synonyms<RevokeOptions> = { ...STATUS, acquisition: "id holder" };
 const RELEASE: Synonyms<ReleaseOptions> = {
   ...STATUS,
   uuid: "owner id lockid value token",
@@ -64,6 +67,8 @@ const CALLS = {
   extend: EXTEND,
   release: RELEASE,
   status: STATUS,
+  list: LIST,
+  revoke: REVOKE,
   lock: LOCK,
   "the client": CLIENT,
   retry: RETRY,

@@ -10,11 +10,15 @@ import type {
   ExtendOptions,
   ExtendResponse,
   Extended,
+  ListOptions,
+  ListResponse,
   Lock,
   NotAcquired,
   ReleaseOptions,
   ReleaseResponse,
   Released,
+  RevokeOptions,
+  RevokeResponse,
   StatusOptions,
   StatusResponse,
 } from "@everlock/client";
@@ -25,7 +29,7 @@ type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 
 function isTrue<T extends true>(_?: T): void {}
 
 // The options and results have the fields of the HTTP API, with the same types.
-type Path = "/lock/acquire" | "/lock/extend" | "/lock/release" | "/lock/status";
+type Path = "/lock/acquire" | "/lock/extend" | "/lock/release" | "/lock/status" | "/lock/list" | "/lock/revoke";
 type Request<P extends Path> = paths[P]["post"]["requestBody"]["content"]["application/json"];
 type Response<P extends Path> = paths[P]["post"]["responses"][200]["content"]["application/json"];
 // The note is sent as part of the uuid.
@@ -49,6 +53,10 @@ isTrue<Same<Fields<AcquireResponse>, Received<"/lock/acquire">>>();
 isTrue<Same<Fields<ExtendResponse>, Received<"/lock/extend">>>();
 isTrue<Same<Fields<ReleaseResponse>, Received<"/lock/release">>>();
 isTrue<Same<Fields<StatusResponse>, Received<"/lock/status">>>();
+isTrue<Same<keyof Sent<ListOptions>, keyof Request<"/lock/list">>>();
+isTrue<Same<keyof Sent<RevokeOptions>, keyof Request<"/lock/revoke">>>();
+isTrue<ListResponse extends Response<"/lock/list"> ? true : false>();
+isTrue<RevokeResponse extends Response<"/lock/revoke"> ? true : false>();
 
 declare const everlock: Everlock;
 declare const maybe: boolean;

@@ -11,7 +11,7 @@ use everlock::config::MAX_PERMITS;
 use everlock::{ConfigError, MAX_OWNER_BYTES, OwnerId, Redlock};
 use tokio::time::Instant;
 
-use super::{Failure, Lock, LockClient, Options, Proxy, Result, Server};
+use super::{Failure, ListClient, Lock, LockClient, Options, Proxy, Result, Server};
 use crate::api::MAX_KEY_BYTES;
 use crate::cli::http::{client, read_file, with_token};
 use crate::cli::output::print_stderr;
@@ -24,6 +24,8 @@ use crate::identity::Identity;
 pub(in crate::cli) const MAX_NOTE_BYTES: usize = MAX_OWNER_BYTES - 37;
 /// Turns the global prefix off, also in a variable, where an empty value counts as not set. No prefix has a colon.
 const NO_PREFIX: &str = ":none";
+/// A page of a list may have a thousand long keys, each with many holders.
+const MAX_PAGE_BYTES: usize = 64 << 20;
 const DEFAULT_URL: &str = "http://127.0.0.1:8080";
 /// The variables with the URL of the proxy. The first one that is set is used.
 const URL_ENV: [&str; 2] = ["EVERLOCK_ENDPOINT", "EVERMIND_BASE_URL"];
@@ -155,11 +157,7 @@ impl ClientArgs {
         patience: Duration,
         wait: &mut Duration,
     ) -> Result<LockClient> {
-        let prefix = self.prefix.as_deref().unwrap_or_default();
-        let prefix = match prefix.trim() {
-            "" => String::new(),
-            _ => format!("{prefix}:"),
-        };
+        let prefix = self.key_prefix();
         let name = |key: &String| match prefix.len() + key.len() {
             length if key.is_empty() || length > MAX_KEY_BYTES => Err(format!(
                 "KEY has {length} bytes with its prefix: it takes 1 to {MAX_KEY_BYTES}"
@@ -173,6 +171,47 @@ impl ClientArgs {
             prefix: prefix.len(),
             uuid,
         };
+        Ok(LockClient { lock, server: self.server(matches, patience, wait).await? })
+    }
+
+    /// Creates the client for the locks whose keys begin like this.
+    pub(in crate::cli) async fn open_to_list(
+        self,
+        matches: &ArgMatches,
+        start: &str,
+        patience: Duration,
+    ) -> Result<ListClient> {
+        let prefix = self.key_prefix();
+        let start = format!("{prefix}{start}");
+        if start.len() > MAX_KEY_BYTES {
+            return Err(format!(
+                "PREFIX has {} bytes: it takes up to {MAX_KEY_BYTES}",
+                start.len()
+            )
+            .into());
+        }
+        let mut server = self.server(matches, patience, &mut Duration::default()).await?;
+        if let Server::Proxy(Proxy(client)) = &mut server {
+            client.max_body = MAX_PAGE_BYTES;
+        }
+        Ok(ListClient { server, start, prefix: prefix.len() })
+    }
+
+    /// The text before each key.
+    fn key_prefix(&self) -> String {
+        let prefix = self.prefix.as_deref().unwrap_or_default();
+        match prefix.trim() {
+            "" => String::new(),
+            _ => format!("{prefix}:"),
+        }
+    }
+
+    async fn server(
+        self,
+        matches: &ArgMatches,
+        patience: Duration,
+        wait: &mut Duration,
+    ) -> Result<Server> {
         let uses_nodes = self.uses_nodes(matches)?;
         self.check_global_prefix(matches, uses_nodes)?;
         check_unused_flags(matches, uses_nodes)?;
@@ -181,7 +220,7 @@ impl ClientArgs {
         } else {
             Server::Proxy(self.api.proxy()?)
         };
-        Ok(LockClient { lock, server })
+        Ok(server)
     }
 
     /// Whether to use the nodes directly. Flags override variables.

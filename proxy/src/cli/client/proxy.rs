@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use hyper::{Method, StatusCode};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{Acquired, Failure, Lock, Options, Place, Result};
@@ -174,10 +175,18 @@ impl Proxy {
     }
 
     pub(super) async fn status(&self, lock: &Lock) -> Result<StatusResponse> {
-        let body = json!({"key": lock.key});
-        let asked = self.send(Operation::Status, &body, RESPONSE_WITHIN);
-        let status = asked.await.map_err(|refused| refused.failure)?;
-        serde_json::from_value(status.answer)
+        self.ask(Operation::Status, &json!({"key": lock.key})).await
+    }
+
+    /// Sends one request, and reads its response.
+    pub(super) async fn ask<T: DeserializeOwned>(
+        &self,
+        operation: Operation,
+        body: &Value,
+    ) -> Result<T> {
+        let asked = self.send(operation, body, RESPONSE_WITHIN);
+        let response = asked.await.map_err(|refused| refused.failure)?;
+        serde_json::from_value(response.answer)
             .map_err(|error| Failure::new("unexpected_response", error))
     }
 

@@ -90,7 +90,10 @@ impl<'a> HeldLock<'a> {
     fn why_to_stop(&self, kill_after: Duration, lost: Option<LossReason>) -> Option<String> {
         let now = SystemClock.now();
         let why = if lost == Some(LossReason::Gone) {
-            return Some("it is not held any more".to_owned());
+            let is_revoked =
+                self.failure.borrow().as_ref().is_some_and(|it| it.code() == "revoked");
+            let why = if is_revoked { "it was revoked" } else { "it is not held any more" };
+            return Some(why.to_owned());
         } else if let Some((time, _)) = self.max_hold.filter(|(_, end)| now >= *end) {
             return Some(format!("it was held for --max-hold, {}", shown(time)));
         } else if now >= self.valid_until() {

@@ -67,12 +67,14 @@ async fn it_needs_the_setting_and_the_token() {
     let bearer = format!("Bearer {TOKEN}");
     let operator = [OWN, ("authorization", &bearer)];
     let body = request(&admin, &operator).await;
-    for route in ["inspect", "force-release"] {
+    for route in ["activity", "locks", "inspect", "revoke", "force-release"] {
         assert_eq!(post(&admin, route, &[OWN], &body).await.status, 401, "{route}");
     }
     assert_eq!(admin.get("/events").await.status, 401);
-    let refused = post(&admin, "force-release", &operator, &body).await;
-    assert!(refused.status == 403 && refused.message().contains("--allow-force-release"));
+    for route in ["revoke", "force-release"] {
+        let refused = post(&admin, route, &operator, &body).await;
+        assert!(refused.status == 403 && refused.message().contains("--allow-force-release"));
+    }
     assert_eq!(request(&admin, &operator).await, body);
 }
 
@@ -81,7 +83,7 @@ async fn requests_of_other_sites_are_refused() {
     let (proxy, admin) = dev(&FORCE, &[]).await;
     hold(&proxy).await;
     let body = request(&admin, &[OWN]).await;
-    for route in ["inspect", "force-release"] {
+    for route in ["activity", "locks", "inspect", "revoke", "force-release"] {
         for (headers, status) in [
             (&[][..], 403),
             (&[OWN, ("origin", "http://other.example")], 403),
@@ -99,5 +101,7 @@ async fn requests_of_other_sites_are_refused() {
     }
     let origin = format!("http://{}", admin.addr());
     let own = [OWN, ("origin", &origin), ("sec-fetch-site", "same-origin")];
+    let unnamed = post(&admin, "revoke", &own, &body).await;
+    assert!(unnamed.message().contains("acquisition is missing"), "{unnamed:?}");
     assert_eq!(post(&admin, "force-release", &own, &body).await.status, 200);
 }

@@ -90,6 +90,25 @@ fn random_keys_do_not_affect_other_identities() {
 }
 
 #[tokio::test]
+async fn each_identity_lists_and_revokes_only_its_own_locks() {
+    let (_proxy, victim, attacker) = two_identities().await;
+    assert_eq!(victim.try_acquire("k", "secret-uuid").await.status, 200);
+    for part in PARTS.iter().chain(&[""]) {
+        let listed = attacker.post("/lock/list", &json!({ "prefix": part })).await;
+        assert_eq!(listed.json, json!({"locks": [], "cursor": null}), "{part:?}");
+    }
+    let own = victim.post("/lock/list", &json!({})).await;
+    assert!(own.json["locks"][0]["key"] == "k" && !own.text.contains("secret"), "{own:?}");
+    let body =
+        json!({"key": "k", "acquisition": own.json["locks"][0]["holders"][0]["acquisition"]});
+    assert_eq!(attacker.post("/lock/revoke", &body).await.code(), "not_held");
+    let refused = attacker.post("/lock/list", &json!({"cursor": "next"})).await;
+    assert!(refused.status == 400 && refused.message().contains("cursor"), "{refused:?}");
+    assert_eq!(victim.extend("k", "secret-uuid").await.status, 200);
+    assert_eq!(victim.post("/lock/revoke", &body).await.status, 200);
+}
+
+#[tokio::test]
 async fn each_identity_has_its_own_queues() {
     let (_proxy, victim, attacker) = two_identities().await;
     let hold = json!({"key": "k", "uuid": "a", "lease": 60_000});

@@ -80,6 +80,26 @@ fn body(uuid: &str, more: &Value) -> Value {
 }
 
 #[tokio::test]
+async fn a_lock_is_listed_once_and_revoked_under_both_names() {
+    let deployment = Deployment::start().await;
+    let Deployment { old, new, .. } = &deployment;
+    let request = body("u", &json!({"lease": 60_000, "wait": 5_000}));
+    assert_eq!(old.post("/lock/acquire", &request).await.status, 200);
+    let locks = new.post("/lock/list", &json!({})).await.json["locks"].take();
+    assert_eq!(locks.as_array().unwrap().len(), 1, "{locks}");
+    let revoke = json!({"key": "k", "acquisition": locks[0]["holders"][0]["acquisition"]});
+    assert_eq!(new.post("/lock/revoke", &revoke).await.status, 200);
+    for holder in [old, new, &deployment.only(USER).await] {
+        assert_eq!(holder.extend("k", "u").await.code(), "revoked");
+    }
+    assert_eq!(old.release("k", "u").await.status, 200);
+
+    deployment.hold_as_earlier_release().await;
+    assert_eq!(new.post("/lock/revoke", &json!({"key": "k"})).await.status, 200);
+    assert_eq!(old.extend("k", "u").await.code(), "revoked");
+}
+
+#[tokio::test]
 async fn each_kind_of_lock_excludes_the_other_key_and_both_keys_can_end_it() {
     let Deployment { old, new, nodes: _nodes, polar: _polar, proxies: _proxies } =
         Deployment::start().await;

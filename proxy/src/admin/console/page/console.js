@@ -1,54 +1,14 @@
 // The console: requests the state of the proxy every two seconds, and shows it.
-//
-// Names come from clients. They are added as text nodes, never as HTML, and without the characters that
-// would reorder or hide text.
+
+import { showCharts } from './charts.js';
+import { TOKEN, byId, duration, element, number, pause, post, request, table, time } from './dom.js';
+import { followLocks } from './locks.js';
 
 const INTERVAL = 2_000;
-const TIMEOUT = 5_000;
-const TOKEN = 'everlock-admin-token';
 
-const byId = (id) => document.getElementById(id);
-const pause = (ms) => new Promise((done) => { setTimeout(done, ms); });
-
-const SPECIAL = /[\p{Cc}\p{Bidi_Control}\u2028\u2029\u206a-\u206f]/gu;
-const printable = (text) => text.replace(SPECIAL, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`);
-
-function element(name, attributes, ...children) {
-  const made = document.createElement(name);
-  for (const [attribute, value] of Object.entries(attributes)) made.setAttribute(attribute, value);
-  made.append(...children.map((child) => (typeof child === 'string' ? printable(child) : child)));
-  return made;
-}
-
-/** Fills a table's body, unless nothing has changed. */
-function table(id, rows) {
-  const text = JSON.stringify(rows);
-  const body = byId(id);
-  if (body.dataset.rows === text) return;
-  body.dataset.rows = text;
-  const shown = rows.map((cells) => element('tr', {}, ...cells.map((cell) => element('td', {}, String(cell)))));
-  const columns = body.parentElement.tHead.rows[0].cells.length;
-  body.replaceChildren(...shown.length ? shown : [element('tr', {}, element('td', { colspan: columns }, 'None'))]);
-}
-
-const number = (value) => value.toLocaleString('en');
 const percent = (part, whole) => (whole ? `${((100 * part) / whole).toFixed(1)} %` : '–');
 const average = (total, count) => (count ? (total / count).toFixed(1) : '–');
 const wait = ({ waitMs, acquires }) => Math.round(waitMs / (acquires || 1));
-const time = (ms) => new Date(ms).toLocaleTimeString([], { hour12: false });
-
-function duration(ms) {
-  if (ms < 1_000) return `${ms} ms`;
-  if (ms < 120_000) return `${+(ms / 1_000).toFixed(1)} s`;
-  return `${+(ms / 60_000).toFixed(1)} min`;
-}
-
-/** Requests a path with the admin token. */
-function request(path) {
-  const token = sessionStorage.getItem(TOKEN);
-  const headers = token ? { authorization: `Bearer ${token}` } : {};
-  return fetch(path, { headers, cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT) });
-}
 
 function verdict(kind, text) {
   const shown = byId('verdict');
@@ -56,9 +16,12 @@ function verdict(kind, text) {
   shown.className = kind;
 }
 
-const STATES = { up: 'good', guarded: 'warn', degraded: 'warn', down: 'bad' };
+const STATES = { up: 'good', guarded: 'warn', rebuilding: 'warn', degraded: 'warn', down: 'bad' };
 
-const details = ({ votesIn, why }) => (votesIn ? `${why}, votes in ${duration(votesIn)}` : why ?? 'votes');
+function details({ votesIn, why, copiedLocks }) {
+  if (copiedLocks !== undefined) return `${why}, ${number(copiedLocks)} locks are copied so far`;
+  return votesIn ? `${why}, votes in ${duration(votesIn)}` : why ?? 'votes';
+}
 
 function tile(name, state, ...texts) {
   return element('li', { 'data-node': name, 'data-state': state },
@@ -74,7 +37,11 @@ function groupTile(group, nodes, quorum) {
     ...missing.map((node) => `${node.node}: ${details(node)}`));
 }
 
-function showNodes({ ready, message, warning, quorum, nodes }) {
+function showNodes({ ready, message, warning, quorum, nodes }, rebuilds) {
+  for (const { node, copiedLocks } of rebuilds) {
+    const guarded = nodes.find((other) => other.node === node && other.state === 'guarded');
+    if (guarded) Object.assign(guarded, { state: 'rebuilding', copiedLocks });
+  }
   const voting = nodes.filter((node) => node.state === 'up').length;
   const groups = [...new Set(nodes.map((node) => node.group).filter(Boolean))];
   const votes = `${voting} of ${nodes.length} nodes vote`;
@@ -104,6 +71,10 @@ function showInsights({ load, waiting, longestWaitMs, keys, version }) {
   byId('version').textContent = `everlock ${version}`;
 }
 
+function showProblems(troubles) {
+  table('problems', troubles.map(({ at, about, what, times }) => [time(at), about, what, number(times)]));
+}
+
 /** Waits until the operator has entered a token. */
 function unlock() {
   const wrong = sessionStorage.getItem(TOKEN) !== null;
@@ -123,16 +94,24 @@ function unlock() {
   });
 }
 
+let following;
+
 async function update() {
   const insights = await request('/insights');
   if (insights.status === 401) return unlock();
   if (!insights.ok) throw new Error((await insights.json()).message);
   // Without a quorum the status is 503, with the same body.
-  const readiness = await request('/readyz');
-  showNodes(await readiness.json());
+  // Behind a host name and without a token, the proxy refuses the routes that take POST. The tables of locks say so.
+  const [readiness, activity] = await Promise.all([request('/readyz'), post('activity', {}).catch(() => null)]);
+  showNodes(await readiness.json(), activity?.rebuilds ?? []);
   showInsights(await insights.json());
   byId('content').hidden = false;
   byId('stale').hidden = true;
+  if (activity) {
+    showProblems(activity.seen.troubles);
+    showCharts(activity.seen.minute.seconds);
+  }
+  following ??= followLocks();
   return pause(INTERVAL);
 }
 

@@ -1,0 +1,55 @@
+// Charts of this proxy's acquires in the last minute, drawn by uPlot.
+
+import { byId, number } from './dom.js';
+
+const HEIGHT = 140;
+const millis = (micros) => (micros === null ? null : micros / 1_000);
+
+/** The series of each chart: a name, a colour of the style sheet, and the value of a second. */
+const CHARTS = {
+  rate: [
+    ['all', 'first', (it) => it.acquired + it.contended + it.unavailable + it.cancelled],
+    ['acquired', 'good', (it) => it.acquired],
+  ],
+  wait: [['median', 'first', (it) => millis(it.p50Micros)], ['99 %', 'warn', (it) => millis(it.p99Micros)]],
+  errors: [['held by others', 'warn', (it) => it.contended], ['no quorum', 'bad', (it) => it.unavailable]],
+};
+
+const plots = new Map();
+
+/** A canvas can't use variables of the style sheet, so this reads the colour for each drawing. */
+const colour = (name) => () => getComputedStyle(document.querySelector(`#palette [data-colour=${name}]`)).color;
+
+function create(id, data) {
+  const axis = { stroke: colour('soft'), grid: { stroke: colour('line'), width: 1 }, ticks: { show: false } };
+  const options = {
+    width: byId(id).clientWidth,
+    height: HEIGHT,
+    cursor: { y: false, drag: { x: false } },
+    scales: { x: { time: false }, y: { range: (_, __, most) => [0, Math.max(1.1 * most, 1)] } },
+    axes: [{ ...axis, size: 24, values: (_, all) => all.map((second) => `${second} s`) }, { ...axis, size: 48 }],
+    series: [{}, ...CHARTS[id].map(([label, stroke], index) => ({
+      label,
+      stroke: colour(stroke),
+      width: 2,
+      dash: index ? [5, 3] : [],
+      // Without the pointer on the chart, the legend has the last second.
+      value: (plot, value, series, at) => {
+        const shown = at === null ? plot.data[series].at(-1) : value;
+        return (shown ?? null) === null ? '–' : number(+shown.toFixed(1));
+      },
+    }))],
+  };
+  const plot = new globalThis.uPlot(options, data, byId(id));
+  new ResizeObserver(() => plot.setSize({ width: byId(id).clientWidth, height: HEIGHT })).observe(byId(id));
+  return plot;
+}
+
+export function showCharts(seconds) {
+  const ago = seconds.map((_, index) => index - seconds.length);
+  for (const [id, series] of Object.entries(CHARTS)) {
+    const data = [ago, ...series.map(([, , value]) => seconds.map(value))];
+    if (!plots.has(id)) plots.set(id, create(id, data));
+    plots.get(id).setData(data);
+  }
+}

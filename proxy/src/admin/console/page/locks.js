@@ -1,0 +1,88 @@
+// The held locks of the whole cluster, their search, and the dialog that revokes one.
+//
+// Each update reads all locks from the nodes. So the pause grows with the time of that, and a hidden page reads none.
+
+import { byId, duration, element, number, pause, post, say, table, time } from './dom.js';
+
+const SHORTEST_PAUSE = 3_000;
+/** The pause is this many times as long as an update. */
+const PAUSE_FACTOR = 10;
+const TIMEOUT = 60_000;
+/** A search begins this long after the last key. */
+const TYPING = 300;
+
+/** Ends the pause before the next update. */
+let wake = () => {};
+
+function action({ identity, key }, { acquisition, note, revoked }, canRevoke) {
+  if (revoked) return element('span', { class: 'warn' }, 'revoked');
+  if (!canRevoke || !acquisition) return '';
+  const subject = JSON.stringify({ identity, key, acquisition, note });
+  return element('button', { type: 'button', 'data-subject': subject }, 'Revoke');
+}
+
+/** One row for each holder. */
+function rows(locks, canRevoke) {
+  return locks.flatMap((lock) => lock.holders.map((holder) => [
+    lock.key, lock.identity, lock.holderCount > 1 ? `${lock.kind}, ${number(lock.holderCount)} holders` : lock.kind,
+    holder.note ?? '–', duration(holder.heldFor), duration(holder.remaining), number(lock.waiters), action(lock, holder, canRevoke),
+  ]));
+}
+
+const part = (shown, all) => (shown < all ? `the first ${number(shown)} of ${number(all)}` : number(all));
+
+async function update() {
+  const search = byId('search').value;
+  const { total, matching, held, withWaiters, awaited, canRevoke } = await post('locks', { search }, TIMEOUT);
+  table('held', rows(held, canRevoke));
+  table('awaited', rows(awaited, canRevoke));
+  const found = part(held.length, matching);
+  say('held-count', `${search ? `${found} found among ${number(total)}` : found}, longest first, at ${time(Date.now())}`);
+  say('awaited-count', `${part(awaited.length, withWaiters)}, most waiters first`);
+  byId('no-revoke').hidden = canRevoke;
+}
+
+/** Asks before it revokes. The dialog keeps its acquisition, also if the tables change behind it. */
+function confirm({ note, ...subject }) {
+  say('revoke-key', subject.key);
+  say('revoke-holder', `${note ?? 'without a note'} (${subject.identity}, acquisition ${subject.acquisition})`);
+  say('revoke-error', '');
+  byId('revoke-yes').onclick = async () => {
+    try {
+      const { holders: [{ remaining }] } = await post('revoke', subject, TIMEOUT);
+      say('revoked', `${subject.key} is revoked. Its holder has it for ${duration(remaining)} at most.`);
+      byId('revoked').hidden = false;
+      byId('revoke').close();
+    } catch (error) {
+      say('revoke-error', `This failed: ${error.message}.`);
+    }
+    wake();
+  };
+  byId('revoke').showModal();
+}
+
+export async function followLocks() {
+  let typing;
+  byId('search').addEventListener('input', () => {
+    clearTimeout(typing);
+    typing = setTimeout(() => wake(), TYPING);
+  });
+  document.addEventListener('visibilitychange', () => wake());
+  byId('content').addEventListener('click', ({ target }) => {
+    if (target.dataset.subject) confirm(JSON.parse(target.dataset.subject));
+  });
+  byId('revoke-no').addEventListener('click', () => byId('revoke').close());
+  for (;;) {
+    const woken = new Promise((done) => { wake = done; });
+    const started = performance.now();
+    try {
+      if (!document.hidden && !byId('content').hidden) await update();
+      byId('locks-stale').hidden = true;
+    } catch (error) {
+      say('locks-stale', `The locks can't be read, so these tables are outdated: ${error.message}.`);
+      byId('locks-stale').hidden = false;
+    }
+    const took = byId('locks-stale').hidden ? performance.now() - started : 0;
+    await Promise.race([woken, pause(Math.max(SHORTEST_PAUSE, PAUSE_FACTOR * took))]);
+  }
+}

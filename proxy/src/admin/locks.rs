@@ -1,0 +1,120 @@
+//! `POST /console/locks` and `/console/revoke`: the held locks of all identities, for the console.
+//!
+//! Invariant: one list is read at a time, and its memory does not depend on the number of locks.
+
+use std::cmp::Reverse;
+
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::Mutex;
+
+use super::inspect::Subject;
+use crate::api::{
+    ListResponse, ListedLock, MAX_KEY_BYTES, check_acquisition, check_length, keep_first,
+};
+use crate::app::App;
+use crate::handlers::failure;
+use crate::handlers::listing::revoke_key;
+use crate::problem::{Answer, Handled, Problem};
+
+/// The locks in each table.
+const MAX_LOCKS: usize = 100;
+/// The holders of each of them.
+const MAX_HOLDERS: usize = 20;
+
+#[derive(Deserialize)]
+pub(super) struct Search {
+    /// A part of an identity, a key or a note, in any case.
+    search: Option<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Locks {
+    reading: Mutex<()>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Row {
+    identity: String,
+    #[serde(flatten)]
+    lock: ListedLock,
+    holder_count: usize,
+}
+
+impl Row {
+    /// The key of this lock begins with its identity.
+    fn of(mut lock: ListedLock) -> Self {
+        let (identity, key) = lock.key.split_once(':').unwrap_or(("", &lock.key));
+        let (identity, key, holder_count) =
+            (identity.to_owned(), key.to_owned(), lock.holders.len());
+        lock.holders.truncate(MAX_HOLDERS);
+        Self { identity, lock: ListedLock { key, ..lock }, holder_count }
+    }
+}
+
+fn matches(lock: &ListedLock, search: &str) -> bool {
+    let notes = lock.holders.iter().filter_map(|holder| holder.note.as_ref());
+    search.is_empty() || notes.chain([&lock.key]).any(|text| text.to_lowercase().contains(search))
+}
+
+impl Locks {
+    pub(super) async fn list(&self, app: &App, request: Search, can_revoke: bool) -> Handled {
+        let search = request.search.unwrap_or_default();
+        if !search.is_empty() {
+            check_length("search", &search, MAX_KEY_BYTES)?;
+        }
+        let (search, start) = (search.to_lowercase(), app.start_of_keys());
+        let _reading = self.reading.lock().await;
+        let (mut held, mut awaited, mut cursor) = (Vec::new(), Vec::new(), None);
+        let (mut total, mut matching, mut with_waiters) = (0, 0, 0);
+        loop {
+            let page = app.redlock.list(&start, cursor.as_deref()).await;
+            let page = page.map_err(|error| failure(app, "list", &error, false))?;
+            let page = ListResponse::of(page, start.len());
+            for mut lock in page.locks {
+                total += 1;
+                // The nodes know only one waiter of this proxy.
+                if let Some((identity, key)) = lock.key.split_once(':').filter(|_| lock.waiters > 0)
+                {
+                    lock.waiters = lock.waiters.max(app.insights.waiting_for(identity, key));
+                    with_waiters += 1;
+                    awaited.push(lock.clone());
+                }
+                if matches(&lock, &search) {
+                    matching += 1;
+                    held.push(lock);
+                }
+            }
+            keep_first(&mut held, MAX_LOCKS, ListedLock::by_age);
+            keep_first(&mut awaited, MAX_LOCKS, |lock| (Reverse(lock.waiters), lock.by_age()));
+            cursor = page.cursor;
+            if cursor.is_none() {
+                break;
+            }
+        }
+        let rows = |locks: Vec<ListedLock>| locks.into_iter().map(Row::of).collect::<Vec<_>>();
+        let body = json!({
+            "total": total, "matching": matching, "held": rows(held),
+            "withWaiters": with_waiters, "awaited": rows(awaited),
+            "canRevoke": can_revoke,
+        });
+        Ok(Answer::json(StatusCode::OK, &body))
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Revoke {
+    #[serde(flatten)]
+    subject: Subject,
+    acquisition: Option<String>,
+}
+
+/// Revokes the acquisition that the operator has seen. The page may be old, so it must be named.
+pub(super) async fn revoke(app: &App, request: Revoke) -> Handled {
+    let (identity, _) = request.subject.check(app)?;
+    let missing = || Problem::invalid("acquisition is missing: nothing was revoked");
+    let acquisition = check_acquisition(&request.acquisition.ok_or_else(missing)?)?;
+    revoke_key(app, (&identity, None), &request.subject.key, Some(acquisition), "the console").await
+}

@@ -1,0 +1,175 @@
+//! The requests and responses of `/lock/list` and `/lock/revoke`.
+//!
+//! Invariant: of a holder's uuid, they contain only the note.
+
+use std::cmp::Reverse;
+
+use everlock::{Acquisition, LockPage, Revocation};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{MAX_KEY_BYTES, check_length};
+use crate::millis::{millis, millis_up};
+use crate::problem::Problem;
+
+/// A request for a page of the held locks.
+#[derive(Deserialize, ToSchema)]
+#[schema(example = json!({ "prefix": "orders:" }))]
+pub(crate) struct ListRequest {
+    /// Only keys that begin with this text: up to 512 bytes of UTF-8. No character has a special meaning.
+    #[schema(max_length = 512)]
+    prefix: Option<String>,
+    /// The `cursor` of the previous page. It is valid for ten minutes, with the same `prefix`.
+    cursor: Option<String>,
+}
+
+impl ListRequest {
+    /// Checks the request against the bounds of its fields. Returns the prefix and the cursor.
+    pub(crate) fn check(self) -> Result<(String, Option<String>), Problem> {
+        let prefix = self.prefix.unwrap_or_default();
+        if !prefix.is_empty() {
+            check_length("prefix", &prefix, MAX_KEY_BYTES)?;
+        }
+        Ok((prefix, self.cursor))
+    }
+}
+
+/// A page of the held locks.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[schema(example = json!({
+    "locks": [{
+        "key": "orders:42", "kind": "exclusive", "waiters": 3,
+        "holders": [{
+            "acquisition": "1797545602484352", "note": "web-1 import", "heldFor": 2_310,
+            "remaining": 27_690, "revoked": false,
+        }],
+    }],
+    "cursor": null,
+}))]
+pub(crate) struct ListResponse {
+    /// Up to about 1,000 locks, in no order. It may be empty although more pages follow.
+    pub(crate) locks: Vec<ListedLock>,
+    /// The cursor for the next page. Null on the last one.
+    #[schema(required)]
+    pub(crate) cursor: Option<String>,
+}
+
+/// A held lock.
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
+pub(crate) struct ListedLock {
+    pub(crate) key: String,
+    /// How it is held: `exclusive`, `shared`, `permits`, or `finished` during the minimum hold of a job that has ended. More kinds may be added.
+    pub(crate) kind: String,
+    /// At least this many requests wait. Each one with `fifo` counts. Of the others, one counts for each proxy.
+    pub(crate) waiters: u32,
+    /// The earliest first.
+    pub(crate) holders: Vec<ListedHolder>,
+}
+
+/// A holder of a lock.
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ListedHolder {
+    /// Identifies this acquisition, for a revocation. Null if another Redlock client holds the lock.
+    #[schema(required)]
+    pub(crate) acquisition: Option<String>,
+    /// The part of the holder's `uuid` after the first `#`. Null if it has none.
+    #[schema(required)]
+    pub(crate) note: Option<String>,
+    /// Milliseconds since the acquisition. Null if another Redlock client holds the lock.
+    #[schema(required)]
+    pub(crate) held_for: Option<u64>,
+    /// Milliseconds until its lease ends, unless it is extended. Null if it never ends.
+    #[schema(required)]
+    pub(crate) remaining: Option<u64>,
+    /// Whether the acquisition is revoked.
+    pub(crate) revoked: bool,
+}
+
+impl From<everlock::ListedHolder> for ListedHolder {
+    fn from(holder: everlock::ListedHolder) -> Self {
+        Self {
+            acquisition: holder.acquisition.map(|acquisition| acquisition.to_string()),
+            note: holder.note,
+            held_for: holder.held_for.map(millis),
+            remaining: holder.remaining.map(millis_up),
+            revoked: holder.is_revoked,
+        }
+    }
+}
+
+impl ListResponse {
+    /// A page whose names begin with this many bytes that are no part of the keys.
+    pub(crate) fn of(page: LockPage, hidden: usize) -> Self {
+        let lock = |lock: everlock::ListedLock| ListedLock {
+            key: lock.name.as_str()[hidden..].to_owned(),
+            kind: lock.kind.to_string(),
+            waiters: lock.waiters,
+            holders: lock.holders.into_iter().map(Into::into).collect(),
+        };
+        Self { locks: page.locks.into_iter().map(lock).collect(), cursor: page.cursor }
+    }
+}
+
+impl ListedLock {
+    /// Sorts the locks that were held longest first. It does not depend on when their pages were read.
+    pub(crate) fn by_age(&self) -> (bool, Option<String>) {
+        let first = self.holders.first().and_then(|holder| holder.acquisition.clone());
+        (first.is_none(), first)
+    }
+
+    /// Like [`ListedLock::by_age`], but locks with waiters are before all others.
+    pub(crate) fn by_urgency(&self) -> impl Ord + use<> {
+        (Reverse(self.waiters > 0), self.by_age())
+    }
+}
+
+/// Keeps the first `count` locks of an order.
+pub(crate) fn keep_first<K: Ord>(
+    locks: &mut Vec<ListedLock>,
+    count: usize,
+    order: impl FnMut(&ListedLock) -> K,
+) {
+    locks.sort_by_cached_key(order);
+    locks.truncate(count);
+}
+
+/// A request to revoke a lock.
+#[derive(Deserialize, ToSchema)]
+#[schema(example = json!({ "key": "orders:42" }))]
+pub(crate) struct RevokeRequest {
+    /// The resource that the lock is for: any text of 1 to 512 bytes of UTF-8.
+    #[schema(min_length = 1, max_length = 512)]
+    key: String,
+    /// The `acquisition` of a holder in a list. Only that one is revoked, and never a later holder. Without it, all
+    /// present holders are.
+    #[schema(pattern = "^[0-9]{16}$")]
+    acquisition: Option<String>,
+}
+
+impl RevokeRequest {
+    /// Checks the request against the bounds of its fields.
+    pub(crate) fn check(self) -> Result<(String, Option<Acquisition>), Problem> {
+        check_length("key", &self.key, MAX_KEY_BYTES)?;
+        Ok((self.key, self.acquisition.as_deref().map(check_acquisition).transpose()?))
+    }
+}
+
+pub(crate) fn check_acquisition(text: &str) -> Result<Acquisition, Problem> {
+    text.parse().map_err(|error: everlock::ConfigError| Problem::invalid(error.to_string()))
+}
+
+/// A lock was revoked.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub(crate) struct RevokeResponse {
+    /// Always true.
+    revoked: bool,
+    /// The revoked holders. Each keeps the lock until it releases it, or for its `remaining` time at most.
+    pub(crate) holders: Vec<ListedHolder>,
+}
+
+impl From<Revocation> for RevokeResponse {
+    fn from(revocation: Revocation) -> Self {
+        Self { revoked: true, holders: revocation.holders.into_iter().map(Into::into).collect() }
+    }
+}

@@ -1,0 +1,202 @@
+//! `everlock list` and `everlock revoke`: find a lock that is stuck, and end it without an overlap.
+//!
+//! Invariant: the memory of a list depends on `--limit`, and not on the number of locks.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{ArgMatches, Args, value_parser};
+use everlock::{Acquisition, OwnerId};
+use serde_json::json;
+
+use super::client::{ClientArgs, KeyArgs, ListClient};
+use super::output::{JsonArg, Result, is_json, print, print_stderr, show_result};
+use crate::api::{ListedHolder, ListedLock, keep_first};
+use crate::config::shown;
+use crate::printable;
+
+/// How long the commands wait for a Redis Cluster that does not answer.
+const PATIENCE: Duration = Duration::from_secs(1);
+const DEFAULT_LIMIT: u32 = 50;
+/// A list that has printed nothing yet begins again this often, if a node fails meanwhile.
+const MAX_RESTARTS: u32 = 2;
+const HEAD: [&str; 7] = ["KEY", "KIND", "WAITERS", "HELD", "REMAINING", "ACQUISITION", "NOTE"];
+/// The widths of the columns if the rows are not known before.
+const WIDTHS: [usize; 7] = [32, 9, 7, 8, 9, 16, 0];
+/// A longer key shifts only its own row.
+const MAX_WIDTH: usize = 48;
+
+pub(super) const LIST_AFTER: &str = "\
+Locks with waiters are first, and then those that have been held longest. WAITERS is a lower bound:
+each request with --fifo counts, and of the others one for each proxy or process.";
+pub(super) const REVOKE_AFTER: &str = "\
+The holder learns it at its next renewal. The lock is free when the holder releases it or its lease
+ends, so the next holder does not overlap with it.
+
+Exit codes: 0 revoked, 1 no response or refused, 2 invalid arguments, 76 the lock is not held, or
+not by this acquisition.";
+
+type Row = [String; 7];
+
+#[derive(Args)]
+pub(super) struct ListArgs {
+    /// Show only the keys that begin with this text
+    #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
+    start: String,
+    /// Show this many locks at most [default: 50; with --json, all of them, one in each line]
+    #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u32).range(1..))]
+    limit: Option<u32>,
+    /// Show all locks, in no order
+    #[arg(long, conflicts_with = "limit")]
+    all: bool,
+    #[command(flatten)]
+    json: JsonArg,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl ListArgs {
+    pub(super) async fn run(self, matches: &ArgMatches) -> Result<ExitCode> {
+        let client = self.client.open_to_list(matches, &self.start, PATIENCE).await?;
+        match self.limit {
+            None if self.all || is_json() => show_all(&client).await?,
+            limit => show_first(&client, limit.unwrap_or(DEFAULT_LIMIT) as usize).await?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Prints each page when it arrives.
+async fn show_all(client: &ListClient) -> Result<()> {
+    let mut page = client.page(None).await?;
+    if !is_json() {
+        println!("{}", line(&HEAD.map(str::to_owned), &WIDTHS));
+    }
+    loop {
+        let text = text(&page.locks, &WIDTHS);
+        if !text.is_empty() && print(&text).is_err() {
+            // This reports the error, unless the reader has closed the pipe.
+            println!("{text}");
+            return Ok(());
+        }
+        let Some(cursor) = page.cursor else { return Ok(()) };
+        page = client.page(Some(&cursor)).await?;
+    }
+}
+
+async fn show_first(client: &ListClient, limit: usize) -> Result<()> {
+    let (mut locks, mut total, mut cursor, mut restarts) = (Vec::new(), 0, None, 0);
+    loop {
+        match client.page(cursor.as_deref()).await {
+            Ok(page) => {
+                total += page.locks.len();
+                locks.extend(page.locks);
+                cursor = page.cursor;
+            }
+            Err(_) if cursor.is_some() && restarts < MAX_RESTARTS => {
+                (locks, total, cursor, restarts) = (Vec::new(), 0, None, restarts + 1);
+                continue;
+            }
+            Err(failure) => return Err(failure),
+        }
+        if cursor.is_none() || locks.len() > 2 * limit {
+            keep_first(&mut locks, limit, ListedLock::by_urgency);
+        }
+        if cursor.is_none() {
+            break;
+        }
+    }
+    let head = HEAD.map(str::to_owned);
+    let mut widths = HEAD.map(str::len);
+    for row in locks.iter().flat_map(rows) {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = cell.chars().count().clamp(*width, MAX_WIDTH);
+        }
+    }
+    match (locks.is_empty(), is_json()) {
+        (true, true) => {}
+        (true, false) => println!("no lock is held"),
+        (false, true) => println!("{}", text(&locks, &widths)),
+        (false, false) => println!("{}\n{}", line(&head, &widths), text(&locks, &widths)),
+    }
+    if total > limit {
+        print_stderr(&format!(
+            "{limit} of {total} locks: give a PREFIX, --limit or --all for more"
+        ));
+    }
+    Ok(())
+}
+
+/// A line of JSON for each lock, or a row for each holder.
+fn text(locks: &[ListedLock], widths: &[usize; 7]) -> String {
+    let json = |lock| serde_json::to_string(lock).expect("a lock can be written as JSON");
+    let lines: Vec<_> = if is_json() {
+        locks.iter().map(json).collect()
+    } else {
+        locks.iter().flat_map(rows).map(|row| line(&row, widths)).collect()
+    };
+    lines.join("\n")
+}
+
+fn rows(lock: &ListedLock) -> impl Iterator<Item = Row> {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    lock.holders.iter().map(move |holder| {
+        [
+            printable::line(&lock.key).into_owned(),
+            printable::line(if holder.revoked { "revoked" } else { &lock.kind }).into_owned(),
+            lock.waiters.to_string(),
+            or_dash(holder.held_for.map(time)),
+            or_dash(holder.remaining.map(time)),
+            or_dash(holder.acquisition.clone()),
+            or_dash(holder.note.as_deref().map(|note| printable::line(note).into_owned())),
+        ]
+    })
+}
+
+fn line(row: &Row, widths: &[usize; 7]) -> String {
+    let cells: Vec<_> =
+        row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+    cells.join("  ").trim_end().to_owned()
+}
+
+/// A time in its two largest units, without spaces, such as `2h5m`.
+fn time(millis: u64) -> String {
+    let millis = if millis < 1_000 { millis } else { millis / 1_000 * 1_000 };
+    shown(Duration::from_millis(millis)).split(' ').take(2).collect()
+}
+
+#[derive(Args)]
+pub(super) struct RevokeArgs {
+    /// Name of the lock
+    key: String,
+    /// Revoke only this acquisition, as `everlock list` shows it, and never a later holder [default:
+    /// all present holders]
+    #[arg(long, value_name = "ID")]
+    acquisition: Option<Acquisition>,
+    #[command(flatten)]
+    json: JsonArg,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl RevokeArgs {
+    pub(super) async fn run(self, matches: &ArgMatches) -> Result<ExitCode> {
+        let (keys, uuid) = (KeyArgs::new(self.key), OwnerId::fresh());
+        let client = self.client.open(matches, &keys, uuid, PATIENCE).await?;
+        let revoked = client.revoke(self.acquisition).await?;
+        let lines: Vec<_> = revoked.holders.iter().map(describe).collect();
+        Ok(show_result(&json!(revoked), &lines.join("\n")))
+    }
+}
+
+/// Such as `revoked 1797545602484352 of web-1/import, held for 2h5m: it ends within 12s`.
+fn describe(holder: &ListedHolder) -> String {
+    let acquisition = holder.acquisition.as_deref().unwrap_or_default();
+    let note = holder.note.as_deref().map(|note| format!(" of {}", printable::line(note)));
+    let held = time(holder.held_for.unwrap_or_default());
+    let end = match holder.remaining.unwrap_or_default() {
+        0 => "it has ended".to_owned(),
+        left => format!("it ends within {}", time(left.next_multiple_of(1_000))),
+    };
+    format!("revoked {acquisition}{}, held for {held}: {end}", note.unwrap_or_default())
+}
