@@ -25,6 +25,7 @@ macro_rules! scripts {
 
 fn code(text: &str) -> String {
     let text = text
+        .replace("--include join.lua", include_str!("../scripts/join.lua"))
         .replace("--include holders.lua", include_str!("../scripts/holders.lua"))
         .replace("--include tickets.lua", include_str!("../scripts/tickets.lua"));
     let needs_entry = text.contains(" entry(");

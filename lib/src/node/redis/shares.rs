@@ -61,7 +61,8 @@ pub(super) fn add(
     };
     match (command, part) {
         (Command::Acquire { owner, lease, call: of, token, turn, .. }, Part::Take(take)) => {
-            let share = call(write, &SHARE, (keys, lock), &keys_of_take(keys, lock, take));
+            let share =
+                call(write, &SHARE, (keys, lock), &keys_of_take(keys, lock, take, turn.is_some()));
             share.arg(field(owner.as_str(), part.is_exclusive())).arg(Entry::Call(*of).head());
             share.arg(millis_ceil(*lease)).arg(token.as_u64()).arg(terms(take));
             share.arg(
@@ -99,11 +100,12 @@ pub(super) fn add(
     }
 }
 
-fn keys_of_take(keys: &Keys, lock: &Resource, take: &Take) -> Vec<String> {
-    let fixed = ["~marks", "~permits", "~queue", "~beats"].map(|it| companion(keys, lock, it));
+fn keys_of_take(keys: &Keys, lock: &Resource, take: &Take, has_ticket: bool) -> Vec<String> {
+    let count = if has_ticket || take.counts_old_permits { 4 } else { 2 };
+    let fixed = ["~marks", "~permits", "~queue", "~beats"].into_iter().take(count);
     let old = (1..=MOST_OLD_PERMITS).take_while(|_| take.counts_old_permits);
     let old = old.map(|number| companion(keys, lock, &format!("~permit{number}")));
-    fixed.into_iter().chain(old).collect()
+    fixed.map(|suffix| companion(keys, lock, suffix)).chain(old).collect()
 }
 
 fn terms(take: &Take) -> String {

@@ -1,6 +1,6 @@
 -- Acquires an entry of a shared lock: for a reader, for permits, or for an upgrade.
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   KEYS[6]  the marks of waiters (see waiter.lua)
--- KEYS[7]  the number of permits in format 2   KEYS[8], KEYS[9]  the queue, and the expiry of each ticket
+-- KEYS[7]  the number of permits in format 2   KEYS[8], KEYS[9]  the queue and the expiry of each ticket, if needed
 -- KEYS[10…]  the permits of format 2, if they are to be counted
 -- ARGV[1]  the field   ARGV[2]  the head of its entry   ARGV[3]  the lease in milliseconds   ARGV[4]  the token
 -- ARGV[5]  the total, the number of slots, the lowest, the first and the highest one to try, the priority, 1
@@ -10,6 +10,7 @@
 --          absent | not-a-lock | queued position length | queue-full length;
 --          and last, whether a new ticket is higher than all before it
 
+--include join.lua
 --include holders.lua
 --include tickets.lua
 local field, head, token = ARGV[1], ARGV[2], ARGV[4]
