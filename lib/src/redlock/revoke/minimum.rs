@@ -10,18 +10,18 @@ use super::{Reading, Target};
 use crate::core::marker::stored::Marked;
 use crate::core::minimum::{FINISHED, finished_owner};
 use crate::core::names::OwnerId;
+use crate::core::settings::LONGEST_MAX_LEASE;
 use crate::core::survey::ListedKind;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::error::Error;
 use crate::redlock::{LockRef, Redlock};
 
-/// The longest time for which a holder may rely on a lock from now on. The maximum lease may have been lowered since it
-/// was granted, so this includes the time for which the nodes protect earlier leases.
+/// The longest time for which a holder may rely on a lock from now on. If the settings have changed, the lock may have
+/// been granted under any maximum lease.
 pub(super) fn longest_validity(markers: &[Marked]) -> Option<Duration> {
     let of = |marked: &Marked| {
         let settings = marked.stored.as_ref()?.settings()?;
-        let protected = settings.protected_until.saturating_since(marked.time);
-        Some(settings.max_lease.max(settings.recovery_wait).max(protected))
+        Some(if settings.version == 1 { settings.max_lease } else { LONGEST_MAX_LEASE })
     };
     markers.iter().filter_map(of).max()
 }
