@@ -94,8 +94,16 @@ impl Request {
         let most = if persists { MAX_SHARED_COLLISIONS } else { MAX_COLLISIONS };
         let FailedAttempt { reason, votes, at, roll, .. } =
             self.progress.lock().last_failure.clone();
-        let has_collided = matches!(reason, Failure::Contended { .. })
-            && votes?.is_refused_by_quorum() != Some(true);
+        let votes = votes?;
+        // A crowd of requests can delay the write that keeps a node's highest time ahead. That is soon made up for.
+        let is_behind = |vote| matches!(vote, Some(&Vote::Guarded { remaining: None, .. }));
+        let has_collided = match reason {
+            Failure::Contended { .. } => votes.is_refused_by_quorum() != Some(true),
+            Failure::Unavailable => {
+                self.options.access.is_some() && votes.replies().counted().any(is_behind)
+            }
+            _ => false,
+        };
         (has_collided && self.tries_once() && earlier < most)
             .then(|| collision_pause(earlier, at.saturating_since(started), roll))
     }
