@@ -14,11 +14,12 @@ pub(crate) enum Rule {
     Kill,
 }
 
-const SCRIPTS: [&str; 15] = [
+const SCRIPTS: [&str; 16] = [
     "acquire",
     "extend",
     "repair",
     "release",
+    "finish",
     "undo",
     "leave_queue",
     "mark",
