@@ -14,7 +14,7 @@ pub(crate) enum Rule {
     Kill,
 }
 
-const SCRIPTS: [&str; 16] = [
+const SCRIPTS: [&str; 17] = [
     "acquire",
     "extend",
     "repair",
@@ -31,6 +31,7 @@ const SCRIPTS: [&str; 16] = [
     "holder",
     "release_share",
     "waiter",
+    "copy_shares",
 ];
 
 /// The name of the script with this code. The client changes constants in it, but not the first line.

@@ -160,6 +160,11 @@ impl Server {
                     "release" => state.data.release(&keys[1..], args, now),
                     "read" => state.data.read(keys, now),
                     "store" => state.data.store(&keys[2..], args, now),
+                    // A rebuild calls it for each placeholder. These clients take no shared locks.
+                    "copy_shares" if args[0] == "read" => {
+                        Answer::All(vec![Answer::Int(0), Answer::All(Vec::new())])
+                    }
+                    "copy_shares" => state.data.store(&keys[..1], &args[1..4], now),
                     _ => state.data.script(script, (keys[0], args), now, self.without),
                 }
             }
