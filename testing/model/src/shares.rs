@@ -17,7 +17,7 @@ pub const LIMITED: &str = "there are no more holders than any of them has asked 
 /// The name of the promise of a downgrade.
 pub const CONTINUOUS: &str = "no writer gets the lock during a downgrade";
 
-/// What a client asks for.
+/// The kind of lock that a client asks for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Kind {
     /// Nothing.
@@ -61,7 +61,7 @@ rules! {
     checks_validity,
 }
 
-/// What a client has on a node.
+/// A client's key or entry on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Stored {
     Key,
@@ -128,7 +128,7 @@ impl Config {
         others.all(|(_, other)| other.is_none_or(|other| !self.conflict(stored, other)))
     }
 
-    /// What a quorum of these votes has granted.
+    /// The key or entry that a quorum of these votes has granted.
     fn agreed(&self, votes: [Option<Stored>; NODES]) -> Option<Stored> {
         let same = |one: &Stored| {
             votes

@@ -1,4 +1,4 @@
-//! What this process has seen of another owner's lease.
+//! The observations that this process has made of another owner's lease.
 //!
 //! Invariant: that lease has expired only when this process has seen it unchanged for its whole duration. The
 //! times in the object come from another machine's clock, so they only decide whether an acquire waits for that.

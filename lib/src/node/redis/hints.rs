@@ -1,4 +1,4 @@
-//! What the upkeep and other users of a node tell its session about the server.
+//! The facts about the server that the upkeep and other users of a node pass to its session.
 
 use std::sync::Arc;
 

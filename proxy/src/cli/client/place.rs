@@ -13,7 +13,7 @@ const FIRST_QUEUED_WAIT: Duration = Duration::from_secs(1);
 /// The longest wait if each request starts at the end of the queue: with proxies of earlier releases, and for writers.
 const LONGEST_QUEUED_WAIT: Duration = Duration::from_mins(5);
 
-/// What a waiter knows of its place in the queue.
+/// A waiter's record of its place in the queue.
 #[derive(Default)]
 pub(super) enum Place {
     #[default]

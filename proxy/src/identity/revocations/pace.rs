@@ -20,7 +20,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(5);
 /// An idle proxy reads the set of one secret in this time, on average.
 const READ_IDLE_EVERY: Duration = Duration::from_mins(1);
 
-/// What a reading found.
+/// The result of a reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Found {
     /// A node that responded is not complete.
