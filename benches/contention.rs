@@ -1,15 +1,74 @@
-//! Many tasks compete for one key on five nodes, with and without FIFO. Each holds the lock for 0 or 5
-//! ms.
+//! Tasks compete for locks on five nodes: every kind of lock on one key and on skewed keys, through the library
+//! and through a proxy, and one key against rslock.
+//!
+//! Build the proxy first: `cargo build --release -p everlock-proxy`. A whole run takes about six minutes. A filter
+//! such as `'proxy, skewed keys/permits'` selects a part.
 
 use std::time::Duration;
 
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use everlock_benches::{Contention, Locker, Way, connect, contended, nothing_left, runtime};
+use criterion::measurement::WallTime;
+use criterion::{
+    BenchmarkGroup, BenchmarkId, Criterion, SamplingMode, Throughput, criterion_group,
+    criterion_main,
+};
+use everlock_benches::{
+    Contention, Keys, Kind, Locker, Mix, Route, Server, Way, connect, contended, nothing_left,
+    runtime,
+};
 use everlock_testkit::RedisCluster;
 
-fn one_key(criterion: &mut Criterion) {
-    let runtime = runtime(1);
-    let nodes = RedisCluster::start(5);
+const KINDS: [(&str, Kind); 6] = [
+    ("plain", Kind::Plain),
+    ("FIFO", Kind::Fifo),
+    ("with_lock", Kind::WithLock),
+    ("readers and writers", Kind::ReadersAndWriters),
+    ("permits", Kind::Permits),
+    ("several keys", Kind::Several),
+];
+const TASKS: [u64; 4] = [1, 8, 64, 256];
+/// The fewest cycles of each task in a sample. Criterion may ask for fewer cycles than there are tasks.
+const FEWEST_CYCLES: u64 = 2;
+
+fn group<'a>(criterion: &'a mut Criterion, name: &str) -> BenchmarkGroup<'a, WallTime> {
+    let mut group = criterion.benchmark_group(name);
+    group.throughput(Throughput::Elements(1)).sampling_mode(SamplingMode::Flat);
+    group
+}
+
+/// The time of `cycles` cycles, at the rate of a run in which all tasks take part.
+#[allow(clippy::cast_precision_loss, reason = "numbers of cycles")]
+async fn sample(mix: Mix, route: &Route, cycles: u64) -> Duration {
+    let each = cycles.div_ceil(mix.tasks).max(FEWEST_CYCLES);
+    mix.run(route, each).await.mul_f64(cycles as f64 / (each * mix.tasks) as f64)
+}
+
+fn kinds(criterion: &mut Criterion) {
+    let (runtime, nodes) = (runtime(1), RedisCluster::start(5));
+    let redlock = runtime.block_on(connect(nodes.urls()));
+    let proxy = runtime.block_on(Server::everlock(&nodes, &[], &[]));
+    let routes = [("library", Route::Library(redlock)), ("proxy", Route::Proxy(proxy.addr))];
+    for (through, route) in &routes {
+        for (on, keys) in [("one key", Keys::Same), ("skewed keys", Keys::Skewed)] {
+            let mut group = group(criterion, &format!("{through}, {on}"));
+            for (name, kind) in KINDS {
+                if kind == Kind::WithLock && matches!(route, Route::Proxy(_)) {
+                    continue;
+                }
+                for tasks in TASKS {
+                    let mix = Mix { kind, keys, tasks };
+                    group.bench_function(BenchmarkId::new(name, tasks), |bencher| {
+                        bencher.to_async(&runtime).iter_custom(|cycles| sample(mix, route, cycles));
+                    });
+                    runtime.block_on(nothing_left(&nodes));
+                }
+            }
+            group.finish();
+        }
+    }
+}
+
+fn against_rslock(criterion: &mut Criterion) {
+    let (runtime, nodes) = (runtime(1), RedisCluster::start(5));
     let redlock = runtime.block_on(connect(nodes.urls()));
     let everlock = |way| Locker::Everlock(redlock.clone(), way);
     let delay = Duration::from_millis(5);
@@ -20,15 +79,16 @@ fn one_key(criterion: &mut Criterion) {
         ("rslock, tuned", Locker::rslock(nodes.urls(), delay)),
     ];
     for hold in [Duration::ZERO, Duration::from_millis(5)] {
-        let mut group = criterion.benchmark_group(format!("one key, held for {hold:?}"));
-        group.throughput(Throughput::Elements(1)).sample_size(10);
+        let mut group = group(criterion, &format!("one key, held for {hold:?}"));
         for tasks in [16, 64] {
             for (name, locker) in &lockers {
                 let id = BenchmarkId::new(*name, format!("{tasks} tasks"));
                 group.bench_function(id, |bencher| {
-                    bencher.to_async(&runtime).iter_custom(|cycles| async move {
+                    bencher.to_async(&runtime).iter_custom(|asked| async move {
+                        let cycles = asked.max(tasks as u64);
                         let terms = Contention { tasks, hold, delay, time: Duration::MAX, cycles };
-                        contended(locker, terms).await.took
+                        #[allow(clippy::cast_precision_loss, reason = "numbers of cycles")]
+                        contended(locker, terms).await.took.mul_f64(asked as f64 / cycles as f64)
                     });
                 });
             }
@@ -38,5 +98,12 @@ fn one_key(criterion: &mut Criterion) {
     runtime.block_on(nothing_left(&nodes));
 }
 
-criterion_group!(benches, one_key);
+criterion_group! {
+    name = benches;
+    config = Criterion::default()
+        .sample_size(10)
+        .warm_up_time(Duration::from_millis(300))
+        .measurement_time(Duration::from_millis(1_500));
+    targets = kinds, against_rslock
+}
 criterion_main!(benches);

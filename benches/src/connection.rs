@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use uuid::Uuid;
@@ -14,6 +16,8 @@ pub struct Connection {
     stream: BufReader<TcpStream>,
     /// The `Authorization` header line, or an empty string.
     authorization: String,
+    /// The last line of a response.
+    line: String,
 }
 
 impl Connection {
@@ -21,7 +25,7 @@ impl Connection {
     pub async fn open(addr: SocketAddr) -> Self {
         let stream = TcpStream::connect(addr).await.expect("a server listens");
         stream.set_nodelay(true).expect("TCP has the option");
-        Self { stream: BufReader::new(stream), authorization: String::new() }
+        Self { stream: BufReader::new(stream), authorization: String::new(), line: String::new() }
     }
 
     /// Sends an API key with every request.
@@ -34,6 +38,15 @@ impl Connection {
 
     /// Sends a request. Returns the JSON of the response.
     pub async fn post(&mut self, path: &str, body: &str) -> Value {
+        self.try_post(path, body).await.unwrap_or_else(|response| panic!("{response}"))
+    }
+
+    /// The same, but a status other than 200 is an error. The connection can't be used after that.
+    pub async fn try_post(&mut self, path: &str, body: &str) -> Result<Value, String> {
+        self.exchange(path, body).await
+    }
+
+    async fn exchange<T: DeserializeOwned>(&mut self, path: &str, body: &str) -> Result<T, String> {
         let (length, authorization) = (body.len(), &self.authorization);
         let request = format!(
             "POST {path} HTTP/1.1\r\nHost: bench\r\nContent-Type: application/json\r\n\
@@ -41,14 +54,9 @@ impl Connection {
         );
         let sent = self.stream.get_mut().write_all(request.as_bytes()).await;
         sent.expect("a server reads");
-        let (mut status, mut length) = (String::new(), 0);
-        self.line(&mut status).await;
-        loop {
-            let mut line = String::new();
-            self.line(&mut line).await;
-            let Some((name, value)) = line.trim_end().split_once(':') else {
-                break;
-            };
+        let status = self.line().await;
+        let (failure, mut length) = ((!status.contains(" 200 ")).then(|| status.to_owned()), 0);
+        while let Some((name, value)) = self.line().await.split_once(':') {
             if name.eq_ignore_ascii_case("content-length") {
                 length = value.trim().parse().expect("a length");
             }
@@ -56,25 +64,38 @@ impl Connection {
         let mut body = vec![0; length];
         let read = self.stream.read_exact(&mut body).await;
         read.expect("the body is complete");
-        let text = String::from_utf8_lossy(&body);
-        assert!(status.contains(" 200 "), "{status} {text}");
-        serde_json::from_str(&text).expect("the body is JSON")
+        match failure {
+            Some(status) => Err(format!("{status} {}", String::from_utf8_lossy(&body))),
+            None => Ok(serde_json::from_slice(&body).expect("the body is JSON")),
+        }
     }
 
-    async fn line(&mut self, into: &mut String) {
-        let read = self.stream.read_line(into).await;
+    async fn line(&mut self) -> &str {
+        self.line.clear();
+        let read = self.stream.read_line(&mut self.line).await;
         assert!(read.is_ok_and(|read| read > 0), "no response");
+        &self.line
     }
+}
+
+/// The fields of a response that are checked. The client shares the cores with the servers, so it skips the others.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Outcome {
+    acquired: bool,
+    released: bool,
+    fencing_token: Option<u64>,
 }
 
 /// A lock that one owner acquires and releases through a proxy.
 #[derive(Debug)]
 pub struct ProxyLock {
     connection: Connection,
+    /// As JSON.
     key: String,
     retry_delay: u64,
     /// A new one for each acquisition.
-    owner: String,
+    owner: Uuid,
     last_token: u64,
 }
 
@@ -83,24 +104,24 @@ impl ProxyLock {
     pub fn new(connection: Connection, key: &str, retry_delay: Duration) -> Self {
         Self {
             connection,
-            key: key.to_owned(),
+            key: Value::from(key).to_string(),
             retry_delay: u64::try_from(retry_delay.as_millis()).expect("a short time"),
-            owner: String::new(),
+            owner: Uuid::new_v4(),
             last_token: 0,
         }
     }
 
     /// Acquires the lock. Returns the fencing token, if the server has tokens.
     pub async fn acquire(&mut self) -> Option<u64> {
-        self.owner = Uuid::new_v4().to_string();
-        let acquire = json!({
-            "key": self.key, "uuid": self.owner, "lease": 10_000,
-            "retryAttempts": 50, "retryDelay": self.retry_delay, "retryJitter": self.retry_delay,
-        });
-        let acquire = acquire.to_string();
-        let response = self.connection.post("/lock/acquire", &acquire).await;
-        assert_eq!(response["acquired"], true, "{response}");
-        let token = response["fencingToken"].as_u64()?;
+        self.owner = Uuid::from_u128(self.owner.as_u128().wrapping_add(1));
+        let Self { key, owner, retry_delay: delay, .. } = self;
+        let acquire = format!(
+            r#"{{"key":{key},"uuid":"{owner}","lease":10000,"retryAttempts":50,"retryDelay":{delay},"retryJitter":{delay}}}"#
+        );
+        let outcome = self.connection.exchange("/lock/acquire", &acquire).await;
+        let outcome: Outcome = outcome.expect("the lock is acquired");
+        assert!(outcome.acquired, "{outcome:?}");
+        let token = outcome.fencing_token?;
         assert!(token > self.last_token, "tokens rise");
         self.last_token = token;
         Some(token)
@@ -108,8 +129,9 @@ impl ProxyLock {
 
     /// Releases the lock.
     pub async fn release(&mut self) {
-        let release = json!({"key": self.key, "uuid": self.owner}).to_string();
-        let response = self.connection.post("/lock/release", &release).await;
-        assert_eq!(response["released"], true, "{response}");
+        let release = format!(r#"{{"key":{},"uuid":"{}"}}"#, self.key, self.owner);
+        let outcome = self.connection.exchange("/lock/release", &release).await;
+        let outcome: Outcome = outcome.expect("the lock is released");
+        assert!(outcome.released, "{outcome:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Measures CPU time and Redis commands.
+//! Measures CPU time, memory and Redis commands.
 
 use everlock_testkit::{RedisCluster, RedisServer};
 
@@ -43,6 +43,14 @@ pub fn cpu_nanos(process: &str) -> u64 {
         text.split_whitespace().next()?.parse::<u64>().ok()
     };
     threads.filter_map(of).sum()
+}
+
+/// A field of the memory of a process, such as `VmRSS:`, in bytes.
+pub fn memory_of(process: &str, field: &str) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
+    let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
+    kib.unwrap_or_default() * 1_024
 }
 
 /// The number of commands with which clients have acquired and released locks on all nodes.

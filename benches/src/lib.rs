@@ -9,18 +9,24 @@ mod connection;
 mod cost;
 mod load;
 mod locker;
+mod mix;
 mod naive;
 mod raw;
+mod relay;
 mod server;
 
 use std::time::Duration;
 
 pub use connection::{Connection, ProxyLock};
-pub use cost::{Meter, commands, cpu_nanos};
-pub use load::{Contention, Seen, contended, histogram, nothing_left, on_own_keys, uncontended};
+pub use cost::{Meter, commands, cpu_nanos, memory_of};
+pub use load::{
+    Contention, Seen, apart, contended, histogram, nothing_left, on_own_keys, uncontended,
+};
 pub use locker::{Locker, Way, connect};
+pub use mix::{Keys, Kind, Mix, Route};
 pub use naive::Naive;
 pub use raw::Raw;
+pub use relay::Relay;
 pub use server::Server;
 
 /// The lease of every benchmark. It never ends within a cycle.

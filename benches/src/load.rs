@@ -22,7 +22,7 @@ pub struct Seen {
     pub shares: Vec<u64>,
 }
 
-/// How tasks compete for one key.
+/// The tasks of a run, and its end.
 #[derive(Clone, Copy, Debug)]
 pub struct Contention {
     /// The number of tasks.
@@ -35,6 +35,19 @@ pub struct Contention {
     pub time: Duration,
     /// The maximum number of cycles.
     pub cycles: u64,
+}
+
+impl Contention {
+    /// Tasks that release each lock at once, for this time.
+    pub fn lasting(tasks: usize, time: Duration) -> Self {
+        Self {
+            tasks,
+            hold: Duration::ZERO,
+            delay: Duration::from_millis(1),
+            time,
+            cycles: u64::MAX,
+        }
+    }
 }
 
 /// Checks that the critical sections of one key don't overlap, and that tokens rise.
@@ -72,15 +85,14 @@ pub async fn uncontended(locker: &Locker, tasks: usize, cycles: u64) -> Seen {
 
 /// The same, but each task uses this many keys in turn.
 pub async fn on_own_keys(locker: &Locker, tasks: usize, keys: usize, cycles: u64) -> Seen {
-    let terms = Contention {
-        tasks,
-        hold: Duration::ZERO,
-        delay: Duration::from_millis(1),
-        time: Duration::MAX,
-        cycles,
-    };
+    let terms = Contention { cycles, ..Contention::lasting(tasks, Duration::MAX) };
     let key = |number: usize| (format!("bench:{number}"), Arc::default());
     run(locker, terms, |task| (task * keys..(task + 1) * keys).map(key).collect()).await
+}
+
+/// Runs cycles on one key for each task.
+pub async fn apart(locker: &Locker, terms: Contention) -> Seen {
+    run(locker, terms, |task| vec![(format!("bench:{task}"), Arc::default())]).await
 }
 
 /// Runs cycles on one key.

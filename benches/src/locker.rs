@@ -37,10 +37,12 @@ pub enum Locker {
     Raw(Raw),
 }
 
-/// Connects everlock to these nodes, and initialises them if they are new.
+/// Connects everlock to these nodes, and initialises them if they are new. They get the default format.
 pub async fn connect(urls: Vec<String>) -> Redlock {
     let builder = Redlock::builder().node_urls(urls).initialise(None);
-    builder.connect().await.expect("the nodes can be opened")
+    let redlock = builder.connect().await.expect("the nodes can be opened");
+    assert!(redlock.keeps_minimums(), "the nodes have format 3");
+    redlock
 }
 
 impl Locker {
