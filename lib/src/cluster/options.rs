@@ -56,7 +56,7 @@ pub struct InitOptions {
     /// ones, so programs and deployment files that initialise them at each start need this.
     pub(crate) unattended: bool,
     /// The number of groups in a Redis Cluster, up to 256. It can't change later, and the load spreads over at most
-    /// as many primaries as all groups have nodes. The default is two thirds of the primaries, and at least 4.
+    /// as many primaries as all groups have nodes. The default is 2 for three primaries; otherwise two thirds of the primaries, and at least 4.
     groups: Option<usize>,
     /// The number of nodes in each group of a Redis Cluster: 1, 3 or 5. The default is 3, or 1 if there are fewer than
     /// three primaries.

@@ -10,8 +10,8 @@ use crc16::{State, XMODEM};
 
 /// The number of hash slots of a Redis Cluster.
 pub(crate) const SLOTS: u16 = 16_384;
-/// With fewer groups, the load could not spread when primaries are added. With more, fewer commands share a write.
-const FEWEST_GROUPS: usize = 4;
+/// With fewer groups, the load on four primaries would be uneven.
+const EVEN_GROUPS: usize = 4;
 pub(crate) const MOST_GROUPS: usize = 256;
 const DEFAULT_GROUP_SIZE: usize = 3;
 /// The first word of a stored layout.
@@ -85,8 +85,13 @@ impl Layout {
         let count = usable.len();
         let size =
             shape.size.unwrap_or(if count < DEFAULT_GROUP_SIZE { 1 } else { DEFAULT_GROUP_SIZE });
+        // The load can spread over twice as many primaries. With more groups, fewer commands would share a write.
         let two_nodes_each = (2 * count).div_ceil(DEFAULT_GROUP_SIZE);
-        let by_default = if size == 1 { count } else { two_nodes_each.max(FEWEST_GROUPS) };
+        let by_default = match count {
+            _ if size == 1 => count,
+            DEFAULT_GROUP_SIZE => two_nodes_each,
+            _ => two_nodes_each.max(EVEN_GROUPS),
+        };
         let groups = shape.groups.unwrap_or(by_default.min(MOST_GROUPS));
         if count < size {
             return Err(count);
@@ -189,7 +194,7 @@ mod tests {
 
     #[test]
     fn groups_are_on_different_primaries_and_the_load_is_even() {
-        for (count, size, groups) in [(3, 3, 4), (4, 3, 4), (7, 3, 5), (12, 3, 8), (6, 5, 4)] {
+        for (count, size, groups) in [(3, 3, 2), (4, 3, 4), (7, 3, 5), (12, 3, 8), (6, 5, 4)] {
             let primaries = ranges(count);
             let layout =
                 Layout::choose(&primaries, Shape { groups: None, size: Some(size) }).unwrap();
@@ -214,12 +219,25 @@ mod tests {
     #[test]
     fn a_fourth_primary_takes_a_quarter_of_the_nodes_and_one_of_a_group_at_most() {
         let mut primaries = ranges(3);
-        let layout = Layout::choose(&primaries, Shape::default()).unwrap();
+        let layout = Layout::choose(&primaries, Shape { groups: Some(4), size: None }).unwrap();
         let taken = primaries.iter_mut().flat_map(|slots| slots.drain(..slots.len() / 4));
         let taken = taken.collect();
         primaries.push(taken);
         assert_eq!(loads(&layout, &primaries), [3, 3, 3, 3]);
         assert_eq!(layout.moves(4, owner(&primaries)), []);
+    }
+
+    #[test]
+    fn with_the_default_groups_each_of_twice_as_many_primaries_gets_a_node() {
+        for count in [3, 6, 12] {
+            let layout = Layout::choose(&ranges(count), Shape::default()).unwrap();
+            let halves = |slots: Vec<u16>| {
+                let (first, second) = slots.split_at(slots.len() / 2);
+                [first.to_vec(), second.to_vec()]
+            };
+            let doubled: Vec<_> = ranges(count).into_iter().flat_map(halves).collect();
+            assert_eq!(loads(&layout, &doubled), vec![1; 2 * count]);
+        }
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub(in crate::cli) struct InitArgs {
     #[arg(value_parser = clap::value_parser!(u32).range(2..=3))]
     format: Option<u32>,
     /// In a Redis Cluster: the number of groups of nodes over which the locks are spread, up to 256.
-    /// It can't be changed later [default: two thirds of the primaries, at least 4]
+    /// It can't be changed later [default: 2 for three primaries; otherwise two thirds of them, at least 4]
     #[arg(long, value_name = "N", env = "EVERLOCK_CLUSTER_GROUPS")]
     groups: Option<usize>,
     /// In a Redis Cluster: the nodes in each group, 1, 3 or 5. Each needs another primary
