@@ -167,9 +167,9 @@ pub struct AcquireOptions {
     /// The caller's retries, if the request waits without a limit on them.
     #[setters(skip)]
     pub(crate) reported_retries: Option<u32>,
-    /// Whether the request has waited for any of its locks.
+    /// Whether the request has waited for any of its locks. `None` until it begins.
     #[setters(skip)]
-    pub(crate) has_waited: Arc<AtomicBool>,
+    pub(crate) has_waited: Option<Arc<AtomicBool>>,
 }
 
 impl Default for AcquireOptions {
@@ -195,7 +195,7 @@ impl Default for AcquireOptions {
             counter: None,
             place: None,
             reported_retries: None,
-            has_waited: Arc::default(),
+            has_waited: None,
         }
     }
 }
@@ -220,7 +220,7 @@ impl AcquireOptions {
 
     /// The default options for another lock of the same request.
     pub(crate) fn of_part(&self) -> Self {
-        Self { has_waited: Arc::clone(&self.has_waited), ..Self::default() }
+        Self { has_waited: self.has_waited.clone(), ..Self::default() }
     }
 
     /// Waits for the lock for this time, with any number of retries.

@@ -59,7 +59,9 @@ pub(crate) fn uuid_v7(entropy: &dyn Entropy, wall: WallTime) -> uuid::Uuid {
 
 /// A new owner id: a UUID of version 7.
 pub(crate) fn owner_id(entropy: &dyn Entropy, wall: WallTime) -> OwnerId {
-    OwnerId::new(uuid_v7(entropy, wall).to_string()).expect("a UUID has 36 bytes")
+    let mut buffer = uuid::Uuid::encode_buffer();
+    let text = uuid_v7(entropy, wall).hyphenated().encode_lower(&mut buffer);
+    OwnerId::new(&*text).expect("a UUID has 36 bytes")
 }
 
 impl OwnerId {

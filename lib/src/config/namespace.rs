@@ -81,7 +81,7 @@ impl Namespace {
             if self.is_key(name.as_str()) {
                 self.warn();
             }
-            Resource::new(format!("{}{}", self.prefix, name.as_str()))?
+            Resource::new([&self.prefix, name.as_str()].concat())?
         };
         if key.is_reserved() {
             return Err(InvalidName::Reserved);

@@ -8,12 +8,28 @@
 //!
 //! Invariant: an undo deletes a lock only if its value is exactly that of the undone call.
 
-use std::fmt::Write as _;
-
 use super::names::OwnerId;
 
 /// The length of an entry and the space after it.
 const HEAD_BYTES: usize = 34;
+
+/// A number with 16 digits of this base, or the highest such number.
+pub(crate) fn digits<const BASE: u64>(number: u64) -> [u8; 16] {
+    let mut rest = BASE.checked_pow(16).map_or(number, |limit| number.min(limit - 1));
+    let mut digits = [0; 16];
+    for digit in digits.iter_mut().rev() {
+        *digit = b"0123456789abcdef"[usize::from((rest % BASE).to_le_bytes()[0])];
+        rest /= BASE;
+    }
+    digits
+}
+
+/// Reads 16 digits at most.
+fn number_of<const BASE: u32>(digits: &[u8]) -> Option<u64> {
+    digits.iter().try_fold(0, |number, digit| {
+        Some(number * u64::from(BASE) + u64::from(char::from(*digit).to_digit(BASE)?))
+    })
+}
 
 /// Identifies one round of an attempt to acquire a lock. It is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,38 +98,41 @@ impl Entry {
 
     /// The value of the lock's key.
     pub fn value(self, owner: &OwnerId) -> String {
-        let mut value = String::with_capacity(HEAD_BYTES + owner.as_str().len());
-        self.write_head(&mut value);
-        value + owner.as_str()
+        [&String::from_utf8_lossy(&self.head_bytes()), owner.as_str()].concat()
     }
 
     /// The part of the value before the owner.
     pub(crate) fn head(self) -> String {
-        let mut head = String::new();
-        self.write_head(&mut head);
-        head
+        String::from_utf8_lossy(&self.head_bytes()).into_owned()
     }
 
-    fn write_head(self, to: &mut String) {
-        // A string takes all text.
-        let _ = match self {
-            Self::Call(Call { number, request }) => write!(to, "{number:016}:{request:016x} "),
-            Self::Held { number, since } => write!(to, "{number:016}+{since:016} "),
+    /// The same without an allocation.
+    pub(crate) fn head_bytes(self) -> [u8; HEAD_BYTES] {
+        let (kind, second) = match self {
+            Self::Call(call) => (b':', digits::<16>(call.request)),
+            Self::Held { since, .. } => (b'+', digits::<10>(since)),
         };
+        let mut head = [b' '; HEAD_BYTES];
+        head[..16].copy_from_slice(&digits::<10>(self.number()));
+        head[16] = kind;
+        head[17..33].copy_from_slice(&second);
+        head
     }
 
     /// Reads the value of a lock's key. `None` if another client set it.
     pub fn parse(value: &str) -> Option<(Self, &str)> {
-        let (head, owner) = value.split_at_checked(HEAD_BYTES)?;
-        let (number, rest) = (head.get(..16)?, head.get(17..33)?);
-        let is_hex = |text: &str| text.bytes().all(|digit| digit.is_ascii_hexdigit());
-        let number = number.parse().ok().filter(|_| is_hex(rest) && head.ends_with(' '))?;
-        let entry = match head.as_bytes()[16] {
-            b':' => Self::Call(Call::new(number, u64::from_str_radix(rest, 16).ok()?)),
-            b'+' => Self::Held { number, since: rest.parse().ok()? },
-            _ => return None,
-        };
-        Some((entry, owner))
+        Some((Self::of_value(value.as_bytes())?, value.get(HEAD_BYTES..)?))
+    }
+
+    /// The same for any bytes, without the owner.
+    pub(crate) fn of_value(value: &[u8]) -> Option<Self> {
+        let head = value.first_chunk::<HEAD_BYTES>().filter(|head| head.ends_with(b" "))?;
+        let (number, second) = (number_of::<10>(&head[..16])?, &head[17..33]);
+        match head[16] {
+            b':' => Some(Self::Call(Call::new(number, number_of::<16>(second)?))),
+            b'+' => Some(Self::Held { number, since: number_of::<10>(second)? }),
+            _ => None,
+        }
     }
 }
 
@@ -130,6 +149,16 @@ mod tests {
             assert_eq!(Entry::parse(&value), Some((entry, "an owner")), "{value}");
         }
         assert_eq!(call.held_at(5).number(), call.number(), "it never falls");
+    }
+
+    #[test]
+    fn numbers_have_16_digits() {
+        assert_eq!(
+            Entry::Call(Call::new(7, 0xc0_ffee)).head(),
+            "0000000000000007:0000000000c0ffee "
+        );
+        assert_eq!(&digits::<10>(u64::MAX), b"9999999999999999");
+        assert_eq!(&digits::<16>(u64::MAX), b"ffffffffffffffff");
     }
 
     #[test]

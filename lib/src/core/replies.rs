@@ -6,10 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use super::clocks::{Agreement, Span};
 use super::generation::Generations;
 use super::share::Slots;
-use super::time::{Moment, WallTime, median};
+use super::time::{Moment, WallTime, median_of};
 use super::vote::{Fault, FaultKind, Reply, Vote, majority};
 
 /// Replaces the vote of a node whose clock disagrees with the others.
@@ -44,7 +46,7 @@ pub struct Replies {
     /// Each reply, and how far the node's clock has shifted from its baseline.
     all: Vec<Option<(Reply, Span)>>,
     /// The generations of the replies that have them, with their nodes.
-    generations: Vec<(usize, Arc<Generations>)>,
+    generations: SmallVec<[(usize, Arc<Generations>); 3]>,
     /// The same for slots.
     slots: Vec<(usize, Arc<Slots>)>,
     /// The slots that most nodes have given the owner.
@@ -54,8 +56,8 @@ pub struct Replies {
 impl Replies {
     /// No replies yet from this number of nodes. The command was sent at `sent` or later.
     pub fn new(nodes: usize, sent: Moment) -> Self {
-        let all = vec![None; nodes];
-        Self { sent, all, generations: Vec::new(), slots: Vec::new(), agreed: None }
+        let all = std::iter::repeat_with(|| None).take(nodes).collect();
+        Self { sent, all, generations: SmallVec::new(), slots: Vec::new(), agreed: None }
     }
 
     /// Adds a node's reply, which was received at `now`. Only the first reply of each node counts.
@@ -74,11 +76,15 @@ impl Replies {
         let Some(slot @ None) = self.all.get_mut(node) else { return };
         let shift = reply.shift(self.sent, now);
         *slot = Some((reply, shift));
-        self.generations.extend(generations.map(|generations| (node, generations)));
+        if let Some(generations) = generations {
+            self.generations.push((node, generations));
+        }
         if !self.generations.is_empty() {
             self.discard_outdated(node);
         }
-        self.slots.extend(slots.map(|slots| (node, slots)));
+        if let Some(slots) = slots {
+            self.slots.push((node, slots));
+        }
         if !self.slots.is_empty() {
             let quorum = majority(self.all.len());
             // A rebuild or a copy may have added slots on some nodes.
@@ -112,7 +118,7 @@ impl Replies {
     }
 
     /// Whether any reply came from a node of format 3.
-    pub(crate) const fn has_format_3(&self) -> bool {
+    pub(crate) fn has_format_3(&self) -> bool {
         !self.generations.is_empty()
     }
 
@@ -125,9 +131,16 @@ impl Replies {
     fn by_slots(&self) -> impl Iterator<Item = Option<(&Vote, Span)>> + Clone {
         self.all.iter().enumerate().map(|(node, slot)| {
             let (reply, shift) = slot.as_ref()?;
-            let own = self.slots.iter().find(|(of, _)| *of == node).map(|(_, own)| &**own);
-            Some((for_slots(&reply.vote, own, self.agreed.as_deref()), *shift))
+            let has_slots = self.agreed.is_some();
+            Some((if has_slots { self.for_slots(node, &reply.vote) } else { &reply.vote }, *shift))
         })
+    }
+
+    /// Not inlined, so that the loops over the replies stay small for plain locks.
+    #[inline(never)]
+    fn for_slots<'a>(&self, node: usize, vote: &'a Vote) -> &'a Vote {
+        let own = self.slots.iter().find(|(of, _)| *of == node).map(|(_, own)| &**own);
+        for_slots(vote, own, self.agreed.as_deref())
     }
 
     /// Like [`Replies::votes`], but a node that has given the owner other slots has not confirmed anything.
@@ -263,6 +276,6 @@ impl Replies {
         let agreeing = self.all.iter().flatten();
         let agreeing = agreeing.filter(|(_, shift)| agreed.includes(*shift));
         let times = agreeing.filter_map(|(reply, _)| Some(reply.clock?.common_time()));
-        median(times.collect())
+        median_of(&mut times.collect::<SmallVec<[_; 7]>>())
     }
 }

@@ -90,6 +90,11 @@ pub fn millis_ceil(duration: Duration) -> u64 {
 
 /// The median, the lower one of an even number. `None` if there are no values.
 pub fn median<T: Copy + Ord>(mut values: Vec<T>) -> Option<T> {
+    median_of(&mut values)
+}
+
+/// Like [`median`]. It sorts the values.
+pub(crate) fn median_of<T: Copy + Ord>(values: &mut [T]) -> Option<T> {
     values.sort_unstable();
     let middle = values.len().checked_sub(1)? / 2;
     values.get(middle).copied()

@@ -2,12 +2,12 @@
 //!
 //! Invariant: each sender delivers exactly one reply: to the receiver, or to its handler of late replies.
 
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
+use smallvec::SmallVec;
 
 use super::unanswered::Unanswered;
 use crate::core::replies::Details;
@@ -21,48 +21,65 @@ type Arrived = (usize, Reply, Details);
 #[cfg(feature = "test-util")]
 type PassOn = Box<dyn FnOnce(ReplySender, Reply) + Send>;
 
-/// Handles replies after the receiver was dropped.
-type Late = Box<dyn Fn(Arrived) + Send + Sync>;
-
 /// The state that a receiver shares with its senders.
-#[derive(Default, derive_more::Debug)]
+#[derive(derive_more::Debug)]
 #[debug("Shared")]
-struct Shared {
+struct Shared<Late: ?Sized = dyn Fn(Arrived) + Send + Sync> {
     state: Mutex<State>,
-    late: Option<Late>,
+    /// Handles replies after the receiver was dropped.
+    late: Late,
 }
 
 #[derive(Default)]
 struct State {
-    arrived: VecDeque<Arrived>,
+    /// Those before `read` were taken.
+    arrived: SmallVec<[Option<Arrived>; 3]>,
+    read: usize,
     closed: bool,
     waker: Option<Waker>,
+}
+
+impl State {
+    fn take(&mut self) -> Option<Arrived> {
+        let arrived = self.arrived.get_mut(self.read)?.take();
+        self.read += 1;
+        if self.read == self.arrived.len() {
+            self.arrived.clear();
+            self.read = 0;
+        }
+        arrived
+    }
 }
 
 impl Shared {
     fn deliver(&self, arrived: Arrived) {
         let mut state = self.state.lock();
-        if !state.closed {
-            state.arrived.push_back(arrived);
-            let waker = state.waker.take();
+        if state.closed {
             drop(state);
-            if let Some(waker) = waker {
-                waker.wake();
-            }
-        } else if let Some(late) = &self.late {
-            drop(state);
-            late(arrived);
+            return (self.late)(arrived);
+        }
+        state.arrived.push(Some(arrived));
+        let waker = state.waker.take();
+        drop(state);
+        if let Some(waker) = waker {
+            waker.wake();
         }
     }
 }
 
 /// Receives the replies of several nodes to one command. Once it is dropped, unread and further replies are
 /// late.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct ReplyReceiver {
     shared: Arc<Shared>,
     /// Traces the operation.
     trace: Option<Arc<dyn Trace>>,
+}
+
+impl Default for ReplyReceiver {
+    fn default() -> Self {
+        Self::with_late_details(drop)
+    }
 }
 
 impl ReplyReceiver {
@@ -73,17 +90,12 @@ impl ReplyReceiver {
 
     /// A receiver that passes replies to `late` once it was dropped.
     pub fn with_late(late: impl Fn(usize, Reply) + Send + Sync + 'static) -> Self {
-        Self::with_handler(Box::new(move |(node, reply, _)| late(node, reply)))
+        Self::with_late_details(move |(node, reply, _)| late(node, reply))
     }
 
     /// Like [`ReplyReceiver::with_late`], with the details of each reply.
     pub(crate) fn with_late_details(late: impl Fn(Arrived) + Send + Sync + 'static) -> Self {
-        Self::with_handler(Box::new(late))
-    }
-
-    fn with_handler(late: Late) -> Self {
-        let shared = Shared { late: Some(late), ..Shared::default() };
-        Self { shared: Arc::new(shared), trace: None }
+        Self { shared: Arc::new(Shared { state: Mutex::default(), late }), trace: None }
     }
 
     /// The sender for one node's reply.
@@ -114,7 +126,7 @@ impl ReplyReceiver {
     pub(crate) async fn next_with_details(&mut self) -> Arrived {
         poll_fn(|context| {
             let mut state = self.shared.state.lock();
-            if let Some(arrived) = state.arrived.pop_front() {
+            if let Some(arrived) = state.take() {
                 return Poll::Ready(arrived);
             }
             state.waker = Some(context.waker().clone());
@@ -128,10 +140,9 @@ impl Drop for ReplyReceiver {
     fn drop(&mut self) {
         let mut state = self.shared.state.lock();
         state.closed = true;
-        let unread = std::mem::take(&mut state.arrived);
-        drop(state);
-        if let Some(late) = &self.shared.late {
-            unread.into_iter().for_each(late);
+        // No reply is added from now on.
+        while let Some(unread) = state.take() {
+            MutexGuard::unlocked(&mut state, || (self.shared.late)(unread));
         }
     }
 }
@@ -188,12 +199,12 @@ impl ReplySender {
     #[doc(hidden)]
     pub fn relay(then: impl FnOnce(Reply, PassOn) + Send + 'static) -> Self {
         let then = Mutex::new(Some(then));
-        let receiver = ReplyReceiver::with_handler(Box::new(move |(_, reply, details)| {
+        let receiver = ReplyReceiver::with_late_details(move |(_, reply, details)| {
             let then = then.lock().take();
             if let Some(then) = then {
                 then(reply, Box::new(|sender, reply| sender.reply_with(reply, details)));
             }
-        }));
+        });
         // The receiver is dropped here, so the reply is a late one.
         let mut sender = receiver.sender(0);
         sender.checks_generations = true;

@@ -6,6 +6,7 @@
 //! Invariant: each new connection is checked before a command for a lock is sent on it. The redis crate never
 //! reconnects by itself.
 
+mod arguments;
 mod check;
 mod client_context;
 mod commands;

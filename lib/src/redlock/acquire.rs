@@ -60,14 +60,17 @@ impl Redlock {
     }
 
     /// Acquires a lock by its name and its key on the nodes. The options must have been checked.
-    pub(super) async fn acquire_key(
+    pub(super) fn acquire_key(
         &self,
         names: (Resource, Resource),
         options: AcquireOptions,
         is_section: bool,
-    ) -> Result<Acquired, Error> {
-        let group = self.group(&names.1);
-        let request = Request::new(group, names, options, is_section);
+    ) -> impl Future<Output = Result<Acquired, Error>> {
+        self.run_request(Request::new(self.group(&names.1), names, options, is_section))
+    }
+
+    async fn run_request(&self, request: Arc<Request>) -> Result<Acquired, Error> {
+        let group = &request.inner;
         let (options, waiting) = (&request.options, &group.waiting);
         let new_ticket = || options.fifo.then(|| Ticket::new(&request));
         let mut ticket = new_ticket();
@@ -83,8 +86,10 @@ impl Redlock {
         loop {
             if must_try {
                 let started = group.clock.now();
-                let round = Round::send(&request, None, ticket.as_ref());
-                let acquired = request.run_attempt(round).await;
+                // A request that waits does not need the memory of an attempt.
+                let attempt =
+                    Box::pin(request.run_attempt(Round::send(&request, None, ticket.as_ref())));
+                let acquired = attempt.await;
                 waiting.tried(&request, acquired.is_some());
                 if let Some(acquired) = acquired {
                     return Ok(acquired);
@@ -136,12 +141,11 @@ pub(super) struct Reported<'a> {
 
 impl<'a> Reported<'a> {
     pub(super) fn begin(inner: &'a Inner, options: &mut AcquireOptions) -> Self {
-        options.has_waited = Arc::default();
         Self {
             inner,
             started: inner.clock.now(),
             attempts: options.counter.get_or_insert_default().clone(),
-            has_waited: Arc::clone(&options.has_waited),
+            has_waited: Arc::clone(options.has_waited.insert(Arc::default())),
             outcome: AcquireOutcome::Cancelled,
         }
     }

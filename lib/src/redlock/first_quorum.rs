@@ -29,13 +29,21 @@ impl FirstQuorum {
 
     /// Records the nodes that granted a lock, after all or the `first` ones were asked. `None` if it was not
     /// acquired.
-    pub(super) fn record(&self, first: Option<&NodeSet>, granted: Option<NodeSet>, now: Moment) {
-        match first {
-            None if granted.is_none() => {}
-            None => *self.0.lock() = granted.map(|granted| (granted, now)),
-            Some(first) if granted.as_ref() == Some(first) => {}
-            // One of them was slow or did not grant the lock.
-            Some(_) => *self.0.lock() = None,
+    pub(super) fn record(
+        &self,
+        first: Option<&NodeSet>,
+        granted: Option<impl Iterator<Item = bool>>,
+        now: Moment,
+    ) {
+        match (first, granted) {
+            (None, None) => {}
+            (None, Some(granted)) => *self.0.lock() = Some((granted.collect(), now)),
+            (Some(first), granted) => {
+                // One of them was slow or did not grant the lock.
+                if !granted.is_some_and(|granted| granted.eq(first.iter().copied())) {
+                    *self.0.lock() = None;
+                }
+            }
         }
     }
 }

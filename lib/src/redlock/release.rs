@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use smallvec::{SmallVec, smallvec};
 
 use super::cleanup::RETRY_FOR;
 use super::quorum::Driver;
@@ -183,7 +184,7 @@ impl Inner {
         let mut replies = Replies::new(self.nodes.len(), started);
         let outcome =
             |replies: &Replies| unless_not_a_lock(Counts::of(replies.votes()).release()?, replies);
-        let mut asked = vec![1; self.nodes.len()];
+        let mut asked: SmallVec<[u32; 7]> = smallvec![1; self.nodes.len()];
         loop {
             let verdict = |replies: &mut Replies, node: usize, _| {
                 let reply = replies.of(node)?;

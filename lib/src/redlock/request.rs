@@ -61,9 +61,10 @@ impl Request {
     pub(super) fn new(
         inner: &Arc<Inner>,
         (name, key): (Resource, Resource),
-        options: AcquireOptions,
+        mut options: AcquireOptions,
         is_section: bool,
     ) -> Arc<Self> {
+        options.has_waited.get_or_insert_default();
         let now = inner.clock.now();
         let plan = Plan {
             retries: options.most_retries(),
@@ -103,9 +104,13 @@ impl Request {
 
     /// Reports that the caller waits. Only the first call of an acquire has an effect.
     pub(super) fn report_waiting(&self) {
-        if !self.options.has_waited.swap(true, Ordering::Relaxed) {
+        if self.options.has_waited.as_ref().is_some_and(|it| !it.swap(true, Ordering::Relaxed)) {
             self.inner.event(&Event::Waiting);
         }
+    }
+
+    pub(super) fn has_waited(&self) -> bool {
+        self.options.has_waited.as_ref().is_some_and(|it| it.load(Ordering::Relaxed))
     }
 
     /// The number of attempts to report: at most 1 + the caller's retries.

@@ -5,7 +5,6 @@
 //! Invariant: a round that does not acquire the lock is undone on every node that has taken it, or may still take it.
 //! That includes a round that is dropped while it is under way.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -115,7 +114,7 @@ impl Round {
             turn,
         };
         // If the lock is contended, all nodes must have it soon.
-        let is_contended = above.is_some() || request.options.has_waited.load(Ordering::Relaxed);
+        let is_contended = above.is_some() || request.has_waited();
         let may_defer = is_first
             && !is_contended
             && request.options.conversion.is_none()
@@ -220,7 +219,7 @@ impl Round {
             }
         }
         let granted = |vote| vote == Some(&Vote::Granted);
-        let quorum = result.is_ok().then(|| replies.counted().map(granted).collect());
+        let quorum = result.is_ok().then(|| replies.counted().map(granted));
         inner.first_quorum.record(self.first.as_ref(), quorum, inner.clock.now());
     }
 }

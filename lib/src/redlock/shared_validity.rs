@@ -3,44 +3,44 @@
 //! Invariant: a validity that has ended is never extended.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::clock::Moment;
 
-/// The value of `Validity::until` after a release or a loss. It never changes again.
+/// The value of `Shared::until` after a release or a loss. It never changes again.
 const ENDED: u64 = 0;
 
 /// The end of a grant's validity. Clones of the grant share it, and extensions move it.
 ///
-/// Sections that pass a lock on share `until`, and each has its own `passed_on`.
+/// Sections that pass a lock on share it, too, but only the last one is valid.
 #[derive(Clone)]
 pub(super) struct Validity {
-    until: Arc<AtomicU64>,
+    shared: Arc<Shared>,
+    /// How often the lock was passed on before this section got it.
+    section: u64,
+}
+
+struct Shared {
+    until: AtomicU64,
     /// The highest number with which nodes may have stored the lock: that of the call that acquired it, of
     /// the last extension that was sent, or of the release.
-    number: Arc<AtomicU64>,
-    /// Whether the lock was passed on to another section.
-    passed_on: Arc<AtomicBool>,
+    number: AtomicU64,
+    /// The section that has the lock.
+    section: AtomicU64,
 }
 
 impl Validity {
     pub(super) fn new(until: Moment, number: u64) -> Self {
-        Self {
-            until: Arc::new(AtomicU64::new(nanos(until))),
-            number: Arc::new(AtomicU64::new(number)),
-            passed_on: Arc::default(),
-        }
+        let shared =
+            Shared { until: nanos(until).into(), number: number.into(), section: 0.into() };
+        Self { shared: Arc::new(shared), section: 0 }
     }
 
     /// Ends this validity, and returns the one for the next section.
     pub(super) fn pass_on(&self) -> Self {
-        self.passed_on.store(true, Ordering::Release);
-        Self {
-            until: Arc::clone(&self.until),
-            number: Arc::clone(&self.number),
-            passed_on: Arc::default(),
-        }
+        let section = self.shared.section.fetch_add(1, Ordering::AcqRel) + 1;
+        Self { shared: Arc::clone(&self.shared), section }
     }
 
     pub(super) fn was_released(&self) -> bool {
@@ -48,17 +48,18 @@ impl Validity {
     }
 
     fn was_passed_on(&self) -> bool {
-        self.passed_on.load(Ordering::Acquire)
+        self.shared.section.load(Ordering::Acquire) != self.section
     }
 
     pub(super) fn until(&self) -> Moment {
-        let until = if self.was_passed_on() { ENDED } else { self.until.load(Ordering::Acquire) };
+        let until =
+            if self.was_passed_on() { ENDED } else { self.shared.until.load(Ordering::Acquire) };
         Moment::from_origin(Duration::from_nanos(until))
     }
 
     /// The end of the validity, also if another section has the lock now.
     pub(super) fn of_any_section(&self) -> Moment {
-        Moment::from_origin(Duration::from_nanos(self.until.load(Ordering::Acquire)))
+        Moment::from_origin(Duration::from_nanos(self.shared.until.load(Ordering::Acquire)))
     }
 
     /// Extends the validity after a quorum has confirmed an extension. Responses may arrive out of order, so
@@ -66,7 +67,7 @@ impl Validity {
     pub(super) fn extend(&self, until: Moment, now: Moment) {
         let longer = |present| (present > nanos(now)).then_some(nanos(until).max(present));
         // A validity that has ended is not extended.
-        let _ = self.until.fetch_update(Ordering::AcqRel, Ordering::Acquire, longer);
+        let _ = self.shared.until.fetch_update(Ordering::AcqRel, Ordering::Acquire, longer);
     }
 
     /// Ends the validity, since a release up to this number is about to be sent. Returns `false` if the lock was
@@ -76,17 +77,17 @@ impl Validity {
             return false;
         }
         self.raise(up_to);
-        self.until.store(ENDED, Ordering::Release);
+        self.shared.until.store(ENDED, Ordering::Release);
         true
     }
 
     /// The highest number with which nodes may have stored the lock.
     pub(super) fn number(&self) -> u64 {
-        self.number.load(Ordering::Acquire)
+        self.shared.number.load(Ordering::Acquire)
     }
 
     pub(super) fn raise(&self, number: u64) {
-        self.number.fetch_max(number, Ordering::AcqRel);
+        self.shared.number.fetch_max(number, Ordering::AcqRel);
     }
 }
 

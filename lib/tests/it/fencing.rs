@@ -91,3 +91,28 @@ async fn the_undo_of_a_higher_token_keeps_the_lock_of_a_later_attempt() {
     world.heal();
     assert_contended(&rival.try_acquire("r", AcquireOptions::new()).await);
 }
+
+#[tokio::test]
+async fn acquires_that_share_a_write_succeed_although_one_token_is_too_low() {
+    let (cluster, client) = real(3).await;
+    let all_at_once = async || {
+        let acquire = |number| client.try_acquire(format!("r{number}"), once());
+        let grants: Vec<_> = join_all((0..50).map(acquire)).await;
+        let grants: Vec<_> = grants.into_iter().map(Result::unwrap).collect();
+        for grant in &grants {
+            held_everywhere(&cluster, grant).await;
+            client.release(grant).await.unwrap();
+        }
+        grants
+    };
+    drop(all_at_once().await);
+    assert!(calls(&cluster.servers()[0], "zadd") < 25, "the tokens share a command");
+
+    // A rival whose clock is ahead has had one of the locks.
+    let floor = acquire_and_release(&client).await.as_u64() + 1_000_000;
+    for server in cluster.servers() {
+        server.command(&["ZADD", "everlock~tokens", &floor.to_string(), "r7"]);
+    }
+    assert!(all_at_once().await[7].token().as_u64() > floor);
+    nothing_left(&cluster).await;
+}

@@ -1,20 +1,21 @@
 //! Translates the protocol's commands into Redis commands.
 //!
-//! Each command is one script call or a few plain Redis commands. Several releases share one script call.
+//! Each command is one script call or a few plain Redis commands. Several releases share one script call, and several
+//! plain acquires one `ZADD`.
 
-use std::borrow::Cow;
 use std::iter;
 use std::time::Duration;
 
-use redis::{Pipeline, Value};
+use redis::{Cmd, Pipeline, Value};
 
+use super::arguments::Joined;
 use super::keys::Keys;
 use super::scripts::{
     ACQUIRE, EXTEND, FINISH, LEAVE_QUEUE, MARK, RELEASE, REPAIR, TRIM, UNDO, begin, script, variant,
 };
 use super::shares;
 use crate::core::command::{Command, NewLease, Turn};
-use crate::core::entry::Entry;
+use crate::core::entry::{Entry, digits};
 use crate::core::marker::KEEP_TOKENS;
 use crate::core::minimum::rest;
 use crate::core::names::Resource;
@@ -44,19 +45,21 @@ pub(super) fn add(write: &mut Pipeline, keys: &Keys, command: &Command, max_leas
     if let Some(part) = resource.part() {
         return shares::add(write, keys, command, (resource, part), max_lease);
     }
+    match command {
+        Command::Acquire { plain: true, .. } => {
+            return acquire_plainly(write, keys, iter::once(command));
+        }
+        Command::Release { owner, .. } if owner.minimum().is_zero() => {
+            return release(write, keys, iter::once(command));
+        }
+        _ => {}
+    }
     let key = &*keys.of(resource.as_str());
     match command {
-        Command::Acquire { owner, lease, call, token, plain, turn, .. } => {
+        Command::Acquire { owner, lease, call, token, turn, .. } => {
             let value = Entry::Call(*call).value(owner);
             let lease = millis_ceil(owner.minimum().max(*lease));
-            if *plain {
-                let set = begin(write, "SET").arg(key).arg(value);
-                set.arg("NX").arg("PX").arg(lease);
-                let raise = begin(write, "ZADD").arg(keys.tokens()).arg("GT").arg("CH");
-                raise.arg(token.as_u64()).arg(key);
-            } else {
-                acquire(write, keys, resource, (value, lease, *token), turn.as_ref());
-            }
+            acquire(write, keys, resource, (value, lease, *token), turn.as_ref());
         }
         Command::RenewTicket { turn, .. } => {
             let nothing = (String::new(), 0, FencingToken::ZERO);
@@ -77,12 +80,11 @@ pub(super) fn add(write: &mut Pipeline, keys: &Keys, command: &Command, max_leas
             let repair = script(write, &REPAIR, &[key, keys.tokens(), keys.marker()]);
             repair.arg(value).arg(millis_ceil(rest(owner.minimum(), since, number).max(*lease)));
         }
-        Command::Release { owner, up_to, publish, .. } if !owner.minimum().is_zero() => {
+        Command::Release { owner, up_to, publish, .. } => {
             let finish = script(write, variant(&FINISH, keys.is_sharded), &[keys.tokens(), key]);
             let finish = finish.arg(format!("{up_to:016}")).arg(owner.as_str());
             finish.arg(millis_ceil(owner.minimum())).arg(publish.then(|| keys.channel(resource)));
         }
-        Command::Release { .. } => release(write, keys, iter::once(command)),
         Command::Undo { owner, call, publish, .. } => {
             let undo = script(write, variant(&UNDO, keys.is_sharded), &[key])
                 .arg(Entry::Call(*call).value(owner));
@@ -105,21 +107,51 @@ pub(super) fn add(write: &mut Pipeline, keys: &Keys, command: &Command, max_leas
     }
 }
 
+/// A command with enough capacity for two arguments about each of these locks, and a few others.
+fn for_locks(name: &str, locks: usize) -> Cmd {
+    let mut command = Cmd::with_capacity(4 + 2 * locks, 128 * (1 + locks));
+    command.arg(name);
+    command
+}
+
+/// Adds a `SET` for each of these acquires, and then one `ZADD` for their tokens.
+pub(super) fn acquire_plainly<'a>(
+    write: &mut Pipeline,
+    keys: &Keys,
+    acquires: impl ExactSizeIterator<Item = &'a Command>,
+) {
+    let mut raise = for_locks("ZADD", acquires.len());
+    raise.arg(keys.tokens()).arg("GT").arg("CH");
+    for acquire in acquires {
+        if let Command::Acquire { resource, owner, lease, call, token, .. } = acquire {
+            let (key, head) = (keys.argument(resource), Entry::Call(*call).head_bytes());
+            let set = begin(write, "SET").arg(&key).arg(Joined([&head, owner.as_str().as_bytes()]));
+            set.arg("NX").arg("PX").arg(millis_ceil(owner.minimum().max(*lease)));
+            raise.arg(token.as_u64()).arg(key);
+        }
+    }
+    write.add_command(raise);
+}
+
 /// Adds one script call for all of these releases.
 pub(super) fn release<'a>(
     write: &mut Pipeline,
     keys: &Keys,
-    releases: impl Iterator<Item = &'a Command> + Clone,
+    releases: impl ExactSizeIterator<Item = &'a Command> + Clone,
 ) {
-    let locks = releases.clone().filter_map(Command::resource).map(|lock| keys.of(lock.as_str()));
-    let all: Vec<_> = iter::once(Cow::Borrowed(keys.tokens())).chain(locks).collect();
-    let call = script(write, variant(&RELEASE, keys.is_sharded), &all);
+    let mut call = for_locks("EVALSHA", releases.len());
+    call.arg(variant(&RELEASE, keys.is_sharded).get_hash());
+    call.arg(1 + releases.len()).arg(keys.tokens());
+    for lock in releases.clone().filter_map(Command::resource) {
+        call.arg(keys.argument(lock));
+    }
     for release in releases {
         if let Command::Release { owner, up_to, publish, .. } = release {
-            let sign = if *publish { '+' } else { '-' };
-            call.arg(format!("{up_to:016}{sign}{}", owner.as_str()));
+            let sign = if *publish { b"+" } else { b"-" };
+            call.arg(Joined([&digits::<10>(*up_to), sign, owner.as_str().as_bytes()]));
         }
     }
+    write.add_command(call);
 }
 
 /// The keys of a lock's queue, and of the expiry of its tickets.

@@ -40,6 +40,15 @@ pub(super) struct Connection {
     pub(super) allows_eviction: bool,
 }
 
+async fn send(
+    redis: &mut MultiplexedConnection,
+    pipeline: &Pipeline,
+    has_failed: &AtomicBool,
+) -> RedisResult<Vec<Value>> {
+    let answers = redis.send_packed_commands(pipeline, 0, pipeline.len()).await;
+    answers.inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
+}
+
 impl Connection {
     /// Connects, and asks for the server's run id.
     pub(super) async fn open(connect: Connect, response_timeout: Duration) -> Result<Self, Fault> {
@@ -85,9 +94,16 @@ impl Connection {
 
     /// Sends commands in one write. There is one value for each; errors of the server are values.
     pub(super) async fn send(&mut self, pipeline: &Pipeline) -> RedisResult<Vec<Value>> {
-        let count = pipeline.len();
-        let answers = self.redis.send_packed_commands(pipeline, 0, count).await;
-        answers.inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))
+        send(&mut self.redis, pipeline, &self.has_failed).await
+    }
+
+    /// Like [`Connection::send`], with a future that does not borrow the connection.
+    pub(super) fn send_later(
+        &self,
+        pipeline: Pipeline,
+    ) -> impl Future<Output = RedisResult<Vec<Value>>> + use<> {
+        let (mut redis, has_failed) = (self.redis.clone(), Arc::clone(&self.has_failed));
+        async move { send(&mut redis, &pipeline, &has_failed).await }
     }
 
     pub(super) fn has_failed(&self) -> bool {

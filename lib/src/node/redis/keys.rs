@@ -8,6 +8,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use super::arguments::Joined;
 use crate::core::names::Resource;
 
 /// The node's marker. No lock can have one of these keys, since they have a `~`.
@@ -60,6 +61,11 @@ impl Keys {
             "" => Cow::Borrowed(key),
             prefix => Cow::Owned([prefix, key].concat()),
         }
+    }
+
+    /// The same as an argument, which needs no allocation.
+    pub(super) fn argument<'a>(&'a self, lock: &'a Resource) -> Joined<'a, 2> {
+        Joined([self.prefix().as_bytes(), lock.as_str().as_bytes()])
     }
 
     /// The lock that has this key on the server. `None` if the key is not one of this node.

@@ -125,9 +125,9 @@ fn read(command: &Command, values: &[Value], reading: Option<&Reading<'_>>) -> O
         }
         (Command::Extend { .. }, Some("held"), [left, value]) => counted(held(left, value)?)?,
         (Command::Extend { .. }, Some("absent"), []) => counted(Vote::Absent)?,
-        (Command::Release { publish, .. }, None, [value @ Value::BulkString(_)]) => {
+        (Command::Release { publish, .. }, None, [Value::BulkString(value)]) => {
             subscribers = publish.then_some(0);
-            Vote::Released { since: since(&lock(value)?) }
+            Vote::Released { since: Entry::of_value(value).map(Entry::since) }
         }
         (Command::Release { .. }, Some("released"), [value, published]) => {
             subscribers = number(published);

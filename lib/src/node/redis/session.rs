@@ -2,6 +2,7 @@
 //!
 //! Invariant: each command is answered: with its reply, or, if the session ends, by the drop of its sender.
 
+mod batch;
 mod checks;
 mod writes;
 
@@ -70,6 +71,10 @@ pub(super) struct Session<'a> {
     changes: u64,
     /// When a write last asked for all of `INFO`.
     info_asked_at: Option<Moment>,
+    /// Until then, each acquire has a `ZADD` of its own, since a shared one was refused.
+    own_tokens_until: Moment,
+    /// The number of commands in the last write.
+    last_count: usize,
     /// Deletes old tokens. There may be millions.
     trim: Fuse<BoxFuture<'static, ()>>,
     /// The marker's highest time when that began.
@@ -100,6 +105,8 @@ impl<'a> Session<'a> {
             discovery,
             changes: 0,
             info_asked_at: None,
+            own_tokens_until: Moment::default(),
+            last_count: 0,
             trim: Fuse::terminated(),
             trimmed_for: None,
         }
@@ -131,7 +138,14 @@ impl<'a> Session<'a> {
             }
             tokio::select! {
                 biased;
-                Some(answered) = self.writes.next() => self.receive(answered)?,
+                Some(answered) = self.writes.next() => {
+                    self.receive(answered)?;
+                    if self.last_count > 1 && !self.task.waiting.is_empty() {
+                        // The callers that were answered may add their next commands. Otherwise, they and those that
+                        // wait would take turns, with twice as many writes.
+                        tokio::task::yield_now().await;
+                    }
+                }
                 check = &mut self.check => self.checked(check?),
                 run_id = &mut self.discovery.running => {
                     let was_failing = self.discovery.warning().is_some();
@@ -140,7 +154,7 @@ impl<'a> Session<'a> {
                 }
                 () = &mut self.trim => {}
                 // A timer costs a system call, so there is none while no command waits.
-                () = tokio::time::sleep(delay), if !delay.is_zero() => {}
+                () = async { tokio::time::sleep(delay).await }, if !delay.is_zero() => {}
                 // Before the requests, which may never end.
                 _ = ticks.tick() => self.tick(),
                 Ok(()) = self.task.checks.changed(), if self.check.is_terminated() => {
@@ -149,7 +163,10 @@ impl<'a> Session<'a> {
                 Some(lock) = self.task.changed.recv(), if has_room => self.subscribe(vec![lock]),
                 request = self.task.requests.recv(), if has_room && !is_waiting => match request {
                     // If the connection breaks, the task answers it.
-                    Some(request) => self.task.waiting.push(request),
+                    Some(request) => {
+                        self.task.waiting.reserve(self.last_count);
+                        self.task.waiting.push(request);
+                    }
                     None => return Ok(()),
                 },
             }

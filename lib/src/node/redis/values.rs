@@ -31,7 +31,9 @@ pub(super) fn lock(value: &Value) -> Option<Cow<'_, str>> {
 
 /// The server's time: seconds and microseconds.
 pub(super) fn time(value: &Value) -> Option<WallTime> {
-    let (seconds, micros): (u64, u64) = redis::from_redis_value_ref(value).ok()?;
+    let [seconds, micros] = value.as_sequence()? else { return None };
+    let whole = |part: &Value| number::<u64>(part).or_else(|| text(part)?.parse().ok());
+    let (seconds, micros) = (whole(seconds)?, whole(micros)?);
     let micros = seconds.checked_mul(1_000_000)?.checked_add(micros)?;
     Some(WallTime::from_micros(micros))
 }

@@ -188,8 +188,9 @@ impl Data {
                 self.set(key, *value, now.plus(millis(lease)));
                 Answer::Ok
             }
-            ["ZADD", "everlock~tokens", "GT", "CH", token, key] => {
-                Answer::Int(self.raise(key, token.parse().unwrap()).into())
+            ["ZADD", "everlock~tokens", "GT", "CH", pairs @ ..] => {
+                let raised = pairs.chunks(2).map(|it| self.raise(it[1], it[0].parse().unwrap()));
+                Answer::Int(raised.map(i64::from).sum())
             }
             ["ZADD", "everlock~tokens", "XX", ..] => Answer::Int(0),
             ["ZRANGE", "everlock~tokens", up_to, "-inf", "BYSCORE", "REV", ..] => {

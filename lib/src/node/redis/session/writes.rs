@@ -13,6 +13,7 @@ use futures_util::future::FutureExt;
 use redis::{Pipeline, RedisResult, Value};
 
 use super::Session;
+use super::batch::Batch;
 use crate::clock::Moment;
 use crate::core::command::Command;
 use crate::core::generation::Generations;
@@ -24,19 +25,21 @@ use crate::core::time::WallTime;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::node::redis::idle::asks_for_vote;
 use crate::node::redis::info::Sections;
+use crate::node::redis::scripts::begin;
 use crate::node::redis::task::QueuedCommand;
 use crate::node::redis::{commands, errors, replies, shares};
 
 /// A server is asked this often whether it has got a replica or another eviction policy. It can't fail over and back
 /// sooner.
 const INFO_AGE: Duration = Duration::from_secs(1);
+/// Acquires share no `ZADD` for this time after one was refused. So a contended lock seldom costs others a round.
+const OWN_TOKENS_FOR: Duration = Duration::from_secs(10);
 
 /// The answers to one write.
 pub(super) struct Answered {
     sent_at: Moment,
     requests: Vec<QueuedCommand>,
-    /// How many of the first requests share a script call. They are releases.
-    shared: usize,
+    batch: Batch,
     answers: RedisResult<Vec<Value>>,
     /// The marker's highest time, as it was known before the write. `None` if no answer can count.
     highest_time: Option<WallTime>,
@@ -50,30 +53,12 @@ impl Answered {
         Self {
             sent_at,
             requests: Vec::new(),
-            shared: 0,
+            batch: Batch::default(),
             answers,
             highest_time: None,
             sections: Sections::NONE,
         }
     }
-}
-
-/// Moves the releases that can share one script call to the front, and returns their number. A release stays
-/// behind earlier commands for the same lock.
-fn releases_first(requests: &mut [QueuedCommand]) -> usize {
-    let mut shared = 0;
-    for next in 0..requests.len() {
-        let QueuedCommand { command, is_repeated, .. } = &requests[next];
-        let is_behind = |other: &QueuedCommand| other.command.resource() == command.resource();
-        let is_release = matches!(command, Command::Release { owner, .. } if owner.minimum().is_zero())
-            && command.part().is_none()
-            && !is_repeated;
-        if is_release && !requests[shared..next].iter().any(is_behind) {
-            requests[shared..=next].rotate_right(1);
-            shared += 1;
-        }
-    }
-    shared
 }
 
 /// Makes an attempt send another round, which waits until the node has its marker again.
@@ -101,17 +86,16 @@ fn details(
 impl Session<'_> {
     /// Sends all waiting commands in one write.
     pub(super) fn send_waiting(&mut self) {
-        let requests = std::mem::take(&mut self.task.waiting);
-        self.last_sent_at = self.now();
+        let mut requests = std::mem::take(&mut self.task.waiting);
+        (self.last_sent_at, self.last_count) = (self.now(), requests.len());
         let own = self.task.context.cluster();
-        let unless_refused = |request: QueuedCommand| match self.refusal(&request, own.as_deref()) {
-            None => Some(request),
-            Some(fault) => {
-                request.sender.fail(fault);
-                None
+        let mut index = 0;
+        while let Some(request) = requests.get(index) {
+            match self.refusal(request, own.as_deref()) {
+                None => index += 1,
+                Some(fault) => requests.remove(index).sender.fail(fault),
             }
-        };
-        let mut requests: Vec<_> = requests.into_iter().filter_map(unless_refused).collect();
+        }
         if requests.is_empty() {
             return;
         }
@@ -127,27 +111,23 @@ impl Session<'_> {
         let together = requests.len();
         let mut write = Pipeline::with_capacity(2 + 2 * together);
         if needs_marker {
-            write.cmd("TIME");
+            begin(&mut write, "TIME");
         }
-        let (shared, keys) = (releases_first(&mut requests), &self.connection.keys);
-        if shared > 0 {
-            commands::release(&mut write, keys, requests[..shared].iter().map(|it| &it.command));
-        }
-        for request in &requests[shared..] {
-            commands::add(&mut write, keys, &request.command, max_lease);
-        }
+        let keys = &self.connection.keys;
+        let batch = Batch::arrange(&mut requests, self.own_tokens_until <= self.last_sent_at);
+        batch.add_to(&mut write, keys, &requests, max_lease);
         if needs_marker {
-            write.cmd("GET").arg(keys.marker());
+            begin(&mut write, "GET").arg(keys.marker());
         }
         sections.add_to(&mut write);
         for request in &mut requests {
             request.sender.sent(together);
         }
-        let (sent_at, mut connection) = (self.last_sent_at, self.connection.clone());
+        let (sent_at, sending) = (self.last_sent_at, self.connection.send_later(write));
         let highest_time = needs_marker.then_some(highest_time);
         let answered = async move {
-            let answers = connection.send(&write).await;
-            Answered { sent_at, requests, shared, answers, highest_time, sections }
+            let answers = sending.await;
+            Answered { sent_at, requests, batch, answers, highest_time, sections }
         };
         self.writes.push_back(answered.boxed());
     }
@@ -177,7 +157,7 @@ impl Session<'_> {
     }
 
     pub(super) fn receive(&mut self, answered: Answered) -> Result<(), Fault> {
-        let Answered { sent_at, requests, shared, answers, highest_time, sections } = answered;
+        let Answered { sent_at, requests, batch, answers, highest_time, sections } = answered;
         if sent_at == self.last_sent_at {
             self.last_sent_at = Moment::default();
         }
@@ -195,16 +175,9 @@ impl Session<'_> {
         if let (Sections::All { asked_at }, Ok(_)) = (sections, &run) {
             self.connection.known.note_vote(asked_at);
         }
-        let place = usize::from(highest_time.is_some());
-        if shared > 1
-            && let Some(answer) = answers.get_mut(place)
-        {
-            // A list with an answer for each release, or an error for all of them.
-            let each = match std::mem::replace(answer, Value::Nil) {
-                Value::Array(each) if each.len() == shared => each,
-                other => vec![other; shared],
-            };
-            answers.splice(place..=place, each);
+        let now = self.now();
+        if batch.split(&mut answers, usize::from(highest_time.is_some())) {
+            self.own_tokens_until = now + OWN_TOKENS_FOR;
         }
         if answers.iter().any(errors::is_read_only) {
             self.needs_check = true;
@@ -212,7 +185,6 @@ impl Session<'_> {
         }
         let moved = self.note_redirection(&answers);
         let lacks_script = answers.iter().any(commands::lacks_script);
-        let now = self.now();
         let (time, mut answers) = match (&answers[..], highest_time) {
             ([time, answers @ .., marker], Some(_)) => {
                 (self.marker.read(time, marker, now), answers)
@@ -242,9 +214,8 @@ impl Session<'_> {
             answers = others;
             // One release may be the reason why the server refused them all.
             let may_be_refused = |answer: &Value| {
-                let is_shared = shared > 1 && index < shared;
                 commands::lacks_script(answer)
-                    || is_shared && matches!(answer, Value::ServerError(_))
+                    || batch.shares_script(index) && matches!(answer, Value::ServerError(_))
             };
             if request.is_repeated || !own.iter().any(may_be_refused) {
                 let mut reply = replies::reply(&request.command, own, reading.as_ref());

@@ -1,0 +1,28 @@
+//! Arguments of Redis commands that are written in place, since most commands are sent to several nodes.
+
+use std::io::Write as _;
+
+use redis::{RedisWrite, ToRedisArgs};
+
+/// One argument that consists of several parts.
+pub(super) struct Joined<'a, const PARTS: usize>(pub(super) [&'a [u8]; PARTS]);
+
+impl<const PARTS: usize> ToRedisArgs for Joined<'_, PARTS> {
+    fn write_redis_args<W: ?Sized + RedisWrite>(&self, out: &mut W) {
+        let mut argument = out.writer_for_next_arg();
+        for part in self.0 {
+            // The command is in memory.
+            let _ = argument.write_all(part);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_are_one_argument() {
+        assert_eq!(Joined([b"a", b"", "ä".as_bytes()]).to_redis_args(), ["aä".as_bytes()]);
+    }
+}
