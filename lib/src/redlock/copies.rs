@@ -224,7 +224,9 @@ impl Inner {
         let own = replies.iter().filter(|reply| is_own(&reply.vote, &lock.owner));
         let has_failed = replies.iter().any(|reply| matches!(reply.vote, Vote::Failed(_)));
         if own.count() >= self.quorum() {
-            for node in sent.stored.iter().filter(|node| replies[**node].vote == Vote::Absent) {
+            // The old server may have the key of an earlier owner, or may not answer yet.
+            let may_lack = |vote: &Vote| !is_own(vote, &lock.owner) && *vote != Vote::NotALock;
+            for node in sent.stored.iter().filter(|node| may_lack(&replies[**node].vote)) {
                 self.copy_later(lock.clone(), *node);
             }
         } else if left.is_empty() && has_failed && sent.repeats < MAX_REPEATS {

@@ -232,3 +232,27 @@ async fn no_copy_follows_a_release_that_reaches_the_other_nodes_a_little_later()
     other.release((grant.resource(), grant.owner())).await.unwrap();
     assert_eq!(world.left(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_is_repeated_if_its_check_finds_a_stale_key_or_no_answer() {
+    for is_away in [false, true] {
+        let (world, client) = simulated(3).await;
+        let before = world.memory[2].read(|data, _| data.clone());
+        world.faulty[2].refuse_once();
+        let grant = client.acquire("r", once()).await.unwrap();
+        sleep(SOON).await;
+        // A failback returns the data from before the copy.
+        world.memory[2].load(before, None);
+        if is_away {
+            world.faulty[2].always(AWAY);
+        } else {
+            let (resource, owner) = (grant.resource().clone(), OwnerId::new("earlier").unwrap());
+            let stale = Command::Repair { resource, owner, number: 1, since: 1, lease: SOON };
+            assert_eq!(world.memory[2].apply(&stale).vote, Vote::Granted);
+        }
+        sleep(SOON).await;
+        world.heal();
+        sleep(SOON).await;
+        assert_eq!(world.held_by("r", grant.owner()), 3, "away: {is_away}");
+    }
+}
