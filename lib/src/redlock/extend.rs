@@ -54,6 +54,9 @@ impl Redlock {
     /// A lock that has expired or was released is not acquired again. The error is [`Error::Lost`] if the
     /// given grant is no longer valid, and [`Error::NotHeld`] or [`Error::HeldByAnother`] if the nodes report
     /// it. After [`Error::Revoked`], the lock stays valid as before. If a minority of the nodes lacks the lock's key, they get it in the background.
+    ///
+    /// If you have only the lock's name and owner, add [`LockRef::valid_until`]. Otherwise a node that never got
+    /// the lock counts as failed.
     pub async fn extend(
         &self,
         held: impl Into<LockRef>,
@@ -83,11 +86,13 @@ impl Redlock {
         let max_lease = inner.max_lease();
         ConfigError::check_lease(field, time, shortest..=max_lease)?;
         let named = held.named.then(|| held.clone());
-        let found = self.find(held, false).await?;
+        let stated_end = held.stated_end;
+        let found = LockRef { stated_end, ..self.find(held, false).await? };
         let extended = self.extend_found(&found, lease).await;
         if let (Err(error), Some(named)) = (&extended, named)
             && let Some(other) = Box::pin(self.find_elsewhere((named, &found), error, false)).await
         {
+            let other = LockRef { stated_end, ..other };
             return match Box::pin(self.extend_found(&other, lease)).await {
                 Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => extended,
                 other => other,
@@ -109,7 +114,10 @@ impl Redlock {
 
     /// Extends locks that are held together. All of them must succeed.
     async fn extend_all(&self, held: &LockRef, lease: NewLease) -> Result<Extension, Error> {
-        let parts = held.parts.iter().map(|part| part.held.clone());
+        let parts = held
+            .parts
+            .iter()
+            .map(|part| LockRef { stated_end: held.stated_end, ..part.held.clone() });
         let all = parts.map(|part| Box::pin(self.extend_to(part, lease)));
         let extensions = try_join_all(all).await?;
         let ends = extensions.iter().map(Extension::valid_until);
@@ -181,18 +189,24 @@ impl Inner {
         ExtendRound { started, outcome, replies, copier, _driver: driver }
     }
 
-    /// Copies a valid grant to free nodes if too few of the nodes that have it answer. Returns the lease for
+    /// Copies a valid lock to free nodes if too few of the nodes that have it answer. Returns the lease for
     /// another round, unless that can't succeed.
     ///
-    /// Only a grant shows that the lock was held without a gap. Without one, it may have expired.
+    /// Only the holder knows that the lock was held without a gap. The nodes don't show whether it has expired.
     fn restore(self: &Arc<Self>, held: &LockRef, round: &ExtendRound) -> Option<NewLease> {
-        let validity =
-            held.validity.as_ref().filter(|_| round.outcome == HoldOutcome::Unavailable)?;
+        let end = held.end_of_validity().filter(|_| round.outcome == HoldOutcome::Unavailable)?;
         let counts = Counts::of(round.replies.counted());
         if counts.done + counts.absent + counts.other < self.quorum() {
             return None;
         }
-        let lock = round.lock(held, validity.until())?;
+        // Without a grant, the slots come from the nodes. Any quorum has a node with those that were granted.
+        if held.validity.is_none()
+            && held.resource.part().is_some()
+            && (counts.done + counts.absent < self.quorum() || round.replies.has_other_slots())
+        {
+            return None;
+        }
+        let lock = round.lock(held, end)?;
         let mut longest = Duration::ZERO;
         for (node, vote) in round.replies.counted().enumerate() {
             match vote {
@@ -238,7 +252,7 @@ impl ExtendRound {
             Some(Vote::Extended { since, .. }) => *since,
             _ => None,
         });
-        // A grant knows its slots. Otherwise they are those that a quorum has confirmed.
+        // A grant knows its slots. Otherwise they are those that the nodes agree on.
         let agreed = self.replies.agreed_slots().filter(|_| held.validity.is_none());
         let entry = agreed.map(|slots| held.resource.with_part(Part::Entry((**slots).clone())));
         Some(HeldLock {

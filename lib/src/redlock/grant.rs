@@ -155,6 +155,7 @@ impl From<&Grant> for LockRef {
             named: false,
             owner: grant.owner.clone().with_minimum(Duration::ZERO),
             validity: Some(grant.validity.clone()),
+            stated_end: None,
             token: Some(grant.token),
             permits: None,
             parts: Arc::clone(&grant.parts),

@@ -19,6 +19,8 @@ pub struct LockRef {
     pub(super) named: bool,
     pub(super) owner: OwnerId,
     pub(super) validity: Option<Validity>,
+    /// The end of the validity, as a caller without the grant states it. Only extensions read it.
+    pub(super) stated_end: Option<Moment>,
     /// The grant's token, if it is known.
     pub(super) token: Option<FencingToken>,
     /// The number of permits, if one of them is to be found first.
@@ -54,6 +56,7 @@ impl LockRef {
             named: false,
             owner,
             validity: None,
+            stated_end: None,
             token: None,
             permits: None,
             parts: Arc::default(),
@@ -88,6 +91,16 @@ impl LockRef {
     #[must_use]
     pub fn permits(self, permits: u32) -> Self {
         Self { permits: Some(permits), ..self }
+    }
+
+    /// States when the validity from the acquire or the last extension ends, by the client's clock.
+    ///
+    /// An extension then works like that of a [`Grant`](crate::Grant). If too few of the nodes that have the lock
+    /// answer, it stores the lock on free ones. After `end`, it fails with [`Error::Lost`](crate::Error::Lost).
+    /// With too late an `end`, it may restore a lock that another owner has held in between.
+    #[must_use]
+    pub fn valid_until(self, end: Moment) -> Self {
+        Self { stated_end: Some(end), ..self }
     }
 
     /// Respects this minimum hold of the acquire: a release leaves the lock until then, and an extension is valid for
@@ -153,9 +166,14 @@ impl LockRef {
         validity.is_none_or(|validity| validity.end(up_to))
     }
 
+    /// The end of the validity, by the grant or by the caller.
+    pub(super) fn end_of_validity(&self) -> Option<Moment> {
+        self.validity.as_ref().map(Validity::until).or(self.stated_end)
+    }
+
     /// Whether this process knows that the lock is no longer valid.
     pub(super) fn has_expired(&self, now: Moment) -> bool {
-        self.validity.as_ref().is_some_and(|validity| validity.until() <= now)
+        self.end_of_validity().is_some_and(|end| end <= now)
     }
 }
 

@@ -256,3 +256,55 @@ async fn a_copy_is_repeated_if_its_check_finds_a_stale_key_or_no_answer() {
         assert_eq!(world.held_by("r", grant.owner()), 3, "away: {is_away}");
     }
 }
+
+/// Three nodes, a lock on the first two whose granting client is gone, and another client. The first node is down.
+async fn left_on_a_bare_quorum(names: &[&str], options: AcquireOptions) -> (World, Redlock, Grant) {
+    let (world, other, _) = pair_of_format(3, 3).await;
+    let (granting, links) = world.client_with_links(3).await;
+    links[2].always(AWAY);
+    let grant = match names {
+        [name] => granting.acquire(*name, options).await,
+        _ => granting.acquire_all(names.iter().copied(), options).await,
+    };
+    drop(granting);
+    sleep(SECOND).await;
+    world.faulty[0].always(AWAY);
+    (world, other, grant.unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_by_name_fills_free_nodes_within_the_stated_validity() {
+    let (lock, second) = (Resource::new("r").unwrap(), Resource::new("s").unwrap());
+    for (names, permits) in [(&["r"][..], None), (&["r", "s"], None), (&["r"], Some(1))] {
+        let options = permits.map_or_else(once, |count| once().permits(count));
+        let (world, other, grant) = left_on_a_bare_quorum(names, options.clone()).await;
+        let mut held = LockRef::from((&lock, grant.owner()));
+        if let Some(count) = permits {
+            held = held.permits(count);
+        }
+        let held = held.also(names.contains(&"s").then(|| second.clone()));
+        assert_unavailable(&other.extend(held.clone(), MINUTE).await);
+        assert_lost(&other.extend(held.clone().valid_until(world.clock().now()), MINUTE).await);
+        assert_eq!(world.holders("r")[2], None);
+        other.extend(held.clone().valid_until(grant.valid_until()), 2 * MINUTE).await.unwrap();
+        // The lease ends on the first node, so the copy must keep rivals out when the second one fails.
+        sleep(MINUTE + SECOND).await;
+        world.heal();
+        world.faulty[1].always(AWAY);
+        for name in names {
+            assert!(other.acquire(*name, options.clone()).await.is_err(), "{name}");
+        }
+        world.heal();
+        other.release(held).await.unwrap();
+        world.is_clean(&other).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stated_validity_restores_no_released_lock() {
+    let (world, other, grant) = left_on_a_bare_quorum(&["r"], once()).await;
+    let held = LockRef::from((&Resource::new("r").unwrap(), grant.owner()));
+    other.release(held.clone()).await.unwrap();
+    assert_not_held(&other.extend(held.valid_until(grant.valid_until()), MINUTE).await);
+    assert_eq!(world.holders("r")[1..], [None, None]);
+}

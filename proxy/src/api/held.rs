@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::config::{MAX_MIN_HOLD, MIN_LEASE};
 use everlock::protocol::NewLease;
 use everlock::{LockRef, MAX_OWNER_BYTES, OwnerId, Resource};
@@ -35,6 +36,11 @@ pub(crate) struct ExtendRequest {
     /// `lease` is then ignored. A deployment may have a lower maximum.
     #[schema(value_type = Option<u64>, minimum = 1, maximum = 604_800_000)]
     extend_by: Option<Number>,
+    /// Milliseconds that are left of the last `validity` when the request is sent. With it, the extension also
+    /// succeeds on nodes that never got the lock. If the response takes longer, the client must treat the lock as
+    /// lost.
+    #[schema(value_type = Option<u64>, minimum = 0, maximum = 2_678_400_000_u64)]
+    valid_for: Option<Number>,
     /// Whether errors of the lock operation (404, 409, 503) have status 200.
     #[schema(default = false)]
     soft_fail: Option<bool>,
@@ -91,6 +97,8 @@ pub(crate) struct Held {
     pub(crate) permits: Option<u32>,
     pub(crate) owner: OwnerId,
     min_hold: Duration,
+    /// The end of the validity, if the client has stated it.
+    valid_until: Option<Moment>,
     pub(crate) soft_fail: bool,
 }
 
@@ -116,7 +124,9 @@ impl ExtendRequest {
             shared: self.shared,
             min_hold: self.min_hold.filter(|_| !has_permits),
         };
-        Ok((held.check()?, lease))
+        let valid_for = integer("validFor", self.valid_for, 0..=millis(MAX_MIN_HOLD))?;
+        let valid_until = valid_for.map(|left| SystemClock.now() + Duration::from_millis(left));
+        Ok((Held { valid_until, ..held.check()? }, lease))
     }
 }
 
@@ -138,6 +148,7 @@ impl ReleaseRequest {
         }
         Ok(Held {
             min_hold: Duration::from_millis(min_hold),
+            valid_until: None,
             key: self.key,
             also,
             permits,
@@ -153,6 +164,10 @@ impl Held {
         let held = LockRef::from((&resource(&self.key), &self.owner));
         let held = match self.permits {
             Some(permits) => held.permits(permits),
+            None => held,
+        };
+        let held = match self.valid_until {
+            Some(end) => held.valid_until(end),
             None => held,
         };
         held.also(self.also.iter().map(|key| resource(key))).min_hold(self.min_hold)

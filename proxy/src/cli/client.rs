@@ -197,22 +197,29 @@ impl LockClient {
     /// Extends the lock to at least `lease` from now, and returns the end of its validity. Can be
     /// repeated. `within` is the timeout of a request to a proxy.
     pub(super) async fn extend(&self, lease: Duration, within: Duration) -> Result<Moment> {
-        self.renew(lease, Duration::ZERO, within).await
+        self.renew(lease, Duration::ZERO, None, within).await
     }
 
-    /// Like [`LockClient::extend`], for a lock with the minimum hold in [`Acquired`].
+    /// Like [`LockClient::extend`], for a lock with the minimum hold in [`Acquired`]. A caller that gives
+    /// `valid_until` must ignore a success after it.
     pub(super) async fn renew(
         &self,
         lease: Duration,
         min_hold: Duration,
+        valid_until: Option<Moment>,
         within: Duration,
     ) -> Result<Moment> {
         match &self.server {
             Server::Nodes(redlock) => {
-                let extended = redlock.extend(self.lock.held()?.min_hold(min_hold), lease).await;
-                Ok(extended?.valid_until())
+                let mut held = self.lock.held()?.min_hold(min_hold);
+                if let Some(end) = valid_until {
+                    held = held.valid_until(end);
+                }
+                Ok(redlock.extend(held, lease).await?.valid_until())
             }
-            Server::Proxy(proxy) => proxy.extend(&self.lock, lease, min_hold, within).await,
+            Server::Proxy(proxy) => {
+                proxy.extend(&self.lock, lease, min_hold, valid_until, within).await
+            }
         }
     }
 

@@ -157,7 +157,7 @@ export class Lock implements AsyncDisposable {
     const ended = this.#ended.signal;
     const signal = options.signal === undefined ? ended : AbortSignal.any([ended, options.signal]);
     try {
-      this.#extended(await this.#operations.extend({ ...this.#lock, lease, signal }), lease);
+      this.#extended(await this.#operations.extend({ ...this.#toExtend(), lease, signal }), lease);
     } catch (error) {
       this.throwIfLost();
       if (this.#releasing !== undefined) {
@@ -287,7 +287,8 @@ export class Lock implements AsyncDisposable {
     const lease = this.#lease;
     const timeoutMs = Math.max(this.remainingMs / 2, MIN_TIMEOUT);
     try {
-      this.#extended(await this.#operations.extend({ ...this.#lock, lease, signal }, timeoutMs, NO_RETRIES), lease);
+      const options = { ...this.#toExtend(), lease, signal };
+      this.#extended(await this.#operations.extend(options, timeoutMs, NO_RETRIES), lease);
       return true;
     } catch (error) {
       this.#failure = error;
@@ -296,6 +297,11 @@ export class Lock implements AsyncDisposable {
       }
       return false;
     }
+  }
+
+  /** The lock and the rest of its validity. A response after that is ignored. */
+  #toExtend(): HeldLock & { readonly validFor: number } {
+    return { ...this.#lock, validFor: Math.ceil(this.remainingMs) };
   }
 
   #extended(reply: Reply<Extended>, lease: number): void {

@@ -113,8 +113,8 @@ export class Operations {
 
   /** Extends a lock. */
   async extend(options: ExtendOptions, timeoutMs = this.#timeoutMs, policy = this.#retry): Promise<Reply<Extended>> {
-    const { lease, extendBy, signal } = options;
-    const fields = { ...heldLock(options), ...(extendBy === undefined ? { lease } : { extendBy }) };
+    const { lease, extendBy, validFor, signal } = options;
+    const fields = { ...heldLock(options), validFor, ...(extendBy === undefined ? { lease } : { extendBy }) };
     // A repeated request with `extendBy` might add its time twice.
     const mayRetry = (error: unknown): error is EverlockError =>
       isTransient(error) && !(error.ambiguous && extendBy !== undefined);

@@ -123,6 +123,13 @@ export interface ReleaseOptions extends Abortable, HeldLock {
 
 /** The options of `extend`: either `lease` or `extendBy` is required. */
 export type ExtendOptions = ReleaseOptions &
+  {
+    /**
+     * Milliseconds that are left of the last `validity`. With it, the extension also succeeds on nodes that never got
+     * the lock. If the call takes longer, treat the lock as lost.
+     */
+    readonly validFor?: number | undefined;
+  } &
   (
     | {
         /** Milliseconds for which the lock lasts from now, at least. */

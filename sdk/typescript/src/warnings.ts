@@ -24,7 +24,7 @@ const RELEASE: Synonyms<ReleaseOptions> = {
   minHold: "keep holdatleast",
 };
 const LEASE = "ttl duration expire expires expiry expiration expiresin leasetime leaseduration lockduration timeout";
-const EXTEND: Synonyms<ExtendOptions> = { ...RELEASE, lease: LEASE, extendBy: "by extend extension" };
+const EXTEND: Synonyms<ExtendOptions> = { ...RELEASE, lease: LEASE, extendBy: "by extend extension", validFor: "" };
 const ACQUIRE: Synonyms<AcquireOptions> = {
   ...RELEASE,
   lease: LEASE,

@@ -244,6 +244,8 @@ test("a lock that is held for longer than `minHold` is renewed by its lease, and
   });
   const leases = proxy.seen.filter(({ path }) => path === "/lock/extend").map(({ body }) => body["lease"]);
   assert.deepEqual(new Set(leases), new Set([LEASE]));
+  const left = proxy.seen.filter(({ path }) => path === "/lock/extend").map(({ body }) => Number(body["validFor"]));
+  assert.ok(left.every((time) => time > 0 && time < LEASE), `renewals state the rest of the validity: ${left.join()}`);
   assert.ok(await isFree(server.url, "longer"));
 });
 

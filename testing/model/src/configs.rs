@@ -6,8 +6,8 @@ use crate::run::{Explorable, explore};
 use crate::shares::Kind::{Permit, Upgrade, Writer};
 use crate::walk::{Walkable, walk};
 use crate::{
-    evictions, generations, locks, permits, rebuild, revocations, settings, share_tokens, shares,
-    tickets, tokens,
+    evictions, generations, locks, permits, rebuild, refills, revocations, settings, share_tokens,
+    shares, tickets, tokens,
 };
 
 /// A configuration of one of the models.
@@ -110,6 +110,8 @@ fn of_fixed_servers() -> Vec<Named> {
             config.lost_data = true;
         }),
         named::<revocations::Config>("revocations", SHORT, |_| {}),
+        named::<refills::Config>("refills", SHORT, |config| config.states_validity = true),
+        named::<refills::Config>("refills-without-validity", SHORT, |_| ()),
         named::<tickets::Config>("tickets-leaving", LONG, |config| config.leaving = true),
         named::<tickets::Config>("tickets-again", LONG, |config| {
             config.proposals = 2;

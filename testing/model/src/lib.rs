@@ -13,6 +13,7 @@
 //! [`shares`] and [`share_tokens`] explore the readers and permits of format 3.
 //! [`minimum`] explores locks that stay after their job has ended.
 //! [`revocations`] explores how an operator ends a stuck lock.
+//! [`refills`] explores extensions by name that fill free nodes.
 
 /// Defines the rules of a model.
 macro_rules! rules {
@@ -44,6 +45,7 @@ pub mod minimum;
 pub mod node;
 pub mod permits;
 pub mod rebuild;
+pub mod refills;
 pub mod revocations;
 pub mod run;
 pub mod settings;

@@ -6,8 +6,8 @@ use std::hash::Hash;
 use stateright::{Checker, HasDiscoveries, Model};
 
 use crate::{
-    evictions, generations, locks, permits, rebuild, revocations, settings, share_tokens, shares,
-    tickets, tokens,
+    evictions, generations, locks, permits, rebuild, refills, revocations, settings, share_tokens,
+    shares, tickets, tokens,
 };
 
 /// A model whose states and steps can be compared and printed.
@@ -27,6 +27,7 @@ impl Explorable for locks::Config {}
 impl Explorable for crate::minimum::Config {}
 impl Explorable for permits::Config {}
 impl Explorable for rebuild::Config {}
+impl Explorable for refills::Config {}
 impl Explorable for revocations::Config {}
 impl Explorable for settings::Config {}
 impl Explorable for share_tokens::Config {}

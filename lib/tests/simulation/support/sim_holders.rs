@@ -4,6 +4,7 @@
 //! the beginning of its fault until half a second after it votes again and has no released lock
 //! (`sim_rolling.rs`). There is no such allowance after a grant.
 
+use everlock::LockRef;
 use everlock::renewing::{Renewal, Renewed};
 
 use super::prelude::*;
@@ -65,20 +66,27 @@ impl Client {
         let Some(grant) = self.take(asked).await else { return };
         self.notes.count("kept by its name");
         let (lock, owner) = (grant.resource(), grant.owner());
-        let proxy = || proxies[self.dice.index(proxies.len())].redlock();
-        let renew = async || match proxy().extend((lock, owner), asked.lease).await {
-            Ok(extension) => Renewed::Until(self.clock.now() + extension.remaining()),
-            Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Renewed::Gone,
-            Err(_) => Renewed::Unknown,
+        let proxy = || &proxies[self.dice.index(proxies.len())];
+        let (renewal, states_validity) = (Renewal::new(grant.valid_until()), self.dice.one_in(2));
+        let renew = async || {
+            let (proxy, mut held) = (proxy(), LockRef::from((lock, owner)));
+            if states_validity {
+                let left = renewal.valid_until().saturating_since(self.clock.now());
+                held = held.valid_until(proxy.clock.now() + left);
+            }
+            match proxy.redlock().extend(held, asked.lease).await {
+                Ok(extension) => Renewed::Until(self.clock.now() + extension.remaining()),
+                Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Renewed::Gone,
+                Err(_) => Renewed::Unknown,
+            }
         };
-        let renewal = Renewal::new(grant.valid_until());
         let is_kept = self.keep(&grant, time, renewal.until_lost(&*self.clock, renew)).await;
         if is_kept {
             let (resource, token) = (asked.resource, grant.token().as_u64());
             self.record_until(owner.as_str(), resource, token, asked.at, renewal.valid_until());
         }
         self.begins_release(asked.resource, owner.as_str(), grant.token().as_u64());
-        let _ = proxy().release((lock, owner)).await;
+        let _ = proxy().redlock().release((lock, owner)).await;
     }
 
     /// Only rebuilds and the first copies keep this lock on the nodes.

@@ -111,7 +111,7 @@ impl Proxy {
         if acquired.min_hold.max(acquired.lease) >= options.min_hold {
             return Ok(acquired);
         }
-        match self.extend(lock, options.min_hold, Duration::ZERO, RELEASE_WITHIN).await {
+        match self.extend(lock, options.min_hold, Duration::ZERO, None, RELEASE_WITHIN).await {
             Ok(valid_until) => Ok(Acquired { valid_until, ..acquired }),
             Err(failure) => {
                 self.abandon(lock).await;
@@ -148,10 +148,14 @@ impl Proxy {
         lock: &Lock,
         lease: Duration,
         min_hold: Duration,
+        valid_until: Option<Moment>,
         within: Duration,
     ) -> Result<Moment> {
         let mut body = lock.request_with(min_hold);
         body["lease"] = json!(millis(lease));
+        if let Some(end) = valid_until {
+            body["validFor"] = json!(millis(end.saturating_since(SystemClock.now())));
+        }
         self.repeat(Operation::Extend, &body, within).await
     }
 

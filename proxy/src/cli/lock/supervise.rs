@@ -74,9 +74,9 @@ impl<'a> HeldLock<'a> {
     }
 
     async fn renew(&self) -> Renewed {
-        let left = self.valid_until().saturating_since(SystemClock.now());
-        let within = LONGEST_RENEWAL.min(left / 2);
-        let extended = self.client.renew(self.lease, self.min_hold, within).await;
+        let end = self.valid_until();
+        let within = LONGEST_RENEWAL.min(end.saturating_since(SystemClock.now()) / 2);
+        let extended = self.client.renew(self.lease, self.min_hold, Some(end), within).await;
         let renewed = match &extended {
             Ok(valid_until) => Renewed::Until(*valid_until),
             Err(failure) if failure.is_not_held() => Renewed::Gone,

@@ -1,12 +1,12 @@
-//! Hazard: a lock stays longer than its lease after its holder has died.
+//! Hazard: a lock stays longer than its lease after its holder has died, or ends although it is renewed.
 
 use std::time::Duration;
 
-use everlock_testkit::{FaultProxy, Flow};
+use everlock_testkit::{FaultProxy, Flow, eventually};
 use tokio::time::Instant;
 
 use super::{Bench, MODES};
-use crate::support::node_flags;
+use crate::support::{SOON, node_flags};
 
 const LEASE: Duration = Duration::from_secs(2);
 
@@ -44,5 +44,20 @@ async fn renewals_with_lost_responses_do_not_accumulate() {
         }
         // Without a renewal, only a fifth of the lease would be left.
         assert!(left > 500, "{mode:?}: {left} ms are left");
+    }
+}
+
+#[tokio::test]
+async fn a_renewal_fills_a_node_that_lacks_the_lock_while_another_one_is_down() {
+    for mode in MODES {
+        let bench = Bench::start(mode).await;
+        let _process = bench.lock(&["--lease", "4s"], r#"touch "$DIR/in"; sleep 60"#);
+        bench.until_exists("in").await;
+        let (key, lacking) = ("Evermind:anonymous:k", &bench.nodes[2]);
+        assert!(eventually(SOON, async || bench.held_on() == 3).await);
+        bench.nodes.kill(0);
+        // The checks of the first copies repeat them only while a quorum has the lock.
+        lacking.command(&["DEL", key]);
+        assert!(eventually(SOON, async || lacking.ttl_ms(key) > 3_000).await, "{mode:?}");
     }
 }

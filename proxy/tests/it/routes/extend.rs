@@ -38,3 +38,16 @@ async fn an_expired_lock_is_not_extended() {
     assert_eq!(client.extend("k", "a", 5_000).await.status, 404);
     assert_eq!(client.try_acquire("k", "b").await.status, 200);
 }
+
+#[tokio::test]
+async fn an_extension_fails_after_the_validity_that_it_states() {
+    let proxy = Local::start(&[]).await;
+    let client = proxy.client();
+    client.acquire(json!({"key": "k", "uuid": "a", "lease": 60_000})).await;
+    for (left, status) in [(0, 404), (50_000, 200)] {
+        let body = json!({"key": "k", "uuid": "a", "lease": 60_000, "validFor": left});
+        let answer = client.post("/lock/extend", body.to_string()).await;
+        assert_eq!(answer.status, status, "{answer:?}");
+        assert!(answer.json["warnings"].is_null(), "{answer:?}");
+    }
+}

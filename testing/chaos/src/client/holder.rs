@@ -118,7 +118,7 @@ impl<L: Locks> Holder<'_, L> {
                 paused += cut_off;
                 break OutageKind::Expired;
             }
-            let renewed = self.locks.renew(grant).await;
+            let renewed = self.locks.renew(grant, hold.valid_until).await;
             (pause, last) = (RETRY_AFTER, now());
             if last - asked >= micros(ANSWER_WITHIN) {
                 paused += last - asked;

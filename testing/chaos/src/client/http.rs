@@ -132,12 +132,14 @@ impl Locks for Http {
         }
     }
 
-    async fn renew(&self, lock: &Self::Grant) -> Result<u64, Refusal> {
+    async fn renew(&self, lock: &Self::Grant, until: u64) -> Result<u64, Refusal> {
         let mut body = lock.clone();
         body["lease"] = json!(millis(LONG_LEASE));
         for proxy in (self.dice.index(self.proxies.len())..).take(self.proxies.len()) {
             let asked = now();
+            body["validFor"] = json!(until.saturating_sub(asked).div_ceil(1_000));
             return match self.post_to(proxy, "/lock/extend", &body, holder::ANSWER_WITHIN).await {
+                Some((200, _)) if now() >= until => Err(Refusal::Gone("a late response".into())),
                 Some((200, answer)) => Ok(valid_until(asked, &answer)),
                 Some((503, answer)) => Err(Refusal::Unavailable(answer.to_string())),
                 Some((404 | 409, answer)) => Err(Refusal::Gone(answer.to_string())),

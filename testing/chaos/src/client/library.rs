@@ -118,7 +118,7 @@ impl Locks for Library {
         Some(micros(extension.valid_until().since_origin()))
     }
 
-    async fn renew(&self, (grant, redlock): &Self::Grant) -> Result<u64, Refusal> {
+    async fn renew(&self, (grant, redlock): &Self::Grant, _: u64) -> Result<u64, Refusal> {
         match redlock.extend(grant, LONG_LEASE).await {
             Ok(extension) => Ok(micros(extension.valid_until().since_origin())),
             Err(error @ Error::Unavailable { .. }) => Err(Refusal::Unavailable(error.to_string())),

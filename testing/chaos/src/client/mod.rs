@@ -133,8 +133,8 @@ pub(crate) trait Locks {
     /// Extends the lock by one lease. Returns the end of its validity.
     async fn extend(&self, grant: &Self::Grant) -> Option<u64>;
 
-    /// Lets the lock last for the long lease from now. Returns the end of its validity.
-    async fn renew(&self, grant: &Self::Grant) -> Result<u64, Refusal>;
+    /// Lets the lock last for the long lease from now. Takes the end of its validity, and returns the new one.
+    async fn renew(&self, grant: &Self::Grant, until: u64) -> Result<u64, Refusal>;
 
     async fn release(&self, grant: Self::Grant);
 

@@ -13,6 +13,7 @@ mod minimum;
 mod node;
 mod permits;
 mod rebuild;
+mod refills;
 mod revocations;
 mod settings;
 mod shares;
