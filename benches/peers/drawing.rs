@@ -1,8 +1,9 @@
-//! Draws a bar chart of the locks per second.
+//! Draws the locks per second: as bars, and in the course of a failover.
 
 use std::fmt::Write as _;
 
-use crate::table::{Row, Table};
+use crate::failover;
+use crate::table::{Row, Table, number};
 
 const WIDTH: f64 = 860.0;
 const LEFT: f64 = 220.0;
@@ -12,8 +13,8 @@ const STEP: f64 = 24.0;
 /// A group of bars: its heading, and each bar's name and length.
 type Group = (String, Vec<(&'static str, f64)>);
 
-/// The chart as SVG, if there is anything to draw.
-pub(crate) fn draw(tables: &[Table]) -> Option<String> {
+/// The bar chart as SVG, if there is anything to draw.
+pub(crate) fn bars(tables: &[Table]) -> Option<String> {
     let wanted = [
         ("One key per task", "64 tasks", "locks/s"),
         ("One key, one process", "64 tasks, 0 ms", "locks/s"),
@@ -27,10 +28,10 @@ pub(crate) fn draw(tables: &[Table]) -> Option<String> {
         Some((format!("{title}, {load}: {column}"), bars))
     };
     let groups: Vec<Group> = wanted.into_iter().filter_map(group).collect();
-    (!groups.is_empty()).then(|| svg(&groups))
+    (!groups.is_empty()).then(|| draw_bars(&groups))
 }
 
-fn svg(groups: &[Group]) -> String {
+fn draw_bars(groups: &[Group]) -> String {
     let mut body = String::new();
     let mut y = 10.0;
     for (heading, bars) in groups {
@@ -51,12 +52,60 @@ fn svg(groups: &[Group]) -> String {
         }
         y += 10.0;
     }
+    svg("Locks per second", &body, y)
+}
+
+/// One panel for each row that has a timeline, each with its own scale.
+pub(crate) fn timelines(table: &Table) -> Option<String> {
+    const HEIGHT: f64 = 120.0;
+    const MARGIN: f64 = 70.0;
+    let (mut body, mut y) = (String::new(), 10.0);
+    for row in &table.rows {
+        let (rates, pause) = row.median_timeline()?;
+        let (step, before) = (failover::STEP.as_secs_f64(), failover::BEFORE.as_secs_f64());
+        let seconds = rates.len() as f64 * step;
+        let x = |time: f64| MARGIN + time / seconds * (WIDTH - MARGIN - 30.0);
+        let (heading, top, bottom) = (y + 22.0, y + 40.0, y + 40.0 + HEIGHT);
+        let highest = rates.iter().copied().fold(1.0, f64::max);
+        let class = if row.locker == "everlock" { "us" } else { "peer" };
+        let _ = writeln!(
+            body,
+            r#"<text class="h" x="10" y="{heading}">{}, {} is killed: locks per second; the longest pause is {} ms</text>"#,
+            row.locker,
+            row.load,
+            number(pause),
+        );
+        let _ = write!(body, r#"<path class="{class}" d="M{MARGIN} {bottom}"#);
+        for (index, rate) in rates.iter().enumerate() {
+            let (level, end) = (bottom - rate / highest * HEIGHT, x((index + 1) as f64 * step));
+            let _ = write!(body, "V{level:.1}H{end:.1}");
+        }
+        let (kill, left) = (x(before), MARGIN - 8.0);
+        let _ = writeln!(
+            body,
+            r#"V{bottom}Z"/><path class="kill" d="M{kill:.1} {}V{bottom}"/><text class="n" x="{left}" y="{}">{}</text><text class="n" x="{left}" y="{bottom}">0</text>"#,
+            top - 8.0,
+            top + 10.0,
+            number(highest),
+        );
+        for second in (0..).map(f64::from).take_while(|second| *second <= seconds + step / 2.0) {
+            let (at, line, time) = (x(second), bottom + 18.0, second - before);
+            let _ = writeln!(body, r#"<text class="m" x="{at:.1}" y="{line}">{time} s</text>"#);
+        }
+        y = bottom + 30.0;
+    }
+    Some(svg("Locks per second through a failover", &body, y))
+}
+
+fn svg(label: &str, body: &str, height: f64) -> String {
     format!(
-        r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {y}" role="img" aria-label="Locks per second">
+        r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" role="img" aria-label="{label}">
 <style>
   text {{ font: 13px system-ui, sans-serif; fill: #57606a }}
   .h {{ font-weight: 600; font-size: 15px; fill: #24292f }}
   .n {{ text-anchor: end }}
+  .m {{ text-anchor: middle }}
+  .kill {{ stroke: #cf222e; stroke-width: 2; stroke-dasharray: 4 3 }}
   .us {{ fill: #0b7a75 }}
   .peer {{ fill: #b6bec8 }}
   @media (prefers-color-scheme: dark) {{

@@ -43,7 +43,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
 }
 
 async fn measure(peer: &Peer, nodes: &RedisCluster, connections: usize, time: Duration) -> Figures {
-    load(peer, connections, time / 4).await;
+    load(peer, connections, time / 8).await;
     let process = peer.server.pid().to_string();
     let (meter, before) = (Meter::start(nodes), cpu_nanos(&process));
     let started = Instant::now();

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -18,6 +17,8 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+
+use crate::etcd::{self, Folder};
 
 const SERVER: &str = "EVERLOCK_BENCH_SERVER";
 
@@ -38,14 +39,6 @@ pub(crate) struct Peer {
     _data: Option<Folder>,
 }
 
-struct Folder(PathBuf);
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
 /// Starts all servers that are installed, with these nodes.
 pub(crate) async fn all(nodes: &RedisCluster) -> Vec<(&'static str, Peer)> {
     let peer = |server, key| Peer { server, dialect: Dialect::Evermind, key, _data: None };
@@ -59,9 +52,10 @@ pub(crate) async fn all(nodes: &RedisCluster) -> Vec<(&'static str, Peer)> {
         ("rslock behind hyper", peer(own(Some(nodes.urls())).await, None)),
         ("hyper alone", peer(own(None).await, None)),
     ];
-    match etcd().await {
-        Some(etcd) => all.push(("etcd", etcd)),
-        None => println!("skipped: etcd is not installed"),
+    if etcd::is_installed() {
+        let (data, mut members) = etcd::start(1).await;
+        let server = members.remove(0);
+        all.push(("etcd", Peer { server, dialect: Dialect::Etcd, key: None, _data: Some(data) }));
     }
     all
 }
@@ -101,31 +95,6 @@ async fn own(urls: Option<Vec<String>>) -> Server {
     let program = std::env::current_exe().expect("this program has a path");
     let order = serde_json::to_string(&(addr, urls)).expect("settings are JSON");
     Server::start(addr, Command::new(program).env(SERVER, order)).await
-}
-
-async fn etcd() -> Option<Peer> {
-    Command::new("etcd").arg("--version").output().ok()?;
-    // Held at the same time, so that they differ.
-    let ports = [ReservedPort::take(), ReservedPort::take()];
-    let [client, peer] = ports.each_ref().map(|port| format!("http://{}", port.addr()));
-    let data = PathBuf::from(format!("/dev/shm/bench-etcd-{}", std::process::id()));
-    let mut command = Command::new("etcd");
-    command.arg("--data-dir").arg(&data);
-    for (option, value) in [
-        ("--listen-client-urls", &client),
-        ("--advertise-client-urls", &client),
-        ("--listen-peer-urls", &peer),
-        ("--initial-advertise-peer-urls", &peer),
-        ("--initial-cluster", &format!("default={peer}")),
-    ] {
-        command.args([option, value]);
-    }
-    Some(Peer {
-        server: Server::start(ports[0].addr(), &mut command).await,
-        dialect: Dialect::Etcd,
-        key: None,
-        _data: Some(Folder(data)),
-    })
 }
 
 /// Runs the server if this process was started as one, until it is killed. Otherwise returns `false`.

@@ -1,4 +1,4 @@
-//! Locks with permits, readers and writers, and several locks at once.
+//! A permit against a semaphore on one server, a writer, and several locks at once.
 
 use std::time::Duration;
 
@@ -33,15 +33,13 @@ struct Clients {
 /// The locks that one task acquires and releases repeatedly.
 #[derive(Clone, Copy)]
 enum Kind {
-    Plain,
     Permit,
-    Shared,
     Exclusive,
     Several,
     /// One of 10 permits on a single server: a sorted set of the owners, as in DistributedLock.
     OneServer,
-    /// As many locks of rslock, one by one.
-    Rslock(usize),
+    /// Three locks of rslock, one by one.
+    Rslock,
 }
 
 pub(crate) fn run(plan: Plan) -> Vec<Table> {
@@ -56,7 +54,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
         };
         let measure = async |kind: &Kind| {
             let (started, mut cycles) = (Instant::now(), 0_u32);
-            while started.elapsed() < plan.time {
+            while started.elapsed() < plan.time / 2 {
                 cycle(&clients, *kind).await;
                 cycles += 1;
             }
@@ -65,14 +63,11 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
         };
         let mut rows = Vec::new();
         for (load, client, kind) in [
-            ("one lock", "everlock", Kind::Plain),
-            ("one lock", "rslock", Kind::Rslock(1)),
             ("one of 10 permits", "everlock", Kind::Permit),
             ("one of 10 permits", "one server", Kind::OneServer),
-            ("shared", "everlock", Kind::Shared),
             ("exclusive", "everlock", Kind::Exclusive),
             ("three locks", "everlock", Kind::Several),
-            ("three locks, one by one", "rslock", Kind::Rslock(3)),
+            ("three locks, one by one", "rslock", Kind::Rslock),
         ] {
             let client = [(client, kind)];
             rows.extend(plan.compare(&nodes, load, &client, &measure).await);
@@ -84,7 +79,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
         about: "One task acquires and releases a lock that is free. There are five nodes and one \
                 client thread. rslock has neither permits nor shared locks, and acquires several \
                 locks one by one. *one server* keeps the owners in a sorted set on one node, \
-                without fencing tokens.",
+                without fencing tokens. A round takes half the time.",
         rows,
     }]
 }
@@ -93,9 +88,7 @@ async fn cycle(clients: &Clients, kind: Kind) {
     let Clients { redlock, rslock, one_server } = clients;
     let options = AcquireOptions::new().lease(LEASE).wait(Duration::from_secs(5));
     let grant = match kind {
-        Kind::Plain => redlock.acquire("bench:plain", options).await,
         Kind::Permit => redlock.acquire("bench:permits", options.permits(10)).await,
-        Kind::Shared => redlock.acquire("bench:shared", options.shared()).await,
         Kind::Exclusive => {
             let options = options.exclusive();
             redlock.acquire("bench:exclusive", options).await
@@ -113,9 +106,9 @@ async fn cycle(clients: &Clients, kind: Kind) {
             assert_eq!(released, Ok(1), "the permit was held");
             return;
         }
-        Kind::Rslock(count) => {
+        Kind::Rslock => {
             let mut locks = Vec::new();
-            for key in &KEYS[..count] {
+            for key in KEYS {
                 let lock = rslock.acquire_no_guard(key.as_bytes(), LEASE).await;
                 locks.push(lock.expect("the lock is free"));
             }

@@ -6,15 +6,16 @@ use everlock_testkit::RedisCluster;
 
 use crate::Plan;
 use crate::scale::{hold, memory};
-use crate::table::{Row, Table};
+use crate::table::{Row, Table, whole};
 
 const HELD: [u64; 2] = [10_000, 100_000];
+const MOST_ROUNDS: usize = 3;
 
 pub(crate) fn run(plan: Plan) -> Vec<Table> {
     vec![Table {
         title: "Listing locks",
         about: "One client reads all pages of the held locks from five nodes. The memory is the \
-                most that its process grows by meanwhile.",
+                most that its process grows by meanwhile. There are three rounds.",
         rows: runtime(1).block_on(rows(plan)),
     }]
 }
@@ -27,8 +28,8 @@ async fn rows(plan: Plan) -> Vec<Row> {
         hold(&redlock, present..wanted).await;
         assert!(redlock.drained(plan.time * 10).await, "all nodes have the locks");
         present = wanted;
-        let mut row = Row::of(&format!("{wanted} held"), "everlock");
-        for _ in 0..plan.rounds {
+        let mut row = Row::of(&format!("{} held", whole(wanted)), "everlock");
+        for _ in 0..plan.rounds.min(MOST_ROUNDS) {
             let (meter, started, before) =
                 (Meter::start(&nodes), SystemClock.now(), memory("VmRSS:"));
             let (mut cursor, mut listed, mut most) = (None, 0, before);

@@ -1,31 +1,39 @@
 //! Compares everlock with other lock clients. The clients take turns, and all results are checked.
 //!
-//! `cargo bench -p everlock-benches --bench peers [-- --rounds N] [--seconds S] [--only NAME] [--report FILE]`
+//! `cargo bench -p everlock-benches --bench peers [-- --rounds N] [--seconds S] [--only NAME,…] [--report FILE]`
 //!
 //! Prints the median, lowest and highest of all rounds. `--report` writes them into a Markdown file
-//! between two marks, and a chart next to it. The numbers depend on the machine, so compare only numbers
+//! between two marks, and the charts next to it. The numbers depend on the machine, so compare only numbers
 //! within a table.
 
 #![allow(clippy::cast_precision_loss, clippy::print_stderr, reason = "the output is for people")]
 
 mod drawing;
+mod etcd;
+mod failover;
 mod http;
 mod http_peers;
 mod hung;
 mod kinds;
 mod list;
+mod long_holds;
+mod memory;
+mod network;
 mod one_key;
 mod own_keys;
+mod ratios;
 mod rebuild;
 mod redis_cluster;
 mod report;
 mod scale;
+mod shares;
 mod table;
 mod two_processes;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
+use everlock::clock::{Clock as _, SystemClock};
 use everlock_benches::nothing_left;
 use everlock_testkit::RedisCluster;
 use table::{Figures, Row, Table};
@@ -65,13 +73,18 @@ impl Plan {
 type Part = (&'static str, fn(Plan) -> Vec<Table>);
 
 /// In the order of the report.
-const PARTS: [Part; 10] = [
+const PARTS: [Part; 15] = [
     ("own-keys", own_keys::run),
+    ("network", network::run),
+    ("long-holds", long_holds::run),
     ("one-key", one_key::run),
     ("two-processes", two_processes::run),
     ("hung", hung::run),
+    ("failover", failover::run),
+    ("shares", shares::run),
     ("kinds", kinds::run),
     ("scale", scale::run),
+    ("memory", memory::run),
     ("list", list::run),
     ("redis-cluster", redis_cluster::run),
     ("rebuild", rebuild::run),
@@ -79,7 +92,11 @@ const PARTS: [Part; 10] = [
 ];
 
 fn main() {
-    if two_processes::work_if_asked() || rebuild::work_if_asked() || http_peers::serve_if_asked() {
+    if two_processes::work_if_asked()
+        || rebuild::work_if_asked()
+        || memory::wait_if_asked()
+        || http_peers::serve_if_asked()
+    {
         return;
     }
     let mut plan = Plan { rounds: 5, time: Duration::from_secs(1) };
@@ -93,7 +110,7 @@ fn main() {
                 let seconds = value().parse().expect("--seconds is a number");
                 plan.time = Duration::from_secs(seconds);
             }
-            "--only" => only = Some(value()),
+            "--only" => only = Some(parts(&value())),
             "--report" => file = Some(PathBuf::from(value())),
             // cargo passes this option to each benchmark.
             "--bench" => {}
@@ -103,14 +120,33 @@ fn main() {
     plan.rounds = plan.rounds.max(1);
     let mut tables = Vec::new();
     for (name, run) in PARTS {
-        if only.as_ref().is_none_or(|only| only == name) {
-            for table in run(plan) {
-                println!("\n{}\n\n{table}", table.title);
-                tables.push(table);
-            }
+        if only.as_ref().is_none_or(|only| only.contains(&name)) {
+            let started = SystemClock.now();
+            tables.extend(run(plan).into_iter().inspect(print));
+            eprintln!("{name} took {} s", SystemClock.now().saturating_since(started).as_secs());
         }
+    }
+    if let Some(ratios) = ratios::of(&tables) {
+        print(&ratios);
+        tables.insert(0, ratios);
     }
     if let Some(file) = file {
         report::write(&file, plan, &tables);
     }
+}
+
+fn print(table: &Table) {
+    println!("\n{}\n\n{table}", table.title);
+}
+
+/// The parts of a list with commas. Ends the program if one is unknown.
+fn parts(list: &str) -> Vec<&'static str> {
+    let names = PARTS.map(|(name, _)| name);
+    let find = |wanted: &str| {
+        names.into_iter().find(|name| *name == wanted.trim()).unwrap_or_else(|| {
+            eprintln!("--only: there is no part {wanted:?}; the parts are {}", names.join(", "));
+            std::process::exit(2)
+        })
+    };
+    list.split(',').map(find).collect()
 }

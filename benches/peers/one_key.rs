@@ -22,13 +22,13 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
             ("rslock, tuned", Locker::rslock(nodes.urls(), delay)),
         ];
         let mut rows = Vec::new();
-        for (tasks, hold) in [(16, 0), (64, 0), (16, 5), (64, 5)] {
+        for (tasks, hold) in [(16, 0), (64, 0), (64, 5)] {
             let load = format!("{tasks} tasks, {hold} ms");
             let terms = Contention {
                 tasks,
                 hold: Duration::from_millis(hold),
                 delay,
-                time: plan.time * 2,
+                time: plan.time,
                 cycles: u64::MAX,
             };
             let measure = async |locker: &Locker| measure(locker, &nodes, terms).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use everlock_benches::{Locker, Meter, Naive, Raw, Way, connect, runtime, uncontended};
+use everlock_benches::{Contention, Locker, Meter, Naive, Raw, Seen, Way, apart, connect, runtime};
 use everlock_testkit::RedisCluster;
 
 use crate::Plan;
@@ -51,26 +51,21 @@ fn compare(plan: Plan, nodes: &RedisCluster, tasks: &[usize]) -> Vec<Row> {
     })
 }
 
-/// Measures for about `time`.
+/// Measures for `time`, after a short warm-up.
 pub(crate) async fn measure(
     locker: &Locker,
     nodes: &RedisCluster,
     tasks: usize,
     time: Duration,
 ) -> Figures {
-    const TRIAL: u64 = 4;
-    let trial = TRIAL * tasks as u64;
-    let took = uncontended(locker, tasks, trial).await.took;
-    let one = took.as_secs_f64() / trial as f64;
-    #[allow(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "a number of cycles"
-    )]
-    let cycles = (time.as_secs_f64() / one).max(1.0) as u64;
+    apart(locker, Contention::lasting(tasks, time / 20)).await;
     let meter = Meter::start(nodes);
-    let seen = uncontended(locker, tasks, cycles).await;
-    let cycles = cycles as f64;
+    figures(&apart(locker, Contention::lasting(tasks, time)).await, &meter, nodes)
+}
+
+/// The figures of a run that began with the meter.
+pub(crate) fn figures(seen: &Seen, meter: &Meter, nodes: &RedisCluster) -> Figures {
+    let cycles = seen.waits.len() as f64;
     vec![
         ("locks/s", cycles / seen.took.as_secs_f64()),
         ("acquire p50, µs", seen.waits.value_at_quantile(0.5) as f64),

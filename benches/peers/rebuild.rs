@@ -47,7 +47,7 @@ const FILL: &str = "
     return 'filled'";
 const FILL_AT_ONCE: usize = 10_000;
 
-pub(crate) fn run(plan: Plan) -> Vec<Table> {
+pub(crate) fn run(_: Plan) -> Vec<Table> {
     let measure = |(load, held, released)| {
         let nodes = RedisCluster::start(3);
         let initialising = Redlock::builder().node_urls(nodes.urls()).initialise(Some(LONG));
@@ -60,17 +60,16 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
             fill(peer, "released", released, &token);
         }
         let mut row = Row::of(load, "everlock");
-        for _ in 0..plan.rounds {
-            row.add(restart(&nodes));
-            let count = "return #redis.call('KEYS', 'held:*')";
-            assert_eq!(nodes[0].command(&["EVAL", count, "0"]), held.to_string(), "copied locks");
-        }
+        row.add(restart(&nodes));
+        let count = "return #redis.call('KEYS', 'held:*')";
+        assert_eq!(nodes[0].command(&["EVAL", count, "0"]), held.to_string(), "copied locks");
         row
     };
     vec![Table {
         title: "A node restarts empty",
         about: "One of three nodes is killed and starts without data. One client rebuilds it, and \
-                takes a free lock every 10 ms meanwhile. The time begins with the kill.",
+                takes a free lock every 10 ms meanwhile. The time begins with the kill. There is \
+                one round.",
         rows: LOADS.map(measure).into(),
     }]
 }

@@ -1,4 +1,4 @@
-//! Writes the tables into a Markdown file between two marks, and a chart next to the file.
+//! Writes the tables into a Markdown file between two marks, and the charts next to the file.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -16,16 +16,20 @@ pub(crate) fn write(file: &Path, plan: Plan, tables: &[Table]) {
     let begin = old.find(BEGIN).expect("the first mark exists") + BEGIN.len();
     let end = old.find(END).expect("the last mark exists");
     let mut text = old[..begin].to_owned();
-    let picture = file.with_extension("svg");
     text += &machine(plan);
-    if let Some(svg) = drawing::draw(tables) {
-        std::fs::write(&picture, svg).expect("the chart can be written");
-        let name = picture.file_name().unwrap_or_default().to_string_lossy();
-        let _ = write!(text, "\n![Locks per second]({name})\n");
-    }
+    let chart = |picture: &Path, label: &str, svg: Option<String>| {
+        let Some(svg) = svg else {
+            return String::new();
+        };
+        std::fs::write(picture, svg).expect("the chart can be written");
+        format!("\n![{label}]({})\n", picture.file_name().unwrap_or_default().to_string_lossy())
+    };
+    text += &chart(&file.with_extension("svg"), "Locks per second", drawing::bars(tables));
     for table in tables {
         let (title, about) = (table.title, table.about);
         let _ = write!(text, "\n### {title}\n\n{about}\n\n{table}");
+        let (picture, svg) = (file.with_file_name("failover.svg"), drawing::timelines(table));
+        text += &chart(&picture, "Locks per second through a failover", svg);
     }
     text.push('\n');
     text += &old[end..];

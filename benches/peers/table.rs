@@ -11,11 +11,13 @@ pub(crate) struct Row {
     pub(crate) load: String,
     pub(crate) locker: &'static str,
     rounds: Vec<Figures>,
+    /// The locks per second in the course of each round, if they are drawn.
+    pub(crate) timelines: Vec<Vec<f64>>,
 }
 
 impl Row {
     pub(crate) fn of(load: &str, locker: &'static str) -> Self {
-        Self { load: load.to_owned(), locker, rounds: Vec::new() }
+        Self { load: load.to_owned(), locker, rounds: Vec::new(), timelines: Vec::new() }
     }
 
     pub(crate) fn add(&mut self, figures: Figures) {
@@ -25,6 +27,14 @@ impl Row {
     fn columns(&self) -> Vec<&'static str> {
         let first = self.rounds.first();
         first.map_or_else(Vec::new, |of| of.iter().map(|(name, _)| *name).collect())
+    }
+
+    /// The timeline of the round with the median of the first column, and that value.
+    pub(crate) fn median_timeline(&self) -> Option<(&[f64], f64)> {
+        let values = self.rounds.iter().map(|round| round[0].1);
+        let mut rounds: Vec<_> = self.timelines.iter().map(Vec::as_slice).zip(values).collect();
+        rounds.sort_by(|one, other| one.1.total_cmp(&other.1));
+        rounds.get(rounds.len() / 2).copied()
     }
 
     /// The lowest, median and highest value of a column.
@@ -91,16 +101,21 @@ fn cell(figure: Option<(f64, f64, f64)>) -> String {
     format!("{} ({}–{})", number(median), number(low), number(high))
 }
 
-/// Formats a number with three significant digits, or as a whole number with a separator.
-fn number(value: f64) -> String {
-    if value >= 1_000.0 {
-        let whole = format!("{value:.0}");
-        let groups: Vec<_> = whole.as_bytes().rchunks(3).rev().collect();
-        String::from_utf8_lossy(&groups.join(&b',')).into_owned()
-    } else if value >= 100.0 {
-        format!("{value:.0}")
+/// Formats a whole number with separators.
+pub(crate) fn whole(number: impl fmt::Display) -> String {
+    let digits = number.to_string();
+    let groups: Vec<_> = digits.as_bytes().rchunks(3).rev().collect();
+    String::from_utf8_lossy(&groups.join(&b',')).into_owned()
+}
+
+/// Formats a number with about three significant digits, or as a whole number with separators.
+pub(crate) fn number(value: f64) -> String {
+    if value >= 100.0 {
+        whole(format!("{value:.0}"))
     } else if value >= 10.0 {
         format!("{value:.1}")
+    } else if value > 0.0 && value < 0.1 {
+        format!("{value:.3}")
     } else {
         format!("{value:.2}")
     }
@@ -109,5 +124,5 @@ fn number(value: f64) -> String {
 /// A number with its unit, such as `8 tasks`.
 pub(crate) fn count(number: usize, of: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
-    format!("{number} {of}{plural}")
+    format!("{} {of}{plural}", whole(number))
 }

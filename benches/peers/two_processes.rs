@@ -83,7 +83,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
                     kind: kinds[process],
                     proxy: proxies[process],
                     tasks,
-                    time: plan.time * 2,
+                    time: plan.time,
                 });
                 measure(orders).await
             };

@@ -22,7 +22,7 @@ pub use cost::{Meter, commands, cpu_nanos, memory_of};
 pub use load::{
     Contention, Seen, apart, contended, histogram, nothing_left, on_own_keys, uncontended,
 };
-pub use locker::{Locker, Way, connect};
+pub use locker::{Locker, Way, connect, connect_patiently};
 pub use mix::{Keys, Kind, Mix, Route};
 pub use naive::Naive;
 pub use raw::Raw;

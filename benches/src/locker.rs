@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use everlock::{AcquireOptions, Held, Redlock};
+use everlock::{AcquireOptions, Held, Redlock, RedlockBuilder};
 use rslock::LockManager;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -39,7 +39,16 @@ pub enum Locker {
 
 /// Connects everlock to these nodes, and initialises them if they are new. They get the default format.
 pub async fn connect(urls: Vec<String>) -> Redlock {
-    let builder = Redlock::builder().node_urls(urls).initialise(None);
+    open(Redlock::builder().node_urls(urls)).await
+}
+
+/// The same with a long node timeout, for loads that keep the client's thread busy on a slow machine.
+pub async fn connect_patiently(urls: Vec<String>) -> Redlock {
+    open(Redlock::builder().node_urls(urls).node_timeout(Duration::from_secs(5))).await
+}
+
+async fn open(builder: RedlockBuilder) -> Redlock {
+    let builder = builder.initialise(None);
     let redlock = builder.connect().await.expect("the nodes can be opened");
     assert!(redlock.keeps_minimums(), "the nodes have format 3");
     redlock

@@ -1,0 +1,98 @@
+//! The first table of a report. It is computed from the medians of the other tables.
+
+use crate::failover;
+use crate::table::{Row, Table};
+
+/// A row, by its load and its client.
+type Of = (&'static str, &'static str);
+
+/// Lines of the table whose values are in one column of another table.
+struct Source {
+    table: &'static str,
+    column: &'static str,
+    /// The case, the unit of its value, its row, and the row by which that is divided.
+    lines: &'static [(&'static str, &'static str, Of, Option<Of>)],
+}
+
+const BUSY: &str = "64 tasks, 0 ms";
+const HTTP: &str = "64 connections";
+
+#[rustfmt::skip]
+const SOURCES: &[Source] = &[
+    Source { table: "One key per task", column: "locks/s", lines: &[
+        ("locks/s, 1 task", "÷ rslock", ("1 task", "everlock"), Some(("1 task", "rslock"))),
+        ("locks/s, 64 tasks with a key each", "÷ rslock", ("64 tasks", "everlock"), Some(("64 tasks", "rslock"))),
+    ] },
+    Source { table: "One key per task", column: "client CPU, µs", lines: &[
+        ("client CPU for each of these locks", "÷ minimal client, tokens",
+            ("64 tasks", "everlock"), Some(("64 tasks", "minimal client, tokens"))),
+    ] },
+    Source { table: "A round trip of 1 ms", column: "locks/s", lines: &[
+        ("locks/s with a round trip of 1 ms, 1 task", "÷ rslock", ("1 task", "everlock"), Some(("1 task", "rslock"))),
+        ("the same, 64 tasks", "÷ rslock", ("64 tasks", "everlock"), Some(("64 tasks", "rslock"))),
+    ] },
+    Source { table: "Locks held for 50 ms", column: "locks/s", lines: &[
+        ("locks/s if each is held for 50 ms, 1,024 tasks", "÷ rslock",
+            ("1,024 tasks", "everlock"), Some(("1,024 tasks", "rslock"))),
+    ] },
+    Source { table: "One key, one process", column: "locks/s", lines: &[
+        ("locks/s, 64 tasks want one key", "÷ rslock", (BUSY, "everlock"), Some((BUSY, "rslock"))),
+        ("the same with `with_lock`", "÷ rslock", (BUSY, "everlock, with_lock"), Some((BUSY, "rslock"))),
+        ("the same with FIFO", "÷ rslock", (BUSY, "everlock, FIFO"), Some((BUSY, "rslock"))),
+    ] },
+    Source { table: "One key, one process", column: "Redis commands per lock", lines: &[
+        ("Redis commands for each lock with FIFO", "on five nodes", (BUSY, "everlock, FIFO"), None),
+    ] },
+    Source { table: "One key, two processes", column: "to the other process p50, ms", lines: &[
+        ("time until another process has a released lock", "÷ rslock, tuned",
+            ("2 × 1 task", "everlock"), Some(("2 × 1 task", "rslock, tuned"))),
+    ] },
+    Source { table: "Over HTTP", column: "locks/s", lines: &[
+        ("locks/s over HTTP, 64 connections", "÷ rslock behind hyper",
+            (HTTP, "everlock serve"), Some((HTTP, "rslock behind hyper"))),
+        ("the same", "÷ etcd", (HTTP, "everlock serve"), Some((HTTP, "etcd"))),
+    ] },
+    Source { table: "Readers and permits", column: "locks/s", lines: &[
+        ("locks/s of a reader", "÷ plain lock", ("1 other", "reader"), Some(("1 other", "plain lock"))),
+        ("locks/s of a permit", "÷ plain lock", ("1 other", "permit"), Some(("1 other", "plain lock"))),
+    ] },
+    Source { table: failover::TITLE, column: "longest pause, ms", lines: &[
+        ("longest pause when one server is killed", "÷ etcd", ("a primary", "everlock"), Some(("the leader", "etcd"))),
+    ] },
+    Source { table: "Many waiters", column: "memory per waiter, KiB", lines: &[
+        ("memory for a waiter in the library", "KiB", ("10,000 tasks", "library"), None),
+        ("memory for a waiter in the proxy", "KiB", ("2,000 requests", "proxy"), None),
+    ] },
+    Source { table: "Released names", column: "bytes per name", lines: &[
+        ("memory of a node for a released name", "bytes", ("100,000 names", "everlock"), None),
+    ] },
+];
+
+/// The table, unless these tables have none of its cases.
+pub(crate) fn of(tables: &[Table]) -> Option<Table> {
+    let mut rows = Vec::new();
+    for source in SOURCES {
+        let Some(table) = tables.iter().find(|table| table.title == source.table) else {
+            continue;
+        };
+        let median = |(load, client): Of| {
+            let row = table.rows.iter().find(|row| row.load == load && row.locker == client);
+            let median = row.and_then(|row| Some(row.of_column(source.column)?.1));
+            assert!(median.is_some() || client == "etcd", "no figure for {load}, {client}");
+            median
+        };
+        for (case, unit, own, other) in source.lines {
+            if let (Some(own), Some(other)) = (median(*own), other.map_or(Some(1.0), median)) {
+                let mut row = Row::of(case, unit);
+                row.add(vec![("everlock", own / other)]);
+                rows.push(row);
+            }
+        }
+    }
+    (!rows.is_empty()).then_some(Table {
+        title: "Ratios",
+        about: "Each line is computed from the medians of the tables below. More is better for \
+                locks per second, and less for everything else.",
+        rows,
+    })
+}
