@@ -7,7 +7,7 @@ mod outage;
 
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::config::QueuePlace;
-use everlock::{AttemptCounter, ConfigError, Error};
+use everlock::{AcquireOptions, AttemptCounter, ConfigError, Error};
 use hyper::StatusCode;
 
 use crate::api::{
@@ -160,12 +160,10 @@ pub(crate) fn failure(
 pub(crate) async fn acquire(
     app: &App,
     caller: &Caller,
-    request: AcquireRequest,
+    request: Box<AcquireRequest>,
     attempts: &AttemptCounter,
 ) -> Handled {
-    let request = request.on(&app.redlock);
-    let (mut config, options) =
-        request.check(caller.max_wait(app.limits.max_wait), caller.max_lease(app.max_lease()))?;
+    let (mut config, options) = check_acquire(app, caller, request)?;
     if config.is_reader {
         // While the nodes have format 2, the client may send this number to a proxy of an earlier release.
         config.permits = Some(app.redlock.max_permits());
@@ -174,9 +172,10 @@ pub(crate) async fn acquire(
     let more = config.also.len();
     let _keys = (app.identity_limits.more_keys(caller, more)?, app.more_keys(more)?);
     let message = "this proxy is shutting down: send the request again";
-    let draining = Problem { soft_fail: config.soft_fail, ..Problem::new(Code::Draining, message) };
+    let soft_fail = config.soft_fail;
+    let draining = || Problem { soft_fail, ..Problem::new(Code::Draining, message) };
     if app.draining.is_cancelled() {
-        return Err(draining);
+        return Err(draining());
     }
     // The attempts are counted until this is dropped, also if the client disconnects.
     let _metered = app.authenticator.meter(caller, attempts).await?;
@@ -185,11 +184,11 @@ pub(crate) async fn acquire(
     let (who, key) = (caller.identity.as_str(), &config.key);
     let mut pending =
         app.insights.begin_acquire(who, key, &config.uuid, config.setting(), attempts);
-    let acquiring = linked::acquire(app, caller, namespaces, &config, options);
+    let acquiring = linked::acquire(app, caller, &namespaces, &config, options);
     let acquired = tokio::select! {
         biased;
         acquired = acquiring => acquired,
-        () = app.draining.cancelled() => return Ok(failed(config, attempts.made(), &draining, None)),
+        () = app.draining.cancelled() => return Ok(failed(config, attempts.made(), &draining(), None)),
     };
     if let Some(pending) = &mut pending {
         pending.outcome = match &acquired {
@@ -214,6 +213,17 @@ pub(crate) async fn acquire(
         }
         Err(error) => refused(app, config, &error),
     }
+}
+
+/// Takes the request in a box, so that its memory is free during the wait.
+#[allow(clippy::boxed_local, reason = "the box is freed here")]
+fn check_acquire(
+    app: &App,
+    caller: &Caller,
+    request: Box<AcquireRequest>,
+) -> Result<(Config, AcquireOptions), Problem> {
+    let max_wait = caller.max_wait(app.limits.max_wait);
+    request.on(&app.redlock).check(max_wait, caller.max_lease(app.max_lease()))
 }
 
 fn refused(app: &App, config: Config, error: &Error) -> Handled {

@@ -6,6 +6,9 @@
 //!
 //! These steps are functions, not tower layers. Most of them depend on the route, and functions need no
 //! boxed futures.
+//!
+//! Each connection keeps memory for the largest future of a request. An `async fn` stores its arguments twice, so
+//! functions with large ones return their future instead, and all handlers but that of acquires are boxed.
 
 pub(crate) mod headers;
 mod unknown_fields;
@@ -36,13 +39,13 @@ const TIMING: HeaderName = HeaderName::from_static("server-timing");
 impl Service for App {
     type Body = Full<Bytes>;
 
-    async fn serve(
+    fn serve(
         &self,
         request: Request<Incoming>,
         tls: bool,
         permit: &ConnectionPermit,
-    ) -> Response<Full<Bytes>> {
-        let (parts, mut body) = request.into_parts();
+    ) -> impl Future<Output = Response<Full<Bytes>>> {
+        let (mut parts, mut body) = request.into_parts();
         let route = routes::find(parts.uri.path());
         // Health checks would fill the collector, so they are traced only as part of a client's trace.
         let is_probe = route.is_some_and(|route| route.operation.is_probe());
@@ -52,21 +55,21 @@ impl Service for App {
             let method = method_name(&parts.method);
             telemetry::request_span(&parts, method, route.map(|route| route.path), tls)
         };
-        let responding = async {
+        let responding = async move {
             let _in_progress = self.requests.token();
-            let id = headers::request_id(&parts.headers);
             let mut log = AccessLog {
                 method: method_name(&parts.method),
                 route,
-                id: id.clone(),
+                id: headers::request_id(&parts.headers),
                 metrics: self.metrics.clone(),
                 started: SystemClock.now(),
                 attempts: AttemptCounter::default(),
                 status: None,
             };
+            let origin = headers::allowed(&self.limits.allow_origin, &parts.headers);
             let mut warnings = Vec::new();
-            let responding = respond(self, &parts, &mut body, permit, &log, &mut warnings);
-            let mut answer = match catch_panics(&id, responding).await {
+            let responding = respond(self, &mut parts, &mut body, permit, &log, &mut warnings);
+            let mut answer = match catch_panics(&log.id, responding).await {
                 Ok(answer) => answer,
                 Err(problem) => {
                     body::discard(&mut body, &parts.headers).await;
@@ -83,24 +86,24 @@ impl Service for App {
             let close = answer.close || self.leaving.is_cancelled();
             let mut response = answer.into_response();
             let added = response.headers_mut();
-            added.insert(headers::REQUEST_ID, id);
+            added.insert(headers::REQUEST_ID, log.id.clone());
             if let Some(millis) = timing {
                 let timing = HeaderValue::try_from(format!("everlock;dur={millis}"));
                 added.insert(TIMING, timing.expect("digits are visible ASCII"));
             }
-            headers::expose(&self.limits.allow_origin, &parts.headers, added);
+            headers::expose(origin, added);
             if close && parts.version < Version::HTTP_2 {
                 added.insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             response
         };
-        responding.instrument(span).await
+        responding.instrument(span)
     }
 }
 
 async fn respond(
     app: &App,
-    parts: &Parts,
+    parts: &mut Parts,
     body: &mut Incoming,
     permit: &ConnectionPermit,
     log: &AccessLog,
@@ -138,28 +141,29 @@ async fn respond(
         Operation::Acquire => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
+            // The header keeps the buffer into which it was read, and hyper allocates another one meanwhile.
+            (parts.headers, parts.uri) = Default::default();
             let _permits = (app.identity_limits.acquire(&caller)?, app.begin_acquire()?);
             handlers::acquire(app, &caller, request, &log.attempts).await
         }
         Operation::Extend => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            handlers::extend(app, &caller, request).await
+            Box::pin(handlers::extend(app, &caller, request)).await
         }
         Operation::Release => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            handlers::release(app, &caller, request).await
+            Box::pin(handlers::release(app, &caller, request)).await
         }
         Operation::Status => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            handlers::status(app, &caller, request).await
+            Box::pin(handlers::status(app, &caller, request)).await
         }
         Operation::List => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            // The boxes keep the future of other requests small.
             Box::pin(handlers::listing::list(app, &caller, request)).await
         }
         Operation::Revoke => {
@@ -168,14 +172,14 @@ async fn respond(
             Box::pin(handlers::listing::revoke(app, &caller, request)).await
         }
         Operation::CreateApiKey => {
-            handlers::create_api_key(app, body::json(headers, body, limits).await?).await
+            Box::pin(handlers::create_api_key(app, body::json(headers, body, limits).await?)).await
         }
         Operation::DeleteApiKey => {
-            handlers::delete_api_key(app, body::json(headers, body, limits).await?).await
+            Box::pin(handlers::delete_api_key(app, body::json(headers, body, limits).await?)).await
         }
-        Operation::Usage => handlers::usage(app, &caller().await?).await,
+        Operation::Usage => Box::pin(handlers::usage(app, &caller().await?)).await,
         Operation::Healthz => Ok(handlers::health::alive()),
-        Operation::Readyz => Ok(handlers::health::ready(app, false).await),
+        Operation::Readyz => Ok(Box::pin(handlers::health::ready(app, false)).await),
         Operation::Openapi => Ok(openapi::answer()),
         Operation::Docs => Ok(openapi::page::answer()),
     }
@@ -233,10 +237,10 @@ tokio::task_local! {
 
 /// Runs the handler of the request with this id. If it panics, the panic is logged once with the id, and the
 /// response has status 500.
-pub(crate) async fn catch_panics<T>(
+pub(crate) fn catch_panics<T>(
     request_id: &HeaderValue,
     handler: impl Future<Output = Result<T, Problem>>,
-) -> Result<T, Problem> {
+) -> impl Future<Output = Result<T, Problem>> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let before = std::panic::take_hook();
@@ -248,10 +252,9 @@ pub(crate) async fn catch_panics<T>(
     });
     let handler = REQUEST_ID.scope(request_id.clone(), handler);
     // The handler is dropped after a panic, so its state is not used again.
-    let caught = AssertUnwindSafe(handler).catch_unwind().await;
-    caught.unwrap_or_else(|_| {
+    AssertUnwindSafe(handler).catch_unwind().map(|caught| {
         let message = "the proxy failed: its log has the reason";
-        Err(Problem::new(Code::Internal, message))
+        caught.unwrap_or_else(|_| Err(Problem::new(Code::Internal, message)))
     })
 }
 

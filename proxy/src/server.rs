@@ -177,8 +177,11 @@ impl<S: Service> Server<S> {
                     let open = Arc::downgrade(&permit);
                     let server = Arc::clone(self);
                     let task = self.connections.spawn(async move {
-                        let serving = server.serve(accepted, permit);
-                        let _ = server.over.run_until_cancelled(serving).await;
+                        tokio::select! {
+                            biased;
+                            () = server.serve(accepted, permit) => {}
+                            () = server.over.cancelled() => {}
+                        }
                     });
                     self.limit.served_by(open, task).await;
                     // A busy listener must not delay the others.

@@ -32,6 +32,9 @@ const SIGNAL_EXIT: i32 = 128;
 const RESERVED: usize = 64 + 2 * MAX_EXTRA;
 
 pub(super) fn run(matches: &ArgMatches) -> ExitCode {
+    // Most of the buffers of a connection are never written. In huge pages, they would take memory all the same.
+    #[cfg(target_os = "linux")]
+    let _ = nix::sys::prctl::set_thp_disable(true);
     match Settings::read(Sources::from_matches(matches)) {
         Ok(settings) => super::finish(settings.threads, serve(settings)),
         Err(problems) => Failure::from(problems.0.join("\n")).report(),

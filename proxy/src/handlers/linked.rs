@@ -17,6 +17,7 @@ use everlock::clock::{Clock as _, SystemClock};
 use everlock::config::MIN_LEASE;
 use everlock::protocol::NewLease;
 use everlock::{AcquireOptions, Error, Extension, Grant, LockStatus, Released};
+use futures_util::future::Either;
 
 use crate::api::{Config, Held};
 use crate::app::App;
@@ -48,12 +49,13 @@ impl<'a> Names<'a> {
         keys.map(|key| self.app.resource(self.identity, key)).collect()
     }
 
-    async fn acquire(self, options: AcquireOptions) -> Result<Grant, Error> {
+    fn acquire(self, options: AcquireOptions) -> impl Future<Output = Result<Grant, Error>> {
         let redlock = &self.app.redlock;
         if self.also.is_empty() {
-            return redlock.acquire(self.app.resource(self.identity, self.key), options).await;
+            Either::Left(redlock.acquire(self.app.resource(self.identity, self.key), options))
+        } else {
+            Either::Right(Box::pin(redlock.acquire_all(self.resources(), options)))
         }
-        redlock.acquire_all(self.resources(), options).await
     }
 
     async fn extend(self, held: &Held, lease: NewLease) -> Result<Extension, Error> {
@@ -74,20 +76,25 @@ const fn is_free(status: &LockStatus) -> bool {
 }
 
 /// Acquires a lock. If it has two names, the grant is that of the customer's name.
-pub(super) async fn acquire(
-    app: &App,
-    caller: &Caller,
-    namespaces: Namespaces,
-    config: &Config,
+pub(super) fn acquire<'a>(
+    app: &'a App,
+    caller: &'a Caller,
+    namespaces: &'a Namespaces,
+    config: &'a Config,
     options: AcquireOptions,
-) -> Result<Grant, Error> {
+) -> impl Future<Output = Result<Grant, Error>> {
     let own = Names { app, identity: &caller.identity, key: &config.key, also: &config.also };
-    let wait = config.longest_wait();
     // The boxes keep the future of other clients small.
     match namespaces {
-        Namespaces::One => own.acquire(options).await,
+        Namespaces::One => Either::Left(own.acquire(options)),
         Namespaces::Two { customer, user } => {
-            Box::pin(acquire_both(own.under(&customer), own.under(&user), options, wait)).await
+            let wait = config.longest_wait();
+            Either::Right(Box::pin(acquire_both(
+                own.under(customer),
+                own.under(user),
+                options,
+                wait,
+            )))
         }
     }
 }

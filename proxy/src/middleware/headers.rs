@@ -45,11 +45,16 @@ pub(crate) fn request_id(headers: &HeaderMap) -> HeaderValue {
         (1..=MAX_REQUEST_ID).contains(&id.len()) && id.as_bytes().iter().all(u8::is_ascii_graphic)
     };
     let given = headers.get(REQUEST_ID).filter(is_valid);
-    given.cloned().unwrap_or_else(|| {
+    given.map(copy).unwrap_or_else(|| {
         let (high, low) = (SystemEntropy.bits(), SystemEntropy.bits());
         let id = format!("{high:016x}{low:016x}");
         HeaderValue::try_from(id).expect("hexadecimal digits are visible ASCII")
     })
+}
+
+/// Copies a value. A clone would keep the whole buffer into which the request was read.
+fn copy(value: &HeaderValue) -> HeaderValue {
+    HeaderValue::from_bytes(value.as_bytes()).unwrap_or_else(|_| value.clone())
 }
 
 /// The token in `Authorization: Bearer`, if there is exactly one such header.
@@ -73,13 +78,13 @@ const MAX_AGE: &str = "7200";
 pub(crate) const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// The value of `Access-Control-Allow-Origin`, if the request is from an allowed origin.
-fn allowed(origins: &[String], request: &HeaderMap) -> Option<HeaderValue> {
+pub(super) fn allowed(origins: &[String], request: &HeaderMap) -> Option<HeaderValue> {
     let origin = request.get(header::ORIGIN)?;
     if origins.iter().any(|allowed| allowed == ANY) {
         return Some(HeaderValue::from_static(ANY));
     }
     let is_listed = origins.iter().any(|allowed| origin == allowed.as_str());
-    is_listed.then(|| origin.clone())
+    is_listed.then(|| copy(origin))
 }
 
 /// The response to a preflight request of an allowed page.
@@ -114,9 +119,9 @@ pub(super) fn check_origin(origins: &[String], parts: &Parts) -> Result<(), Prob
     Err(Problem::new(Code::Forbidden, message))
 }
 
-/// Lets the page that sent the request read the response, if its origin is allowed.
-pub(super) fn expose(origins: &[String], request: &HeaderMap, response: &mut HeaderMap) {
-    if let Some(origin) = allowed(origins, request) {
+/// Lets the page that sent the request read the response, if its origin is [`allowed`].
+pub(super) fn expose(origin: Option<HeaderValue>, response: &mut HeaderMap) {
+    if let Some(origin) = origin {
         response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         let exposed = HeaderValue::from_static(EXPOSED);
         response.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
