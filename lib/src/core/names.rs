@@ -159,8 +159,13 @@ impl Resource {
 
     /// The key with a suffix to its first segment.
     pub(crate) fn companion(&self, suffix: &str) -> String {
-        let (first, rest) = self.0.split_at(self.0.find(':').unwrap_or(self.0.len()));
+        let (first, rest) = self.around_companion();
         format!("{first}{suffix}{rest}")
+    }
+
+    /// The parts of the key before and after the place of a [companion](Self::companion)'s suffix.
+    pub(crate) fn around_companion(&self) -> (&str, &str) {
+        self.0.split_at(self.0.find(':').unwrap_or(self.0.len()))
     }
 
     /// The two parts of the key that are left without a [companion](Self::companion)'s suffix.

@@ -8,6 +8,8 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use super::token::FencingToken;
+
 /// The highest number of permits or readers.
 pub(crate) const MOST_PERMITS: u16 = 10_000;
 /// The highest number of permits in format 2, where each is a lock of its own.
@@ -24,6 +26,12 @@ pub(crate) const SHARED_SINCE: u64 = 1;
 pub(crate) const BEHIND_WAITER: u64 = 11;
 /// The `since` of a refusal because a holder has a slot beyond the request's total.
 pub(crate) const BEYOND_TOTAL: u64 = 12;
+
+/// Whether nodes record this token, so that it can count without being the highest one. Only rounds for
+/// [taken](Take::taken) slots need that, and they propose odd tokens. All others spare the nodes the record.
+pub(crate) const fn is_recorded(token: FencingToken) -> bool {
+    token.as_u64() % 2 == 1
+}
 
 /// The part of a lock that a request asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,6 +196,15 @@ pub(crate) struct Take {
     pub(crate) counts_old_permits: bool,
 }
 
+impl Take {
+    /// The token for a round with this number. It is above `floor`. No section gets the lock from a reader or a permit,
+    /// so no tokens are left out for that.
+    pub(crate) fn token(&self, number: u64, floor: Option<FencingToken>) -> FencingToken {
+        let least = FencingToken::new(number).max(floor.unwrap_or_default().next());
+        if is_recorded(least) == self.taken.is_some() { least } else { least.next() }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -209,6 +226,29 @@ mod tests {
         for (one, other, conflicts) in cases {
             assert_eq!(one.conflicts_with(&other), conflicts, "{one:?} {other:?}");
             assert_eq!(other.conflicts_with(&one), conflicts, "{other:?} {one:?}");
+        }
+    }
+
+    #[test]
+    fn only_rounds_for_taken_slots_propose_tokens_that_are_recorded() {
+        let cases = [
+            (None, 10, None, 10),
+            (None, 11, None, 12),
+            (None, 10, Some(20), 22),
+            (Some(vec![1]), 10, Some(20), 21),
+            (Some(vec![1]), 30, Some(20), 31),
+        ];
+        for (taken, number, floor, token) in cases {
+            let take = Take {
+                access: Access::Read,
+                start: 1,
+                low_start: None,
+                taken,
+                priority: 0,
+                is_downgrade: false,
+                counts_old_permits: false,
+            };
+            assert_eq!(take.token(number, floor.map(FencingToken::new)).as_u64(), token);
         }
     }
 

@@ -80,9 +80,15 @@ impl Round {
         let started = inner.clock.now();
         let number = inner.number();
         let take = request.take(turn, slots);
-        let token = match take {
-            // No section gets the lock from a reader or a permit, so all numbers are tokens.
-            Some(_) => FencingToken::new(number).max(above.unwrap_or_default().next()),
+        let token = match &take {
+            Some(take) => {
+                let token = take.token(number, above);
+                if token.as_u64() == number + 1 {
+                    // The next round must not get the same token.
+                    inner.number();
+                }
+                token
+            }
             None => TokenClock::token(number, above),
         };
         let for_part = |part: Option<Part>| {

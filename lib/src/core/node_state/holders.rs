@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::core::entry::Entry;
 use crate::core::rebuild::shares::ShareId;
-use crate::core::share::{BEYOND_TOTAL, Slots};
+use crate::core::share::{BEYOND_TOTAL, Slots, is_recorded};
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 
@@ -23,7 +23,7 @@ pub(super) struct Holder {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Holders {
     pub(super) entries: BTreeMap<ShareId, Holder>,
-    /// All tokens above `base` that the node has accepted.
+    /// The tokens above `base` that the node has accepted, if they are [recorded](is_recorded).
     tokens: BTreeSet<FencingToken>,
     base: FencingToken,
 }
@@ -63,10 +63,13 @@ impl Holders {
 
     /// Whether no other request can have got this token here.
     pub(super) fn is_unused(&self, token: FencingToken) -> bool {
-        token > self.base && !self.tokens.contains(&token)
+        is_recorded(token) && token > self.base && !self.tokens.contains(&token)
     }
 
     pub(super) fn reserve(&mut self, token: FencingToken, now: WallTime) {
+        if !is_recorded(token) {
+            return;
+        }
         let oldest = token.as_u64().min(now.as_micros()).saturating_sub(TOKEN_WINDOW);
         self.base = self.base.max(FencingToken::new(oldest));
         self.tokens = self.tokens.split_off(&self.base.next());

@@ -99,7 +99,7 @@ impl Connection {
             with_entries.filter(|(_, lock)| lock.may_have_shares()).collect();
         write.clear();
         for (name, _) in &with_entries {
-            shares::call(&mut write, &COPY_SHARES, (&self.keys, name), &[]).arg("read");
+            shares::call(&mut write, &COPY_SHARES, (&self.keys, name)).arg("read");
         }
         let all: Vec<(u64, Vec<String>)> = self.call_all(&COPY_SHARES, &write).await?;
         for ((_, lock), (now, fields)) in with_entries.into_iter().zip(all) {
@@ -123,7 +123,7 @@ impl Connection {
         for (name, lock) in
             shared.into_iter().filter_map(|(name, lock)| Some((name, lock.as_ref()?)))
         {
-            let call = shares::call(&mut write, &COPY_SHARES, (&self.keys, name), &[]).arg("store");
+            let call = shares::call(&mut write, &COPY_SHARES, (&self.keys, name)).arg("store");
             call.arg(claim).arg(&lock.value[..]).arg(millis_ceil(lock.lease));
             call.arg(u8::from(lock.shares.is_some()));
             for StoredShare { owner, entry, slots, lease } in lock.shares.iter().flatten() {
@@ -157,7 +157,7 @@ impl Connection {
     ) -> Result<Response, Fault> {
         let mut write = Pipeline::new();
         for (name, ids) in ended {
-            let call = shares::call(&mut write, &COPY_SHARES, (&self.keys, name), &[]);
+            let call = shares::call(&mut write, &COPY_SHARES, (&self.keys, name));
             call.arg("delete").arg(claim);
             for (owner, is_exclusive) in ids {
                 call.arg(shares::field(owner, *is_exclusive));

@@ -15,6 +15,8 @@ use crate::core::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
 
 /// The prefix of the members of `everlock~tokens` that have the number of a lock's last release.
 const RELEASED: &str = "everlock~released:";
+/// The member of a shared lock's sorted set that has the base of its recent tokens (see `holders.lua`).
+const BASE_MEMBER: &str = "the base of the recent tokens, which is a member of more than 64 bytes";
 
 macro_rules! scripts {
     ($($name:ident = $file:literal;)+) => {
@@ -25,7 +27,6 @@ macro_rules! scripts {
 
 fn code(text: &str) -> String {
     let text = text
-        .replace("--include join.lua", include_str!("../scripts/join.lua"))
         .replace("--include holders.lua", include_str!("../scripts/holders.lua"))
         .replace("--include tickets.lua", include_str!("../scripts/tickets.lua"));
     let needs_entry = text.contains(" entry(");
@@ -34,7 +35,12 @@ fn code(text: &str) -> String {
     let check = if needs_check { include_str!("../scripts/revoked.lua") } else { "" };
     // The script's description stays first.
     let (description, body) = text.split_once("\n\n").unwrap_or(("", &text));
-    format!("{description}\n{functions}\n{check}\n{body}")
+    // The usual case of an acquire comes before all functions, since Lua creates them anew in each call.
+    let (first, body) = body
+        .strip_prefix("--include join.lua")
+        .map_or(("", body), |rest| (include_str!("../scripts/join.lua"), rest));
+    format!("{description}\n{first}{functions}\n{check}\n{body}")
+        .replace("BASE_MEMBER", BASE_MEMBER)
         .replace("REVOCATION", revocation::KEY_PREFIX)
         .replace("RELEASED", RELEASED)
         .replace("FINISHED", FINISHED)

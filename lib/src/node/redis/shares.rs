@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use redis::{Pipeline, Script, Value};
+use redis::{Cmd, Pipeline, Script, Value};
 
 use super::keys::Keys;
 use super::scripts::{HOLDER, RELEASE_SHARE, SHARE, WAITER, script, variant};
@@ -13,7 +13,7 @@ use crate::core::command::{Command, NewLease, Turn};
 use crate::core::entry::Entry;
 use crate::core::names::Resource;
 use crate::core::node_state::Reading;
-use crate::core::share::{MOST_OLD_PERMITS, Part, Slots, Take};
+use crate::core::share::{Access, MOST_OLD_PERMITS, Part, Slots, Take, is_recorded};
 use crate::core::time::millis_ceil;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Reply, Vote};
@@ -23,24 +23,44 @@ pub(super) fn field(owner: &str, is_exclusive: bool) -> String {
     [if is_exclusive { "x" } else { "s" }, owner].concat()
 }
 
-fn companion(keys: &Keys, lock: &Resource, suffix: &str) -> String {
-    let mut key = lock.companion(suffix);
-    key.insert_str(0, keys.prefix());
-    key
+/// One in so many acquires takes the long way through `share.lua`, which deletes the entries that have expired.
+const TIDIES: u64 = 127;
+
+/// Adds the keys of a lock that have these suffixes.
+fn add_keys<'a>(
+    call: &'a mut Pipeline,
+    (keys, lock): (&Keys, &Resource),
+    suffixes: &[impl AsRef<str>],
+) -> &'a mut Pipeline {
+    let (first, rest) = lock.around_companion();
+    let mut key = String::with_capacity(keys.prefix().len() + lock.as_str().len() + 16);
+    for suffix in suffixes {
+        key.clear();
+        key.extend([keys.prefix(), first, suffix.as_ref(), rest]);
+        call.arg(&key);
+    }
+    call
+}
+
+/// Begins a call of a script with the four keys of `holders.lua`. The caller adds `more` keys.
+fn begin_call<'a>(
+    write: &'a mut Pipeline,
+    script_of: &Script,
+    of: (&Keys, &Resource),
+    more: usize,
+) -> &'a mut Pipeline {
+    let mut call = Cmd::with_capacity(16 + more, 512);
+    call.arg("EVALSHA").arg(script_of.get_hash()).arg(4 + more);
+    add_keys(write.add_command(call), of, &["", "~holders", "~slots"]).arg(of.0.tokens())
 }
 
 /// Adds a call of a script that includes `holders.lua`, without its arguments.
 pub(super) fn call<'a>(
     write: &'a mut Pipeline,
     script_of: &Script,
-    (keys, lock): (&Keys, &Resource),
-    more: &[String],
+    of: (&Keys, &Resource),
 ) -> &'a mut Pipeline {
-    let (key, holders) = (keys.of(lock.as_str()), companion(keys, lock, "~holders"));
-    let index = companion(keys, lock, "~slots");
-    let first = [&*key, &holders, &index, keys.tokens(), keys.marker()];
-    let all: Vec<_> = first.into_iter().chain(more.iter().map(String::as_str)).collect();
-    script(write, script_of, &all)
+    begin_call(write, script_of, of, 1).arg(of.0.marker())
 }
 
 /// Adds the script call for a command that is about a part of this lock.
@@ -52,22 +72,27 @@ pub(super) fn add(
     max_lease: Duration,
 ) {
     let holder = |write, operation: &str, owner: &str| {
-        let holder = call(write, &HOLDER, (keys, lock), &[]);
+        let holder = call(write, &HOLDER, (keys, lock));
         holder.arg(operation).arg(field(owner, part.is_exclusive()))
     };
-    let release = |write, owner: &str, publish: bool| {
-        let release = call(write, variant(&RELEASE_SHARE, keys.is_sharded), (keys, lock), &[]);
-        release.arg(field(owner, part.is_exclusive())).arg(u8::from(publish))
+    let release = |write, owner: &str, up_to: String, publish: bool| {
+        let release = begin_call(write, variant(&RELEASE_SHARE, keys.is_sharded), (keys, lock), 0);
+        release
+            .arg(field(owner, part.is_exclusive()))
+            .arg(up_to)
+            .arg((!publish).then_some("quiet"));
     };
     match (command, part) {
         (Command::Acquire { owner, lease, call: of, token, turn, .. }, Part::Take(take)) => {
-            let share =
-                call(write, &SHARE, (keys, lock), &keys_of_take(keys, lock, take, turn.is_some()));
+            let share = share(write, (keys, lock), take, turn.is_some());
             share.arg(field(owner.as_str(), part.is_exclusive())).arg(Entry::Call(*of).head());
-            share.arg(millis_ceil(*lease)).arg(token.as_u64()).arg(terms(take));
-            share.arg(
-                take.taken.as_ref().map_or_else(String::new, |it| format!("={}", Slots::text(it))),
-            );
+            share.arg(millis_ceil(*lease)).arg(token.as_u64());
+            share.arg(take.access.total()).arg(take.start).arg(take.priority);
+            if turn.is_none() && is_usual(take, *token) {
+                share.arg(take.low_start);
+            } else {
+                share.arg(take.low_start.unwrap_or_default()).arg(terms(take));
+            }
             if let Some(Turn { request, ticket, accepted }) = turn {
                 share.arg(format!("{request:016x}")).arg(ticket.as_u64()).arg(u8::from(!accepted));
             }
@@ -84,10 +109,10 @@ pub(super) fn add(
             copy.arg(slots.total).arg(Slots::text(&slots.numbers));
         }
         (Command::Release { owner, up_to, publish, .. }, _) => {
-            release(write, owner.as_str(), *publish).arg(format!("{up_to:016}"));
+            release(write, owner.as_str(), format!("{up_to:016}"), *publish);
         }
         (Command::Undo { owner, call, publish, .. }, _) => {
-            release(write, owner.as_str(), *publish).arg(Entry::Call(*call).head());
+            release(write, owner.as_str(), Entry::Call(*call).head(), *publish);
         }
         (_, Part::Find { owner, .. }) => _ = holder(write, "find", owner),
         (Command::RenewTicket { turn, .. }, Part::Mark { limit }) => {
@@ -100,27 +125,37 @@ pub(super) fn add(
     }
 }
 
-fn keys_of_take(keys: &Keys, lock: &Resource, take: &Take, has_ticket: bool) -> Vec<String> {
+/// Adds a call of `share.lua`, without its arguments.
+fn share<'a>(
+    write: &'a mut Pipeline,
+    of: (&Keys, &Resource),
+    take: &Take,
+    has_ticket: bool,
+) -> &'a mut Pipeline {
     let count = if has_ticket || take.counts_old_permits { 4 } else { 2 };
-    let fixed = ["~marks", "~permits", "~queue", "~beats"].into_iter().take(count);
     let old = (1..=MOST_OLD_PERMITS).take_while(|_| take.counts_old_permits);
-    let old = old.map(|number| companion(keys, lock, &format!("~permit{number}")));
-    fixed.map(|suffix| companion(keys, lock, suffix)).chain(old).collect()
+    let old: Vec<_> = old.map(|number| format!("~permit{number}")).collect();
+    let call = begin_call(write, &SHARE, of, 1 + count + old.len()).arg(of.0.marker());
+    let call = add_keys(call, of, &["~marks", "~permits", "~queue", "~beats"][..count]);
+    if old.is_empty() { call } else { add_keys(call, of, &old) }
+}
+
+/// Whether `join.lua` may take a request that has no ticket.
+fn is_usual(take: &Take, token: FencingToken) -> bool {
+    matches!(take.access, Access::Read | Access::Permits { count: 1, .. })
+        && take.taken.is_none()
+        && !(take.is_downgrade || take.counts_old_permits || is_recorded(token))
+        && !token.as_u64().is_multiple_of(TIDIES)
 }
 
 fn terms(take: &Take) -> String {
-    let Take { access, start, priority, .. } = take;
-    let low = take.low_start.unwrap_or_default();
-    let (total, count, (lowest, highest)) =
-        (access.total(), access.count(), access.range().into_inner());
-    format!(
-        "{total} {count} {lowest} {start} {highest} {priority} {} {low}",
-        u8::from(take.is_downgrade)
-    )
+    let (count, (lowest, highest)) = (take.access.count(), take.access.range().into_inner());
+    let taken = take.taken.as_ref().map(|it| format!("={}", Slots::text(it))).unwrap_or_default();
+    format!("{count} {lowest} {highest} {}{taken}", u8::from(take.is_downgrade))
 }
 
 fn waiter<'a>(write: &'a mut Pipeline, keys: &Keys, lock: &Resource) -> &'a mut Pipeline {
-    let all = [&*keys.of(lock.as_str()), &companion(keys, lock, "~marks")];
+    let all = [&*keys.of(lock.as_str()), &[keys.prefix(), &lock.companion("~marks")].concat()];
     script(write, variant(&WAITER, keys.is_sharded), &all)
 }
 
@@ -137,7 +172,12 @@ fn answer(values: &[Value]) -> Option<(&str, &[Value])> {
 
 /// The slots in the answer to an acquire or an extension.
 pub(super) fn slots(command: &Command, values: &[Value]) -> Option<Slots> {
-    command.part()?;
+    if let (Part::Take(take), [slot @ Value::BulkString(_)]) = (command.part()?, values) {
+        return Some(Slots {
+            numbers: vec![text(slot)?.parse().ok()?],
+            total: take.access.total(),
+        });
+    }
     let (("granted" | "unfenced", [total, numbers, ..]) | ("extended", [_, _, total, numbers])) =
         answer(values)?
     else {
@@ -152,8 +192,20 @@ pub(super) fn read(
     values: &[Value],
     reading: Option<&Reading<'_>>,
 ) -> Option<Reply> {
-    let (word, mut fields) = answer(values)?;
     let entry = |head: &Value| Some(Entry::parse(text(head)?)?.0);
+    // The usual answers are one text: a list costs the node as much as two commands.
+    match (command, values) {
+        (Command::Acquire { token, .. }, [slot @ Value::BulkString(_)]) => {
+            text(slot)?.parse::<u16>().ok()?;
+            return Some(Reply::without_clock(reading?.taken(*token, true, None)));
+        }
+        (Command::Release { .. }, [own @ Value::BulkString(_)]) => {
+            let vote = Vote::Released { since: Some(entry(own)?.since()) };
+            return Some(Reply { subscribers: Some(0), ..Reply::without_clock(vote) });
+        }
+        _ => {}
+    }
+    let (word, mut fields) = answer(values)?;
     let millis = |left: &Value| number(left).map(Duration::from_millis);
     let (mut accepted, mut subscribers) = (false, None);
     if let Command::Acquire { turn, .. } = command {

@@ -26,7 +26,10 @@ end
 if state == 'not-a-lock' or state ~= 'free' and call('PTTL', LOCK) < 0 then return 1 end
 call('ZADD', TOKENS, 'GT', 1, LOCK)
 if ARGV[5] == '1' or not has_entries then call('DEL', HOLDERS, INDEX) end
-for i = 6, #ARGV, 5 do write(ARGV[i], ARGV[i + 1], now_ms + ARGV[i + 2], ARGV[i + 3] + 0, ARGV[i + 4]) end
+for i = 6, #ARGV, 5 do
+  remove(ARGV[i], read(ARGV[i]))
+  write(ARGV[i], ARGV[i + 1], now_ms + ARGV[i + 2], ARGV[i + 3] + 0, ARGV[i + 4])
+end
 settle(last_expiry(), 0)
 if ARGV[3] ~= 'SHARED_VALUE' then call('SET', LOCK, ARGV[3], 'PX', ARGV[4]) end
 return 1

@@ -27,10 +27,11 @@ if operation == 'extend' then
   left = math.max(left, math.min(ARGV[4] + (ARGV[6] == '1' and left or 0), ARGV[5]))
   -- A full server only lets scripts write that have written before.
   call('ZREM', INDEX, '')
-  write(field, held_at(own, ARGV[3]), now_ms + left, own.total, own.slots)
-  settle(last_expiry(), 0)
+  local before = last_expiry()
+  write(field, held_at(own, ARGV[3]), now_ms + left, own.total, own.slots, own)
+  settle(math.max(now_ms + left, before), before)
   -- A rebuild finds locks by their names in this set.
-  call('ZADD', TOKENS, 'GT', 1, LOCK)
+  call('ZADD', TOKENS, 'GT', '1', LOCK)
   return {'extended', left, own.head, own.total, own.slots}
 end
 
@@ -49,7 +50,7 @@ if own then
 end
 if is_blocked or state == 'shared' and conflicts(field, total, slots, own) then return {'exists'} end
 if state == 'free' then begin() end
-write(field, head, expiry, total, slots)
+write(field, head, expiry, total, slots, own)
 settle(last_expiry(), 0)
 call('ZADD', TOKENS, 'GT', 1, LOCK)
 return {'granted'}

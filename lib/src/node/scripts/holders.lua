@@ -2,15 +2,21 @@
 -- KEYS[1]  the lock
 -- KEYS[2]  a hash of its entries. A field is `s`, or `x` for an upgrade, and the owner. Its value is the head of
 --          an entry (core/entry.rs), the expiry in milliseconds, the total, and the slots.
--- KEYS[3]  a sorted set for searches. Its scores are: below zero, minus each recent token; from 1, the slots;
---          from TOTALS, the totals; from EXPIRIES, the expiries.
+-- KEYS[3]  a sorted set for searches:
+--            score                    member
+--            minus a recent token     `t` and the token; or BASE
+--            0                        the usual total, while all entries have it and no slot is beyond it
+--            a slot                   the slot and the field
+--            TOTALS + a total         the field; an entry without this member has the usual total
+--            USUAL + the usual total  `usual`
+--            an expiry                the expiry and the field
 -- KEYS[4]  the highest token of each lock
 
 local call, sub = redis.call, string.sub
 local LOCK, HOLDERS, INDEX, TOKENS = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
-local TOTALS, EXPIRIES = 20000, '40000'
+local TOTALS, USUAL, EXPIRIES = 20000, 40000, '60000'
 -- No token up to this member's is accepted. With a long member, Redis keeps the set as a skip list, which is faster.
-local BASE = 'the base of the recent tokens, which is a member of more than 64 bytes'
+local BASE = 'BASE_MEMBER'
 local clock = call('TIME')
 local now_ms = clock[1] * 1000 + math.floor(clock[2] / 1000)
 
@@ -35,19 +41,50 @@ local function read(field)
 end
 
 local function remove(field, holder)
+  if not holder then return end
   call('HDEL', HOLDERS, field)
-  call('ZREM', INDEX, 'e' .. field, 'n' .. field)
-  for slot in string.gmatch(holder and holder.slots or '', '%d+') do call('ZREM', INDEX, slot .. field) end
+  call('ZREM', INDEX, digits(holder.expiry) .. field, field)
+  for slot in string.gmatch(holder.slots, '%d+') do call('ZREM', INDEX, slot .. field) end
 end
 
--- Stores an entry. The other arguments are more scores and members for the sorted set.
-local function write(field, head, expiry, total, slots, ...)
-  call('HSET', HOLDERS, field, string.format('%s%d %d %s', head, expiry, total, slots))
-  if string.find(slots, '^%d+$') then
-    return call('ZADD', INDEX, digits(expiry), 'e' .. field, digits(TOTALS + total), 'n' .. field, slots, slots .. field, ...)
-  end
-  call('ZADD', INDEX, digits(expiry), 'e' .. field, digits(TOTALS + total), 'n' .. field, ...)
+-- Whether all entries have this total, and neither they nor these slots are beyond it.
+local function is_uniform(total, slots)
+  return call('ZRANK', INDEX, digits(total)) and (string.match(slots, '%d+$') or 0) + 0 <= total
+end
+
+-- Makes this the usual total if all entries have it, and no slot is beyond it. Then join.lua admits new holders.
+local function unify(total)
+  if call('ZRANK', INDEX, digits(total)) then return end
+  local score, usual = digits(TOTALS + total), tonumber(call('ZSCORE', INDEX, 'usual'))
+  local same = call('ZCOUNT', INDEX, score, score)
+  local all = usual == USUAL + total and call('ZCOUNT', INDEX, '20000', '39999') or call('ZCOUNT', INDEX, EXPIRIES, '+inf')
+  if same < all or call('ZCOUNT', INDEX, digits(total + 1), '19999') > 0 then return end
+  if usual then call('ZREM', INDEX, digits(usual - USUAL)) end
+  call('ZADD', INDEX, '0', digits(total), digits(USUAL + total), 'usual')
+end
+
+-- The lowest total of the entries, except for `own`, which has this field.
+local function lowest_total(field, own)
+  local first = call('ZRANGEBYSCORE', INDEX, '20000', '39999', 'WITHSCORES', 'LIMIT', '0', '2')
+  local lowest = (first[first[1] == field and 4 or 2] or math.huge) - TOTALS
+  local usual = (call('ZSCORE', INDEX, 'usual') or math.huge) - USUAL
+  if usual >= lowest then return lowest end
+  local have_usual = call('ZCOUNT', INDEX, EXPIRIES, '+inf') - call('ZCOUNT', INDEX, '20000', '39999')
+  return have_usual > (own and not call('ZRANK', INDEX, field) and 1 or 0) and usual or lowest
+end
+
+-- Stores an entry. If it replaces `own`, it has all of its slots.
+local function write(field, head, expiry, total, slots, own)
+  expiry = digits(expiry)
+  call('HSET', HOLDERS, field, string.format('%s%s %d %s', head, expiry, total, slots))
+  if own then call('ZREM', INDEX, digits(own.expiry) .. field) end
+  call('ZADD', INDEX, expiry, expiry .. field)
+  if own and own.total == total and own.slots == slots then return end
   for slot in string.gmatch(slots, '%d+') do call('ZADD', INDEX, slot, slot .. field) end
+  if is_uniform(total, slots) then return end
+  call('ZADD', INDEX, digits(TOTALS + total), field)
+  local usual = call('ZSCORE', INDEX, 'usual')
+  if usual then call('ZREM', INDEX, digits(usual - USUAL)) end
 end
 
 -- The value of the lock's key, and its state: free, shared, placeholder, exclusive or not-a-lock. A placeholder
@@ -66,12 +103,15 @@ end
 
 local function remove_expired()
   for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, EXPIRIES, '(' .. digits(now_ms))) do
-    local field = sub(member, 2)
-    remove(field, read(field))
+    local field = string.match(member, '^%d+(.*)')
+    local holder = read(field)
+    -- The hash may have been evicted, and the owner may have got a new entry since.
+    call('ZREM', INDEX, member)
+    if not holder then call('ZREM', INDEX, field) elseif holder.expiry < now_ms then remove(field, holder) end
   end
 end
 
-local function last_expiry() return tonumber(call('ZRANGE', INDEX, '-1', '-1', 'WITHSCORES')[2]) or 0 end
+local function last_expiry() return tonumber(string.match(call('ZRANGE', INDEX, '-1', '-1')[1] or '', '^%d+')) or 0 end
 
 -- Gives the lock's key the shared value until `last`, the expiry of the last entry. The other keys last up to a
 -- second longer, so that they seldom change: only if `last` is in a later second than the expiry `before`.
@@ -99,25 +139,22 @@ end
 -- entry as a reader.
 local function conflicts(field, total, slots, own)
   if total == 0 then
-    local owners = (own and 1 or 0) + (call('ZSCORE', INDEX, 'es' .. sub(field, 2)) and 1 or 0)
+    local owners = (own and 1 or 0) + (call('HGET', HOLDERS, 's' .. sub(field, 2)) and 1 or 0)
     return call('ZCOUNT', INDEX, EXPIRIES, '+inf') > owners
   end
   local highest = 0
-  for _, slot in ipairs(numbers_of(slots)) do
+  for slot in string.gmatch(slots, '%d+') do
     for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, slot, slot)) do
       if member ~= slot .. field then return true end
     end
     highest = slot
   end
-  local function has_others(min, max, own_members)
-    return call('ZCOUNT', INDEX, min, max) > own_members
-  end
+  if is_uniform(total, slots) then return false end
   local beyond = 0
   for _, slot in ipairs(numbers_of(own and own.slots or '')) do
     if slot > total then beyond = beyond + 1 end
   end
-  return has_others(total + 1, TOTALS - 1, beyond)
-    or has_others(TOTALS, TOTALS + highest - 1, own and own.total < highest and 1 or 0)
+  return call('ZCOUNT', INDEX, digits(total + 1), '19999') > beyond or lowest_total(field, own) < highest + 0
 end
 
 -- The member of the set of tokens with the number of an entry's last release.

@@ -1,45 +1,59 @@
 -- Releases or undoes one entry of a shared lock. This runs for every reader, so it includes no functions.
--- KEYS[1…4]  see holders.lua   ARGV[1]  the field   ARGV[2]  1 if the release is published
--- ARGV[3]  the number of a release, or the head of the entry to undo
--- Replies  released head subscribers | newer head | held ttl value | absent | undone 1 | undone 0
+-- KEYS[1…4]  see holders.lua   ARGV[1]  the field   ARGV[2]  the number of a release, or the head of the entry to undo
+-- ARGV[3]  present if the release is not published
+-- Replies  entry (released, and no client is subscribed) | released entry subscribers | newer entry |
+--          held ttl value | absent | undone 1 | undone 0
 
-local call, field, number = redis.call, ARGV[1], string.sub(ARGV[3], 1, 16)
-local value = redis.pcall('GET', KEYS[1])
-if type(value) == 'table' then return value end
+local call, sub, match = redis.call, string.sub, string.match
+local lock, index, field, number = KEYS[1], KEYS[3], ARGV[1], ARGV[2]
+local value = redis.pcall('GET', lock)
 local is_shared = value == 'SHARED_VALUE'
-local is_placeholder = value and not is_shared and string.find(value, '^0000000000000000%+0000000000000000 ')
-local head, own_number, kind, expiry, slots =
-  string.match((is_shared or is_placeholder) and call('HGET', KEYS[2], field) or '', '^((%d+)([:+])%x+ )(%d+) %d+ (.*)')
-local clock = call('TIME')
-local now_ms = clock[1] * 1000 + math.floor(clock[2] / 1000)
-if head and expiry + 0 < now_ms then head = nil end
-local is_undo = #ARGV[3] > 16
-if is_undo and head ~= ARGV[3] then return {'undone', 0} end
-if head and own_number > number then return {'newer', head} end
+if not is_shared and type(value) == 'table' then return value end
+local own = (is_shared or value and match(value, '^0000000000000000%+0000000000000000 ')) and call('HGET', KEYS[2], field)
+local is_undo = #number > 16
+if is_undo then
+  if not own or sub(own, 1, 34) ~= number then return {'undone', 0} end
+  number = sub(number, 1, 16)
+end
 
-if head then
-  call('HDEL', KEYS[2], field)
-  local first, others = string.match(slots, '^(%d*)(.*)')
-  call('ZREM', KEYS[3], 'e' .. field, 'n' .. field, first .. field)
-  if others ~= '' then
-    for slot in string.gmatch(others, '%d+') do call('ZREM', KEYS[3], slot .. field) end
-  end
-  if is_shared then
-    local last = call('ZRANGE', KEYS[3], '-1', '-1', 'WITHSCORES')[2] or '0'
-    if last + 0 < now_ms then
-      call('DEL', KEYS[1], KEYS[2], KEYS[3])
-    elseif last + 0 < expiry + 0 then
-      call('SET', KEYS[1], value, 'PXAT', last)
+if own then
+  local expiry, slots = match(own, '^(%d+) %d+ (.*)', 35)
+  local is_newer, last = sub(own, 1, 16) > number, nil
+  if not is_newer then
+    call('HDEL', KEYS[2], field)
+    -- The second member is that of a single slot.
+    call('ZREM', index, expiry .. field, slots .. field, field)
+    if #slots > 2 and string.find(slots, ',', 1, true) then
+      for slot in string.gmatch(slots, '%d+') do call('ZREM', index, slot .. field) end
     end
+    last = is_shared and (match(call('ZRANGE', index, '-1', '-1')[1] or '', '^%d+') or '0')
   end
+  -- The key lasts as long as the last entry. If this was that one, it has not expired, and the clock is not needed.
+  -- The number of the release is about the time, so it shows whether the other entries may have ended.
+  if last and #last == #expiry and last < expiry and last > number and not is_undo then
+    call('SET', lock, value, 'PXAT', last)
+  else
+    local clock = call('TIME')
+    local now_ms = clock[1] * 1000 + math.floor(clock[2] / 1000)
+    if last and last + 0 < now_ms then
+      call('DEL', lock, KEYS[2], index)
+    elseif last and last + 0 < expiry + 0 then
+      call('SET', lock, value, 'PXAT', last)
+    end
+    if expiry + 0 < now_ms then own = nil end
+  end
+  if own and is_newer then return {'newer', own} end
+  if is_undo and not own then return {'undone', 0} end
 end
--- Acquires that arrive later are not fenced, so their clients undo them, and copies are refused.
-if not (head and kind == ':') then
-  redis.pcall('ZADD', KEYS[4], 'GT', number, KEYS[1], number, 'RELEASED' .. KEYS[1] .. ' ' .. field)
+-- Acquires that arrive later are not fenced, so their clients undo them, and copies are refused. 58 is the colon of
+-- a call.
+if not (own and string.byte(own, 17) == 58) then
+  redis.pcall('ZADD', KEYS[4], 'GT', number, lock, number, 'RELEASED' .. lock .. ' ' .. field)
 end
-if not head and value and not is_shared then return {'held', call('PTTL', KEYS[1]), value} end
+if not own and value and not is_shared then return {'held', call('PTTL', lock), value} end
 -- Without the permission to publish, only the wake-up is lost.
-local subscribers = ARGV[2] == '1' and redis.pcall('PUBLISH', 'CHANNEL' .. KEYS[1], number)
+local subscribers = not ARGV[3] and redis.pcall('PUBLISH', 'CHANNEL' .. lock, number)
 if is_undo then return {'undone', 1} end
-if head then return {'released', head, type(subscribers) == 'number' and subscribers or -1} end
-return {'absent'}
+if not own then return {'absent'} end
+if subscribers == 0 then return own end
+return {'released', own, type(subscribers) == 'number' and subscribers or -1}

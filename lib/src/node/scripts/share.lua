@@ -3,26 +3,29 @@
 -- KEYS[7]  the number of permits in format 2   KEYS[8], KEYS[9]  the queue and the expiry of each ticket, if needed
 -- KEYS[10…]  the permits of format 2, if they are to be counted
 -- ARGV[1]  the field   ARGV[2]  the head of its entry   ARGV[3]  the lease in milliseconds   ARGV[4]  the token
--- ARGV[5]  the total, the number of slots, the lowest, the first and the highest one to try, the priority, 1
---          for a downgrade, and the first of the low slots to try before, or 0 (see `Take` in core/share.rs)
--- ARGV[6]  `=` and the slots of an earlier round, or empty   ARGV[7…9]  see tickets.lua
--- Replies  granted total slots | unfenced total slots floor | held ttl value | refused ttl since | old-permits |
---          absent | not-a-lock | queued position length | queue-full length;
+-- ARGV[5…8]  the total, the first slot to try, the priority, and the first of the low slots to try before, if any
+--          (see `Take` in core/share.rs)
+-- ARGV[9]  unless join.lua may take the request: the number of slots, the lowest and the highest one, 1 for a
+--          downgrade, and `=` with the slots of an earlier round, if any   ARGV[10…12]  see tickets.lua
+-- Replies  slot (granted by join.lua); or granted total slots | unfenced total slots floor | held ttl value |
+--          refused ttl since | old-permits | absent | not-a-lock | queued position length | queue-full length,
 --          and last, whether a new ticket is higher than all before it
 
 --include join.lua
 --include holders.lua
 --include tickets.lua
 local field, head, token = ARGV[1], ARGV[2], ARGV[4]
-local total, count, lowest, start, highest, priority, downgrade, low =
-  string.match(ARGV[5], '(%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d) (%d+)')
-total, count, lowest, start, highest, low = total + 0, count + 0, lowest + 0, start + 0, highest + 0, low + 0
-local taken = ARGV[6] ~= '' and sub(ARGV[6], 2)
+local total, start, priority, low = ARGV[5] + 0, ARGV[6] + 0, ARGV[7], tonumber(ARGV[8]) or 0
+local count, lowest, highest, downgrade, taken = 1, 1, math.min(total, UPGRADABLE_SLOT - 1), '0', nil
+if ARGV[9] then
+  count, lowest, highest, downgrade = string.match(ARGV[9], '^(%d+) (%d+) (%d+) (%d)')
+  count, lowest, highest, taken = count + 0, lowest + 0, highest + 0, string.match(ARGV[9], '=(.*)')
+end
 local now = clock[1] * 1000000 + clock[2]
 
 local ahead, length, accepted = 0, 0, 0
-if ARGV[7] then
-  ahead, length, accepted = join(TOKENS, KEYS[5], KEYS[8], KEYS[9], now, ARGV[7], ARGV[8], ARGV[9])
+if ARGV[10] then
+  ahead, length, accepted = join(TOKENS, KEYS[5], KEYS[8], KEYS[9], now, ARGV[10], ARGV[11], ARGV[12])
   if not ahead then return {'queue-full', length, 0} end
 end
 
@@ -54,14 +57,13 @@ local function free_slots(is_shared)
     if highest_old > 0 or conflicts(field, 0, '') then return nil, refusal() end
     return ''
   end
-  if highest_old > total or is_shared and total < UPGRADABLE_SLOT
-    and call('ZCOUNT', INDEX, digits(total + 1), '19999') > 0 then
+  local is_mixed = is_shared and not is_uniform(total, '')
+  if highest_old > total or is_mixed and call('ZCOUNT', INDEX, digits(total + 1), '19999') > 0 then
     return nil, refusal(BEYOND_TOTAL)
   end
   local limit, mark_limit, mark_expiry = highest, math.huge, nil
   if old_total then limit = math.min(limit, type(old_total) == 'string' and tonumber(sub(old_total, 35)) or 0) end
-  local least = is_shared and call('ZRANGEBYSCORE', INDEX, '20000', '(' .. digits(TOTALS + limit), 'WITHSCORES', 'LIMIT', '0', '1')[2]
-  if least then limit = least - TOTALS end
+  if is_mixed then limit = math.min(limit, lowest_total(field)) end
   local marks = has_more and call('ZRANGEBYSCORE', KEYS[6], digits(now_ms), '+inf', 'WITHSCORES') or {}
   for i = 1, #marks, 2 do
     local number, most = string.match(marks[i], '^(%d+) (%d+)')
@@ -158,14 +160,18 @@ local before = 0
 if state == 'shared' then before = last_expiry() else begin() end
 
 local counts, floor = raise(TOKENS, KEYS[5], now, LOCK, token)
+-- An even token counts only if it is the highest one, so it needs no record.
+local is_recorded = token % 2 == 1
 if counts == 0 and taken then
   local base = -(tonumber(call('ZSCORE', INDEX, BASE)) or 0)
   local released = tonumber(call('ZSCORE', TOKENS, release_record(field))) or 0
-  local is_unused = token + 0 > base and not call('ZSCORE', INDEX, 't' .. token)
+  local is_unused = is_recorded and token + 0 > base and not call('ZSCORE', INDEX, 't' .. token)
   if is_unused and released < tonumber(sub(ARGV[2], 1, 16)) then counts = 1 end
 end
-if counts == 1 then
-  write(field, head, expiry, total, slots, '-' .. token, 't' .. token)
+unify(total)
+write(field, head, expiry, total, slots, not (has_key or writer) and own)
+if counts == 1 and is_recorded then
+  call('ZADD', INDEX, '-' .. token, 't' .. token)
   -- Now and then, tokens that are two seconds old are forgotten. No lower one is accepted after that.
   if token % 61 == 0 then
     local base = math.max(math.min(token + 0, now) - 2000000, -(tonumber(call('ZSCORE', INDEX, BASE)) or 0))
@@ -173,8 +179,6 @@ if counts == 1 then
     if all > kept then call('ZREMRANGEBYRANK', INDEX, kept, all - 1) end
     call('ZADD', INDEX, '-' .. digits(base), BASE)
   end
-else
-  write(field, head, expiry, total, slots)
 end
 settle(math.max(expiry, before), before)
 if counts == 1 then return {'granted', total, slots, accepted} end
