@@ -78,14 +78,14 @@ impl Round {
         let turn = ticket.map(|ticket| ticket.propose(above));
         let proposed = next_sequence_number();
         let started = inner.clock.now();
-        let number = inner.number();
+        let mut number = inner.number();
         let take = request.take(turn, slots);
         let token = match &take {
             Some(take) => {
                 let token = take.token(number, above);
                 if token.as_u64() == number + 1 {
-                    // The next round must not get the same token.
-                    inner.number();
+                    // The next round must get a higher token, and a release with this call's number must fence it.
+                    number = inner.number();
                 }
                 token
             }

@@ -40,6 +40,7 @@ fn code(text: &str) -> String {
         .strip_prefix("--include join.lua")
         .map_or(("", body), |rest| (include_str!("../scripts/join.lua"), rest));
     format!("{description}\n{first}{functions}\n{check}\n{body}")
+        .replace("--include newest.lua", include_str!("../scripts/newest.lua"))
         .replace("BASE_MEMBER", BASE_MEMBER)
         .replace("REVOCATION", revocation::KEY_PREFIX)
         .replace("RELEASED", RELEASED)

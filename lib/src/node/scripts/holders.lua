@@ -2,6 +2,11 @@
 -- KEYS[1]  the lock
 -- KEYS[2]  a hash of its entries. A field is `s`, or `x` for an upgrade, and the owner. Its value is the head of
 --          an entry (core/entry.rs), the expiry in milliseconds, the total, and the slots.
+--          A holder that comes and goes while the others stay needs no change of KEYS[3]. For this, the release of the
+--          last entry leaves the field `newest`, with the last expiry of the others in 13 digits. join.lua stores a
+--          later entry there, and nowhere else: its head, its expiry, those digits, ` total slot`, and its field. Its
+--          release leaves the digits and ` total slot`, which shows that this slot is free for this total. Each other
+--          change of the entries first deletes the field (newest.lua).
 -- KEYS[3]  a sorted set for searches:
 --            score                    member
 --            minus a recent token     `t` and the token; or BASE
@@ -87,15 +92,26 @@ local function write(field, head, expiry, total, slots, own)
   if usual then call('ZREM', INDEX, digits(usual - USUAL)) end
 end
 
+local function index_newest()
+  local newest = call('HGET', HOLDERS, 'newest')
+  if not newest then return end
+  --include newest.lua
+end
+
 -- The value of the lock's key, and its state: free, shared, placeholder, exclusive or not-a-lock. A placeholder
--- becomes the shared value if that is its heir and the other leases have ended (core/heir.rs).
+-- becomes the shared value if that is its heir and the other leases have ended (core/heir.rs). Scripts call this before
+-- they look at any entry.
 local function state_of_key()
   local value = redis.pcall('GET', LOCK)
   if not value then return 'free' end
-  if value == 'SHARED_VALUE' then return 'shared', value end
+  if value == 'SHARED_VALUE' then
+    index_newest()
+    return 'shared', value
+  end
   if type(value) == 'table' then return 'not-a-lock', value end
   local lock = entry(value)
   if not lock or lock.since ~= '0000000000000000' then return 'exclusive', value end
+  index_newest()
   local time, heir = string.match(lock.owner, '; the last (%d+) ms are for (.*)')
   if heir == 'SHARED_VALUE' and call('PTTL', LOCK) < tonumber(time) then return 'shared', heir end
   return 'placeholder', value

@@ -1,20 +1,28 @@
 -- The usual case of share.lua: a new holder asks for one slot, which is free, and all others have its total. This has
--- the same result as the rest of that script, with less CPU time. In all other cases, it changes nothing.
+-- the same result as the rest of that script, with less CPU time. In all other cases, it changes no entry.
 
 if not ARGV[9] then
-  local call, KEYS, ARGV = redis.call, KEYS, ARGV
+  local call, sub, KEYS, ARGV = redis.call, string.sub, KEYS, ARGV
   local lock, holders, index, field, total, slot, low = KEYS[1], KEYS[2], KEYS[3], ARGV[1], ARGV[5], ARGV[6], ARGV[8]
   local value, is_granted = call('EXISTS', KEYS[6], KEYS[7]) > 0 or redis.pcall('GET', lock), false
+  local newest, terms
   if value == 'SHARED_VALUE' then
+    newest = call('HGET', holders, 'newest')
+    if newest and #newest > 34 then
+      --include newest.lua
+      newest = nil
+    end
     -- A reader passes the low slots only if all of them are taken.
     if low and (low == slot or call('ZCOUNT', index, '1', '100') < 100) then slot = low end
-    is_granted = call('ZRANK', index, total) and call('ZCOUNT', index, slot, slot) == 0
+    terms = ' ' .. total .. ' ' .. slot
+    is_granted = (newest and sub(newest, 14) == terms or call('ZRANK', index, total) and call('ZCOUNT', index, slot, slot) == 0)
       and not call('HGET', holders, field) and call('ZADD', KEYS[4], 'GT', 'CH', ARGV[4], lock) == 1
   elseif not value then
     -- The first holder: see `begin` and `unify` in holders.lua.
     local floor = call('ZSCORE', KEYS[4], lock) or 0
     local base = floor - floor % 64 + 63
     slot, is_granted = low or slot, ARGV[4] + 0 > base
+    terms = ' ' .. total .. ' ' .. slot
     if is_granted then
       call('ZADD', KEYS[4], ARGV[4], lock)
       call('DEL', holders, index)
@@ -24,11 +32,18 @@ if not ARGV[9] then
   if is_granted then
     local clock, lease = call('TIME'), ARGV[3] + 0
     local expiry = string.format('%d', clock[1] * 1000 + clock[2] / 1000 + lease)
-    call('HSET', holders, field, ARGV[2] .. expiry .. ' ' .. total .. ' ' .. slot)
-    call('ZADD', index, expiry, expiry .. field, slot, slot .. field)
+    local last = newest and sub(newest, 1, 13)
+    local is_newest = last and #expiry == 13 and expiry > last
+    if is_newest then
+      call('HSET', holders, 'newest', ARGV[2] .. expiry .. last .. terms .. field)
+    else
+      call('HSET', holders, field, ARGV[2] .. expiry .. terms)
+      call('ZADD', index, expiry, expiry .. field, slot, slot .. field)
+      if newest then call('HDEL', holders, 'newest') end
+    end
     if not value then
       call('SET', lock, 'SHARED_VALUE', 'PXAT', expiry)
-    elseif call('PTTL', lock) < lease then
+    elseif is_newest or call('PTTL', lock) < lease then
       call('PEXPIRE', lock, ARGV[3])
     else
       return slot

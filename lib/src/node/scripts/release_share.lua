@@ -1,4 +1,4 @@
--- Releases or undoes one entry of a shared lock. This runs for every reader, so it includes no functions.
+-- Releases or undoes one entry of a shared lock. This runs for every reader, so it has no functions.
 -- KEYS[1…4]  see holders.lua   ARGV[1]  the field   ARGV[2]  the number of a release, or the head of the entry to undo
 -- ARGV[3]  present if the release is not published
 -- Replies  entry (released, and no client is subscribed) | released entry subscribers | newer entry |
@@ -9,8 +9,25 @@ local lock, index, field, number = KEYS[1], KEYS[3], ARGV[1], ARGV[2]
 local value = redis.pcall('GET', lock)
 local is_shared = value == 'SHARED_VALUE'
 if not is_shared and type(value) == 'table' then return value end
-local own = (is_shared or value and match(value, '^0000000000000000%+0000000000000000 ')) and call('HGET', KEYS[2], field)
-local is_undo = #number > 16
+local has_entries = is_shared or value and match(value, '^0000000000000000%+0000000000000000 ')
+local newest, is_undo = has_entries and call('HGET', KEYS[2], 'newest'), #number > 16
+
+-- The key lasts as long as the last entry. So that one has not expired, and its release needs no clock. The number of
+-- the release is about the time, which shows whether the other entries may have ended.
+if newest then
+  local rest, last, holder = match(newest, '^((%d+) %d+ %d+)(.*)', 48)
+  -- A full server refuses this write.
+  if holder == field and is_shared and not is_undo and last > number and sub(newest, 1, 16) <= number
+    and redis.pcall('HSET', KEYS[2], 'newest', rest) == 0 then
+    call('SET', lock, value, 'PXAT', last)
+    local subscribers = not ARGV[3] and redis.pcall('PUBLISH', 'CHANNEL' .. lock, number)
+    if subscribers == 0 then return newest end
+    return {'released', newest, type(subscribers) == 'number' and subscribers or -1}
+  end
+  --include newest.lua
+end
+
+local own = has_entries and call('HGET', KEYS[2], field)
 if is_undo then
   if not own or sub(own, 1, 34) ~= number then return {'undone', 0} end
   number = sub(number, 1, 16)
@@ -28,10 +45,9 @@ if own then
     end
     last = is_shared and (match(call('ZRANGE', index, '-1', '-1')[1] or '', '^%d+') or '0')
   end
-  -- The key lasts as long as the last entry. If this was that one, it has not expired, and the clock is not needed.
-  -- The number of the release is about the time, so it shows whether the other entries may have ended.
-  if last and #last == #expiry and last < expiry and last > number and not is_undo then
+  if last and #last == 13 and #expiry == 13 and last < expiry and last > number and not is_undo then
     call('SET', lock, value, 'PXAT', last)
+    call('HSET', KEYS[2], 'newest', last)
   else
     local clock = call('TIME')
     local now_ms = clock[1] * 1000 + math.floor(clock[2] / 1000)

@@ -24,8 +24,11 @@ local function add_entries(lock, key)
   local now = clock[1] * 1000 + math.floor(clock[2] / 1000)
   local entries = call('HGETALL', companion(key, '~holders'))
   for i = 1, #entries, 2 do
-    local head, expiry, total = string.match(entries[i + 1], '^(%S+ )(%d+) (%d+)')
-    if expiry + 0 >= now then add(lock, key, head .. sub(entries[i], 2), expiry - now, total + 0) end
+    local owner, head, expiry, total = sub(entries[i], 2), string.match(entries[i + 1], '^(%S+ )(%d+) (%d+)')
+    if entries[i] == 'newest' then
+      head, expiry, total, owner = string.match(entries[i + 1], '^(%S+ )(.............)%d+ (%d+) %d+s(.*)')
+    end
+    if head and expiry + 0 >= now then add(lock, key, head .. owner, expiry - now, total + 0) end
   end
   lock[1] = math.max(lock[1], call('ZCOUNT', companion(key, '~marks'), string.format('%d', now), '+inf'))
 end
