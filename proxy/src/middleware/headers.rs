@@ -45,11 +45,12 @@ pub(crate) fn request_id(headers: &HeaderMap) -> HeaderValue {
         (1..=MAX_REQUEST_ID).contains(&id.len()) && id.as_bytes().iter().all(u8::is_ascii_graphic)
     };
     let given = headers.get(REQUEST_ID).filter(is_valid);
-    given.map(copy).unwrap_or_else(|| {
+    let new = || {
         let (high, low) = (SystemEntropy.bits(), SystemEntropy.bits());
         let id = format!("{high:016x}{low:016x}");
         HeaderValue::try_from(id).expect("hexadecimal digits are visible ASCII")
-    })
+    };
+    given.map_or_else(new, copy)
 }
 
 /// Copies a value. A clone would keep the whole buffer into which the request was read.
