@@ -61,7 +61,7 @@ const LEASE: Duration = Duration::from_secs(10);
 fn cases() -> Vec<Case> {
     let case = |name, runs, cost, of| Case { name, runs, cost, of };
     vec![
-        case("attempt won by 3 of 5", [1_000, 11_000], 4_296, Of::This(attempts)),
+        case("attempt won by 3 of 5", [1_000, 11_000], 3_796, Of::This(attempts)),
         case("release settled by 3 of 5", [1_000, 11_000], 139, Of::This(settled)),
         case("a node's rules, a lock and its release", [1_000, 11_000], 3_371, Of::This(rules)),
         case("client and five nodes in memory, a cycle", [200, 1_200], 59_772, Of::This(memory)),
@@ -71,7 +71,7 @@ fn cases() -> Vec<Case> {
             [640, 2_240],
             // Each lock has its own plain commands. This costs the client more than one script call for
             // many locks, and the nodes less.
-            176_913,
+            130_000,
             Of::This(many),
         ),
         case("a server, a cycle", [200, 700], 65_619, Of::Node(1)),
