@@ -35,7 +35,7 @@ fn code(text: &str) -> String {
     let check = if needs_check { include_str!("../scripts/revoked.lua") } else { "" };
     // The script's description stays first.
     let (description, body) = text.split_once("\n\n").unwrap_or(("", &text));
-    // The usual case of an acquire comes before all functions, since Lua creates them anew in each call.
+    // Lua creates all functions anew in each call. So `join.lua`, which needs none, comes before them.
     let (first, body) = body
         .strip_prefix("--include join.lua")
         .map_or(("", body), |rest| (include_str!("../scripts/join.lua"), rest));
