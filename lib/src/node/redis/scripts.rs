@@ -35,7 +35,7 @@ fn code(text: &str) -> String {
     let check = if needs_check { include_str!("../scripts/revoked.lua") } else { "" };
     // The script's description stays first.
     let (description, body) = text.split_once("\n\n").unwrap_or(("", &text));
-    // Lua creates all functions anew in each call. So `join.lua`, which needs none, comes before them.
+    // Defining the functions costs time in each call. `join.lua` does not use them, so it runs first.
     let (first, body) = body
         .strip_prefix("--include join.lua")
         .map_or(("", body), |rest| (include_str!("../scripts/join.lua"), rest));
