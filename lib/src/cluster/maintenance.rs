@@ -21,6 +21,7 @@ use crate::core::marker::stored::Marked;
 use crate::core::marker::{MarkerCommand, NotVoting};
 use crate::core::names::NodeId;
 use crate::core::recovery::Markers;
+use crate::core::servers::Servers;
 use crate::core::settings::{ClusterSettings, TOKEN_LEAD, address_hash};
 use crate::core::time::{median, micros};
 use crate::core::vote::{Fault, majority};
@@ -49,8 +50,7 @@ struct Memory {
     /// The id of the cluster that the other fields are for.
     cluster: String,
     settings: Option<ClusterSettings>,
-    /// The last position of each node.
-    positions: Vec<Option<usize>>,
+    servers: Servers,
 }
 
 /// The markers and clocks of all nodes at one time.
@@ -95,6 +95,11 @@ impl Maintenance {
     /// Whether too many clocks have jumped, so that no quorum of votes can count.
     pub(crate) fn clocks_disagree(&self) -> bool {
         self.clocks.lock().disagree()
+    }
+
+    /// Reads what the rounds have shown of the servers.
+    pub(crate) fn servers<T>(&self, read: impl FnOnce(&Servers) -> T) -> T {
+        read(&self.memory.lock().servers)
     }
 
     pub(super) fn event(&self, event: &Event<'_>) {
@@ -242,14 +247,10 @@ impl Maintenance {
         let named = markers.iter().flatten().filter_map(Marked::marker);
         if let Some(cluster) = named.clone().next().map(|marker| &marker.cluster) {
             if memory.cluster != cluster.id {
-                let positions = vec![None; markers.len()];
-                *memory = Memory { cluster: cluster.id.clone(), settings: None, positions };
+                *memory = Memory { cluster: cluster.id.clone(), ..Memory::default() };
             }
             memory.settings = memory.settings.take().max(Markers(markers).settings().cloned());
-            for (known, marked) in memory.positions.iter_mut().zip(markers) {
-                let position = marked.as_ref().and_then(Marked::generations).map(|it| it.position);
-                *known = position.or(*known);
-            }
+            memory.servers.note(Markers(markers));
             if named.count() >= majority(markers.len()) {
                 let settings = memory.settings.as_ref();
                 let max_lease = settings.map_or(cluster.max_lease, |settings| settings.max_lease);
@@ -291,15 +292,17 @@ impl Maintenance {
         let all = Markers(markers);
         let times = markers.iter().flatten().map(|marked| marked.time);
         let now = median(times.collect()).unwrap_or_default();
-        let remembered = self.memory.lock().positions.clone();
+        let lost = all.lost();
+        let guesses = self.memory.lock().servers.may_guess(&lost, self.clock.now());
         let hints = |node: usize| {
             let recovery = markers[node].as_ref().and_then(Marked::recovery);
             let listed = settings.addresses.iter().position(|it| *it == self.address(node));
-            [recovery.map(|it| it.generations.position), remembered[node], listed]
+            let remembered = self.memory.lock().servers.position(node);
+            [recovery.map(|it| it.generations.position), remembered, listed]
         };
         // Any position is safe. A wrong one costs a rebuild of the node that had it.
         let mut changes = vec![None; markers.len()];
-        for (node, position) in all.positions(&all.lost(), hints, true) {
+        for (node, position) in all.positions(&lost, hints, guesses) {
             let generation = all.next_generation(position, now, self.entropy.bits());
             changes[node] = Some(Change::Number { position, generation });
         }

@@ -45,6 +45,7 @@ pub(crate) mod release_quorum;
 pub(crate) mod replies;
 pub(crate) mod revocation;
 pub(crate) mod schedule;
+pub(crate) mod servers;
 pub(crate) mod settings;
 pub(crate) mod share;
 pub(crate) mod share_state;

@@ -5,6 +5,7 @@
 //!
 //! Invariant: a node grants a lock to one owner at a time, and only with a token higher than all before it.
 
+mod entries;
 mod finishing;
 mod holders;
 mod marks;

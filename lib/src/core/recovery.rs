@@ -105,7 +105,7 @@ impl<'a> Markers<'a> {
     }
 
     /// The positions for the nodes that `need` one. Each gets the first of its `hints` that no other node has.
-    /// The others get any free position if they may `guess`.
+    /// The others get the rest, unless the hints give it to silent nodes. If that leaves a choice, they must `guess`.
     pub(crate) fn positions(
         self,
         need: &[usize],
@@ -124,7 +124,12 @@ impl<'a> Markers<'a> {
                 found.is_none()
             });
         }
-        if guess || free.len() == need.len() {
+        let silent = (0..self.0.len()).filter(|node| self.0[*node].is_none());
+        let of_silent: Vec<_> =
+            silent.filter_map(|node| hints(node).into_iter().flatten().next()).collect();
+        free.sort_by_key(|position| of_silent.contains(position));
+        let left = free.iter().filter(|position| !of_silent.contains(position)).count();
+        if guess || free.len() == need.len() || left == need.len() {
             chosen.extend(need.into_iter().zip(free));
         }
         chosen

@@ -3,11 +3,15 @@
 //! Invariant: grants and extensions count together only if the clocks of their nodes agree, and if no
 //! reply knows that one of their servers was replaced. For readers and permits, they must also have the same slots.
 
+mod slots;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use smallvec::SmallVec;
 
+use self::slots::Wanted;
+pub(crate) use self::slots::for_slots;
 use super::clocks::{Agreement, Span};
 use super::generation::Generations;
 use super::share::Slots;
@@ -17,9 +21,6 @@ use super::vote::{Fault, FaultKind, Reply, Vote, majority};
 /// Replaces the vote of a node whose clock disagrees with the others.
 static DOUBTED: Vote = Vote::Guarded { remaining: None, taken: true };
 
-/// Replaces the vote of a node that has given the owner other slots than most nodes.
-static OTHER_SLOTS: Vote = Vote::Unfenced { floor: None };
-
 /// The parts of a node's answer that [`Reply`] has no fields for.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Details {
@@ -27,16 +28,6 @@ pub(crate) struct Details {
     pub(crate) generations: Option<Arc<Generations>>,
     /// The slots of the owner's entry, after an acquire or an extension.
     pub(crate) slots: Option<Arc<Slots>>,
-}
-
-/// The vote as it counts if the owner must have the `agreed` slots.
-pub(crate) fn for_slots<'a>(
-    vote: &'a Vote,
-    own: Option<&Slots>,
-    agreed: Option<&Slots>,
-) -> &'a Vote {
-    let differs = agreed.is_some_and(|agreed| own.is_none_or(|own| !own.contains(agreed)));
-    if differs && vote.is_confirmation() { &OTHER_SLOTS } else { vote }
 }
 
 /// The replies to one command so far, by node.
@@ -49,7 +40,8 @@ pub struct Replies {
     generations: SmallVec<[(usize, Arc<Generations>); 3]>,
     /// The same for slots.
     slots: Vec<(usize, Arc<Slots>)>,
-    /// The slots that most nodes have given the owner.
+    wanted: Wanted,
+    /// The slots that the votes count for.
     agreed: Option<Arc<Slots>>,
 }
 
@@ -57,7 +49,8 @@ impl Replies {
     /// No replies yet from this number of nodes. The command was sent at `sent` or later.
     pub fn new(nodes: usize, sent: Moment) -> Self {
         let all = std::iter::repeat_with(|| None).take(nodes).collect();
-        Self { sent, all, generations: SmallVec::new(), slots: Vec::new(), agreed: None }
+        let (generations, slots) = (SmallVec::new(), Vec::new());
+        Self { sent, all, generations, slots, wanted: Wanted::Most, agreed: None }
     }
 
     /// Adds a node's reply, which was received at `now`. Only the first reply of each node counts.
@@ -86,35 +79,8 @@ impl Replies {
             self.slots.push((node, slots));
         }
         if !self.slots.is_empty() {
-            let quorum = majority(self.all.len());
-            // A rebuild or a copy may have added slots on some nodes.
-            let rank = |slots: &&Arc<Slots>| {
-                (self.takers_of(slots).count().min(quorum), slots.numbers.len())
-            };
-            self.agreed = self.slots.iter().map(|(_, slots)| slots).max_by_key(rank).cloned();
+            self.agree();
         }
-    }
-
-    /// The votes of the nodes that vote, and have given the owner at least these slots.
-    fn takers_of<'a>(&'a self, slots: &'a Slots) -> impl Iterator<Item = &'a Vote> {
-        let nodes = self.slots.iter().filter(|(_, own)| own.contains(slots));
-        let votes = nodes.filter_map(|(node, _)| Some(&self.of(*node)?.vote));
-        votes.filter(|vote| vote.is_confirmation() || matches!(vote, Vote::Unfenced { .. }))
-    }
-
-    /// The slots that most nodes have given the owner.
-    pub(crate) const fn agreed_slots(&self) -> Option<&Arc<Slots>> {
-        self.agreed.as_ref()
-    }
-
-    /// The votes of the nodes that have given the owner these slots, whether or not they accept its token.
-    pub(crate) fn takers(&self) -> impl Iterator<Item = &Vote> {
-        self.agreed.iter().flat_map(|agreed| self.takers_of(agreed))
-    }
-
-    /// Whether nodes have given the owner different slots.
-    pub(crate) fn has_other_slots(&self) -> bool {
-        self.slots.iter().any(|(_, slots)| Some(slots) != self.agreed.as_ref())
     }
 
     /// Whether any reply came from a node of format 3.
@@ -125,27 +91,6 @@ impl Replies {
     /// The votes of the nodes with format 3.
     pub(crate) fn of_format_3(&self) -> impl Iterator<Item = &Vote> {
         self.generations.iter().filter_map(|(node, _)| Some(&self.of(*node)?.vote))
-    }
-
-    /// Each vote and the shift of its clock, by node. Votes for other slots are replaced by [`Vote::Unfenced`].
-    fn by_slots(&self) -> impl Iterator<Item = Option<(&Vote, Span)>> + Clone {
-        self.all.iter().enumerate().map(|(node, slot)| {
-            let (reply, shift) = slot.as_ref()?;
-            let has_slots = self.agreed.is_some();
-            Some((if has_slots { self.for_slots(node, &reply.vote) } else { &reply.vote }, *shift))
-        })
-    }
-
-    /// Not inlined, so that the loops over the replies stay small for plain locks.
-    #[inline(never)]
-    fn for_slots<'a>(&self, node: usize, vote: &'a Vote) -> &'a Vote {
-        let own = self.slots.iter().find(|(of, _)| *of == node).map(|(_, own)| &**own);
-        for_slots(vote, own, self.agreed.as_deref())
-    }
-
-    /// Like [`Replies::votes`], but a node that has given the owner other slots has not confirmed anything.
-    pub(crate) fn votes_by_slots(&self) -> impl Iterator<Item = Option<&Vote>> + Clone {
-        self.by_slots().map(|slot| slot.map(|(vote, _)| vote))
     }
 
     /// Compares the generations of a new reply with those of the others.

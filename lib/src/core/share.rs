@@ -134,6 +134,11 @@ impl Slots {
         self.total = self.total.min(other.total);
     }
 
+    /// Removes all slots but these, which are in ascending order.
+    pub(crate) fn keep_only(&mut self, numbers: &[u16]) {
+        self.numbers.retain(|number| numbers.binary_search(number).is_ok());
+    }
+
     /// Whether the entries of two owners exclude each other.
     pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
         let is_beyond = |one: &Self, of: &Self| one.numbers.last().is_some_and(|it| *it > of.total);
@@ -153,6 +158,8 @@ pub(crate) enum Part {
     Take(Take),
     /// For an extension, a copy, a release and an undo: the owner's entry. Only a copy needs the slots.
     Entry(Slots),
+    /// For a copy: the owner's entry has no other slots, unless its number is higher than the copy's.
+    Only(Slots),
     /// For an inspection: whether this owner has an entry.
     Find { owner: Arc<str>, is_exclusive: bool },
     /// For the commands of queues: a waiter's *mark*. Later requests get no slot above `limit` while it lasts.
@@ -162,14 +169,14 @@ pub(crate) enum Part {
 impl Part {
     /// The slots of an entry, if they are known.
     pub(crate) const fn slots(&self) -> Option<&Slots> {
-        if let Self::Entry(slots) = self { Some(slots) } else { None }
+        if let Self::Entry(slots) | Self::Only(slots) = self { Some(slots) } else { None }
     }
 
     /// Whether it is about the entry of an upgrade.
     pub(crate) const fn is_exclusive(&self) -> bool {
         match self {
             Self::Take(take) => matches!(take.access, Access::Upgrade),
-            Self::Entry(slots) => slots.is_exclusive(),
+            Self::Entry(slots) | Self::Only(slots) => slots.is_exclusive(),
             Self::Find { is_exclusive, .. } => *is_exclusive,
             Self::Mark { .. } => false,
         }

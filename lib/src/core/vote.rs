@@ -138,7 +138,7 @@ impl Vote {
     }
 
     /// Whether the node has granted or extended the lock, so that its clock matters.
-    pub(super) const fn is_confirmation(&self) -> bool {
+    pub(crate) const fn is_confirmation(&self) -> bool {
         matches!(self, Self::Granted | Self::Extended { .. })
     }
 }

@@ -12,7 +12,7 @@ use crate::core::marker::change::Change;
 use crate::core::marker::stored::Marked;
 use crate::core::names::Resource;
 use crate::core::rebuild::StoredLock;
-use crate::core::rebuild::shares::ShareId;
+use crate::core::rebuild::shares::Ended;
 use crate::core::survey::Seen;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind};
@@ -66,10 +66,10 @@ pub(super) enum Request {
         claim: u64,
         locks: Vec<(Resource, Option<StoredLock>)>,
     },
-    /// Deletes entries of shared locks.
+    /// Deletes entries of shared locks, or some of their slots.
     DeleteShares {
         claim: u64,
-        ended: Vec<(Resource, Vec<ShareId>)>,
+        ended: Vec<(Resource, Vec<Ended>)>,
     },
     /// Reads the highest token of any lock that is not above this one.
     HighestToken(FencingToken),
@@ -205,7 +205,7 @@ impl RecoveryClient<'_> {
     pub(crate) async fn delete_shares(
         self,
         claim: u64,
-        ended: Vec<(Resource, Vec<ShareId>)>,
+        ended: Vec<(Resource, Vec<Ended>)>,
     ) -> Result<bool, Fault> {
         Ok(matches!(self.send(Request::DeleteShares { claim, ended }).await?, Response::Done(true)))
     }

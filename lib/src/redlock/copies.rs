@@ -2,7 +2,7 @@
 //!
 //! A node lacks a lock if a rival tried at the same time, or if it did not answer. Such locks wait in one table,
 //! and one task copies them: it inspects the lock on all nodes (`core/copies.rs`), and sends a repair to those
-//! that lack it. It tries again after pauses that grow, and when a node is back. Another process may release
+//! that lack it. It tries again after pauses that grow, and when a node is back or has another server. Another process may release
 //! the lock while a copy is under way, so the task looks once more afterwards, and deletes such copies.
 //!
 //! Invariant: a copy is sent only within the validity of the lock, and its lease is the rest of that validity.
@@ -28,6 +28,7 @@ use crate::core::command::Command;
 use crate::core::copies::{FIRST_PAUSE, is_own, may_be_held, stray_copies};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::replies::Replies;
+use crate::core::servers::Servers;
 use crate::core::share::Part;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::node::serves;
@@ -54,6 +55,8 @@ pub(super) struct HeldLock {
     pub(super) valid_until: Moment,
     /// The validity of its grant, which ends with a release. `None` if the lock was extended by its name.
     pub(super) validity: Option<Validity>,
+    /// Whether the nodes have shown that the owner was granted no other slots than those of `key`.
+    pub(super) has_all_slots: bool,
 }
 
 impl HeldLock {
@@ -76,7 +79,11 @@ impl HeldLock {
     /// The command that stores a copy. `None` if the validity has ended.
     pub(super) fn repair(&self, number: u64, now: Moment) -> Option<Command> {
         let (lease, since) = (self.remaining(now), self.since);
-        let (resource, owner) = (self.key.clone(), self.owner.clone());
+        // With a new number, the copy might delete the slots of the owner's next request.
+        let deletes = self.has_all_slots && number == self.number;
+        let only = self.key.part().and_then(Part::slots).filter(|_| deletes);
+        let only = only.map(|slots| self.key.with_part(Part::Only(slots.clone())));
+        let (resource, owner) = (only.unwrap_or_else(|| self.key.clone()), self.owner.clone());
         (!lease.is_zero()).then_some(Command::Repair { resource, owner, number, since, lease })
     }
 }
@@ -131,7 +138,7 @@ impl Copies {
 impl Inner {
     /// Copies the lock to a node soon.
     pub(super) fn copy_later(self: &Arc<Self>, lock: HeldLock, node: usize) {
-        let (now, is_up) = (self.clock.now(), serves(&*self.nodes[node]));
+        let (now, is_up) = (self.clock.now(), self.takes_copies(node));
         let mut table = self.copies.table.lock();
         if table.is_outdated(&lock) {
             return;
@@ -193,7 +200,7 @@ impl Inner {
         let now = self.clock.now();
         let took = now.saturating_since(started);
         let lacking = self.copies.table.lock().inspected(lock, is_held, took, now);
-        for node in lacking.into_iter().filter(|node| serves(&*self.nodes[*node])) {
+        for node in lacking.into_iter().filter(|node| self.takes_copies(*node)) {
             self.send_copy(lock, node, number);
         }
     }
@@ -225,8 +232,9 @@ impl Inner {
         let has_failed = replies.iter().any(|reply| matches!(reply.vote, Vote::Failed(_)));
         if own.count() >= self.quorum() {
             // The old server may have the key of an earlier owner, or may not answer yet.
-            let may_lack = |vote: &Vote| !is_own(vote, &lock.owner) && *vote != Vote::NotALock;
-            for node in sent.stored.iter().filter(|node| may_lack(&replies[**node].vote)) {
+            let lacks = |vote: &Vote| !is_own(vote, &lock.owner) && *vote != Vote::NotALock;
+            let may_lack = |node: usize| lacks(&replies[node].vote) || !self.takes_copies(node);
+            for node in sent.stored.iter().filter(|node| may_lack(**node)) {
                 self.copy_later(lock.clone(), *node);
             }
         } else if left.is_empty() && has_failed && sent.repeats < MAX_REPEATS {
@@ -242,8 +250,9 @@ impl Inner {
         }
     }
 
-    fn serving(&self) -> Vec<bool> {
-        self.nodes.iter().map(|node| serves(&**node)).collect()
+    /// Whether a node can be reached, and the client's connection is not known to lead to its former server.
+    fn takes_copies(&self, node: usize) -> bool {
+        serves(&*self.nodes[node]) && !self.maintenance.servers(|all| all.is_replaced(node))
     }
 }
 
@@ -251,15 +260,16 @@ impl Inner {
 async fn run(client: Weak<Inner>) {
     let mut steps = FuturesUnordered::new();
     let mut were_up: Option<Vec<bool>> = None;
-    let mut swept = Moment::default();
+    let (mut swept, mut last_returns) = (Moment::default(), 0);
     while let Some(inner) = client.upgrade() {
-        let (now, are_up) = (inner.clock.now(), inner.serving());
+        let are_up: Vec<_> = (0..inner.nodes.len()).map(|node| inner.takes_copies(node)).collect();
+        let (now, returns) = (inner.clock.now(), inner.maintenance.servers(Servers::returns));
         let time = {
             let mut table = inner.copies.table.lock();
             let mut unchecked = inner.copies.unchecked.lock();
             let mut undecided = inner.copies.undecided.lock();
             let is_back = |were: &Vec<bool>| were.iter().zip(&are_up).any(|(was, is)| !was && *is);
-            if were_up.as_ref().is_none_or(is_back) {
+            if were_up.as_ref().is_none_or(is_back) || returns != last_returns {
                 table.wake_all(now + FIRST_PAUSE);
             }
             if swept + SWEEP_EVERY <= now {
@@ -286,7 +296,7 @@ async fn run(client: Weak<Inner>) {
             let next = table.next_due().filter(|_| steps.len() < MAX_INSPECTIONS);
             next.map_or(TICK, |at| at.saturating_since(now).min(TICK))
         };
-        were_up = Some(are_up);
+        (were_up, last_returns) = (Some(are_up), returns);
         // While the task sleeps, it must not keep the client alive.
         let changed = Arc::clone(&inner.copies.changed);
         drop(inner);

@@ -13,7 +13,7 @@ use crate::config::MIN_LEASE;
 use crate::core::command::{Command, NewLease};
 use crate::core::hold_outcome::{Counts, HoldOutcome, confirmed_for, unless_not_a_lock};
 use crate::core::replies::{Replies, for_slots};
-use crate::core::share::Part;
+use crate::core::share::{Part, Slots};
 use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
 use crate::error::{ConfigError, Error};
@@ -151,9 +151,9 @@ impl Inner {
         let extension = self.extended(held, valid_until)?;
         if let Some(lock) = round.lock(held, valid_until) {
             let _ = copier.lock.set(lock);
-            for (node, vote) in replies.votes_by_slots().enumerate() {
+            for (node, vote) in replies.votes().enumerate() {
                 if let Some(vote) = vote {
-                    copier.replied(node, vote);
+                    copier.replied(node, vote, replies.slots_of(node));
                 }
             }
         }
@@ -172,15 +172,22 @@ impl Inner {
         let late = Arc::clone(&copier);
         let not_after = started + self.settings.node_timeout;
         let driver = Driver::with_late_slots(not_after, move |node, vote, slots| {
-            let agreed = late.lock.get().and_then(|lock| lock.key.part()?.slots());
-            late.replied(node, for_slots(vote, slots, agreed));
+            late.replied(node, vote, slots);
         });
         let mut driver = driver.traced(trace);
         let (resource, owner) = (held.resource.clone(), held.owner.clone());
         driver.send(&self.nodes, &Command::Extend { resource, owner, number, lease });
-        let mut replies = Replies::new(self.nodes.len(), started);
-        let verdict =
-            |replies: &Replies| unless_not_a_lock(Counts::of(replies.counted()).extend()?, replies);
+        let granted =
+            held.resource.part().and_then(Part::slots).filter(|_| held.validity.is_some());
+        let mut replies = Replies::of_extension(self.nodes.len(), started, granted);
+        let verdict = |replies: &Replies| {
+            let outcome = Counts::of(replies.counted()).extend()?;
+            // The missing replies may show which slots are stray.
+            let is_open = replies.pending() > 0
+                && replies.has_other_slots()
+                && !(outcome == HoldOutcome::Done && replies.rules_out_other_slots());
+            unless_not_a_lock(outcome, replies).filter(|_| !is_open)
+        };
         let outcome = driver.outcome(&*self.clock, &mut replies, verdict).await;
         if replies.needs_check() {
             self.maintenance_due.notify_one();
@@ -195,29 +202,24 @@ impl Inner {
     /// Only the holder knows that the lock was held without a gap. The nodes don't show whether it has expired.
     fn restore(self: &Arc<Self>, held: &LockRef, round: &ExtendRound) -> Option<NewLease> {
         let end = held.end_of_validity().filter(|_| round.outcome == HoldOutcome::Unavailable)?;
-        let counts = Counts::of(round.replies.counted());
-        if counts.done + counts.absent + counts.other < self.quorum() {
+        let replies = &round.replies;
+        // A rival's attempt may be undone by now. `Unfenced` stands for an entry with other slots.
+        let lacks =
+            |vote: &Vote| matches!(vote, Vote::Absent | Vote::Held { .. } | Vote::Unfenced { .. });
+        let lacking = replies.counted().enumerate().filter(|(_, vote)| vote.is_some_and(lacks));
+        if Counts::of(replies.counted()).done + lacking.clone().count() < self.quorum() {
             return None;
         }
-        // Without a grant, the slots come from the nodes. Any quorum has a node with those that were granted.
-        if held.validity.is_none()
-            && held.resource.part().is_some()
-            && (counts.done + counts.absent < self.quorum() || round.replies.has_other_slots())
-        {
+        // Without a grant, the slots come from the nodes.
+        let is_by_name = held.validity.is_none() && held.resource.part().is_some();
+        if is_by_name && !replies.rules_out_other_slots() {
             return None;
         }
         let lock = round.lock(held, end)?;
-        let mut longest = Duration::ZERO;
-        for (node, vote) in round.replies.counted().enumerate() {
-            match vote {
-                Some(Vote::Extended { remaining, .. }) => longest = longest.max(*remaining),
-                // A rival's attempt may be undone by now.
-                Some(Vote::Absent | Vote::Held { .. }) => {
-                    self.send_copy(&lock, node, round.copier.number);
-                }
-                _ => {}
-            }
+        for (node, _) in lacking {
+            self.send_copy(&lock, node, round.copier.number);
         }
+        let longest = round.extensions().map(|(remaining, _)| remaining).max()?;
         Some(NewLease::AtLeast(longest))
     }
 
@@ -246,22 +248,33 @@ struct ExtendRound {
 }
 
 impl ExtendRound {
+    /// The remaining lease and the `since` of the extensions that count. If none does, those with other slots.
+    fn extensions(&self) -> impl Iterator<Item = (Duration, Option<u64>)> {
+        let has_none = Counts::of(self.replies.counted()).done == 0;
+        let votes = self.replies.votes().zip(self.replies.counted());
+        votes.filter_map(move |(vote, counted)| match (vote?, counted?) {
+            (Vote::Extended { remaining, since }, Vote::Extended { .. }) => {
+                Some((*remaining, *since))
+            }
+            (Vote::Extended { remaining, since }, Vote::Unfenced { .. }) if has_none => {
+                Some((*remaining, *since))
+            }
+            _ => None,
+        })
+    }
+
     /// The lock, for copies. `None` if no node has it, or if another Redlock library wrote its key.
     fn lock(&self, held: &LockRef, valid_until: Moment) -> Option<HeldLock> {
-        let since = self.replies.counted().filter_map(|vote| match vote {
-            Some(Vote::Extended { since, .. }) => *since,
-            _ => None,
-        });
-        // A grant knows its slots. Otherwise they are those that the nodes agree on.
-        let agreed = self.replies.agreed_slots().filter(|_| held.validity.is_none());
+        let agreed = self.replies.agreed_slots();
         let entry = agreed.map(|slots| held.resource.with_part(Part::Entry((**slots).clone())));
         Some(HeldLock {
             key: entry.unwrap_or_else(|| held.resource.clone()),
             owner: held.owner.clone(),
-            since: since.min()?,
+            since: self.extensions().filter_map(|(_, since)| since).min()?,
             number: self.copier.number,
             valid_until,
             validity: held.validity.clone(),
+            has_all_slots: self.replies.rules_out_other_slots(),
         })
     }
 }
@@ -277,12 +290,16 @@ struct Copier {
 
 impl Copier {
     /// Handles a node's response to the extension, which may arrive after the outcome is known.
-    fn replied(&self, node: usize, vote: &Vote) {
-        let Some(lock) = self.lock.get().filter(|_| !matches!(vote, Vote::Extended { .. })) else {
+    fn replied(&self, node: usize, vote: &Vote, slots: Option<&Slots>) {
+        let Some(lock) = self.lock.get() else { return };
+        let agreed = lock.key.part().and_then(Part::slots);
+        let has_strays = lock.has_all_slots
+            && agreed.zip(slots).is_some_and(|(agreed, own)| !agreed.contains(own));
+        if matches!(for_slots(vote, slots, agreed), Vote::Extended { .. }) && !has_strays {
             return;
-        };
+        }
         self.inner.copy_later(lock.clone(), node);
-        if matches!(vote, Vote::Absent | Vote::Held { .. }) {
+        if matches!(vote, Vote::Absent | Vote::Held { .. } | Vote::Extended { .. }) {
             self.inner.send_copy(lock, node, self.number);
         }
     }

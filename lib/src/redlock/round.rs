@@ -134,7 +134,7 @@ impl Round {
         });
         let late = Arc::clone(&undo);
         let driver = Driver::with_late_slots(not_after, move |node, vote, slots| {
-            if let Some(agreed) = late.won.get() {
+            if let Some((agreed, _)) = late.won.get() {
                 late.after_win(node, for_slots(vote, slots, agreed.as_deref()));
             }
         });
@@ -217,7 +217,9 @@ impl Round {
         };
         if result.is_ok() {
             // This must be set before the receiver closes, since later responses check it.
-            let _ = self.undo.won.set(replies.agreed_slots().cloned());
+            let slots = replies.agreed_slots().cloned();
+            let are_all = slots.is_some() && replies.rules_out_other_slots();
+            let _ = self.undo.won.set((slots, are_all));
             for (node, vote) in replies.votes_by_slots().enumerate() {
                 if let Some(vote) = vote {
                     self.undo.after_win(node, vote);
@@ -254,8 +256,8 @@ pub(super) struct Undo {
     pub(super) call: Call,
     /// The lock, or the owner's entry of it.
     pub(super) key: Resource,
-    /// Set if the round has acquired the lock, with the slots of its entry.
-    won: OnceLock<Option<Arc<Slots>>>,
+    /// Set if the round has acquired the lock, with the slots of its entry, and whether no others were granted.
+    won: OnceLock<(Option<Arc<Slots>>, bool)>,
     lacking: Lacking,
 }
 
@@ -285,6 +287,7 @@ impl Undo {
             number: self.call.number(),
             valid_until: grant.valid_until(),
             validity: Some(grant.validity.clone()),
+            has_all_slots: self.won.get().is_some_and(|(_, are_all)| *are_all),
         };
         for (node, lock) in self.lacking.held(lock) {
             self.request.inner.copy_later(lock, node);

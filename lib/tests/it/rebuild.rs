@@ -1,6 +1,8 @@
 //! Hazard: a node that lost its data votes again without the locks that are held, or does not return for long.
 
 use everlock::cluster::Recovery;
+use everlock::node::memory::MemoryNode;
+use everlock::protocol::NodeState;
 
 use crate::support::prelude::*;
 
@@ -221,4 +223,34 @@ async fn a_node_without_enough_peers_is_rebuilt_when_they_return() {
     cluster.restart(2);
     rebuilt(&cluster[0], &client).await;
     assert_eq!(locks_on(&cluster[0]), ["r"]);
+}
+
+/// The client has other addresses than those in the markers, so it can't tell the empty node from the silent one.
+#[tokio::test(start_paused = true)]
+async fn a_new_client_does_not_take_the_vote_from_a_node_that_is_silent_for_a_second() {
+    for (silent, emptied, returns) in [(0, 1, true), (1, 0, true), (0, 1, false)] {
+        let world = pair_of_format(3, 5).await.0;
+        let renamed = |node: &Arc<MemoryNode>| {
+            let other = MemoryNode::new(&format!("to-{}", node.id()), Arc::new(world.clock()));
+            other.swap(node);
+            Arc::new(other)
+        };
+        let memory: Vec<_> = world.memory.iter().map(renamed).collect();
+        memory[emptied].restart(Some(NodeState::default()));
+        let link = |node: &Arc<MemoryNode>| FaultyNode::new(node.clone());
+        let links: Vec<_> = memory.iter().map(link).collect();
+        links[silent].always(Mishap::Refused(FaultKind::Refused));
+        let builder = || crate::support::over(&links).clock(Arc::new(world.clock()));
+        let overview = async || builder().cluster().unwrap().overview().await.unwrap();
+        // This guards the empty node, as a connection to a real server does.
+        assert_ne!(overview().await.nodes[emptied].recovery, Recovery::Votes);
+        let client = builder().connect().await.unwrap();
+        client.check_nodes_soon();
+        sleep(if returns { ms(1_500) } else { 5 * SECOND }).await;
+        if returns {
+            links[silent].heal();
+        }
+        let node = if returns { silent } else { emptied };
+        assert_eq!(overview().await.nodes[node].recovery, Recovery::Votes, "node {node}");
+    }
 }

@@ -3,6 +3,7 @@
 mod conversions;
 mod differential;
 mod formats;
+mod strays;
 mod waiters;
 
 use std::collections::BTreeSet;

@@ -169,8 +169,11 @@ test('the charts draw the rate, the wait and the failures', { timeout: 3 * SOON 
     // Axes are grey and lie on the last rows of pixels, as do the values of zero.
     await seen(page, `a line in ${chart}`, (id) => {
       const canvas = document.querySelector(`#${id} canvas`);
-      if (!canvas) return false;
-      const { data } = canvas.getContext('2d').getImageData(0, 0, canvas.width, 0.7 * canvas.height);
+      if (!canvas?.width || !canvas.height) return false;
+      // The browser warns if the chart's own canvas is read more than once.
+      const copy = new OffscreenCanvas(canvas.width, canvas.height).getContext('2d', { willReadFrequently: true });
+      copy.drawImage(canvas, 0, 0);
+      const { data } = copy.getImageData(0, 0, canvas.width, 0.7 * canvas.height);
       return data.some((red, at) => at % 4 === 0 && data[at + 3] > 200 && Math.abs(red - data[at + 2]) > 60);
     }, chart);
   }

@@ -128,11 +128,15 @@ test("an aborted waiter does not get the lock", async () => {
 test("an aborted waiter leaves no lock behind, even if the server does not notice the disconnect", async () => {
   const holder = await everlock.acquire({ key: "unnoticed", lease: 60_000 });
   proxy.always(({ path }) => (path === "/lock/acquire" ? { late: 0 } : PASS));
-  const wait = { key: "unnoticed", lease: 60_000, retryAttempts: 20, retryDelay: 100 };
-  assert.ok(await aborted(50, (signal) => everlock.acquire({ ...wait, signal })));
+  // The server must still wait when the first releases are over, also on a busy machine.
+  const [controller, requests] = [new AbortController(), proxy.seen.length];
+  const waiting = everlock.acquire({ key: "unnoticed", lease: 60_000, wait: 8_000, signal: controller.signal });
+  await eventually("the request is sent", () => proxy.seen.length > requests);
+  controller.abort(new GivenUp());
+  await assert.rejects(waiting, GivenUp);
   await everlock.settled();
   await everlock.release(holder.config);
-  await eventually("the server grants the lock", async () => !(await isFree(server.url, "unnoticed")));
+  await eventually("the server grants the lock", async () => (await everlock.status({ key: "unnoticed" })).locked);
   await eventually("the lock is free", () => isFree(server.url, "unnoticed"));
 });
 

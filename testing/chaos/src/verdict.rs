@@ -25,7 +25,7 @@ const AROUND: u64 = 3_000_000;
 /// Holds that are not longer than this are not printed with a violation.
 const SHORT: u64 = 50_000;
 
-/// The number of excused outages that are printed.
+/// The number of excused outages that are printed, and of others whose events are.
 const EXAMPLES: usize = 3;
 
 /// The results of a run apart from the records of the clients.
@@ -102,9 +102,10 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
     }
     if let Some(violation) = violations.first().filter(|_| !facts.majority) {
         show_around(facts, &notes, violation);
-    } else if let Some(outage) = outages.first().filter(|_| !facts.majority) {
+    }
+    for outage in outages.iter().take(EXAMPLES).filter(|_| !facts.majority) {
         let around = outage.from.saturating_sub(AROUND)..outage.until;
-        println!("\nevents around the first outage:");
+        println!("\nevents around the outage until {}:", outage.until);
         for (at, line) in facts.journal.entries.iter().filter(|(at, _)| around.contains(at)) {
             println!("  {at}  {line}");
         }

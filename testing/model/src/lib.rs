@@ -13,7 +13,7 @@
 //! [`shares`] and [`share_tokens`] explore the readers and permits of format 3.
 //! [`minimum`] explores locks that stay after their job has ended.
 //! [`revocations`] explores how an operator ends a stuck lock.
-//! [`refills`] explores extensions by name that fill free nodes.
+//! [`refills`] explores extensions by name that fill free nodes, and [`strays`] the slots of failed attempts.
 
 /// Defines the rules of a model.
 macro_rules! rules {
@@ -51,6 +51,7 @@ pub mod run;
 pub mod settings;
 pub mod share_tokens;
 pub mod shares;
+pub mod strays;
 pub mod tickets;
 pub mod tokens;
 pub mod walk;

@@ -21,9 +21,9 @@ rules! {
     needs_validity,
     /// A holder that has said so ignores a response after the end of that validity.
     in_time,
-    /// No node may show other slots.
-    same_slots,
-    /// A quorum must show the slots or be free. A node that is blocked does not show its slots.
+    /// They get all slots that a quorum may have.
+    possible_slots,
+    /// A quorum must show its slots or be free. A node that is blocked does not show its slots.
     quorum_shows,
 }
 
@@ -89,17 +89,20 @@ pub enum Action {
 
 impl Config {
     fn may_refill(self, answers: [Option<Answer>; NODES], slots: u8) -> bool {
-        let count = |answer| answers.iter().filter(|one| **one == Some(answer)).count();
-        let (own, free) = (count(Answer::Slots(slots)), count(Answer::Slots(0)));
-        let blocked = count(Answer::Blocked);
-        let others = answers.iter().flatten().count() - own - free - blocked;
-        let covering =
-            if slots == GRANTED | STRAY { 0 } else { count(Answer::Slots(GRANTED | STRAY)) };
-        let shown = own + covering + free + if self.rules.quorum_shows { 0 } else { blocked };
+        let slots_of = |answer: &Option<Answer>| match answer {
+            Some(Answer::Slots(slots)) => Some(*slots),
+            _ => None,
+        };
+        let shown: Vec<_> = answers.iter().filter_map(slots_of).collect();
+        let is_possible = |slot: &u8| {
+            let lacking = shown.iter().filter(|own| *own & slot == 0).count();
+            lacking < shown.len() && NODES - lacking >= QUORUM
+        };
+        let possible: u8 = [GRANTED, STRAY].into_iter().filter(is_possible).sum();
+        let answered = answers.iter().flatten().count();
         (self.states_validity || !self.rules.needs_validity)
-            && own > 0
-            && shown >= QUORUM
-            && (others == 0 || !self.rules.same_slots)
+            && (if self.rules.quorum_shows { shown.len() } else { answered }) >= QUORUM
+            && if self.rules.possible_slots { slots == possible } else { shown.contains(&slots) }
     }
 }
 

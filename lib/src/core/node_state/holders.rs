@@ -40,6 +40,15 @@ impl Holders {
         others.any(|(_, other)| slots.conflicts_with(&other.slots))
     }
 
+    /// Removes all other slots of an entry, and the entry if none is left.
+    pub(super) fn keep_slots(&mut self, id: &ShareId, numbers: &[u16]) {
+        let Some(holder) = self.entries.get_mut(id) else { return };
+        holder.slots.keep_only(numbers);
+        if holder.slots.numbers.is_empty() {
+            self.entries.remove(id);
+        }
+    }
+
     pub(super) fn taken(&self) -> BTreeSet<u16> {
         self.entries.values().flat_map(|holder| holder.slots.numbers.iter().copied()).collect()
     }

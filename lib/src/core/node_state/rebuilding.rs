@@ -6,7 +6,7 @@ use crate::core::entry::Entry;
 use crate::core::heir::Heir;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::rebuild::StoredLock;
-use crate::core::rebuild::shares::{ShareId, StoredShare};
+use crate::core::rebuild::shares::{Ended, StoredShare};
 use crate::core::share::SHARED_OWNER;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
@@ -107,17 +107,17 @@ impl NodeState {
         true
     }
 
-    /// Deletes entries of shared locks, if this claim rebuilds the node. Returns whether it does.
+    /// Deletes entries of shared locks or some of their slots, if this claim rebuilds the node. Returns whether it does.
     pub(crate) fn delete_shares(
         &mut self,
         claim: u64,
-        ended: &[(Resource, Vec<ShareId>)],
+        ended: &[(Resource, Vec<Ended>)],
         now: WallTime,
     ) -> bool {
         let is_claimed = self.is_claimed(claim, now);
         for (name, ids) in ended.iter().filter(|_| is_claimed) {
-            for id in ids {
-                self.remove_entry(name, id, now);
+            for (id, numbers) in ids {
+                self.keep_slots(name, id, numbers, now);
             }
         }
         is_claimed

@@ -1,11 +1,11 @@
-//! The rules of one node for readers and permits: the same as in `share.lua`, `holder.lua` and `release_share.lua`.
+//! The rules of one node for readers and permits: the same as in `share.lua`. `entries.rs` has those for
+//! extensions, copies and releases.
 //!
 //! Invariant: entries count only while the lock's key has the shared value or a placeholder. The shared value lasts
 //! exactly as long as the last entry.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::holders::{Holder, Holders};
 use super::{NodeState, Reading, marks};
@@ -25,7 +25,7 @@ use crate::core::vote::{Fault, FaultKind, Vote};
 
 /// The state of a lock's key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Key {
+pub(super) enum Key {
     Free,
     Shared,
     Placeholder,
@@ -87,10 +87,13 @@ impl NodeState {
                     self.extend_entry(now, (lock, key), &id_of(owner, part), *number, extend);
                 reading.guarded(false).unwrap_or(vote)
             }
-            (Command::Repair { owner, number, since, lease, .. }, Part::Entry(slots)) => {
+            (
+                Command::Repair { owner, number, since, lease, .. },
+                Part::Entry(slots) | Part::Only(slots),
+            ) => {
                 let entry = Entry::Held { number: *number, since: *since };
                 let copy = Holder { entry, slots: slots.clone(), expires: now.plus(*lease) };
-                self.copy_entry(reading, (lock, key), id_of(owner, part), copy)
+                self.copy_entry(reading, (lock, key), (id_of(owner, part), part), copy)
             }
             (Command::Release { owner, up_to, .. }, _) => {
                 self.release_entry(now, (lock, key), &id_of(owner, part), *up_to)
@@ -154,19 +157,32 @@ impl NodeState {
         }
     }
 
-    fn entry_of(&self, lock: &Resource, id: &ShareId) -> Option<&Holder> {
+    pub(super) fn entry_of(&self, lock: &Resource, id: &ShareId) -> Option<&Holder> {
         self.shares.get(lock)?.entries.get(id)
     }
 
     pub(super) fn remove_entry(&mut self, lock: &Resource, id: &ShareId, now: WallTime) {
-        self.shares.get_mut(lock).map(|holders| holders.entries.remove(id));
+        self.keep_slots(lock, id, &[], now);
+    }
+
+    /// Removes all other slots of an entry, and the entry if none is left.
+    pub(super) fn keep_slots(
+        &mut self,
+        lock: &Resource,
+        id: &ShareId,
+        numbers: &[u16],
+        now: WallTime,
+    ) {
+        if let Some(holders) = self.shares.get_mut(lock) {
+            holders.keep_slots(id, numbers);
+        }
         if self.holder(lock, now).is_some_and(|owner| owner.as_str() == SHARED_OWNER) {
             self.settle(lock);
         }
     }
 
     /// Stores an entry. The first one raises the floor above all tokens that the last exclusive holder may have used.
-    fn put_entry(&mut self, lock: &Resource, id: ShareId, holder: Holder) {
+    pub(super) fn put_entry(&mut self, lock: &Resource, id: ShareId, holder: Holder) {
         let holders = self.shares.entry(lock.clone()).or_insert_with(|| {
             let base = self.tokens.highest(lock).last_of_grant();
             self.tokens.raise(lock, base);
@@ -177,7 +193,7 @@ impl NodeState {
     }
 
     /// The vote if another owner has the key.
-    fn held_by_another(&self, lock: &Resource, key: Key, now: WallTime) -> Option<Vote> {
+    pub(super) fn held_by_another(&self, lock: &Resource, key: Key, now: WallTime) -> Option<Vote> {
         let is_blocked = matches!(key, Key::Exclusive | Key::Placeholder);
         self.lock(lock, now).filter(|_| is_blocked).map(|held| held.held(now))
     }
@@ -319,77 +335,5 @@ impl NodeState {
             }),
             None => Err(self.refusal(lock, now, None)),
         }
-    }
-
-    fn extend_entry(
-        &mut self,
-        now: WallTime,
-        (lock, key): (&Resource, Key),
-        id: &ShareId,
-        number: u64,
-        extend: impl FnOnce(Duration) -> Duration,
-    ) -> Vote {
-        if let Some(held) = self.held_by_another(lock, key, now) {
-            return held;
-        }
-        let Some(mut holder) = self.entry_of(lock, id).cloned() else { return Vote::Absent };
-        if let Some(refusal) = self.if_revoked(lock, &id.0, holder.entry, now) {
-            return refusal;
-        }
-        let remaining = holder.expires.saturating_since(now);
-        if self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.slots)) {
-            return Vote::Held { remaining: Some(remaining), since: Some(PLACEHOLDER_SINCE) };
-        }
-        let (remaining, since) = (extend(remaining), Some(holder.entry.since()));
-        (holder.entry, holder.expires) = (holder.entry.held_at(number), now.plus(remaining));
-        self.put_entry(lock, id.clone(), holder);
-        Vote::Extended { remaining, since }
-    }
-
-    fn copy_entry(
-        &mut self,
-        reading: &Reading<'_>,
-        (lock, key): (&Resource, Key),
-        id: ShareId,
-        mut copy: Holder,
-    ) -> Vote {
-        let released = self.releases.highest(&lock.of_holder(&id)).as_u64();
-        if reading.marker.is_none() || released >= copy.entry.number() {
-            return Vote::Absent;
-        }
-        if let Some(own) = self.entry_of(lock, &id) {
-            copy.slots.merge(&own.slots);
-            copy.entry = own.entry.held_at(copy.entry.number());
-            copy.expires = copy.expires.max(own.expires);
-        }
-        if self.held_by_another(lock, key, reading.time).is_some()
-            || self.shares.get(lock).is_some_and(|all| all.conflicts(&id, &copy.slots))
-        {
-            return Vote::Exists;
-        }
-        self.put_entry(lock, id, copy);
-        Vote::Granted
-    }
-
-    fn release_entry(
-        &mut self,
-        now: WallTime,
-        (lock, key): (&Resource, Key),
-        id: &ShareId,
-        up_to: u64,
-    ) -> Vote {
-        let entry = self.entry_of(lock, id).map(|holder| holder.entry);
-        if let Some(number) = entry.map(Entry::number).filter(|number| *number > up_to) {
-            return Vote::Newer { number };
-        }
-        if !matches!(entry, Some(Entry::Call(_))) {
-            self.tokens.raise(lock, FencingToken::new(up_to));
-            self.releases.raise(&lock.of_holder(id), FencingToken::new(up_to));
-        }
-        let Some(entry) = entry else {
-            return self.held_by_another(lock, key, now).unwrap_or(Vote::Absent);
-        };
-        self.remove_entry(lock, id, now);
-        Vote::Released { since: Some(entry.since()) }
     }
 }

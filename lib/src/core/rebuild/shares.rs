@@ -14,6 +14,9 @@ use crate::core::vote::majority;
 /// Tells the entries of a lock apart: the owner id, and whether it is the entry of an upgrade.
 pub(crate) type ShareId = (Arc<str>, bool);
 
+/// An entry with the slots that it may keep. If it has none of them, it is deleted.
+pub(crate) type Ended = (ShareId, Vec<u16>);
+
 /// One owner's entry of a shared lock on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoredShare {
@@ -41,7 +44,7 @@ pub(crate) fn by_owner<'a>(
     all
 }
 
-/// The entries in a witness that may have been on a quorum of the cluster's `nodes`, as held copies.
+/// The entries and slots in a witness that may have been on a quorum of the cluster's `nodes`, as held copies.
 pub(crate) fn copies(witness: &[&[StoredShare]], nodes: usize) -> Vec<StoredShare> {
     let unread = nodes - witness.len();
     let merged = |seen: Vec<&StoredShare>| {
@@ -52,13 +55,23 @@ pub(crate) fn copies(witness: &[&[StoredShare]], nodes: usize) -> Vec<StoredShar
             let number = copy.entry.number().max(one.entry.number());
             copy.entry = Entry::Held { number, since: copy.entry.since().min(one.entry.since()) };
         }
-        (seen.len() + unread >= majority(nodes)).then_some(copy)
+        let may_be_held = |peers: usize| peers + unread >= majority(nodes);
+        let peers = |number: u16| {
+            seen.iter().filter(|one| one.slots.numbers.binary_search(&number).is_ok()).count()
+        };
+        copy.slots.numbers.retain(|number| may_be_held(peers(*number)));
+        let has_slots = !copy.slots.numbers.is_empty() || copy.slots.is_exclusive();
+        (has_slots && may_be_held(seen.len())).then_some(copy)
     };
     by_owner(witness.iter().copied()).into_values().filter_map(merged).collect()
 }
 
-/// The entries of the rebuilt node that are not among the `copies` of a later witness.
-pub(crate) fn ended(own: &[StoredShare], copies: &[StoredShare]) -> Vec<ShareId> {
+/// The entries of the rebuilt node that the `copies` of a later witness lack, in whole or in part.
+pub(crate) fn ended(own: &[StoredShare], copies: &[StoredShare]) -> Vec<Ended> {
     let held = by_owner([copies]);
-    own.iter().map(StoredShare::id).filter(|id| !held.contains_key(id)).collect()
+    let ended = |own: &StoredShare| match held.get(&own.id()).and_then(|all| all.first()) {
+        Some(copy) if copy.slots.contains(&own.slots) => None,
+        copy => Some((own.id(), copy.map(|it| it.slots.numbers.clone()).unwrap_or_default())),
+    };
+    own.iter().filter_map(ended).collect()
 }

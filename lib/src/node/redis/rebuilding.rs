@@ -13,7 +13,7 @@ use super::{commands, shares};
 use crate::core::entry::Entry;
 use crate::core::names::Resource;
 use crate::core::rebuild::StoredLock;
-use crate::core::rebuild::shares::{ShareId, StoredShare};
+use crate::core::rebuild::shares::{Ended, StoredShare};
 use crate::core::share::Slots;
 use crate::core::time::millis_ceil;
 use crate::core::token::FencingToken;
@@ -153,14 +153,14 @@ impl Connection {
     pub(super) async fn delete_shares(
         &mut self,
         claim: u64,
-        ended: &[(Resource, Vec<ShareId>)],
+        ended: &[(Resource, Vec<Ended>)],
     ) -> Result<Response, Fault> {
         let mut write = Pipeline::new();
         for (name, ids) in ended {
             let call = shares::call(&mut write, &COPY_SHARES, (&self.keys, name));
             call.arg("delete").arg(claim);
-            for (owner, is_exclusive) in ids {
-                call.arg(shares::field(owner, *is_exclusive));
+            for ((owner, is_exclusive), numbers) in ids {
+                call.arg(shares::field(owner, *is_exclusive)).arg(Slots::text(numbers));
             }
         }
         self.write_shares(&write).await.map(Response::Done)

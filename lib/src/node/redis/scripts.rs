@@ -28,6 +28,7 @@ macro_rules! scripts {
 fn code(text: &str) -> String {
     let text = text
         .replace("--include holders.lua", include_str!("../scripts/holders.lua"))
+        .replace("--include keep_slots.lua", include_str!("../scripts/keep_slots.lua"))
         .replace("--include tickets.lua", include_str!("../scripts/tickets.lua"));
     let needs_entry = text.contains(" entry(");
     let functions = if needs_entry { include_str!("../scripts/entry.lua") } else { "" };

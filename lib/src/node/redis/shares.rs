@@ -103,10 +103,14 @@ pub(super) fn add(
             extend.arg(millis_ceil(*time)).arg(millis_ceil(max_lease));
             extend.arg(u8::from(matches!(lease, NewLease::LongerBy(_))));
         }
-        (Command::Repair { owner, number, since, lease, .. }, Part::Entry(slots)) => {
+        (
+            Command::Repair { owner, number, since, lease, .. },
+            Part::Entry(slots) | Part::Only(slots),
+        ) => {
             let head = Entry::Held { number: *number, since: *since }.head();
             let copy = holder(write, "copy", owner.as_str()).arg(head).arg(millis_ceil(*lease));
             copy.arg(slots.total).arg(Slots::text(&slots.numbers));
+            copy.arg(matches!(part, Part::Only(_)).then_some("only"));
         }
         (Command::Release { owner, up_to, publish, .. }, _) => {
             release(write, owner.as_str(), format!("{up_to:016}"), *publish);

@@ -3,7 +3,7 @@
 -- read     Replies  the time in milliseconds, and the fields and values of the hash
 -- store    ARGV[2]  the id of the claim   ARGV[3]  the value of the lock's key   ARGV[4]  its lease in milliseconds
 --          ARGV[5]  1 if the entries are replaced   ARGV[6…]  for each, its field, head, lease, total and slots
--- delete   ARGV[2]  the id of the claim   ARGV[3…]  the fields
+-- delete   ARGV[2]  the id of the claim   ARGV[3…]  for each entry, its field and the slots that may stay
 --          Replies  1 (done) | 0 (the node votes, or another client has taken over)
 
 --include holders.lua
@@ -17,7 +17,8 @@ end
 local votes_from, claim = string.match(call('GET', KEYS[5]) or '', '^3 %d+ %d+ %d+ (%d+) (%d+)')
 if claim ~= ARGV[2] or clock[1] * 1000000 + clock[2] >= tonumber(votes_from) then return 0 end
 if ARGV[1] == 'delete' then
-  for i = 3, has_entries and #ARGV or 0 do remove(ARGV[i], read(ARGV[i])) end
+  --include keep_slots.lua
+  for i = 3, has_entries and #ARGV or 0, 2 do keep_slots(ARGV[i], read(ARGV[i]), ARGV[i + 1]) end
   if state == 'shared' then settle(last_expiry(), 0) end
   return 1
 end

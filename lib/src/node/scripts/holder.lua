@@ -3,6 +3,7 @@
 -- extend   ARGV[3…6]  the number, and the lease as for extend.lua
 --          Replies  extended ttl head total slots | held ttl value | refused ttl 0 | absent
 -- copy     ARGV[3…6]  the head, the lease in milliseconds, the total and the slots
+--          ARGV[7]  present if the entry has no other slots, unless its number is higher
 --          Replies  granted | exists | absent
 -- find     Replies  found ttl head | absent
 
@@ -38,6 +39,12 @@ end
 local head, expiry, total, slots = ARGV[3], now_ms + ARGV[4], ARGV[5] + 0, ARGV[6]
 local number, released = sub(head, 1, 16), call('ZSCORE', TOKENS, release_record(field)) or 0
 if call('EXISTS', KEYS[5]) == 0 or tonumber(released) >= tonumber(number) then return {'absent'} end
+if own and ARGV[7] and state == 'shared' and own.slots ~= slots and own.number <= number then
+  --include keep_slots.lua
+  -- The other slots go also if the copy is refused: they may be in the way of the entry that is in its way.
+  own = keep_slots(field, own, slots)
+  if last_expiry() > 0 then settle(last_expiry(), 0) end
+end
 if own then
   -- The owner keeps the slots of both entries, since either may count.
   local all, seen = {}, {}

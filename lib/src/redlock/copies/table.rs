@@ -19,8 +19,6 @@ const LONG_PAUSE: Duration = Duration::from_millis(30);
 /// A node has refused a copy: it knows a later release. If that was a release of this lock, it has reached the other
 /// nodes once the pause is this long. Only then do copies get new numbers.
 const RELEASE_ARRIVED: Duration = Duration::from_millis(20);
-/// A node that knows a later release gets no more copies once the pause is this long.
-const CLOCKS_APART: Duration = Duration::from_millis(200);
 /// Copies are checked twice. The first check comes before a rebuild would keep them, and the second one after a
 /// slow release has reached the other nodes.
 const FIRST_CHECK: Duration = Duration::from_millis(150);
@@ -225,7 +223,7 @@ impl Table {
         let longest = LONG_PAUSE.max(lock.remaining(now) / 4);
         // The replies to the copies take as long as those to the inspection.
         let next = now + entry.pause.min(longest).max(took);
-        entry.pause = next_pause(entry.pause).min(longest.max(CLOCKS_APART));
+        entry.pause = next_pause(entry.pause).min(longest);
         self.set_phase(&id(&lock.key, &lock.owner), Phase::Due(next));
         lacking
     }
@@ -243,18 +241,13 @@ impl Table {
     /// Notes a node's reply to a copy.
     pub(super) fn replied(&mut self, key: &Resource, owner: &OwnerId, node: usize, vote: &Vote) {
         let Some(entry) = self.entry(key, owner) else { return };
-        let had_new_number = entry.was_refused;
         entry.was_refused |= *vote == Vote::Absent;
         if let (Vote::Granted, Some(sent)) = (vote, &mut entry.sent) {
             sent.stored.insert(node);
         }
-        match vote {
-            Vote::Granted | Vote::NotALock => {}
-            // The release may be that of the previous owner, whose token clock is a little ahead.
-            Vote::Absent if had_new_number && entry.pause >= CLOCKS_APART => {}
-            _ => return,
+        if matches!(vote, Vote::Granted | Vote::NotALock) {
+            entry.lacking.remove(&node);
         }
-        entry.lacking.remove(&node);
     }
 
     /// Whether this client has had the lock as another owner since. Replies may arrive that late.

@@ -136,11 +136,7 @@ impl Client {
                     *not_before = now + (now - granted) + 2 * micros(COPIED_WITHIN);
                 }
                 let due = (node.deleted_at(lock) + micros(COPIED_WITHIN)).max(*not_before);
-                if holder.is_none()
-                    && now >= due
-                    && !node.has_failed.load(Ordering::Relaxed)
-                    && !node.keys.lock().unwrap().may_lack.contains(of)
-                {
+                if holder.is_none() && now >= due && !node.has_failed.load(Ordering::Relaxed) {
                     let line = format!("node {} lacks the lock of {}", node.number, owner.as_str());
                     self.notes.wrong(Wrong::Uncopied, line);
                     return std::future::pending().await;

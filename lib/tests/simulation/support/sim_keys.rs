@@ -5,8 +5,6 @@ use super::sim_shares::CONVERTED;
 
 /// A rebuild reads its peers again this many microseconds after its first pass, or later.
 const SECOND_PASS: u64 = 290_000;
-/// A holder repeats a refused copy for at least this many microseconds.
-const REPEATED_FOR: u64 = 300_000;
 
 /// The record of one server, since it last lost data.
 #[derive(Default)]
@@ -18,9 +16,6 @@ pub(crate) struct Keys {
     /// The locks that a rebuild has copied, unless a release came after that. Each says whether a peer still had
     /// it in the second pass.
     copied: BTreeMap<(Resource, OwnerId), bool>,
-    /// The locks that come here only with their next extension. Either the former server has granted them, or the
-    /// number of their copy was far below that of an earlier owner's release.
-    pub(crate) may_lack: BTreeSet<(Resource, OwnerId)>,
     /// The locks whose copy an earlier owner's release has refused, since the last check.
     pub(crate) refused: BTreeSet<(Resource, OwnerId)>,
     /// The highest number of a release of each lock, and its owner.
@@ -46,10 +41,9 @@ impl SimNode {
             }
             (Command::Repair { number, .. }, Vote::Absent) => {
                 let earlier = last.filter(|(up_to, owner)| up_to >= number && *owner != of.1);
-                if let Some((up_to, _)) = earlier {
+                if earlier.is_some() {
                     self.notes.count("copy refused after another owner's release");
                     keys.refused.insert(of.clone());
-                    keys.may_lack.extend((up_to - number > REPEATED_FOR).then(|| of.clone()));
                 }
             }
             _ => {}

@@ -211,8 +211,6 @@ impl SimNode {
         ));
         if server == Server::Former {
             notes.count("old server answered");
-            let granted = lock_and_owner(command).filter(|_| *vote == Vote::Granted);
-            self.keys.lock().unwrap().may_lack.extend(granted);
             return reply;
         }
         let ticket =

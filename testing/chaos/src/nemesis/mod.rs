@@ -16,9 +16,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use everlock::Vote;
-use everlock::cluster::Recovery;
+use everlock::cluster::{NodeOverview, Recovery};
 use everlock_testkit::{RedisServer, Signal};
-use futures_util::future::join;
+use futures_util::future::{join, join_all, join3};
 use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 
@@ -40,6 +40,7 @@ const LONGEST_STOP: u64 = 4_000;
 const BACK_WITHIN: Duration = Duration::from_mins(1);
 
 const POLL_EVERY: Duration = Duration::from_millis(25);
+const WATCH_EVERY: Duration = Duration::from_millis(300);
 
 /// The time between two restarts of a rolling restart.
 const RESTART_EVERY: Duration = Duration::from_secs(5);
@@ -116,7 +117,7 @@ impl Nemesis {
         } else {
             let tasks = (1..=NODE_TASKS as u64)
                 .map(|task| self.inject_into_nodes(Dice::new(self.seed + task), until));
-            join(processes, futures_util::future::join_all(tasks)).await;
+            join3(processes, join_all(tasks), self.watch_healthy_nodes(until)).await;
         }
     }
 
@@ -166,6 +167,32 @@ impl Nemesis {
             self.note(format!("node {node}: votes again after {kind}"));
             self.probes.faulty.lock().unwrap()[node] = false;
             sleep(dice.millis(0, 40)).await;
+        }
+    }
+
+    /// Notes the nodes without a fault that need a rebuild, since each is one more node that has failed.
+    async fn watch_healthy_nodes(&self, until: u64) {
+        let mut were_out = vec![false; NODES];
+        while now() < until {
+            sleep(WATCH_EVERY).await;
+            let before = self.probes.faulty.lock().unwrap().clone();
+            let Ok(overview) = self.world.operator.overview().await else { continue };
+            let after = self.probes.faulty.lock().unwrap().clone();
+            for (node, NodeOverview { recovery, .. }) in overview.nodes.iter().enumerate() {
+                let is_out = !matches!(recovery, Recovery::Votes | Recovery::Away(_))
+                    && !before[node]
+                    && !after[node];
+                if !std::mem::replace(&mut were_out[node], is_out) && is_out {
+                    let what =
+                        format!("node {node}: has no fault, and does not vote: {recovery:?}");
+                    let mut journal = self.journal.lock().unwrap();
+                    let earlier = journal.entries.iter().rev();
+                    let last = earlier.filter(|(_, it)| it.starts_with("node")).take(6);
+                    let finding = format!("{} {what}, after {:?}", now(), last.collect::<Vec<_>>());
+                    journal.findings.push(finding);
+                    journal.entries.push((now(), what));
+                }
+            }
         }
     }
 

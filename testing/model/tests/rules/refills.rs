@@ -21,7 +21,7 @@ fn a_late_response_hides_that_the_lock_had_expired() {
 
 #[test]
 fn the_slot_of_a_failed_attempt_displaces_the_granted_one() {
-    breaks(true, |rules| rules.same_slots = false);
+    breaks(true, |rules| rules.possible_slots = false);
 }
 
 #[test]

@@ -1,0 +1,103 @@
+//! The rules of one node for the entry of a reader or a permit that has acquired its lock: the same as in `holder.lua`
+//! and `release_share.lua`.
+
+use std::time::Duration;
+
+use super::holders::Holder;
+use super::shares::Key;
+use super::{NodeState, Reading};
+use crate::core::entry::Entry;
+use crate::core::names::Resource;
+use crate::core::rebuild::PLACEHOLDER_SINCE;
+use crate::core::rebuild::shares::ShareId;
+use crate::core::share::Part;
+use crate::core::time::WallTime;
+use crate::core::token::FencingToken;
+use crate::core::vote::Vote;
+
+impl NodeState {
+    pub(super) fn extend_entry(
+        &mut self,
+        now: WallTime,
+        (lock, key): (&Resource, Key),
+        id: &ShareId,
+        number: u64,
+        extend: impl FnOnce(Duration) -> Duration,
+    ) -> Vote {
+        if let Some(held) = self.held_by_another(lock, key, now) {
+            return held;
+        }
+        let Some(mut holder) = self.entry_of(lock, id).cloned() else { return Vote::Absent };
+        if let Some(refusal) = self.if_revoked(lock, &id.0, holder.entry, now) {
+            return refusal;
+        }
+        let remaining = holder.expires.saturating_since(now);
+        if self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.slots)) {
+            return Vote::Held { remaining: Some(remaining), since: Some(PLACEHOLDER_SINCE) };
+        }
+        let (remaining, since) = (extend(remaining), Some(holder.entry.since()));
+        (holder.entry, holder.expires) = (holder.entry.held_at(number), now.plus(remaining));
+        self.put_entry(lock, id.clone(), holder);
+        Vote::Extended { remaining, since }
+    }
+
+    pub(super) fn copy_entry(
+        &mut self,
+        reading: &Reading<'_>,
+        (lock, key): (&Resource, Key),
+        (id, part): (ShareId, &Part),
+        mut copy: Holder,
+    ) -> Vote {
+        let released = self.releases.highest(&lock.of_holder(&id)).as_u64();
+        if reading.marker.is_none() || released >= copy.entry.number() {
+            return Vote::Absent;
+        }
+        let has_strays = |own: &Holder| {
+            own.entry.number() <= copy.entry.number() && !copy.slots.contains(&own.slots)
+        };
+        if matches!((part, key), (Part::Only(_), Key::Shared))
+            && self.entry_of(lock, &id).is_some_and(has_strays)
+        {
+            let holders = self.shares.entry(lock.clone()).or_default();
+            holders.keep_slots(&id, &copy.slots.numbers);
+            // Without other entries, the copy is stored.
+            if !holders.entries.is_empty() {
+                self.settle(lock);
+            }
+        }
+        if let Some(own) = self.entry_of(lock, &id) {
+            copy.slots.merge(&own.slots);
+            copy.entry = own.entry.held_at(copy.entry.number());
+            copy.expires = copy.expires.max(own.expires);
+        }
+        if self.held_by_another(lock, key, reading.time).is_some()
+            || self.shares.get(lock).is_some_and(|all| all.conflicts(&id, &copy.slots))
+        {
+            return Vote::Exists;
+        }
+        self.put_entry(lock, id, copy);
+        Vote::Granted
+    }
+
+    pub(super) fn release_entry(
+        &mut self,
+        now: WallTime,
+        (lock, key): (&Resource, Key),
+        id: &ShareId,
+        up_to: u64,
+    ) -> Vote {
+        let entry = self.entry_of(lock, id).map(|holder| holder.entry);
+        if let Some(number) = entry.map(Entry::number).filter(|number| *number > up_to) {
+            return Vote::Newer { number };
+        }
+        if !matches!(entry, Some(Entry::Call(_))) {
+            self.tokens.raise(lock, FencingToken::new(up_to));
+            self.releases.raise(&lock.of_holder(id), FencingToken::new(up_to));
+        }
+        let Some(entry) = entry else {
+            return self.held_by_another(lock, key, now).unwrap_or(Vote::Absent);
+        };
+        self.remove_entry(lock, id, now);
+        Vote::Released { since: Some(entry.since()) }
+    }
+}
