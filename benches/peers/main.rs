@@ -21,6 +21,7 @@ mod memory;
 mod network;
 mod one_key;
 mod own_keys;
+mod profile;
 mod ratios;
 mod rebuild;
 mod redis_cluster;
@@ -73,12 +74,13 @@ impl Plan {
 type Part = (&'static str, fn(Plan) -> Vec<Table>);
 
 /// In the order of the report.
-const PARTS: [Part; 15] = [
+const PARTS: [Part; 16] = [
     ("own-keys", own_keys::run),
     ("network", network::run),
     ("long-holds", long_holds::run),
     ("one-key", one_key::run),
     ("two-processes", two_processes::run),
+    ("profile", profile::run),
     ("hung", hung::run),
     ("failover", failover::run),
     ("shares", shares::run),
