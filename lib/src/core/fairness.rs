@@ -38,6 +38,8 @@ pub(crate) struct Fairness {
     paused: bool,
     /// Whether other processes are subscribed; `None` if no release was published since the last period.
     others: Option<bool>,
+    /// Whether an attempt has failed in this period.
+    has_failed: bool,
 }
 
 impl Default for Fairness {
@@ -49,6 +51,7 @@ impl Default for Fairness {
             pause: SHORTEST_PAUSE,
             paused: false,
             others: None,
+            has_failed: false,
         }
     }
 }
@@ -73,7 +76,7 @@ impl Fairness {
 
     /// Ends the period. Returns how long this process must pause.
     pub(crate) fn end_period(&mut self) -> Duration {
-        self.holders = 0;
+        (self.holders, self.has_failed) = (0, false);
         self.paused = self.others.take() != Some(false);
         if self.paused { self.pause } else { Duration::ZERO }
     }
@@ -84,8 +87,14 @@ impl Fairness {
         self.others = Some(self.others == Some(true) || subscribers > 1);
     }
 
+    /// Whether no other process is known to want the lock.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.others == Some(false) && !self.has_failed
+    }
+
     /// Records that this process has tried to acquire the lock.
     pub(crate) fn tried(&mut self, acquired: bool) {
+        self.has_failed |= !acquired;
         if std::mem::take(&mut self.paused) && acquired {
             // The pause was too short for the others.
             self.pause = (self.pause * 2).min(LONGEST_PAUSE);
@@ -130,6 +139,20 @@ mod tests {
         }
         assert!(periods <= 3, "{periods}");
         assert!(fairness.end_period() < 2 * reaction);
+    }
+
+    #[test]
+    fn a_subscriber_or_a_failed_attempt_shows_a_rival_for_one_period() {
+        let mut fairness = Fairness::default();
+        for (subscribers, acquired, is_alone) in
+            [(2, true, false), (1, false, false), (1, true, true)]
+        {
+            assert!(!fairness.is_alone());
+            fairness.published_to(subscribers);
+            fairness.tried(acquired);
+            assert_eq!(fairness.is_alone(), is_alone);
+            fairness.end_period();
+        }
     }
 
     #[test]

@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 #[cfg(feature = "tracing")]
@@ -307,11 +306,20 @@ impl Redlock {
         // The caller's span shows which lock was renewed or lost.
         #[cfg(feature = "tracing")]
         let span = self.inner.observer.as_ref().map_or_else(Span::none, |_| Span::current());
+        let task = Arc::new((redlock, held, options, stop));
         self.inner.background.spawn(move || {
-            let renewing = renewal::renew(redlock.clone(), held.clone(), options.clone());
+            let task = Arc::clone(&task);
+            let renewing = async move {
+                let (redlock, held, options, stop) = &*task;
+                // A short section ends before this runs, and then needs no memory for renewals.
+                if !stop.is_cancelled() {
+                    stop.run_until_cancelled(Box::pin(renewal::renew(redlock, held, options)))
+                        .await;
+                }
+            };
             #[cfg(feature = "tracing")]
             let renewing = renewing.instrument(span.clone());
-            stop.clone().run_until_cancelled_owned(renewing).map(drop)
+            renewing
         });
         guard
     }

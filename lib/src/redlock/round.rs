@@ -54,7 +54,12 @@ impl Round {
         above: Option<FencingToken>,
         ticket: Option<&Arc<Ticket>>,
     ) -> Self {
-        Self::send_for(request, above, ticket, None)
+        Self::send_for(request, above, ticket, None, above.is_some() || request.has_waited())
+    }
+
+    /// The same for a waiter without a ticket, if only waiters of this client want the lock.
+    pub(super) fn without_rival(request: &Arc<Request>, above: Option<FencingToken>) -> Self {
+        Self::send_for(request, above, None, None, false)
     }
 
     /// For readers and permits: sends a round for the slots that a quorum has given this one, whose token was too
@@ -65,7 +70,7 @@ impl Round {
         let spread = request.inner.entropy.bits() % (32 << (3 * earlier));
         let above = FencingToken::new(floor.as_u64() + spread);
         let taken = self.votes.replies().agreed_slots()?.numbers.clone();
-        Some(Self::send_for(request, Some(above), self.ticket.as_ref(), Some(taken)))
+        Some(Self::send_for(request, Some(above), self.ticket.as_ref(), Some(taken), true))
     }
 
     fn send_for(
@@ -73,6 +78,7 @@ impl Round {
         above: Option<FencingToken>,
         ticket: Option<&Arc<Ticket>>,
         slots: Option<Vec<u16>>,
+        is_contended: bool,
     ) -> Self {
         let inner = &request.inner;
         let turn = ticket.map(|ticket| ticket.propose(above));
@@ -120,7 +126,6 @@ impl Round {
             turn,
         };
         // If the lock is contended, all nodes must have it soon.
-        let is_contended = above.is_some() || request.has_waited();
         let may_defer = is_first
             && !is_contended
             && request.options.conversion.is_none()

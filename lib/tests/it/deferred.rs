@@ -40,3 +40,26 @@ async fn a_node_that_hangs_delays_one_request() {
         assert_eq!(time_to_lock().await, Duration::ZERO);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn waiters_without_a_rival_need_few_requests_and_keep_their_lock_on_all_nodes() {
+    const LOCKS: u64 = 200;
+    let (world, client) = simulated(5).await;
+    let mut held = client.acquire("r", once()).await.unwrap();
+    let mut waiting = JoinSet::new();
+    for _ in 0..LOCKS {
+        let client = client.clone();
+        waiting.spawn(async move { client.acquire("r", patient()).await.unwrap() });
+        sleep(ms(1)).await;
+    }
+    let before = world.commands();
+    while !waiting.is_empty() {
+        sleep(ms(1)).await;
+        client.release(&held).await.unwrap();
+        held = waiting.join_next().await.unwrap().unwrap();
+    }
+    let commands = world.commands() - before;
+    assert!(commands < 8 * LOCKS, "{commands}, and ten for each lock on all nodes");
+    sleep(ms(100)).await;
+    assert_eq!(world.held_by("r", held.owner()), 5);
+}

@@ -44,12 +44,10 @@ fn no_schedule_has_a_violation() {
     let started = tokio::time::Instant::now();
     let (found, tally) = search(seeds, false, |seed| {
         let outcome = run(seed, None, false);
-        (outcome.wrong.into_iter().next(), outcome.tally)
+        let wrong = outcome.wrong.into_iter().next();
+        (wrong.inspect(|wrong| println!("seed {seed}: {wrong:?}")), outcome.tally)
     });
     println!("{seeds} schedules in {:?}\n{tally}", started.elapsed());
-    for (seed, wrong) in &found {
-        println!("seed {seed}: {wrong:?}");
-    }
     let (all, shown) = (found.len(), &found[..found.len().min(10)]);
     assert_eq!(all, 0, "replay one with EVERLOCK_SEED: {shown:#?}");
     tally.assert_has(EVENTS, seeds / 100);

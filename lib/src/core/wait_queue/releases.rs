@@ -17,6 +17,11 @@ impl<W: Clone, L> WaitQueue<W, L> {
         if demand == Demand::Shared { Moment::default() } else { self.paused_until }
     }
 
+    /// Whether the attempt behind a release of this process has no known rival, so that a quorum of nodes will do.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.withheld.is_some() && self.fairness.is_alone()
+    }
+
     /// The waiter to which a section may pass its lock on, and the sequence number since which that one has waited
     /// without a release.
     pub(crate) fn next_section(&self, now: Moment) -> Option<(Position, &W, u64)> {

@@ -18,14 +18,15 @@ local now = clock[1] * 1000000 + clock[2]
 if waiter then
   ahead, length, accepted = join(KEYS[2], KEYS[3], KEYS[4], KEYS[5], now, waiter, ARGV[5], ARGV[6])
   if not ahead then return {'queue-full', length, 0} end
-  if ARGV[2] == '0' then return {'queued', ahead, length, accepted} end
+  if ARGV[2] == '0' then return {'queued', ahead, length or call('ZCARD', KEYS[4]), accepted} end
 end
 
 local held = redis.pcall('GET', KEYS[1])
 if type(held) == 'table' then return {'not-a-lock', accepted} end
-local lease = tonumber(ARGV[2])
-local present, asked = held and entry(held), held and entry(value)
-local is_own = present and present.owner == asked.owner
+local lease = ARGV[2]
+-- The owner follows the head of an entry.
+local present = held and string.sub(held, 35) == string.sub(value, 35) and entry(held)
+local is_own, asked = present, present and entry(value)
 if is_own and is_revoked(KEYS[2], KEYS[1], present.owner, present.since) then
   return {'held', call('PTTL', KEYS[1]), REFUSAL, accepted}
 end

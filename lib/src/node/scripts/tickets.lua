@@ -15,22 +15,25 @@ local function raise(tokens, marker, now, member, number)
 end
 
 -- Adds a waiter to the queue, or renews its ticket. `is_new` is 1 if no quorum has accepted that yet. Returns the
--- number of waiters ahead, or nil if the queue is full; its length; and whether a new ticket is the highest one.
+-- number of waiters ahead, or nil if the queue is full; its length, which may be nil for the first waiter; and whether
+-- a new ticket is the highest one.
 local function join(tokens, marker, queue, expiries, now, waiter, ticket, is_new)
-  local call, accepted = redis.call, 0
-  local expired = call('ZRANGEBYSCORE', expiries, '-inf', string.format('%.0f', now))
+  local call, accepted, length = redis.call, 0, nil
+  local expired = call('ZRANGEBYSCORE', expiries, '-inf', string.format('%d', now))
   if expired[1] then
     call('ZREM', queue, unpack(expired))
     call('ZREM', expiries, unpack(expired))
   end
   if is_new == '1' then
-    local length = call('ZCARD', queue)
+    length = call('ZCARD', queue)
     if length >= MAX_QUEUE and not call('ZSCORE', queue, waiter) then return nil, length end
     accepted = raise(tokens, marker, now, queue, ticket)
   end
-  call('ZADD', queue, 'GT', ticket, waiter)
-  call('ZADD', expiries, string.format('%.0f', now + TICKET_LIFE * 1000), waiter)
-  call('PEXPIRE', queue, TICKET_LIFE)
-  call('PEXPIRE', expiries, TICKET_LIFE)
-  return call('ZRANK', queue, waiter), call('ZCARD', queue), accepted
+  local added = call('ZADD', queue, 'GT', ticket, waiter)
+  -- Redis converts numbers to text more slowly.
+  call('ZADD', expiries, string.format('%d', now + TICKET_LIFE * 1000), waiter)
+  call('PEXPIRE', queue, 'TICKET_LIFE')
+  call('PEXPIRE', expiries, 'TICKET_LIFE')
+  local ahead = call('ZRANK', queue, waiter)
+  return ahead, length and length + added or ahead > 0 and call('ZCARD', queue) or nil, accepted
 end

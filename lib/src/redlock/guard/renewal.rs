@@ -14,7 +14,7 @@ use crate::redlock::{Grant, Redlock};
 use crate::renewing::{Renewal, Renewed};
 
 /// Renews the lock until it is lost, and reports the loss.
-pub(super) async fn renew(redlock: Redlock, held: Held, options: AcquireOptions) {
+pub(super) async fn renew(redlock: &Redlock, held: &Held, options: &AcquireOptions) {
     let inner = &redlock.inner;
     let (lease, since) = (options.lease_time(), held.loss.since);
     let lost = loop {
@@ -25,7 +25,7 @@ pub(super) async fn renew(redlock: Redlock, held: Held, options: AcquireOptions)
             renewal = renewal.interval(lease.mul_f64(1.0 - RENEW_AT));
         }
         let lost =
-            redlock.until_lost_or_revoked(&held, lease, &renewal, &held.loss.is_revoked).await;
+            redlock.until_lost_or_revoked(held, lease, &renewal, &held.loss.is_revoked).await;
         // The caller may have extended the lock, too.
         if lost != LossReason::Expired || !held.is_valid() {
             break lost;
@@ -39,7 +39,7 @@ pub(super) async fn renew(redlock: Redlock, held: Held, options: AcquireOptions)
         // A revoked lock still keeps others out while the work ends. The guard releases it.
         if (held_for >= options.min_hold || held.has_minimum()) && !held.is_revoked() {
             // Nodes may have executed an extension whose response was lost.
-            redlock.finish_in_background(&held);
+            redlock.finish_in_background(held);
         }
     }
 }

@@ -71,17 +71,27 @@ impl WaitQueue {
     /// Handles an event. Returns the action that is for the caller, if there is one.
     pub(super) fn handle(self: &Arc<Self>, event: Event) -> Option<Action> {
         let actions = self.state.lock().handle(event, self.clock.now());
-        self.perform(actions, None)
+        self.perform(actions, None, false)
     }
 
-    /// Carries out actions, and returns the one that is for the caller. Attempts propose tokens above `above`.
-    fn perform(self: &Arc<Self>, actions: Actions, above: Option<FencingToken>) -> Option<Action> {
+    /// Carries out actions, and returns the one that is for the caller. Attempts propose tokens above `above`,
+    /// and have no known rival if `is_alone` is true.
+    fn perform(
+        self: &Arc<Self>,
+        actions: Actions,
+        above: Option<FencingToken>,
+        is_alone: bool,
+    ) -> Option<Action> {
         let mut answer = None;
         for action in actions {
             match action {
                 Action::Attempt { position, waiter, progress } => {
                     *waiter.request.progress.lock() = progress;
-                    let round = Round::send(&waiter.request, above, waiter.ticket.as_ref());
+                    let round = if is_alone {
+                        Round::without_rival(&waiter.request, above)
+                    } else {
+                        Round::send(&waiter.request, above, waiter.ticket.as_ref())
+                    };
                     let report = Report { queue: Arc::downgrade(self), position, waiter };
                     self.sent.lock().push(Attempt { round, report });
                     self.changed.notify_one();
@@ -167,14 +177,19 @@ impl WaitQueue {
         release: Command,
     ) -> (bool, AfterRelease) {
         let event = Event::Releasing { number: up_to, release, sequence: next_sequence_number() };
-        let actions = self.state.lock().handle(event, self.clock.now());
+        let mut state = self.state.lock();
+        let (actions, is_alone) = (state.handle(event, self.clock.now()), state.is_alone());
+        drop(state);
         if actions.is_empty() {
             return (true, Box::new(|| ()));
         }
         let is_published = !actions.iter().any(|action| matches!(action, Action::Withhold));
         // Nodes that did not have the lock accept only higher tokens after the release.
         let above = Some(FencingToken::new(up_to));
-        (is_published, Box::new(move || drop(self.perform(actions, above))))
+        (
+            is_published,
+            Box::new(move || drop(self.perform(actions, above, is_alone && !is_published))),
+        )
     }
 
     /// Passes a held lock on to the next section of this process, without a request to the nodes. Returns
@@ -192,7 +207,7 @@ impl WaitQueue {
         let (lock, roll) = (Acquired::passed_on(request, grant), roll(&*request.inner.entropy));
         let actions = state.handle(Event::PassedOn { position, lock, roll }, now);
         drop(state);
-        self.perform(actions, None);
+        self.perform(actions, None, false);
         true
     }
 }
