@@ -18,10 +18,10 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
         let everlock = |name, way| (name, Locker::Everlock(redlock.clone(), way));
         let rslock = ("rslock", Locker::rslock(nodes.urls(), crate::RSLOCK_DELAY));
         let minimal = ("minimal client, tokens", Locker::Raw(Raw::connect(&nodes, true).await));
-        let plain = everlock("everlock", Way::Grants);
-        let own_keys = vec![plain.clone(), rslock.clone(), minimal];
+        let grants = everlock("everlock", Way::Grants);
+        let own_keys = vec![grants.clone(), rslock.clone(), minimal];
         let one_key = vec![
-            plain,
+            grants,
             everlock("everlock, with_lock", Way::Sections),
             everlock("everlock, FIFO", Way::InTurn),
             rslock,

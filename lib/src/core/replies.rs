@@ -3,6 +3,7 @@
 //! Invariant: grants and extensions count together only if the clocks of their nodes agree, and if no
 //! reply knows that one of their servers was replaced. For readers and permits, they must also have the same slots.
 
+mod late;
 mod slots;
 
 use std::sync::Arc;
@@ -10,15 +11,15 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use self::slots::Wanted;
-pub(crate) use self::slots::for_slots;
+pub(crate) use self::late::Confirmed;
+use self::slots::{Wanted, for_slots};
 use super::clocks::{Agreement, Span};
 use super::generation::Generations;
 use super::share::Slots;
 use super::time::{Moment, WallTime, median_of};
 use super::vote::{Fault, FaultKind, Reply, Vote, majority};
 
-/// Replaces the vote of a node whose clock disagrees with the others.
+/// Replaces the vote of a node whose clock disagrees with the others, or whose server was replaced.
 static DOUBTED: Vote = Vote::Guarded { remaining: None, taken: true };
 
 /// The parts of a node's answer that [`Reply`] has no fields for.

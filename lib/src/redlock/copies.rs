@@ -269,7 +269,11 @@ async fn run(client: Weak<Inner>) {
             let mut unchecked = inner.copies.unchecked.lock();
             let mut undecided = inner.copies.undecided.lock();
             let is_back = |were: &Vec<bool>| were.iter().zip(&are_up).any(|(was, is)| !was && *is);
-            if were_up.as_ref().is_none_or(is_back) || returns != last_returns {
+            let has_returned = were_up.is_some() && returns != last_returns;
+            if has_returned {
+                table.doubt_copies();
+            }
+            if has_returned || were_up.as_ref().is_none_or(is_back) {
                 table.wake_all(now + FIRST_PAUSE);
             }
             if swept + SWEEP_EVERY <= now {

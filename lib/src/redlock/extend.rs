@@ -12,7 +12,7 @@ use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
 use crate::core::command::{Command, NewLease};
 use crate::core::hold_outcome::{Counts, HoldOutcome, confirmed_for, unless_not_a_lock};
-use crate::core::replies::{Replies, for_slots};
+use crate::core::replies::{Confirmed, Replies};
 use crate::core::share::{Part, Slots};
 use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
@@ -150,8 +150,8 @@ impl Inner {
         let valid_until = self.settings.drift.valid_until(round.started, confirmed);
         let extension = self.extended(held, valid_until)?;
         if let Some(lock) = round.lock(held, valid_until) {
-            let _ = copier.lock.set(lock);
-            for (node, vote) in replies.votes().enumerate() {
+            let _ = copier.lock.set((lock, Confirmed::by(replies)));
+            for (node, vote) in replies.votes_by_slots().enumerate() {
                 if let Some(vote) = vote {
                     copier.replied(node, vote, replies.slots_of(node));
                 }
@@ -171,8 +171,10 @@ impl Inner {
         let copier = Arc::new(Copier { inner: Arc::clone(self), number, lock: OnceLock::new() });
         let late = Arc::clone(&copier);
         let not_after = started + self.settings.node_timeout;
-        let driver = Driver::with_late_slots(not_after, move |node, vote, slots| {
-            late.replied(node, vote, slots);
+        let driver = Driver::with_late_details(not_after, move |node, vote, details| {
+            if let Some((_, confirmed)) = late.lock.get() {
+                late.replied(node, confirmed.judge(vote, details), details.slots.as_deref());
+            }
         });
         let mut driver = driver.traced(trace);
         let (resource, owner) = (held.resource.clone(), held.owner.clone());
@@ -285,21 +287,23 @@ struct Copier {
     /// The extension's number.
     number: u64,
     /// Set when the extension is confirmed.
-    lock: OnceLock<HeldLock>,
+    lock: OnceLock<(HeldLock, Confirmed)>,
 }
 
 impl Copier {
     /// Handles a node's response to the extension, which may arrive after the outcome is known.
     fn replied(&self, node: usize, vote: &Vote, slots: Option<&Slots>) {
-        let Some(lock) = self.lock.get() else { return };
-        let agreed = lock.key.part().and_then(Part::slots);
-        let has_strays = lock.has_all_slots
-            && agreed.zip(slots).is_some_and(|(agreed, own)| !agreed.contains(own));
-        if matches!(for_slots(vote, slots, agreed), Vote::Extended { .. }) && !has_strays {
-            return;
+        let Some((lock, confirmed)) = self.lock.get() else { return };
+        match vote {
+            Vote::Extended { .. } if !confirmed.has_strays(slots) => return,
+            Vote::Guarded { remaining: None, .. } => self.inner.maintenance_due.notify_one(),
+            _ => {}
         }
         self.inner.copy_later(lock.clone(), node);
-        if matches!(vote, Vote::Absent | Vote::Held { .. } | Vote::Extended { .. }) {
+        if matches!(
+            vote,
+            Vote::Absent | Vote::Held { .. } | Vote::Extended { .. } | Vote::Unfenced { .. }
+        ) {
             self.inner.send_copy(lock, node, self.number);
         }
     }

@@ -10,8 +10,7 @@ use std::sync::Arc;
 use super::first_quorum::NodeSet;
 use crate::clock::{Clock, Moment};
 use crate::core::command::Command;
-use crate::core::replies::Replies;
-use crate::core::share::Slots;
+use crate::core::replies::{Details, Replies};
 use crate::core::vote::{Reply, Report, Vote};
 use crate::core::vote_count::VoteCount;
 use crate::node::{Node, ReplyReceiver, ReplySender};
@@ -55,13 +54,13 @@ impl Driver {
         Self { receiver: ReplyReceiver::with_late(late), not_after }
     }
 
-    /// Like [`Driver::with_late`], with the vote and the slots of each reply.
-    pub(super) fn with_late_slots(
+    /// Like [`Driver::with_late`], with the vote and the details of each reply.
+    pub(super) fn with_late_details(
         not_after: Moment,
-        late: impl Fn(usize, &Vote, Option<&Slots>) + Send + Sync + 'static,
+        late: impl Fn(usize, &Vote, &Details) + Send + Sync + 'static,
     ) -> Self {
         let receiver = ReplyReceiver::with_late_details(move |(node, reply, details)| {
-            late(node, &reply.vote, details.slots.as_deref());
+            late(node, &reply.vote, &details);
         });
         Self { receiver, not_after }
     }

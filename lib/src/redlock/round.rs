@@ -20,7 +20,7 @@ use crate::clock::Moment;
 use crate::core::command::Command;
 use crate::core::entry::Call;
 use crate::core::names::Resource;
-use crate::core::replies::for_slots;
+use crate::core::replies::Confirmed;
 use crate::core::share::{Part, Slots};
 use crate::core::token::{FencingToken, TokenClock};
 use crate::core::vote::Vote;
@@ -138,9 +138,9 @@ impl Round {
             lacking: Lacking::default(),
         });
         let late = Arc::clone(&undo);
-        let driver = Driver::with_late_slots(not_after, move |node, vote, slots| {
-            if let Some((agreed, _)) = late.won.get() {
-                late.after_win(node, for_slots(vote, slots, agreed.as_deref()));
+        let driver = Driver::with_late_details(not_after, move |node, vote, details| {
+            if let Some(confirmed) = late.won.get() {
+                late.after_win(node, confirmed.judge(vote, details));
             }
         });
         let sent = Self {
@@ -222,9 +222,7 @@ impl Round {
         };
         if result.is_ok() {
             // This must be set before the receiver closes, since later responses check it.
-            let slots = replies.agreed_slots().cloned();
-            let are_all = slots.is_some() && replies.rules_out_other_slots();
-            let _ = self.undo.won.set((slots, are_all));
+            let _ = self.undo.won.set(Confirmed::by(replies));
             for (node, vote) in replies.votes_by_slots().enumerate() {
                 if let Some(vote) = vote {
                     self.undo.after_win(node, vote);
@@ -261,8 +259,8 @@ pub(super) struct Undo {
     pub(super) call: Call,
     /// The lock, or the owner's entry of it.
     pub(super) key: Resource,
-    /// Set if the round has acquired the lock, with the slots of its entry, and whether no others were granted.
-    won: OnceLock<(Option<Arc<Slots>>, bool)>,
+    /// Set if the round has acquired the lock.
+    won: OnceLock<Confirmed>,
     lacking: Lacking,
 }
 
@@ -274,6 +272,9 @@ impl Undo {
         // `Absent` means that the lock was released before the deferred request was sent.
         if matches!(vote, Vote::Granted | Vote::Absent) {
             return;
+        }
+        if matches!(vote, Vote::Guarded { remaining: None, .. }) {
+            self.request.inner.maintenance_due.notify_one();
         }
         if vote.may_be_taken() {
             self.send(node, false);
@@ -292,7 +293,7 @@ impl Undo {
             number: self.call.number(),
             valid_until: grant.valid_until(),
             validity: Some(grant.validity.clone()),
-            has_all_slots: self.won.get().is_some_and(|(_, are_all)| *are_all),
+            has_all_slots: self.won.get().is_some_and(|confirmed| confirmed.has_all_slots),
         };
         for (node, lock) in self.lacking.held(lock) {
             self.request.inner.copy_later(lock, node);

@@ -17,7 +17,7 @@ use crate::core::vote::{Vote, majority};
 static OTHER_SLOTS: Vote = Vote::Unfenced { floor: None };
 
 /// The vote as it counts if the owner must have the `agreed` slots.
-pub(crate) fn for_slots<'a>(
+pub(super) fn for_slots<'a>(
     vote: &'a Vote,
     own: Option<&Slots>,
     agreed: Option<&Slots>,

@@ -152,6 +152,13 @@ impl Table {
         }
     }
 
+    /// Plans the copies again that were not checked yet, since they may have gone to a former server.
+    pub(super) fn doubt_copies(&mut self) {
+        for entry in self.locks.values_mut() {
+            entry.lacking.extend(entry.sent.iter().flat_map(|sent| &sent.stored));
+        }
+    }
+
     /// Makes all locks due at this time.
     pub(super) fn wake_all(&mut self, at: Moment) {
         for entry in self.locks.values_mut() {

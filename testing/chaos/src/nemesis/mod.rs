@@ -172,7 +172,7 @@ impl Nemesis {
 
     /// Notes the nodes without a fault that need a rebuild, since each is one more node that has failed.
     async fn watch_healthy_nodes(&self, until: u64) {
-        let mut were_out = vec![false; NODES];
+        let mut were_out = [false; NODES];
         while now() < until {
             sleep(WATCH_EVERY).await;
             let before = self.probes.faulty.lock().unwrap().clone();
