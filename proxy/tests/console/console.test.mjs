@@ -46,7 +46,10 @@ after(async () => {
   await nodes?.stop();
 }, { timeout: 4 * SOON });
 
-const serve = () => proxy([...nodes.flags, '--admin-listen', `127.0.0.1:${adminPort}`, '--allow-force-release']);
+// With the default timeout, a busy machine would cause responses with status 503.
+const serve = () => proxy([
+  ...nodes.flags, '--node-timeout', '5s', '--admin-listen', `127.0.0.1:${adminPort}`, '--allow-force-release',
+]);
 const hold = (key, uuid, at = served) => ask(at, '/lock/acquire', { key, uuid, lease: 300_000 });
 const extend = (key, uuid, at = served) => ask(at, '/lock/extend', { key, uuid, lease: 300_000 });
 
