@@ -1,4 +1,4 @@
-//! What a client remembers of the servers of its nodes, from one reading of all markers to the next.
+//! Remembers the server of each node, from one reading of all markers to the next.
 
 use std::time::Duration;
 

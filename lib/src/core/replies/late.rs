@@ -9,7 +9,7 @@ use crate::core::generation::Generations;
 use crate::core::share::Slots;
 use crate::core::vote::Vote;
 
-/// What the quorum has shown.
+/// The slots and generations that the quorum has shown.
 pub(crate) struct Confirmed {
     slots: Option<Arc<Slots>>,
     /// Whether the owner was granted no other slots.
