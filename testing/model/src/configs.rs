@@ -7,7 +7,7 @@ use crate::shares::Kind::{Permit, Upgrade, Writer};
 use crate::walk::{Walkable, walk};
 use crate::{
     evictions, generations, locks, permits, rebuild, refills, revocations, settings, share_tokens,
-    shares, strays, tickets, tokens,
+    shares, stale, strays, tickets, tokens,
 };
 
 /// A configuration of one of the models.
@@ -112,6 +112,8 @@ fn of_fixed_servers() -> Vec<Named> {
         named::<revocations::Config>("revocations", SHORT, |_| {}),
         named::<refills::Config>("refills", SHORT, |config| config.states_validity = true),
         named::<refills::Config>("refills-without-validity", SHORT, |_| ()),
+        named::<stale::Config>("stale-keys", SHORT, |_| ()),
+        named::<stale::entries::Config>("stale-entries", SHORT, |_| ()),
         named::<strays::Config>("strays", SHORT, |_| ()),
         named::<tickets::Config>("tickets-leaving", LONG, |config| config.leaving = true),
         named::<tickets::Config>("tickets-again", LONG, |config| {

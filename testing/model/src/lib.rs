@@ -14,6 +14,7 @@
 //! [`minimum`] explores locks that stay after their job has ended.
 //! [`revocations`] explores how an operator ends a stuck lock.
 //! [`refills`] explores extensions by name that fill free nodes, and [`strays`] the slots of failed attempts.
+//! [`stale`] explores how a holder deletes the keys of dead rivals.
 
 /// Defines the rules of a model.
 macro_rules! rules {
@@ -51,6 +52,7 @@ pub mod run;
 pub mod settings;
 pub mod share_tokens;
 pub mod shares;
+pub mod stale;
 pub mod strays;
 pub mod tickets;
 pub mod tokens;

@@ -7,7 +7,7 @@ use stateright::{Checker, HasDiscoveries, Model};
 
 use crate::{
     evictions, generations, locks, permits, rebuild, refills, revocations, settings, share_tokens,
-    shares, strays, tickets, tokens,
+    shares, stale, strays, tickets, tokens,
 };
 
 /// A model whose states and steps can be compared and printed.
@@ -28,6 +28,8 @@ impl Explorable for crate::minimum::Config {}
 impl Explorable for permits::Config {}
 impl Explorable for rebuild::Config {}
 impl Explorable for refills::Config {}
+impl Explorable for stale::Config {}
+impl Explorable for stale::entries::Config {}
 impl Explorable for strays::Config {}
 impl Explorable for revocations::Config {}
 impl Explorable for settings::Config {}

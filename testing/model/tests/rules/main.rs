@@ -17,6 +17,7 @@ mod refills;
 mod revocations;
 mod settings;
 mod shares;
+mod stale;
 mod strays;
 mod tickets;
 mod tokens;

@@ -1,0 +1,100 @@
+//! What a reader or a permit may delete of a rival's entry on one node.
+//!
+//! The rival has sent two requests, each with a slot and a total. The first was granted, and the second reached only
+//! this node, where the entry has both slots and the lower total. The holder's entry conflicts with nothing on a
+//! quorum, which shares a node with that of the rival's grant.
+
+use stateright::{Model, Property};
+
+use super::KEPT;
+
+const MOST: u8 = 3;
+
+rules! {
+    /// The cutoff counts only on nodes where no entry conflicts with the holder's.
+    checks_conflicts,
+    /// The rival keeps the slots that don't conflict with the holder's entry.
+    keeps_slots,
+    /// If the holder's slot is beyond the rival's total, that is raised to it, and no further.
+    raises_total,
+}
+
+/// The configuration of the model.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Config {
+    /// The rules.
+    pub rules: Rules,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Request {
+    slot: u8,
+    total: u8,
+}
+
+/// A state of the model.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct State {
+    holder: Request,
+    granted: Request,
+    /// The rival's entry on the node.
+    slots: Vec<u8>,
+    total: u8,
+    was_cleared: bool,
+}
+
+impl Request {
+    fn conflicts_with(self, slots: &[u8], total: u8) -> bool {
+        slots.iter().any(|slot| *slot == self.slot || *slot > self.total) || self.slot > total
+    }
+}
+
+impl Model for Config {
+    type State = State;
+    /// The holder deletes what is in its way.
+    type Action = ();
+
+    fn init_states(&self) -> Vec<State> {
+        let all = || (1..=MOST).flat_map(|total| (1..=total).map(move |slot| Request { slot, total }));
+        let state = |holder, granted: Request, other: Request| State {
+            holder,
+            granted,
+            slots: vec![granted.slot, other.slot],
+            total: granted.total.min(other.total),
+            was_cleared: false,
+        };
+        let pairs = all().flat_map(|holder| all().map(move |granted| (holder, granted)));
+        pairs.flat_map(|(one, two)| all().map(move |other| state(one, two, other))).collect()
+    }
+
+    fn actions(&self, state: &State, actions: &mut Vec<()>) {
+        let State { holder, granted, .. } = state;
+        let conflicts = holder.conflicts_with(&[granted.slot], granted.total);
+        if !(state.was_cleared || conflicts && self.rules.checks_conflicts) {
+            actions.push(());
+        }
+    }
+
+    fn next_state(&self, last: &State, (): ()) -> Option<State> {
+        let (mut state, holder) = (State { was_cleared: true, ..last.clone() }, last.holder);
+        if holder.conflicts_with(&last.slots, MOST) && !self.rules.keeps_slots {
+            state.slots.clear();
+        }
+        state.slots.retain(|slot| !holder.conflicts_with(&[*slot], MOST));
+        if holder.slot > state.total {
+            state.total = if self.rules.raises_total { holder.slot } else { holder.total };
+        }
+        Some(state)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always(KEPT, |_, state: &State| {
+                state.slots.contains(&state.granted.slot) && state.total <= state.granted.total
+            }),
+            Property::always("nothing is left in the holder's way", |_, state: &State| {
+                !(state.was_cleared && state.holder.conflicts_with(&state.slots, state.total))
+            }),
+        ]
+    }
+}

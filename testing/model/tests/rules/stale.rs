@@ -1,0 +1,77 @@
+//! Keys of rivals that a holder deletes.
+
+use everlock_model::stale::{Config, KEPT, Rules, entries};
+
+#[track_caller]
+fn breaks(change: impl FnOnce(&mut Rules)) {
+    let mut rules = Rules::default();
+    change(&mut rules);
+    super::breaks(Config { rules }, KEPT);
+}
+
+#[track_caller]
+fn breaks_an_entry(change: impl FnOnce(&mut entries::Rules)) {
+    let mut rules = entries::Rules::default();
+    change(&mut rules);
+    super::breaks(entries::Config { rules }, KEPT);
+}
+
+#[test]
+fn a_minority_deletes_the_key_of_the_holder() {
+    breaks(|rules| rules.needs_quorum = false);
+}
+
+#[test]
+fn a_cutoff_counts_on_a_node_that_the_rival_has() {
+    breaks(|rules| rules.needs_lock = false);
+}
+
+#[test]
+fn a_late_plain_acquire_wins_with_a_deleted_vote() {
+    breaks(|rules| rules.raises_token = false);
+}
+
+#[test]
+fn a_late_acquire_with_a_high_token_wins_with_a_deleted_vote() {
+    breaks(|rules| rules.cuts_acquires = false);
+}
+
+#[test]
+fn a_late_extension_succeeds_with_a_deleted_vote() {
+    breaks(|rules| rules.cuts_extensions = false);
+}
+
+#[test]
+fn a_rebuilt_node_has_forgotten_the_cutoff() {
+    breaks(|rules| rules.cuts_after_rebuild = false);
+}
+
+#[test]
+fn a_late_request_deletes_the_key_of_the_next_holder() {
+    breaks(|rules| rules.compares_numbers = false);
+}
+
+#[test]
+fn a_late_request_replaces_the_placeholder_of_the_next_holder() {
+    breaks(|rules| rules.numbers_placeholder = false);
+}
+
+#[test]
+fn a_holder_deletes_the_placeholder_for_its_own_lock() {
+    breaks(|rules| rules.inherits = false);
+}
+
+#[test]
+fn an_entry_that_a_rebuild_has_copied_takes_the_slot_of_its_holder() {
+    breaks_an_entry(|rules| rules.checks_conflicts = false);
+}
+
+#[test]
+fn a_rival_loses_its_granted_slot_with_a_stray_one() {
+    breaks_an_entry(|rules| rules.keeps_slots = false);
+}
+
+#[test]
+fn a_rival_gets_a_higher_total_than_it_was_granted() {
+    breaks_an_entry(|rules| rules.raises_total = false);
+}
