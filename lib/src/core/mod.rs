@@ -14,6 +14,7 @@
 //! - **Fenced**: a node has fenced a token if it recorded it as the highest one of the lock. From then on it
 //!   accepts only higher tokens.
 //! - **Floor**: a node refuses this token and all lower ones.
+//! - **Cutoff**: a node counts no round of the lock with a number up to it, see [`stale`].
 //! - **Marker**: a key on each node. It decides whether the node's votes count, see [`marker`].
 //! - **Guarded**: the node does not vote for a while, since it may have lost locks or let them expire early.
 //! - **Generation**: tells a node's present server from earlier ones, see [`generation`].
@@ -49,6 +50,7 @@ pub(crate) mod servers;
 pub(crate) mod settings;
 pub(crate) mod share;
 pub(crate) mod share_state;
+pub(crate) mod stale;
 pub(crate) mod survey;
 pub(crate) mod ticket_queue;
 pub(crate) mod time;

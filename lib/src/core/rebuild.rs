@@ -144,9 +144,11 @@ pub(crate) fn copy(candidates: &[Candidate]) -> Option<StoredLock> {
     let lease = candidates.iter().map(|candidate| candidate.lease).max()?;
     let with_heir = heir(candidates).map(|heir| heir.placeholder());
     let placeholder = with_heir.as_deref().unwrap_or(PLACEHOLDER);
+    // Other Redlock clients ignore cutoffs, so their values are never stale.
+    let highest = candidates.iter().map(|one| one.numbers.map_or(u64::MAX, |(_, it)| it)).max()?;
     let (owner, numbers) = match candidates {
         [one] => (&*one.owner, one.numbers),
-        _ => (placeholder.as_bytes(), Some((PLACEHOLDER_SINCE, 0))),
+        _ => (placeholder.as_bytes(), Some((PLACEHOLDER_SINCE, highest))),
     };
     let head = numbers.map(|(since, number)| Entry::Held { number, since }.head());
     Some(StoredLock {
@@ -190,10 +192,17 @@ mod tests {
         held(PLACEHOLDER, (0, 0), seconds)
     }
 
+    /// The placeholder with this as the highest number of its owners.
+    fn up_to(number: u64, mut placeholder: StoredLock) -> StoredLock {
+        let head = Entry::Held { number, since: PLACEHOLDER_SINCE }.head_bytes();
+        placeholder.value[..head.len()].copy_from_slice(&head);
+        placeholder
+    }
+
     /// A placeholder whose last seconds are for a call of this owner.
     fn with_heir(seconds: u64, (owner, number): (&str, u64), last: u64) -> StoredLock {
         let (entry, time) = (Entry::Held { number, since: number }, Duration::from_secs(last));
-        held(&Heir { entry, owner, time }.placeholder(), (0, 0), seconds)
+        held(&Heir { entry, owner, time }.placeholder(), (0, number), seconds)
     }
 
     #[test]
@@ -204,7 +213,7 @@ mod tests {
         for (witness, nodes, expected) in [
             (vec![waits, None], 3, waits.cloned()),
             (vec![waits, a], 3, Some(with_heir(30, ("a", 5), 22))),
-            (vec![waits, b], 3, Some(with_heir(20, ("a", 5), 5))),
+            (vec![waits, b], 3, Some(up_to(6, with_heir(20, ("a", 5), 5)))),
             (vec![has_it, None], 3, Some(held("a", (5, 5), 12))),
             (vec![has_it, b], 3, Some(with_heir(15, ("b", 6), 3))),
             (vec![waits, None, None, None], 5, None),
@@ -240,9 +249,9 @@ mod tests {
             (vec![a, None], 3, Some(held("a", (5, 5), 9))),
             (vec![a, later_a], 3, Some(held("a", (5, 8), 9))),
             (vec![a, b], 3, Some(with_heir(20, ("b", 6), 11))),
-            (vec![a, blocked], 3, Some(placeholder(30))),
+            (vec![a, blocked], 3, Some(up_to(5, placeholder(30)))),
             (vec![Some(&foreign), None], 3, Some(foreign.clone())),
-            (vec![Some(&foreign), a], 3, Some(placeholder(20))),
+            (vec![Some(&foreign), a], 3, Some(up_to(u64::MAX, placeholder(20)))),
             (vec![a, None, None], 5, Some(held("a", (5, 5), 9))),
             (vec![a, None, None, None], 5, None),
             (vec![a, a, b, None], 5, Some(held("a", (5, 5), 9))),

@@ -160,6 +160,9 @@ pub(crate) enum Part {
     Entry(Slots),
     /// For a copy: the owner's entry has no other slots, unless its number is higher than the copy's.
     Only(Slots),
+    /// The [stale](super::stale) values in the way of the owner's slots, or else of its whole lock. An extension only
+    /// sets the cutoff, and a copy only deletes them. The number of both is the cutoff.
+    Stale(Option<Slots>),
     /// For an inspection: whether this owner has an entry.
     Find { owner: Arc<str>, is_exclusive: bool },
     /// For the commands of queues: a waiter's *mark*. Later requests get no slot above `limit` while it lasts.
@@ -176,9 +179,11 @@ impl Part {
     pub(crate) const fn is_exclusive(&self) -> bool {
         match self {
             Self::Take(take) => matches!(take.access, Access::Upgrade),
-            Self::Entry(slots) | Self::Only(slots) => slots.is_exclusive(),
+            Self::Entry(slots) | Self::Only(slots) | Self::Stale(Some(slots)) => {
+                slots.is_exclusive()
+            }
             Self::Find { is_exclusive, .. } => *is_exclusive,
-            Self::Mark { .. } => false,
+            Self::Mark { .. } | Self::Stale(None) => false,
         }
     }
 }

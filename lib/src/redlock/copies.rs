@@ -3,10 +3,12 @@
 //! A node lacks a lock if a rival tried at the same time, or if it did not answer. Such locks wait in one table,
 //! and one task copies them: it inspects the lock on all nodes (`core/copies.rs`), and sends a repair to those
 //! that lack it. It tries again after pauses that grow, and when a node is back or has another server. Another process may release
-//! the lock while a copy is under way, so the task looks once more afterwards, and deletes such copies.
+//! the lock while a copy is under way, so the task looks once more afterwards, and deletes such copies. If another owner's
+//! value stays in the way, the task deletes it (`copies/stale.rs`).
 //!
 //! Invariant: a copy is sent only within the validity of the lock, and its lease is the rest of that validity.
 
+mod stale;
 mod table;
 
 use std::collections::VecDeque;
@@ -173,7 +175,10 @@ impl Inner {
 
     async fn take_step(self: Arc<Self>, step: Step) {
         match step {
-            Step::Copy { lock, needs_new_number } => {
+            Step::Copy { lock, needs_new_number, blocked } => {
+                if !blocked.is_empty() {
+                    self.delete_stale(&lock, &blocked).await;
+                }
                 let number = if needs_new_number { self.number() } else { lock.number };
                 self.try_to_copy(&lock, number).await;
             }

@@ -133,7 +133,7 @@ impl Inner {
     ) -> Result<Extension, Error> {
         let (started, trace) = (self.clock.now(), self.follow());
         let mut round = self.ask_to_extend(held, lease, trace.as_ref()).await;
-        if let Some(lease) = self.restore(held, &round) {
+        if let Some(lease) = self.restore(held, &round).or_else(|| round.after_cutoff(lease)) {
             round = self.ask_to_extend(held, lease, trace.as_ref()).await;
         }
         let ExtendRound { outcome, replies, copier, .. } = &round;
@@ -263,6 +263,15 @@ impl ExtendRound {
             }
             _ => None,
         })
+    }
+
+    /// The lease for another round, if this one has failed since it came after a [cutoff](crate::core::stale).
+    fn after_cutoff(&self, asked: NewLease) -> Option<NewLease> {
+        let cut_off = Vote::Guarded { remaining: Some(Duration::ZERO), taken: false };
+        let was_cut_off = self.replies.votes().any(|vote| vote == Some(&cut_off));
+        let longest = self.extensions().map(|(remaining, _)| remaining).max();
+        (was_cut_off && self.outcome == HoldOutcome::Unavailable)
+            .then(|| longest.map_or(asked, NewLease::AtLeast))
     }
 
     /// The lock, for copies. `None` if no node has it, or if another Redlock library wrote its key.

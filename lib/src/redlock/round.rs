@@ -115,7 +115,8 @@ impl Round {
         let not_after = (started + inner.settings.node_timeout).min(votes.valid_until());
         let call = Call::new(number, request.id);
         let is_first = turn.is_none() && request.attempts() == 0;
-        let plain = is_first && take.is_none();
+        // Plain commands read no cutoff. Only a token that is not ahead of its number shows that one is in the way.
+        let plain = is_first && take.is_none() && token.as_u64() <= number;
         let command = Command::Acquire {
             resource: for_part(take.map(Part::Take)),
             owner: request.owner.clone(),

@@ -74,6 +74,7 @@ mod schedule;
 mod sentinel;
 mod several;
 mod shares;
+mod stale;
 mod status;
 mod support;
 mod suspended;

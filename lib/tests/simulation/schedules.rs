@@ -36,7 +36,8 @@ const EVENTS: &str = "reordered, connected in the weather, client paused, client
     all permits held, permit refused, permit cancelled, permit extended, reader upgraded, downgraded, share kept, \
     Two, Three, Upgraded, Random, Rolling, Minority, upgraded, rebuilt, rebuilt with a lock, \
     rebuilt while the old server answers, old server answered, all nodes emptied in turn, \
-    recovery request failed, kept by a guard, kept by its name, kept without renewals, failed after a grant";
+    recovery request failed, kept by a guard, kept by its name, kept without renewals, failed after a grant, \
+    granted beside a stale key";
 
 #[test]
 fn no_schedule_has_a_violation() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::holders::Holder;
 use super::shares::Key;
+use super::stale::CUT_OFF;
 use super::{NodeState, Reading};
 use crate::core::entry::Entry;
 use crate::core::names::Resource;
@@ -30,6 +31,9 @@ impl NodeState {
         let Some(mut holder) = self.entry_of(lock, id).cloned() else { return Vote::Absent };
         if let Some(refusal) = self.if_revoked(lock, &id.0, holder.entry, now) {
             return refusal;
+        }
+        if self.is_cut_off(lock, number) {
+            return CUT_OFF;
         }
         let remaining = holder.expires.saturating_since(now);
         if self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.slots)) {

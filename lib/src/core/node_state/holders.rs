@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::core::entry::Entry;
 use crate::core::rebuild::shares::ShareId;
-use crate::core::share::{BEYOND_TOTAL, Slots, is_recorded};
+use crate::core::share::{Access, BEYOND_TOTAL, Slots, is_recorded};
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 
@@ -47,6 +47,23 @@ impl Holders {
         if holder.slots.numbers.is_empty() {
             self.entries.remove(id);
         }
+    }
+
+    /// Takes from the entries of other owners up to the cutoff what conflicts with these slots, or else with the whole
+    /// lock. They may hold the rest. Returns whether any has changed.
+    pub(super) fn trim_stale(&mut self, owner: &str, slots: Option<&Slots>, cutoff: u64) -> bool {
+        let whole = Slots::any(Access::Upgrade);
+        let (slots, mut has_changed) = (slots.unwrap_or(&whole), false);
+        self.entries.retain(|(of, _), Holder { entry, slots: other, .. }| {
+            if **of == *owner || entry.number() > cutoff || !slots.conflicts_with(other) {
+                return true;
+            }
+            other.numbers.retain(|it| *it <= slots.total && !slots.numbers.contains(it));
+            other.total = other.total.max(slots.numbers.last().copied().unwrap_or_default());
+            has_changed = true;
+            !other.numbers.is_empty()
+        });
+        has_changed
     }
 
     pub(super) fn taken(&self) -> BTreeSet<u16> {

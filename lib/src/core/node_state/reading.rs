@@ -3,12 +3,15 @@
 //! Invariant: an answer counts only if the marker, read after the command, lets the node vote at the time
 //! that was read before the command. So a loss of data in between is noticed.
 
+use std::time::Duration;
+
 use crate::core::clocks::NodeClock;
 use crate::core::command::Command;
 use crate::core::marker::NotVoting;
 use crate::core::marker::evictions::EVICTED;
-use crate::core::marker::stored::{ServerRun, StoredMarker};
+use crate::core::marker::stored::{Phase, ServerRun, StoredMarker};
 use crate::core::rebuild::PLACEHOLDER_SINCE;
+use crate::core::stale::lost_up_to;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind, Vote};
@@ -108,6 +111,16 @@ impl Reading<'_> {
                 let fault = Fault::unsent(FaultKind::OutOfMemory, format!("{guarded}: {EVICTED}"));
                 Vote::Failed(Fault { maybe_done: taken, ..fault })
             }
+            (Command::Acquire { call, token, .. }, Vote::Granted)
+                if self.may_be_cut_off(call.number()) =>
+            {
+                Vote::Unfenced { floor: Some(*token) }
+            }
+            (Command::Extend { number, .. }, Vote::Extended { .. })
+                if self.may_be_cut_off(*number) =>
+            {
+                Vote::Guarded { remaining: Some(Duration::ZERO), taken: false }
+            }
             (_, Vote::Extended { remaining, since }) => {
                 Vote::Extended { remaining: remaining.min(settings.max_lease), since }
             }
@@ -116,6 +129,16 @@ impl Reading<'_> {
             }
             (_, vote) => vote,
         }
+    }
+
+    /// Whether the node may have lost a [cutoff](crate::core::stale) for a round with this number.
+    fn may_be_cut_off(&self, number: u64) -> bool {
+        let Some(StoredMarker { marker, recovery: Some(recovery) }) = self.marker else {
+            return false;
+        };
+        let Phase::VotesFrom { time, .. } = recovery.phase else { return false };
+        let votes_from = NodeClock { time, ..self.clock() }.common_time();
+        (1..=lost_up_to(marker.floor_base, votes_from)).contains(&number)
     }
 
     /// Whether the node has accepted a ticket.

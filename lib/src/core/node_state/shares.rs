@@ -80,6 +80,15 @@ impl NodeState {
                 let vote = self.take(reading, lock, key, &asked);
                 vote.unwrap_or_else(|refusal| reading.guarded(false).unwrap_or(refusal))
             }
+            (Command::Extend { owner, number, .. }, Part::Stale(slots)) => {
+                let vote = self.cut_off(reading, (lock, key), (owner, slots.as_ref()), *number);
+                reading.guarded(false).unwrap_or(vote)
+            }
+            (Command::Repair { owner, number, since, .. }, Part::Stale(slots)) => {
+                let (of, entry) =
+                    ((owner, slots.as_ref()), Entry::Held { number: *number, since: *since });
+                Vote::Undone { deleted: self.delete_stale(reading, (lock, key), of, entry) }
+            }
             (Command::Extend { owner, number, lease, .. }, _) => {
                 let max_lease = reading.marker.map(StoredMarker::max_lease).unwrap_or_default();
                 let extend = |remaining| lease.apply_to(remaining, max_lease);
@@ -262,9 +271,13 @@ impl NodeState {
         let floor = self.tokens.highest(lock);
         let is_highest = self.tokens.raise(lock, *token);
         let is_released = self.releases.highest(&lock.of_holder(id)).as_u64() >= call.number();
+        let is_cut_off = self.is_cut_off(lock, call.number());
         let holders = self.shares.entry(lock.clone()).or_default();
         let counts =
             is_highest || take.taken.is_some() && !is_released && holders.is_unused(*token);
+        if counts && is_cut_off {
+            return Ok(reading.taken(*token, false, Some(floor.max(*token))));
+        }
         if counts {
             holders.reserve(*token, now);
         }

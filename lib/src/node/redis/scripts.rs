@@ -10,11 +10,15 @@ use super::keys::CHANNEL;
 use crate::core::minimum::FINISHED;
 use crate::core::rebuild::shared_value;
 use crate::core::revocation;
+use crate::core::settings::TOKEN_LEAD;
 use crate::core::share::{BEHIND_WAITER, BEYOND_TOTAL, UPGRADABLE_SLOT};
+use crate::core::stale::{GREATEST_AGE, MOST_AHEAD};
 use crate::core::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
 
 /// The prefix of the members of `everlock~tokens` that have the number of a lock's last release.
 const RELEASED: &str = "everlock~released:";
+/// The same for its cutoff. It begins like [`RELEASED`], so that no script takes it for a lock.
+const CUTOFF: &str = "everlock~released:everlock~cutoff:";
 /// The member of a shared lock's sorted set that has the base of its recent tokens (see `holders.lua`).
 const BASE_MEMBER: &str = "the base of the recent tokens, which is a member of more than 64 bytes";
 
@@ -34,17 +38,23 @@ fn code(text: &str) -> String {
     let functions = if needs_entry { include_str!("../scripts/entry.lua") } else { "" };
     let needs_check = text.contains(" is_revoked(");
     let check = if needs_check { include_str!("../scripts/revoked.lua") } else { "" };
+    let needs_cutoff = text.contains(" is_cut_off(");
+    let cutoff = if needs_cutoff { include_str!("../scripts/cutoff.lua") } else { "" };
     // The script's description stays first.
     let (description, body) = text.split_once("\n\n").unwrap_or(("", &text));
     // Defining the functions costs time in each call. `join.lua` does not use them, so it runs first.
     let (first, body) = body
         .strip_prefix("--include join.lua")
         .map_or(("", body), |rest| (include_str!("../scripts/join.lua"), rest));
-    format!("{description}\n{first}{functions}\n{check}\n{body}")
+    format!("{description}\n{first}{functions}\n{check}\n{cutoff}\n{body}")
         .replace("--include newest.lua", include_str!("../scripts/newest.lua"))
         .replace("BASE_MEMBER", BASE_MEMBER)
         .replace("REVOCATION", revocation::KEY_PREFIX)
         .replace("RELEASED", RELEASED)
+        .replace("CUTOFF", CUTOFF)
+        .replace("TOKEN_LEAD", &TOKEN_LEAD.as_millis().to_string())
+        .replace("MOST_AHEAD", &MOST_AHEAD.as_millis().to_string())
+        .replace("GREATEST_AGE", &GREATEST_AGE.as_millis().to_string())
         .replace("FINISHED", FINISHED)
         .replace("MAX_QUEUE", &MAX_QUEUE.to_string())
         .replace("TICKET_LIFE", &TICKET_LIFE.as_millis().to_string())
@@ -73,6 +83,7 @@ scripts! {
     HOLDER = "holder.lua";
     RELEASE_SHARE = "release_share.lua";
     WAITER = "waiter.lua";
+    STALE = "stale.lua";
     COPY_SHARES = "copy_shares.lua";
     LACKING = "lacking.lua";
     SHORTEN = "shorten.lua";
@@ -80,7 +91,7 @@ scripts! {
 }
 
 /// The scripts that each connection loads. The others are loaded when they are needed.
-pub(super) static ALL: [&LazyLock<Script>; 13] = [
+pub(super) static ALL: [&LazyLock<Script>; 14] = [
     &ACQUIRE,
     &EXTEND,
     &REPAIR,
@@ -94,6 +105,7 @@ pub(super) static ALL: [&LazyLock<Script>; 13] = [
     &HOLDER,
     &RELEASE_SHARE,
     &WAITER,
+    &STALE,
 ];
 
 /// The scripts that publish, each with its variant for a Redis Cluster.

@@ -7,10 +7,10 @@ use std::time::Duration;
 use redis::{Cmd, Pipeline, Script, Value};
 
 use super::keys::Keys;
-use super::scripts::{HOLDER, RELEASE_SHARE, SHARE, WAITER, script, variant};
+use super::scripts::{HOLDER, RELEASE_SHARE, SHARE, STALE, WAITER, script, variant};
 use super::values::{held, number, queued, text};
 use crate::core::command::{Command, NewLease, Turn};
-use crate::core::entry::Entry;
+use crate::core::entry::{Call, Entry};
 use crate::core::names::Resource;
 use crate::core::node_state::Reading;
 use crate::core::share::{Access, MOST_OLD_PERMITS, Part, Slots, Take, is_recorded};
@@ -82,13 +82,26 @@ pub(super) fn add(
             .arg(up_to)
             .arg((!publish).then_some("quiet"));
     };
+    let stale = |write, operation: &str, owner: &str, entry: Entry, slots: Option<&Slots>| {
+        let stale = call(write, &STALE, (keys, lock)).arg(operation);
+        stale.arg(field(owner, part.is_exclusive())).arg(entry.head());
+        stale.arg(slots.map(|slots| (slots.total, Slots::text(&slots.numbers))));
+    };
     match (command, part) {
+        (Command::Extend { owner, number, .. }, Part::Stale(slots)) => {
+            let entry = Entry::Held { number: *number, since: *number };
+            stale(write, "cut-off", owner.as_str(), entry, slots.as_ref());
+        }
+        (Command::Repair { owner, number, since, .. }, Part::Stale(slots)) => {
+            let entry = Entry::Held { number: *number, since: *since };
+            stale(write, "delete", owner.as_str(), entry, slots.as_ref());
+        }
         (Command::Acquire { owner, lease, call: of, token, turn, .. }, Part::Take(take)) => {
             let share = share(write, (keys, lock), take, turn.is_some());
             share.arg(field(owner.as_str(), part.is_exclusive())).arg(Entry::Call(*of).head());
             share.arg(millis_ceil(*lease)).arg(token.as_u64());
             share.arg(take.access.total()).arg(take.start).arg(take.priority);
-            if turn.is_none() && is_usual(take, *token) {
+            if turn.is_none() && is_usual(take, *of, *token) {
                 share.arg(take.low_start);
             } else {
                 share.arg(take.low_start.unwrap_or_default()).arg(terms(take));
@@ -144,10 +157,11 @@ fn share<'a>(
     if old.is_empty() { call } else { add_keys(call, of, &old) }
 }
 
-/// Whether `join.lua` may take a request that has no ticket.
-fn is_usual(take: &Take, token: FencingToken) -> bool {
+/// Whether `join.lua` may take a request that has no ticket. It reads no cutoff, so the token must not be ahead.
+fn is_usual(take: &Take, call: Call, token: FencingToken) -> bool {
     matches!(take.access, Access::Read | Access::Permits { count: 1, .. })
         && take.taken.is_none()
+        && token.as_u64() <= call.number()
         && !(take.is_downgrade || take.counts_old_permits || is_recorded(token))
         && !token.as_u64().is_multiple_of(TIDIES)
 }
@@ -240,13 +254,16 @@ pub(super) fn read(
         (Command::Extend { .. }, "extended", [left, head, _, _]) => {
             Vote::Extended { remaining: millis(left)?, since: Some(entry(head)?.since()) }
         }
+        (Command::Extend { .. }, "cut-off", []) => {
+            Vote::Extended { remaining: Duration::ZERO, since: None }
+        }
         (Command::Repair { .. }, "granted", []) => Vote::Granted,
         (Command::Release { .. }, "released", [head, published]) => {
             subscribers = number(published);
             Vote::Released { since: Some(entry(head)?.since()) }
         }
         (Command::Release { .. }, "newer", [head]) => Vote::Newer { number: entry(head)?.number() },
-        (Command::Undo { .. }, "undone", [deleted]) => {
+        (Command::Undo { .. } | Command::Repair { .. }, "undone", [deleted]) => {
             Vote::Undone { deleted: number::<u64>(deleted)? == 1 }
         }
         (Command::Inspect { resource }, "found", [left, head]) => {

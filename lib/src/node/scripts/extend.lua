@@ -21,6 +21,8 @@ end
 -- The value of another Redlock client is only the owner.
 if (lock and lock.owner or held) ~= ARGV[2] then return {'held', left, held} end
 if lock and is_revoked(KEYS[2], KEYS[1], lock.owner, lock.since) then return {'held', left, REFUSAL} end
+-- This answer does not count, like that of a placeholder.
+if lock and is_cut_off(KEYS[2], KEYS[1], ARGV[1]) then return {'held', 0, ARGV[1] .. '+0000000000000000 '} end
 
 left = math.max(left, 0)
 local asked = ARGV[3] + (ARGV[5] == '1' and left or 0)

@@ -23,6 +23,7 @@ if operation == 'extend' then
   if not own then return {'absent'} end
   local left = own.expiry - now_ms
   if is_revoked(TOKENS, LOCK, sub(field, 2), own.since) then return {'held', call('PTTL', LOCK), REFUSAL} end
+  if is_cut_off(TOKENS, LOCK, ARGV[3]) then return {'refused', 0, 0} end
   -- A rebuild has copied both entries. Either may be the one that is held.
   if conflicts(field, own.total, own.slots, own) then return {'refused', left, 0} end
   left = math.max(left, math.min(ARGV[4] + (ARGV[6] == '1' and left or 0), ARGV[5]))

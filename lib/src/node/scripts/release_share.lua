@@ -9,7 +9,7 @@ local lock, index, field, number = KEYS[1], KEYS[3], ARGV[1], ARGV[2]
 local value = redis.pcall('GET', lock)
 local is_shared = value == 'SHARED_VALUE'
 if not is_shared and type(value) == 'table' then return value end
-local has_entries = is_shared or value and match(value, '^0000000000000000%+0000000000000000 ')
+local has_entries = is_shared or value and match(value, '^%d+%+0000000000000000 ')
 local newest, is_undo = has_entries and call('HGET', KEYS[2], 'newest'), #number > 16
 
 -- The key lasts as long as the last entry. So that one has not expired, and its release needs no clock. The number of

@@ -19,6 +19,8 @@ const LONG_PAUSE: Duration = Duration::from_millis(30);
 /// A node has refused a copy: it knows a later release. If that was a release of this lock, it has reached the other
 /// nodes once the pause is this long. Only then do copies get new numbers.
 const RELEASE_ARRIVED: Duration = Duration::from_millis(20);
+/// A value that is still in the way after this time is stale, or its owner is slow.
+const STALE_AFTER: Duration = Duration::from_millis(15);
 /// Copies are checked twice. The first check comes before a rebuild would keep them, and the second one after a
 /// slow release has reached the other nodes.
 const FIRST_CHECK: Duration = Duration::from_millis(150);
@@ -35,6 +37,10 @@ struct Entry {
     lock: HeldLock,
     /// The nodes that lack the lock.
     lacking: BTreeSet<usize>,
+    /// Those of them that have refused the last copy, since they have another value.
+    blocked: BTreeSet<usize>,
+    /// The first try that has found them, since stale values were last deleted.
+    blocked_at: Option<Moment>,
     /// The copies that were not checked yet.
     sent: Option<Sent>,
     /// Whether a node has refused a copy for its number.
@@ -70,6 +76,8 @@ pub(super) enum Step {
     Copy {
         lock: HeldLock,
         needs_new_number: bool,
+        /// The nodes whose stale values are deleted first.
+        blocked: Vec<usize>,
     },
     /// Deletes these copies if the lock was released meanwhile.
     Check(HeldLock, Sent),
@@ -79,6 +87,18 @@ pub(super) enum Step {
 fn id(key: &Resource, owner: &OwnerId) -> Resource {
     let of_entry = |part: &Part| key.of_holder(&(owner.as_str().into(), part.is_exclusive()));
     key.part().map_or_else(|| key.clone(), of_entry)
+}
+
+impl Entry {
+    /// The nodes whose stale values a try at this time deletes.
+    fn with_stale_values(&mut self, are_up: &[bool], now: Moment) -> Vec<usize> {
+        let blocked = self.blocked.intersection(&self.lacking).filter(|node| are_up[**node]);
+        let blocked: Vec<_> = blocked.copied().collect();
+        let since = self.blocked_at.unwrap_or(now);
+        let is_due = since + STALE_AFTER <= now;
+        self.blocked_at = (!blocked.is_empty()).then_some(if is_due { now } else { since });
+        if is_due { blocked } else { Vec::new() }
+    }
 }
 
 impl Table {
@@ -122,6 +142,8 @@ impl Table {
         let entry = self.locks.entry(key.clone()).or_insert_with(|| Entry {
             lock: lock.clone(),
             lacking: BTreeSet::new(),
+            blocked: BTreeSet::new(),
+            blocked_at: None,
             sent: None,
             was_refused: false,
             pause: FIRST_PAUSE,
@@ -129,6 +151,7 @@ impl Table {
         });
         if entry.lock.owner != lock.owner {
             entry.lacking.clear();
+            entry.blocked.clear();
             entry.sent = None;
         }
         entry.lacking.insert(node);
@@ -183,7 +206,8 @@ impl Table {
                 self.remove(&lock.key, &lock.owner);
             } else if entry.lacking.iter().any(|node| are_up[*node]) {
                 let needs_new_number = entry.was_refused && entry.pause >= RELEASE_ARRIVED;
-                return Some(Step::Copy { lock, needs_new_number });
+                let blocked = entry.with_stale_values(are_up, now);
+                return Some(Step::Copy { lock, needs_new_number, blocked });
             } else if let Some(sent) = entry.sent.take_if(|sent| sent.check_at <= now) {
                 let again =
                     Sent { check_at: now + SECOND_CHECK, was_checked: true, ..sent.clone() };
@@ -249,6 +273,11 @@ impl Table {
     pub(super) fn replied(&mut self, key: &Resource, owner: &OwnerId, node: usize, vote: &Vote) {
         let Some(entry) = self.entry(key, owner) else { return };
         entry.was_refused |= *vote == Vote::Absent;
+        if *vote == Vote::Exists {
+            entry.blocked.insert(node);
+        } else {
+            entry.blocked.remove(&node);
+        }
         if let (Vote::Granted, Some(sent)) = (vote, &mut entry.sent) {
             sent.stored.insert(node);
         }

@@ -9,7 +9,7 @@ pub(crate) use std::time::Duration;
 pub(crate) use everlock::clock::{Clock, Moment, WallTime};
 pub(crate) use everlock::node::Node;
 pub(crate) use everlock::node::memory::MemoryNode;
-pub(crate) use everlock::protocol::{Call, Command, Entry, NodeState};
+pub(crate) use everlock::protocol::{Call, Command, Entry, NewLease, NodeState};
 pub(crate) use everlock::{
     AcquireOptions, Error, FencingToken, Grant, Guard, Held, OwnerId, Redlock, Reply, Resource,
     Vote,

@@ -161,7 +161,10 @@ impl Notes {
                     self.ended(&of, token, self.now());
                 }
             }
-            Command::Extend { number, .. } => {
+            // A cutoff has no lease.
+            Command::Extend { number, lease, .. }
+                if *lease != NewLease::AtLeast(Duration::ZERO) =>
+            {
                 sent.extended.insert(client, *number);
             }
             _ => {}

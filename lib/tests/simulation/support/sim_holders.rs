@@ -9,10 +9,13 @@ use everlock::renewing::{Renewal, Renewed};
 
 use super::prelude::*;
 use super::sim_clients::Asked;
+use super::sim_rolling::DEAD;
 
 const LEASE: Duration = Duration::from_secs(2);
 /// A held lock must be on each node that has been reachable and free for this long.
 const COPIED_WITHIN: Duration = Duration::from_millis(100);
+/// It must have replaced the stale keys from before its grant after this many of those times.
+const REPLACED_WITHIN: u64 = 3;
 
 impl Client {
     /// The work of this client. It may extend and release its locks through any of the `proxies`.
@@ -126,9 +129,19 @@ impl Client {
         }
         let of @ (lock, owner) = &(grant.resource().clone(), grant.owner().clone());
         let (granted, mut not_before) = (self.notes.now(), vec![0; self.world.nodes.len()]);
+        let is_stale =
+            |node: &Arc<SimNode>| node.held(lock).is_some_and(|it| it.0.as_str() == DEAD);
+        let stale: Vec<_> = self.world.nodes.iter().filter(|node| is_stale(node)).collect();
+        self.notes.count_all("granted beside a stale key", stale.len() as u64);
         loop {
             sleep(COPIED_WITHIN).await;
             let now = self.notes.now();
+            let is_due = (now - granted) / micros(COPIED_WITHIN) == REPLACED_WITHIN;
+            if let Some(node) = stale.iter().find(|node| is_due && is_stale(node)) {
+                let line =
+                    format!("node {} keeps a stale key from {}", node.number, owner.as_str());
+                self.notes.wrong(Wrong::Uncopied, line);
+            }
             for (node, not_before) in self.world.nodes.iter().zip(&mut not_before) {
                 let holder = node.held(lock).map(|(holder, _)| holder);
                 let was_refused = node.keys.lock().unwrap().refused.remove(of);

@@ -13,6 +13,8 @@ use super::sim_weather::{NodeFault, inflict};
 const REBUILD: Duration = Duration::from_secs(6);
 /// A node that is back still counts as failed for this long, since it needs its releases and copies.
 const CATCH_UP: Duration = Duration::from_millis(500);
+/// The owner of stale keys.
+pub(crate) const DEAD: &str = "dead";
 
 pub(crate) async fn fail_in_turn(world: Arc<World>, seed: u64) {
     let (count, dice) = (world.nodes.len(), Dice::stream(seed, 11));
@@ -42,7 +44,9 @@ async fn lane(world: &World, order: &Mutex<VecDeque<usize>>, dice: &Dice) -> Vec
         let (node, fault) = (&world.nodes[number], faults[dice.index(faults.len())]);
         let can_be_rebuilt = notes.settings.get().is_some();
         node.has_failed.store(true, Ordering::Relaxed);
-        if inflict(fault, node, &world.faulty[number], dice).await {
+        if is_minority && notes.terms.format == Format::Three && dice.one_in(3) {
+            leave_stale_keys(world, node).await;
+        } else if inflict(fault, node, &world.faulty[number], dice).await {
             emptied.extend(fault.loses_data().then_some(number));
             // A jump may go unnoticed for a while. In format 2, a node has no locks when its guard ends.
             let is_guarded = fault.loses_data() || fault == NodeFault::Restarted;
@@ -71,10 +75,33 @@ async fn lane(world: &World, order: &Mutex<VecDeque<usize>>, dice: &Dice) -> Vec
     emptied
 }
 
+/// A rival dies after its requests have reached only this node. Returns when its keys are gone.
+async fn leave_stale_keys(world: &World, node: &SimNode) {
+    let mut times: Vec<_> = world.nodes.iter().map(|node| node.clock.wall()).collect();
+    times.sort_unstable();
+    let number = times[times.len() / 2].as_micros();
+    for name in ["r0", "r1"] {
+        node.memory.apply(&Command::Acquire {
+            resource: Resource::new(name).unwrap(),
+            owner: OwnerId::new(DEAD).unwrap(),
+            lease: ms(1_900),
+            call: Call::new(number, 0),
+            token: FencingToken::new(number),
+            plain: true,
+            turn: None,
+        });
+    }
+    while has_released_lock(world, node) {
+        sleep(ms(60)).await;
+    }
+    sleep(CATCH_UP).await;
+}
+
 fn has_released_lock(world: &World, node: &SimNode) -> bool {
     let held = ["r0", "r1"].map(|name| node.held(&Resource::new(name).unwrap()));
     let owners = world.owners.lock().unwrap();
-    held.iter().flatten().any(|(owner, _)| owners.retired.contains(owner.as_str()))
+    let is_over = |owner: &str| owner == DEAD || owners.retired.contains(owner);
+    held.iter().flatten().any(|(owner, _)| is_over(owner.as_str()))
 }
 
 async fn votes_again(world: &World, node: usize) -> bool {

@@ -14,7 +14,7 @@ pub(crate) enum Rule {
     Kill,
 }
 
-const SCRIPTS: [&str; 17] = [
+const SCRIPTS: [&str; 18] = [
     "acquire",
     "extend",
     "repair",
@@ -32,6 +32,7 @@ const SCRIPTS: [&str; 17] = [
     "release_share",
     "waiter",
     "copy_shares",
+    "stale",
 ];
 
 /// The name of the script with this code. The client changes constants in it, but not the first line.
@@ -125,6 +126,8 @@ pub(crate) struct Data {
     tokens: BTreeMap<String, u64>,
     /// Those of them that have the number of a lock's last release.
     releases: BTreeMap<String, u64>,
+    /// And those that have its cutoff.
+    cutoffs: BTreeMap<String, u64>,
 }
 
 impl Data {
@@ -267,6 +270,10 @@ impl Data {
                 if held.owner != *owner {
                     return Answer::word("held", [int(left), Answer::Text(held.value)]);
                 }
+                if self.cutoffs.get(key) >= Some(&number.parse().unwrap()) {
+                    let placeholder = Answer::Text(format!("{number}+{:016} ", 0));
+                    return Answer::word("held", [int(0), placeholder]);
+                }
                 let left_before = if *adds == "1" { left } else { 0 };
                 let asked = time.parse::<u64>().unwrap() + left_before;
                 let left = left.max(asked.min(max_lease.parse().unwrap()));
@@ -293,6 +300,10 @@ impl Data {
                 self.raise(key, 1);
                 self.set(key, value, now.plus(millis(lease).max(Duration::from_millis(left))));
                 Answer::Int(1)
+            }
+            ("stale", [operation, field, head]) => {
+                let own = Held::read(&format!("{head}{}", &field[1..]));
+                self.stale(key, held, (operation, own), now)
             }
             ("undo", [value, ..]) => {
                 let is_its = held.is_some_and(|held| held.value == *value);
@@ -352,6 +363,36 @@ impl Data {
         if answers.len() == 1 { answers.remove(0) } else { Answer::All(answers) }
     }
 
+    /// Sets a cutoff for a plain lock, or deletes a value up to it. That is the number of `own`.
+    fn stale(
+        &mut self,
+        key: &str,
+        held: Option<Held>,
+        (operation, own): (&str, Held),
+        now: WallTime,
+    ) -> Answer {
+        let cutoff = own.entry.number();
+        let latest = self.marker(2, now).map(|lead| now.as_micros() + lead * 1_000 - 1_500_000);
+        let held = held.filter(|_| self.marker(0, now) == Some(3) && Some(cutoff) <= latest);
+        if operation == "cut-off" {
+            if held.is_none_or(|held| held.owner != own.owner) {
+                return Answer::word("absent", []);
+            }
+            self.raise(key, cutoff);
+            let last = self.cutoffs.entry(key.to_owned()).or_default();
+            *last = cutoff.max(*last);
+            return Answer::word("cut-off", []);
+        }
+        match held.filter(|held| held.owner != own.owner && held.entry.number() <= cutoff) {
+            Some(held) if held.entry.since() != 0 => _ = self.strings.remove(key),
+            Some(_) if self.releases.get(key) < Some(&cutoff) => {
+                self.strings.get_mut(key).unwrap().value = own.value;
+            }
+            _ => return Answer::word("undone", [int(0)]),
+        }
+        Answer::word("undone", [int(1)])
+    }
+
     fn acquire(
         &mut self,
         key: &str,
@@ -375,7 +416,7 @@ impl Data {
         }
         self.set(key, value, now.plus(lease));
         let token = token.parse().unwrap();
-        if self.raise(key, token) {
+        if self.raise(key, token) && self.cutoffs.get(key) < Some(&number) {
             return Answer::word("granted", [Answer::Int(0)]);
         }
         let mut floor = self.tokens[key];

@@ -55,7 +55,8 @@ impl Model for Config {
     type Action = ();
 
     fn init_states(&self) -> Vec<State> {
-        let all = || (1..=MOST).flat_map(|total| (1..=total).map(move |slot| Request { slot, total }));
+        let all =
+            || (1..=MOST).flat_map(|total| (1..=total).map(move |slot| Request { slot, total }));
         let state = |holder, granted: Request, other: Request| State {
             holder,
             granted,

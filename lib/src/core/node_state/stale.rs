@@ -1,0 +1,89 @@
+//! The rules of one node for cutoffs and stale values: the same as in `stale.lua` and `cutoff.lua`.
+
+use std::time::Duration;
+
+use super::shares::Key;
+use super::{NodeState, Reading};
+use crate::core::entry::Entry;
+use crate::core::names::{OwnerId, Resource};
+use crate::core::rebuild::PLACEHOLDER_SINCE;
+use crate::core::settings::TOKEN_LEAD;
+use crate::core::share::Slots;
+use crate::core::stale::is_timely;
+use crate::core::token::FencingToken;
+use crate::core::vote::Vote;
+
+/// The vote on an extension that is cut off. It shows no more than a placeholder whether the owner has the lock.
+pub(super) const CUT_OFF: Vote =
+    Vote::Held { remaining: Some(Duration::ZERO), since: Some(PLACEHOLDER_SINCE) };
+
+fn takes(reading: &Reading<'_>, cutoff: u64) -> bool {
+    let marker = reading.marker.filter(|stored| stored.recovery.is_some());
+    let behind = marker.map(|stored| stored.token_lead().saturating_sub(TOKEN_LEAD));
+    behind.is_some_and(|behind| is_timely(cutoff, reading.time.plus(behind)))
+}
+
+impl NodeState {
+    /// Whether a round with this number comes too late to count.
+    pub(super) fn is_cut_off(&self, lock: &Resource, number: u64) -> bool {
+        let cutoff = self.cutoffs.highest(lock).as_u64();
+        cutoff > 0 && cutoff >= number
+    }
+
+    /// Sets a cutoff if the owner has these slots, or else the whole lock.
+    pub(super) fn cut_off(
+        &mut self,
+        reading: &Reading<'_>,
+        (lock, key): (&Resource, Key),
+        (owner, slots): (&OwnerId, Option<&Slots>),
+        cutoff: u64,
+    ) -> Vote {
+        let has_entry = |slots: &Slots| {
+            let id = (owner.as_str().into(), slots.is_exclusive());
+            key == Key::Shared
+                && self.entry_of(lock, &id).is_some_and(|own| own.slots.contains(slots))
+                && !self.shares.get(lock).is_some_and(|all| all.conflicts(&id, slots))
+        };
+        let has_lock = slots.map_or(self.holder(lock, reading.time) == Some(owner), has_entry);
+        if !(has_lock && takes(reading, cutoff)) {
+            return Vote::Absent;
+        }
+        self.tokens.raise(lock, FencingToken::new(cutoff));
+        self.cutoffs.raise(lock, FencingToken::new(cutoff));
+        Vote::Extended { remaining: Duration::ZERO, since: None }
+    }
+
+    /// Deletes what is in the way of these slots, or else of the whole lock. The number of `entry` is the cutoff.
+    /// Returns whether anything has changed.
+    pub(super) fn delete_stale(
+        &mut self,
+        reading: &Reading<'_>,
+        (lock, key): (&Resource, Key),
+        (owner, slots): (&OwnerId, Option<&Slots>),
+        entry: Entry,
+    ) -> bool {
+        let cutoff = entry.number();
+        let Some(present) = self.lock(lock, reading.time).filter(|_| takes(reading, cutoff)) else {
+            return false;
+        };
+        let (is_old, expires) = (present.entry.number() <= cutoff, present.expires);
+        if key == Key::Exclusive {
+            return is_old && !present.belongs_to(owner) && self.locks.remove(lock).is_some();
+        }
+        let holders = self.shares.get_mut(lock);
+        let has_trimmed = holders.is_some_and(|all| all.trim_stale(owner.as_str(), slots, cutoff));
+        let has_entries = self.shares.get(lock).is_some_and(|all| !all.entries.is_empty());
+        let is_released = self.releases.highest(lock).as_u64() >= cutoff;
+        match key {
+            Key::Shared if has_trimmed => self.settle(lock),
+            Key::Placeholder if is_old && slots.is_some() => self.settle(lock),
+            // The placeholder may stand for the holder, so that gets it. Like a copy, this must not follow a release.
+            Key::Placeholder if is_old && !has_entries && !is_released => {
+                self.shares.remove(lock);
+                self.set(lock, entry, owner, expires);
+            }
+            _ => return has_trimmed,
+        }
+        true
+    }
+}

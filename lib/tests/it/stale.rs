@@ -1,0 +1,195 @@
+//! Hazard: the key of a dead rival keeps a lock from a node, or a live rival wins with a key that was deleted.
+
+use crate::support::prelude::*;
+
+/// A lock that was granted, but of which only these nodes know. It outlasts the holder's.
+async fn leave_key(cluster: &RedisCluster, name: &str, kind: AcquireOptions, nodes: &[usize]) {
+    let rival = client(cluster, MAX_LEASE).await;
+    let owner = OwnerId::new("dead").unwrap();
+    let _ = rival.acquire(name, kind.owner(owner).lease(MAX_LEASE)).await.unwrap();
+    let is_on = |server: &RedisServer| server.command(&["EXISTS", name]) == "1";
+    assert!(eventually(SLOW_STEP, async || cluster.servers().iter().all(is_on)).await);
+    assert!(rival.drained(SLOW_STEP).await);
+    for node in (0..cluster.len()).filter(|node| !nodes.contains(node)) {
+        cluster[node].command(&["DEL", name, &format!("{name}~holders"), &format!("{name}~slots")]);
+    }
+}
+
+/// The entry of an owner on a server, from its total on.
+fn entry(server: &RedisServer, name: &str, owner: &str) -> Option<String> {
+    let (holders, field) = (&*format!("{name}~holders"), &*format!("s{owner}"));
+    let has_entry = server.command(&["HEXISTS", holders, field]) == "1";
+    let entry = has_entry.then(|| server.command(&["HGET", holders, field]))?;
+    Some(entry.splitn(3, ' ').last()?.into())
+}
+
+fn has(server: &RedisServer, grant: &Grant) -> bool {
+    let (name, owner) = (grant.resource().as_str(), grant.owner().as_str());
+    let Some(value) = server.get(name) else { return false };
+    match grant.permit() {
+        Some(_) => value.contains(" everlock shared") && entry(server, name, owner).is_some(),
+        None => value[34..] == *owner,
+    }
+}
+
+async fn is_on(cluster: &RedisCluster, grant: &Grant, nodes: &[usize]) -> bool {
+    eventually(SLOW_STEP, async || nodes.iter().all(|node| has(&cluster[*node], grant))).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_kind_replaces_stale_keys_and_survives_two_other_nodes() {
+    let (cluster, client) = real(5).await;
+    let mut grants = Vec::new();
+    for (name, rival, holder) in [
+        ("writer-writer", once(), once()),
+        ("reader-writer", once().shared(), once()),
+        ("writer-reader", once(), once().shared()),
+        ("writer-permit", once(), once().permits(3)),
+        ("permit-permit", once().permits(1), once().permits(1)),
+        ("upgradable-upgradable", once().upgradable(), once().upgradable()),
+    ] {
+        leave_key(&cluster, name, rival, &[0, 1]).await;
+        let grant = client.acquire(name, holder).await.unwrap();
+        assert!(is_on(&cluster, &grant, &[0, 1]).await, "{name}");
+        grants.push(grant);
+    }
+    cluster.kill(3);
+    cluster.kill(4);
+    for grant in &grants {
+        client.extend(grant, MINUTE).await.unwrap();
+        client.release(grant).await.unwrap();
+    }
+    nothing_left(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_replaces_the_placeholders_that_rebuilds_have_made_of_a_stale_key() {
+    for kind in [once(), once().shared(), once().permits(2)] {
+        let (cluster, client) = real(3).await;
+        let grant = client.acquire("r", kind).await.unwrap();
+        assert!(is_on(&cluster, &grant, &[0, 1, 2]).await && client.drained(SLOW_STEP).await);
+        // The holder repeats a copy for a second, if that is gone.
+        sleep(ms(1_300)).await;
+        let stale = "1000000000000000:0000000000000001 dead";
+        cluster[0].command(&["SET", "r", stale, "PX", "110000"]);
+        cluster[1].command(&["FLUSHALL"]);
+        let is_blocked = || cluster[1].get("r").is_some_and(|it| it.contains("placeholder"));
+        assert!(eventually(SLOW_STEP, async || is_blocked()).await);
+        assert!(all_vote(&client, SLOW_STEP).await && is_blocked());
+        // The holder needs a quorum first.
+        cluster[0].command(&["DEL", "r"]);
+        client.extend(&grant, MINUTE).await.unwrap();
+        assert!(is_on(&cluster, &grant, &[0, 1, 2]).await);
+        cluster.kill(2);
+        client.extend(&grant, MINUTE).await.unwrap();
+        client.release(&grant).await.unwrap();
+        nothing_left(&cluster).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stale_entry_loses_only_what_is_in_the_way() {
+    let (cluster, client) = real(3).await;
+    for (name, rival, holder) in [
+        ("slots", once().permits(3).take(3), once().permits(3).take(2)),
+        ("beyond", once().permits(3).take(3), once().permits(2)),
+        ("total", once().permits(2).take(2), once().upgradable()),
+    ] {
+        leave_key(&cluster, name, rival, &[0]).await;
+        let grant = client.acquire(name, holder).await.unwrap();
+        assert!(is_on(&cluster, &grant, &[0]).await, "{name}");
+        let held: u32 = grant.permits().iter().sum();
+        let expected = match name {
+            "slots" => format!("3 {}", 6 - held),
+            "beyond" => format!("3 {}", 3 - held),
+            _ => "10001 1,2".into(),
+        };
+        assert_eq!(entry(&cluster[0], name, "dead"), Some(expected), "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn values_stay_that_a_cutoff_does_not_cover() {
+    let (cluster, client) = real(3).await;
+    let later = "9000000000000000:0000000000000001 ahead";
+    for (name, value) in [("foreign", "another Redlock client"), ("later", later)] {
+        cluster[0].command(&["SET", name, value, "PX", "110000"]);
+        let grant = client.acquire(name, once()).await.unwrap();
+        let cutoff = format!("everlock~released:everlock~cutoff:{name}");
+        let score = || cluster[1].command(&["ZSCORE", "everlock~tokens", &cutoff]).parse::<u64>();
+        assert!(eventually(SLOW_STEP, async || score().is_ok()).await);
+        let first = score();
+        assert!(eventually(SLOW_STEP, async || score() != first).await);
+        assert_eq!(cluster[0].get(name).as_deref(), Some(value));
+        client.extend(&grant, MINUTE).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_without_a_quorum_deletes_nothing() {
+    let (cluster, client) = real(3).await;
+    let stale = "1000000000000000:0000000000000001 rival";
+    cluster[0].command(&["SET", "r", stale, "PX", "110000"]);
+    // The cutoff fails on this node, but the acquire and the inspections don't.
+    cluster[2].command(&["ACL", "SETUSER", "default", "-evalsha"]);
+    let grant = client.acquire("r", once()).await.unwrap();
+    let cutoff = "everlock~released:everlock~cutoff:r";
+    let score = || cluster[1].command(&["ZSCORE", "everlock~tokens", cutoff]).parse::<u64>();
+    assert!(eventually(SLOW_STEP, async || score().is_ok()).await);
+    let first = score();
+    assert!(eventually(SLOW_STEP, async || score() != first).await);
+    assert_eq!(cluster[0].get("r").as_deref(), Some(stale));
+    cluster[2].command(&["ACL", "SETUSER", "default", "+evalsha"]);
+    assert!(is_on(&cluster, &grant, &[0]).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rounds_up_to_the_cutoff_do_not_count() {
+    let (cluster, client) = real(1).await;
+    let soon = |seconds: u32| SystemClock.wall().plus(SECOND * seconds).as_micros().to_string();
+    for (name, kind) in [("plain", once()), ("reader", once().shared())] {
+        let cutoff = &format!("everlock~released:everlock~cutoff:{name}");
+        let grant = client.acquire(name, kind.clone()).await.unwrap();
+        cluster[0].command(&["ZADD", "everlock~tokens", &soon(60), cutoff]);
+        assert_unavailable(&client.extend(&grant, MINUTE).await);
+        client.release(&grant).await.unwrap();
+        // A request then proposes a token above this one, which is ahead of its number.
+        let ahead = soon(1);
+        cluster[0].command(&["ZADD", "everlock~tokens", &ahead, name]);
+        if let Ok(grant) = client.acquire(name, kind.clone()).await {
+            assert!(soon(0) > ahead, "{name} was granted before the numbers had passed that token");
+            client.release(&grant).await.unwrap();
+        }
+        cluster[0].command(&["ZREM", "everlock~tokens", cutoff]);
+        let grant = client.acquire(name, kind).await.unwrap();
+        client.extend(&grant, MINUTE).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fifty_holders_replace_stale_keys_beside_a_rival_and_a_dead_node() {
+    let (cluster, rival) = real(5).await;
+    leave_key(&cluster, "shared", once().permits(25).take(25), &[0]).await;
+    let stale = "1000000000000000:0000000000000001 dead";
+    let clients = join_all((0..50).map(|_| builder(&cluster).node_timeout(SLOW_STEP).connect()));
+    let clients: Vec<_> = clients.await.into_iter().map(Result::unwrap).collect();
+    for number in (0..50).step_by(2) {
+        cluster[0].command(&["SET", &format!("r{number}"), stale, "PX", "110000"]);
+    }
+    cluster.kill(4);
+    let acquire = async |(number, client): (usize, &Redlock)| match number % 2 {
+        0 => client.acquire(format!("r{number}"), once()).await.unwrap(),
+        _ => client.acquire("shared", once().permits(25)).await.unwrap(),
+    };
+    let grants = join_all(clients.iter().enumerate().map(acquire)).await;
+    for grant in &grants {
+        rival.acquire(grant.resource(), once()).await.unwrap_err();
+    }
+    for grant in &grants {
+        assert!(is_on(&cluster, grant, &[0, 1, 2, 3]).await, "{grant:?}");
+    }
+    cluster.kill(3);
+    for (client, grant) in clients.iter().zip(&grants) {
+        client.extend(grant, MINUTE).await.unwrap();
+    }
+}
