@@ -55,8 +55,7 @@ pub struct NodeState {
     tickets: Tokens,
     /// The number of the last release of each lock, unless that release found the entry of a call.
     releases: Tokens,
-    /// The [cutoff](super::stale) of each lock.
-    cutoffs: Tokens,
+    stale: stale::Records,
     /// Whether a revocation was ever stored among the locks.
     has_revocations: bool,
     commands: u32,
@@ -144,7 +143,7 @@ impl NodeState {
             self.tokens.trim(oldest);
             self.tickets.trim(oldest);
             self.releases.trim(oldest);
-            self.cutoffs.trim(oldest);
+            self.stale.trim(oldest);
         }
     }
 
@@ -226,7 +225,7 @@ impl NodeState {
                     self.tokens.highest(resource)
                 });
                 let is_highest = self.tokens.raise(resource, *token);
-                if is_highest && !plain && self.is_cut_off(resource, call.number()) {
+                if is_highest && !plain && !self.stale.admits(resource, *call, *token) {
                     return reading.taken(*token, false, Some(*token));
                 }
                 reading.taken(*token, is_highest, floor.filter(|_| !is_highest))
@@ -298,7 +297,7 @@ impl NodeState {
         let vote = match self.lock(resource, now) {
             None => Vote::Absent,
             Some(lock) if lock.owner != *owner => lock.held(now),
-            Some(_) if self.is_cut_off(resource, number) => stale::CUT_OFF,
+            Some(_) if self.stale.is_cut_off(resource, number) => stale::CUT_OFF,
             Some(Lock { entry, expires, .. }) => {
                 let (entry, remaining) = (*entry, expires.saturating_since(now));
                 let max_lease = reading.marker.map(StoredMarker::max_lease);

@@ -163,6 +163,8 @@ pub(crate) enum Part {
     /// The [stale](super::stale) values in the way of the owner's slots, or else of its whole lock. An extension only
     /// sets the cutoff, and a copy only deletes them. The number of both is the cutoff.
     Stale(Option<Slots>),
+    /// For a copy: it only deletes the key of an attempt that a grant has overtaken. Its number is the grant's token.
+    Overtaken,
     /// For an inspection: whether this owner has an entry.
     Find { owner: Arc<str>, is_exclusive: bool },
     /// For the commands of queues: a waiter's *mark*. Later requests get no slot above `limit` while it lasts.
@@ -183,7 +185,7 @@ impl Part {
                 slots.is_exclusive()
             }
             Self::Find { is_exclusive, .. } => *is_exclusive,
-            Self::Mark { .. } | Self::Stale(None) => false,
+            Self::Mark { .. } | Self::Stale(None) | Self::Overtaken => false,
         }
     }
 }

@@ -5,6 +5,9 @@
 //! have its lock. From then on, these count no round with a number up to the cutoff. Only then does the holder delete
 //! the values up to that number. `stale.lua` does both.
 //!
+//! That needs a quorum. But the holder's grant has *overtaken* the attempts with lower tokens, which can't win any
+//! more. So it deletes their keys even if a node fails right after the grant.
+//!
 //! Invariant: a value is deleted only if no round that it has voted for can be valid on a quorum, then or later.
 
 use std::time::Duration;
@@ -17,12 +20,12 @@ use super::token::FencingToken;
 pub(crate) const MOST_AHEAD: Duration = Duration::from_millis(500);
 /// An older cutoff may soon be deleted with the old tokens.
 pub(crate) const GREATEST_AGE: Duration = Duration::from_secs(KEEP_TOKENS.as_secs() / 2);
-/// The age of the cutoffs that clients propose. Live rivals have undone their attempts by then.
-const AGE: Duration = Duration::from_millis(25);
+/// The age of the cutoffs of readers and permits. They would otherwise stop the rounds of other holders.
+const AGE_IF_SHARED: Duration = Duration::from_millis(25);
 
-/// The cutoff that a client proposes at this time of the nodes.
-pub(crate) fn cutoff_at(now: WallTime) -> u64 {
-    now.as_micros().saturating_sub(micros(AGE))
+/// The cutoff that a holder proposes at this time of the nodes.
+pub(crate) fn cutoff_at(now: WallTime, is_shared: bool) -> u64 {
+    now.as_micros().saturating_sub(if is_shared { micros(AGE_IF_SHARED) } else { 0 })
 }
 
 /// Whether a node takes this cutoff. `now` is the later of its clock and the median clock.

@@ -16,6 +16,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -32,6 +33,7 @@ use crate::core::names::{OwnerId, Resource};
 use crate::core::replies::Replies;
 use crate::core::servers::Servers;
 use crate::core::share::Part;
+use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::node::serves;
 
@@ -59,6 +61,8 @@ pub(super) struct HeldLock {
     pub(super) validity: Option<Validity>,
     /// Whether the nodes have shown that the owner was granted no other slots than those of `key`.
     pub(super) has_all_slots: bool,
+    /// The token with which a quorum has just granted the whole lock. `None` after an extension.
+    pub(super) token: Option<FencingToken>,
 }
 
 impl HeldLock {
@@ -93,22 +97,37 @@ impl HeldLock {
 /// The nodes that did not confirm one acquire or extension. Their replies may arrive before or after the caller
 /// has the lock.
 #[derive(Default)]
-pub(super) struct Lacking(Mutex<(Vec<usize>, Option<HeldLock>)>);
+pub(super) struct Lacking(Mutex<(Vec<Gap>, Option<HeldLock>)>);
+
+/// A node that may lack a lock.
+#[derive(Clone, Copy)]
+pub(super) struct Gap {
+    node: usize,
+    /// Whether it is known to have had another owner's value.
+    is_blocked: bool,
+}
+
+impl Gap {
+    /// The node that has given this vote on an acquire or an extension.
+    pub(super) const fn after(node: usize, vote: &Vote) -> Self {
+        Self { node, is_blocked: matches!(vote, Vote::Exists | Vote::Held { .. }) }
+    }
+}
 
 impl Lacking {
     /// Notes a node that may lack the lock. Returns the lock if it is held.
-    pub(super) fn add(&self, node: usize) -> Option<HeldLock> {
-        let (nodes, lock) = &mut *self.0.lock();
+    pub(super) fn add(&self, gap: Gap) -> Option<HeldLock> {
+        let (gaps, lock) = &mut *self.0.lock();
         if lock.is_none() {
-            nodes.push(node);
+            gaps.push(gap);
         }
         lock.clone()
     }
 
     /// Notes that the lock is held. Returns the nodes so far, each with the lock.
-    pub(super) fn held(&self, held: HeldLock) -> Vec<(usize, HeldLock)> {
-        let (nodes, lock) = &mut *self.0.lock();
-        let lacking = nodes.drain(..).map(|node| (node, held.clone())).collect();
+    pub(super) fn held(&self, held: HeldLock) -> Vec<(Gap, HeldLock)> {
+        let (gaps, lock) = &mut *self.0.lock();
+        let lacking = gaps.drain(..).map(|gap| (gap, held.clone())).collect();
         *lock = Some(held);
         lacking
     }
@@ -139,14 +158,14 @@ impl Copies {
 
 impl Inner {
     /// Copies the lock to a node soon.
-    pub(super) fn copy_later(self: &Arc<Self>, lock: HeldLock, node: usize) {
-        let (now, is_up) = (self.clock.now(), self.takes_copies(node));
+    pub(super) fn copy_later(self: &Arc<Self>, lock: HeldLock, gap: Gap) {
+        let (now, is_up) = (self.clock.now(), self.takes_copies(gap.node));
         let mut table = self.copies.table.lock();
         if table.is_outdated(&lock) {
             return;
         }
         let displaced = table.displaced(&lock);
-        let is_sooner = table.add(lock, node, is_up, now) || displaced.is_some();
+        let is_sooner = table.add(lock, gap, is_up, now) || displaced.is_some();
         let has_task = std::mem::replace(&mut table.has_task, true);
         self.copies.unchecked.lock().extend(displaced);
         drop(table);
@@ -176,11 +195,9 @@ impl Inner {
     async fn take_step(self: Arc<Self>, step: Step) {
         match step {
             Step::Copy { lock, needs_new_number, blocked } => {
-                if !blocked.is_empty() {
-                    self.delete_stale(&lock, &blocked).await;
-                }
                 let number = if needs_new_number { self.number() } else { lock.number };
-                self.try_to_copy(&lock, number).await;
+                // A cutoff that waits for a silent node must not delay the copies.
+                join(self.delete_stale(&lock, &blocked), self.try_to_copy(&lock, number)).await;
             }
             Step::Check(lock, sent) => self.check_copies(lock, &sent).await,
         }
@@ -240,7 +257,7 @@ impl Inner {
             let lacks = |vote: &Vote| !is_own(vote, &lock.owner) && *vote != Vote::NotALock;
             let may_lack = |node: usize| lacks(&replies[node].vote) || !self.takes_copies(node);
             for node in sent.stored.iter().filter(|node| may_lack(**node)) {
-                self.copy_later(lock.clone(), *node);
+                self.copy_later(lock.clone(), Gap::after(*node, &Vote::Absent));
             }
         } else if left.is_empty() && has_failed && sent.repeats < MAX_REPEATS {
             let mut sent = sent.clone();

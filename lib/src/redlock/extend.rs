@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
-use super::copies::HeldLock;
+use super::copies::{Gap, HeldLock};
 use super::quorum::Driver;
 use super::{Inner, LockRef, Redlock};
 use crate::clock::{Clock, Moment};
@@ -286,6 +286,7 @@ impl ExtendRound {
             valid_until,
             validity: held.validity.clone(),
             has_all_slots: self.replies.rules_out_other_slots(),
+            token: None,
         })
     }
 }
@@ -308,7 +309,7 @@ impl Copier {
             Vote::Guarded { remaining: None, .. } => self.inner.maintenance_due.notify_one(),
             _ => {}
         }
-        self.inner.copy_later(lock.clone(), node);
+        self.inner.copy_later(lock.clone(), Gap::after(node, vote));
         if matches!(
             vote,
             Vote::Absent | Vote::Held { .. } | Vote::Extended { .. } | Vote::Unfenced { .. }

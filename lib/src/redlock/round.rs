@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::Grant;
 use super::cleanup::RETRY_FOR;
-use super::copies::{HeldLock, Lacking};
+use super::copies::{Gap, HeldLock, Lacking};
 use super::first_quorum::NodeSet;
 use super::quorum::Driver;
 use super::request::Request;
@@ -280,8 +280,9 @@ impl Undo {
         if vote.may_be_taken() {
             self.send(node, false);
         }
-        if let Some(lock) = self.lacking.add(node) {
-            self.request.inner.copy_later(lock, node);
+        let gap = Gap::after(node, vote);
+        if let Some(lock) = self.lacking.add(gap) {
+            self.request.inner.copy_later(lock, gap);
         }
     }
 
@@ -295,9 +296,10 @@ impl Undo {
             valid_until: grant.valid_until(),
             validity: Some(grant.validity.clone()),
             has_all_slots: self.won.get().is_some_and(|confirmed| confirmed.has_all_slots),
+            token: grant.key.part().is_none().then_some(grant.token),
         };
-        for (node, lock) in self.lacking.held(lock) {
-            self.request.inner.copy_later(lock, node);
+        for (gap, lock) in self.lacking.held(lock) {
+            self.request.inner.copy_later(lock, gap);
         }
     }
 

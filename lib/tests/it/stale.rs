@@ -1,6 +1,10 @@
 //! Hazard: the key of a dead rival keeps a lock from a node, or a live rival wins with a key that was deleted.
 
+use everlock::protocol::NodeState;
+
 use crate::support::prelude::*;
+
+const AWAY: Mishap = Mishap::Refused(FaultKind::Refused);
 
 /// A lock that was granted, but of which only these nodes know. It outlasts the holder's.
 async fn leave_key(cluster: &RedisCluster, name: &str, kind: AcquireOptions, nodes: &[usize]) {
@@ -36,18 +40,87 @@ async fn is_on(cluster: &RedisCluster, grant: &Grant, nodes: &[usize]) -> bool {
     eventually(SLOW_STEP, async || nodes.iter().all(|node| has(&cluster[*node], grant))).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_kind_replaces_stale_keys_and_survives_two_other_nodes() {
-    let (cluster, client) = real(5).await;
-    let mut grants = Vec::new();
-    for (name, rival, holder) in [
+/// Waits until a server has had two cutoffs for a lock. Then the holder has finished the first try.
+async fn cut_off_twice(server: &RedisServer, name: &str) {
+    let cutoff = format!("everlock~released:everlock~cutoff:{name}");
+    let score = || server.command(&["ZSCORE", "everlock~tokens", &cutoff]).parse::<u64>();
+    assert!(eventually(SLOW_STEP, async || score().is_ok()).await);
+    let first = score();
+    assert!(eventually(SLOW_STEP, async || score() != first).await);
+}
+
+/// The names of locks, each with the options of a dead rival and of the next holder.
+fn conflicts() -> [(&'static str, AcquireOptions, AcquireOptions); 6] {
+    [
         ("writer-writer", once(), once()),
         ("reader-writer", once().shared(), once()),
         ("writer-reader", once(), once().shared()),
         ("writer-permit", once(), once().permits(3)),
         ("permit-permit", once().permits(1), once().permits(1)),
         ("upgradable-upgradable", once().upgradable(), once().upgradable()),
-    ] {
+    ]
+}
+
+#[tokio::test(start_paused = true)]
+async fn stale_keys_are_replaced_within_100_ms_of_a_grant() {
+    let other_totals = [
+        ("beyond", once().permits(3).take(3), once().permits(2)),
+        ("total", once().permits(2), once().upgradable()),
+    ];
+    for (name, kind, holder) in conflicts().into_iter().chain(other_totals) {
+        let (world, client, _) = pair_of_format(3, 5).await;
+        let (rival, links) = world.client_with_links(3).await;
+        let left = rival.acquire(name, kind.lease(MAX_LEASE)).await.unwrap();
+        sleep(ms(100)).await;
+        links[..2].iter().for_each(|link| link.always(AWAY));
+        rival.release(&left).await.unwrap();
+        let grant = client.acquire(name, holder).await.unwrap();
+        sleep(ms(100)).await;
+        world.faulty[3..].iter().for_each(|node| node.always(AWAY));
+        assert!(client.extend(&grant, MINUTE).await.is_ok(), "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuilt_node_counts_no_round_that_a_lost_cutoff_may_cover() {
+    let (world, client, _) = pair_of_format(3, 3).await;
+    let grant = client.acquire("r", once()).await.unwrap();
+    world.memory[0].restart(Some(NodeState::default()));
+    // This guards the node, as a connection to a real server does.
+    world.builder().cluster().unwrap().overview().await.unwrap();
+    client.check_nodes_soon();
+    assert!(all_vote(&client, SLOW_STEP).await);
+    let (resource, owner) = (grant.resource(), grant.owner());
+    let now = world.clock().wall().as_micros();
+    for (number, counts) in [(grant.token().as_u64(), false), (now, true)] {
+        let (resource, owner) = (resource.clone(), owner.clone());
+        let extend = Command::Extend {
+            resource: resource.clone(),
+            owner: owner.clone(),
+            number,
+            lease: NewLease::AtLeast(MINUTE),
+        };
+        let vote = world.memory[0].apply(&extend).vote;
+        assert_eq!(matches!(vote, Vote::Extended { .. }), counts, "{vote:?}");
+        let (call, token) = (Call::new(number, 1), FencingToken::new(now + u64::from(counts)));
+        let acquire = Command::Acquire {
+            resource,
+            owner,
+            lease: MINUTE,
+            call,
+            token,
+            plain: false,
+            turn: None,
+        };
+        assert_eq!(world.memory[0].apply(&acquire).vote == Vote::Granted, counts);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_kind_replaces_stale_keys_and_survives_two_other_nodes() {
+    let (cluster, client) = real(5).await;
+    let mut grants = Vec::new();
+    for (name, rival, holder) in conflicts() {
         leave_key(&cluster, name, rival, &[0, 1]).await;
         let grant = client.acquire(name, holder).await.unwrap();
         assert!(is_on(&cluster, &grant, &[0, 1]).await, "{name}");
@@ -115,32 +188,61 @@ async fn values_stay_that_a_cutoff_does_not_cover() {
     for (name, value) in [("foreign", "another Redlock client"), ("later", later)] {
         cluster[0].command(&["SET", name, value, "PX", "110000"]);
         let grant = client.acquire(name, once()).await.unwrap();
-        let cutoff = format!("everlock~released:everlock~cutoff:{name}");
-        let score = || cluster[1].command(&["ZSCORE", "everlock~tokens", &cutoff]).parse::<u64>();
-        assert!(eventually(SLOW_STEP, async || score().is_ok()).await);
-        let first = score();
-        assert!(eventually(SLOW_STEP, async || score() != first).await);
+        cut_off_twice(&cluster[1], name).await;
         assert_eq!(cluster[0].get(name).as_deref(), Some(value));
         client.extend(&grant, MINUTE).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_without_a_quorum_deletes_nothing() {
+async fn a_holder_without_a_quorum_deletes_only_the_attempts_that_it_has_overtaken() {
     let (cluster, client) = real(3).await;
-    let stale = "1000000000000000:0000000000000001 rival";
-    cluster[0].command(&["SET", "r", stale, "PX", "110000"]);
-    // The cutoff fails on this node, but the acquire and the inspections don't.
+    let attempt = "1000000000000000:0000000000000001 rival";
+    let held = "1000000000000000+1000000000000000 rival";
+    for (name, value) in [("attempt", attempt), ("ahead", attempt), ("held", held)] {
+        cluster[0].command(&["SET", name, value, "PX", "110000"]);
+    }
+    let ahead = "everlock~released:everlock~ahead:ahead";
+    cluster[0].command(&["ZADD", "everlock~tokens", "9000000000000000", ahead]);
+    // A cutoff fails on this node, but the acquire and the inspections don't.
     cluster[2].command(&["ACL", "SETUSER", "default", "-evalsha"]);
-    let grant = client.acquire("r", once()).await.unwrap();
-    let cutoff = "everlock~released:everlock~cutoff:r";
-    let score = || cluster[1].command(&["ZSCORE", "everlock~tokens", cutoff]).parse::<u64>();
-    assert!(eventually(SLOW_STEP, async || score().is_ok()).await);
-    let first = score();
-    assert!(eventually(SLOW_STEP, async || score() != first).await);
-    assert_eq!(cluster[0].get("r").as_deref(), Some(stale));
-    cluster[2].command(&["ACL", "SETUSER", "default", "+evalsha"]);
+    let grant = client.acquire("attempt", once()).await.unwrap();
     assert!(is_on(&cluster, &grant, &[0]).await);
+    let mut grants = Vec::new();
+    for (name, value) in [("ahead", attempt), ("held", held)] {
+        grants.push(client.acquire(name, once()).await.unwrap());
+        cut_off_twice(&cluster[1], name).await;
+        assert_eq!(cluster[0].get(name).as_deref(), Some(value));
+    }
+    cluster[2].command(&["ACL", "SETUSER", "default", "+evalsha"]);
+    for grant in &grants {
+        assert!(is_on(&cluster, grant, &[0]).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_fails_at_the_grant_does_not_cost_the_lock_beside_a_dead_attempt() {
+    for (lead, is_overtaken) in [(0, true), (1_000_000, false)] {
+        let (world, client, _) = pair_of_format(3, 5).await;
+        let number = world.clock().wall().as_micros();
+        for node in &world.memory[..2] {
+            let attempt = Command::Acquire {
+                resource: Resource::new("r").unwrap(),
+                owner: OwnerId::new("dead").unwrap(),
+                lease: MAX_LEASE,
+                call: Call::new(number, 1),
+                token: FencingToken::new(number + lead),
+                plain: false,
+                turn: None,
+            };
+            assert_eq!(node.apply(&attempt).vote, Vote::Granted);
+        }
+        sleep(ms(10)).await;
+        let grant = client.acquire("r", once()).await.unwrap();
+        world.faulty[4].always(AWAY);
+        sleep(ms(100)).await;
+        assert_eq!(client.extend(&grant, MINUTE).await.is_ok(), is_overtaken);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -160,6 +262,10 @@ async fn rounds_up_to_the_cutoff_do_not_count() {
             assert!(soon(0) > ahead, "{name} was granted before the numbers had passed that token");
             client.release(&grant).await.unwrap();
         }
+        let record = format!("everlock~released:everlock~ahead:{name}");
+        let is_recorded =
+            cluster[0].command(&["ZSCORE", "everlock~tokens", &record]).parse::<u64>().is_ok();
+        assert!(is_recorded || name == "reader");
         cluster[0].command(&["ZREM", "everlock~tokens", cutoff]);
         let grant = client.acquire(name, kind).await.unwrap();
         client.extend(&grant, MINUTE).await.unwrap();

@@ -3,6 +3,9 @@
 //! The holder sets a *cutoff* on the nodes that have its lock, and then deletes the rival's values up to that number.
 //! The rival may be alive, and each request of its rounds may come at any time. The holder may be released at any
 //! time without knowing it. Any node may be rebuilt.
+//!
+//! In a second configuration, the holder sets no cutoff. It deletes only the keys of attempts that its own token has
+//! *overtaken*.
 
 pub mod entries;
 
@@ -37,6 +40,10 @@ rules! {
     numbers_placeholder,
     /// A placeholder is not deleted, but becomes the holder's lock.
     inherits,
+    /// A grant overtakes only the key of an attempt, and no held one.
+    only_attempts,
+    /// It overtakes none on a node that has accepted a higher token that was above its round's number.
+    records_ahead,
 }
 
 /// The configuration of the model.
@@ -44,6 +51,8 @@ rules! {
 pub struct Config {
     /// The rules.
     pub rules: Rules,
+    /// Whether the holder's token takes the place of the cutoff.
+    pub by_token: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -61,6 +70,9 @@ struct Node {
     token: u8,
     cutoff: u8,
     floor_base: u8,
+    /// These two are only set if the holder deletes by its token.
+    is_attempt: bool,
+    was_ahead: bool,
 }
 
 /// A round of the rival.
@@ -149,6 +161,10 @@ impl Config {
         if kind == Kind::Plain || kind == Kind::Ahead && value.is_some() {
             node.token = node.token.max(token);
         }
+        if self.by_token && value.is_some() {
+            node.is_attempt = node.value == Value::Free;
+            node.was_ahead |= kind == Kind::Ahead && is_highest;
+        }
         node.value = value.map_or(node.value, Value::Rival);
         value.is_some() && (is_highest || kind == Kind::Extension) && !is_cut_off && !is_old
     }
@@ -156,7 +172,10 @@ impl Config {
     fn delete(self, state: &mut State, node: usize) -> Option<()> {
         let needed = if self.rules.needs_quorum { QUORUM } else { 1 };
         (state.confirmed.iter().filter(|it| **it).count() >= needed).then_some(())?;
-        let value = &mut state.nodes[node].value;
+        let Node { value, is_attempt, was_ahead, .. } = &mut state.nodes[node];
+        let is_overtaken =
+            (*is_attempt || !self.rules.only_attempts) && !(*was_ahead && self.rules.records_ahead);
+        (is_overtaken || !self.by_token).then_some(())?;
         (value.number()? <= state.cutoff || !self.rules.compares_numbers).then_some(())?;
         let inherits = matches!(value, Value::Placeholder(_)) && self.rules.inherits;
         *value = if inherits { Value::Holder } else { Value::Free };
@@ -175,7 +194,7 @@ impl Config {
             (true, Some(_)) => Value::Placeholder(0),
         };
         let token = peers[0].token.max(peers[1].token);
-        state.nodes[node] = Node { value, token, cutoff: 0, floor_base: token };
+        state.nodes[node] = Node { value, token, floor_base: token, ..Node::default() };
         // An answer of the old server counts only with one from before the announcement.
         let rounds = state.rounds.iter_mut().map(|round| &mut round.votes);
         for votes in rounds.chain([&mut state.confirmed, &mut state.relied_on]) {
@@ -212,8 +231,9 @@ impl Model for Config {
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         for node in 0..NODES {
             actions.extend((0..ROUNDS).map(|round| Action::Arrive(round, node)));
-            let steps = [Action::Expire, Action::Release, Action::CutOff, Action::Delete];
-            actions.extend(steps.map(|step| step(node)));
+            actions
+                .extend([Action::Expire, Action::Release, Action::Delete].map(|step| step(node)));
+            actions.extend((!self.by_token).then_some(Action::CutOff(node)));
             actions.extend((!state.was_released).then_some(Action::Take(node)));
         }
         // The nodes are alike.
@@ -237,6 +257,11 @@ impl Model for Config {
                 }
             }
             Action::Take(node) => {
+                if self.by_token {
+                    let token = &mut state.nodes[node].token;
+                    state.confirmed[node] |= state.cutoff > *token;
+                    *token = state.cutoff.max(*token);
+                }
                 (state.nodes[node].value == Value::Free).then_some(())?;
                 (state.nodes[node].value, state.relied_on[node]) = (Value::Holder, true);
             }

@@ -32,7 +32,7 @@ impl NodeState {
         if let Some(refusal) = self.if_revoked(lock, &id.0, holder.entry, now) {
             return refusal;
         }
-        if self.is_cut_off(lock, number) {
+        if self.stale.is_cut_off(lock, number) {
             return CUT_OFF;
         }
         let remaining = holder.expires.saturating_since(now);

@@ -89,6 +89,9 @@ impl NodeState {
                     ((owner, slots.as_ref()), Entry::Held { number: *number, since: *since });
                 Vote::Undone { deleted: self.delete_stale(reading, (lock, key), of, entry) }
             }
+            (Command::Repair { owner, number, .. }, Part::Overtaken) => {
+                Vote::Undone { deleted: self.delete_overtaken(reading, lock, owner, *number) }
+            }
             (Command::Extend { owner, number, lease, .. }, _) => {
                 let max_lease = reading.marker.map(StoredMarker::max_lease).unwrap_or_default();
                 let extend = |remaining| lease.apply_to(remaining, max_lease);
@@ -271,7 +274,7 @@ impl NodeState {
         let floor = self.tokens.highest(lock);
         let is_highest = self.tokens.raise(lock, *token);
         let is_released = self.releases.highest(&lock.of_holder(id)).as_u64() >= call.number();
-        let is_cut_off = self.is_cut_off(lock, call.number());
+        let is_cut_off = self.stale.is_cut_off(lock, call.number());
         let holders = self.shares.entry(lock.clone()).or_default();
         let counts =
             is_highest || take.taken.is_some() && !is_released && holders.is_unused(*token);

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::shares::Key;
-use super::{NodeState, Reading};
-use crate::core::entry::Entry;
+use super::tokens::Tokens;
+use super::{Lock, NodeState, Reading};
+use crate::core::entry::{Call, Entry};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::rebuild::PLACEHOLDER_SINCE;
 use crate::core::settings::TOKEN_LEAD;
@@ -23,11 +24,52 @@ fn takes(reading: &Reading<'_>, cutoff: u64) -> bool {
     behind.is_some_and(|behind| is_timely(cutoff, reading.time.plus(behind)))
 }
 
-impl NodeState {
+/// What a node records of each lock, so that stale values can be deleted.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Records {
+    cutoffs: Tokens,
+    /// The highest token that was above the number of its round, for the whole lock.
+    ahead: Tokens,
+}
+
+impl Records {
     /// Whether a round with this number comes too late to count.
     pub(super) fn is_cut_off(&self, lock: &Resource, number: u64) -> bool {
         let cutoff = self.cutoffs.highest(lock).as_u64();
         cutoff > 0 && cutoff >= number
+    }
+
+    /// Records a round for the whole lock whose token is the highest one. Returns whether it counts.
+    pub(super) fn admits(&mut self, lock: &Resource, call: Call, token: FencingToken) -> bool {
+        if token.as_u64() > call.number() {
+            self.ahead.raise(lock, token);
+        }
+        !self.is_cut_off(lock, call.number())
+    }
+
+    pub(super) fn trim(&mut self, oldest: Option<FencingToken>) {
+        self.cutoffs.trim(oldest);
+        self.ahead.trim(oldest);
+    }
+}
+
+impl NodeState {
+    /// Deletes the key of another owner's attempt, if its token can't be above this one. Returns whether it has.
+    pub(super) fn delete_overtaken(
+        &mut self,
+        reading: &Reading<'_>,
+        lock: &Resource,
+        owner: &OwnerId,
+        token: u64,
+    ) -> bool {
+        let is_overtaken = |present: &Lock| {
+            matches!(present.entry, Entry::Call(call) if call.number() <= token)
+                && present.owner != *owner
+        };
+        self.lock(lock, reading.time).is_some_and(is_overtaken)
+            && self.stale.ahead.highest(lock).as_u64() <= token
+            && takes(reading, token)
+            && self.locks.remove(lock).is_some()
     }
 
     /// Sets a cutoff if the owner has these slots, or else the whole lock.
@@ -49,7 +91,7 @@ impl NodeState {
             return Vote::Absent;
         }
         self.tokens.raise(lock, FencingToken::new(cutoff));
-        self.cutoffs.raise(lock, FencingToken::new(cutoff));
+        self.stale.cutoffs.raise(lock, FencingToken::new(cutoff));
         Vote::Extended { remaining: Duration::ZERO, since: None }
     }
 

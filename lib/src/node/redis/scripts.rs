@@ -19,6 +19,8 @@ use crate::core::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
 const RELEASED: &str = "everlock~released:";
 /// The same for its cutoff. It begins like [`RELEASED`], so that no script takes it for a lock.
 const CUTOFF: &str = "everlock~released:everlock~cutoff:";
+/// The same for its highest token that was above the number of its round.
+const TOKEN_AHEAD: &str = "everlock~released:everlock~ahead:";
 /// The member of a shared lock's sorted set that has the base of its recent tokens (see `holders.lua`).
 const BASE_MEMBER: &str = "the base of the recent tokens, which is a member of more than 64 bytes";
 
@@ -52,6 +54,7 @@ fn code(text: &str) -> String {
         .replace("REVOCATION", revocation::KEY_PREFIX)
         .replace("RELEASED", RELEASED)
         .replace("CUTOFF", CUTOFF)
+        .replace("TOKEN_AHEAD", TOKEN_AHEAD)
         .replace("TOKEN_LEAD", &TOKEN_LEAD.as_millis().to_string())
         .replace("MOST_AHEAD", &MOST_AHEAD.as_millis().to_string())
         .replace("GREATEST_AGE", &GREATEST_AGE.as_millis().to_string())

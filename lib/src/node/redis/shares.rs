@@ -96,6 +96,10 @@ pub(super) fn add(
             let entry = Entry::Held { number: *number, since: *since };
             stale(write, "delete", owner.as_str(), entry, slots.as_ref());
         }
+        (Command::Repair { owner, number, since, .. }, Part::Overtaken) => {
+            let entry = Entry::Held { number: *number, since: *since };
+            stale(write, "overtake", owner.as_str(), entry, None);
+        }
         (Command::Acquire { owner, lease, call: of, token, turn, .. }, Part::Take(take)) => {
             let share = share(write, (keys, lock), take, turn.is_some());
             share.arg(field(owner.as_str(), part.is_exclusive())).arg(Entry::Call(*of).head());

@@ -47,8 +47,10 @@ call('SET', KEYS[1], value, 'PX', lease)
 local fenced, floor = raise(KEYS[2], KEYS[3], now, KEYS[1], ARGV[3])
 -- The highest token is not below the cutoff. So only a token above its round's number can pass that.
 local number = string.sub(ARGV[1], 1, 16)
-if fenced == 1 and ARGV[3] + 0 > number + 0 and is_cut_off(KEYS[2], KEYS[1], number) then
-  fenced, floor = 0, ARGV[3] + 0
+if fenced == 1 and ARGV[3] + 0 > number + 0 then
+  -- The key does not show its token, so a grant with a lower one must not take it for overtaken.
+  call('ZADD', KEYS[2], 'GT', ARGV[3], 'TOKEN_AHEAD' .. KEYS[1])
+  if is_cut_off(KEYS[2], KEYS[1], number) then fenced, floor = 0, ARGV[3] + 0 end
 end
 if fenced == 1 then return {'granted', accepted} end
 return {'unfenced', floor, accepted}

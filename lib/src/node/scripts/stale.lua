@@ -3,7 +3,8 @@
 -- ARGV[3]  the head of a held entry, whose number is the cutoff
 -- ARGV[4], ARGV[5]  the total and the slots, unless the holder has the whole lock
 -- cut-off  Replies  cut-off | absent (the node lacks the holder's lock, or does not take this cutoff)
--- delete   Replies  undone 1 (something has changed) | undone 0
+-- overtake The number is the token of a grant. Deletes only the key of an attempt with no higher token.
+-- delete   Both reply  undone 1 (something has changed) | undone 0
 
 --include holders.lua
 --include keep_slots.lua
@@ -38,6 +39,10 @@ end
 
 -- The value of another Redlock client is no entry. That client ignores cutoffs.
 if not (is_timely and lock) then return {'undone', 0} end
+if ARGV[1] == 'overtake' then
+  local ahead = call('ZSCORE', TOKENS, 'TOKEN_AHEAD' .. LOCK) or 0
+  if not lock.request or tonumber(ahead) > tonumber(cutoff) then return {'undone', 0} end
+end
 if state == 'exclusive' then
   if lock.number > cutoff or lock.owner == owner or lock.owner == 'FINISHED' .. owner then return {'undone', 0} end
   return {'undone', call('DEL', LOCK)}

@@ -12,10 +12,31 @@ use crate::core::stale::cutoff_at;
 use crate::redlock::Inner;
 
 impl Inner {
-    /// Sets a cutoff on all nodes. If a quorum confirms it, deletes the values up to it on the `blocked` ones.
+    /// Deletes the stale values on the `blocked` nodes.
     pub(super) async fn delete_stale(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
+        if !(blocked.is_empty() || self.maintenance.has_format_2()) {
+            self.delete_overtaken(lock, blocked);
+            self.delete_up_to_a_cutoff(lock, blocked).await;
+        }
+    }
+
+    /// Deletes the keys of attempts whose tokens are not above that of the grant.
+    fn delete_overtaken(&self, lock: &HeldLock, blocked: &[usize]) {
+        let Some(token) = lock.token else { return };
+        let (resource, owner) = (lock.key.with_part(Part::Overtaken), lock.owner.clone());
+        let (number, since) = (token.as_u64(), lock.since);
+        let delete = Command::Repair { resource, owner, number, since, lease: Duration::ZERO };
+        let driver = self.driver();
+        for node in blocked {
+            driver.send_to(&*self.nodes[*node], *node, delete.clone());
+        }
+    }
+
+    /// Sets a cutoff on all nodes. If a quorum confirms it, deletes the values up to it, and copies the lock.
+    async fn delete_up_to_a_cutoff(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
         let started = self.clock.now();
-        let Some(number) = self.tokens.lock().nodes_time(started).map(cutoff_at) else { return };
+        let Some(time) = self.tokens.lock().nodes_time(started) else { return };
+        let number = cutoff_at(time, lock.key.part().is_some());
         let slots = lock.key.part().and_then(Part::slots).cloned();
         if slots.as_ref().is_some_and(|slots| slots.numbers.is_empty() && !slots.is_exclusive()) {
             // Without its slots, the nodes can't show that nothing conflicts with an entry.
@@ -43,6 +64,8 @@ impl Inner {
         for node in blocked {
             self.copies.table.lock().sending(lock, *node, number, now);
             driver.send_to(&*self.nodes[*node], *node, delete.clone());
+            // The cutoff has shown that the lock is held, as an inspection does.
+            self.send_copy(lock, *node, lock.number);
         }
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::HeldLock;
+use super::{Gap, HeldLock};
 use crate::clock::Moment;
 use crate::core::copies::{FIRST_PAUSE, next_pause};
 use crate::core::names::{OwnerId, Resource};
@@ -19,8 +19,6 @@ const LONG_PAUSE: Duration = Duration::from_millis(30);
 /// A node has refused a copy: it knows a later release. If that was a release of this lock, it has reached the other
 /// nodes once the pause is this long. Only then do copies get new numbers.
 const RELEASE_ARRIVED: Duration = Duration::from_millis(20);
-/// A value that is still in the way after this time is stale, or its owner is slow.
-const STALE_AFTER: Duration = Duration::from_millis(15);
 /// Copies are checked twice. The first check comes before a rebuild would keep them, and the second one after a
 /// slow release has reached the other nodes.
 const FIRST_CHECK: Duration = Duration::from_millis(150);
@@ -37,10 +35,8 @@ struct Entry {
     lock: HeldLock,
     /// The nodes that lack the lock.
     lacking: BTreeSet<usize>,
-    /// Those of them that have refused the last copy, since they have another value.
+    /// Those of them that had another value at their last answer.
     blocked: BTreeSet<usize>,
-    /// The first try that has found them, since stale values were last deleted.
-    blocked_at: Option<Moment>,
     /// The copies that were not checked yet.
     sent: Option<Sent>,
     /// Whether a node has refused a copy for its number.
@@ -89,18 +85,6 @@ fn id(key: &Resource, owner: &OwnerId) -> Resource {
     key.part().map_or_else(|| key.clone(), of_entry)
 }
 
-impl Entry {
-    /// The nodes whose stale values a try at this time deletes.
-    fn with_stale_values(&mut self, are_up: &[bool], now: Moment) -> Vec<usize> {
-        let blocked = self.blocked.intersection(&self.lacking).filter(|node| are_up[**node]);
-        let blocked: Vec<_> = blocked.copied().collect();
-        let since = self.blocked_at.unwrap_or(now);
-        let is_due = since + STALE_AFTER <= now;
-        self.blocked_at = (!blocked.is_empty()).then_some(if is_due { now } else { since });
-        if is_due { blocked } else { Vec::new() }
-    }
-}
-
 impl Table {
     fn set_phase(&mut self, key: &Resource, phase: Phase) {
         let Some(entry) = self.locks.get_mut(key) else { return };
@@ -132,7 +116,7 @@ impl Table {
     }
 
     /// Adds a node that lacks the lock. Returns whether the next step is due sooner.
-    pub(super) fn add(&mut self, lock: HeldLock, node: usize, is_up: bool, now: Moment) -> bool {
+    pub(super) fn add(&mut self, lock: HeldLock, gap: Gap, is_up: bool, now: Moment) -> bool {
         // Locks that wait for a node that is down must leave room for others.
         let most = if is_up { 2 * MAX_LOCKS } else { MAX_LOCKS };
         if lock.remaining(now).is_zero() || self.locks.len() >= most {
@@ -143,7 +127,6 @@ impl Table {
             lock: lock.clone(),
             lacking: BTreeSet::new(),
             blocked: BTreeSet::new(),
-            blocked_at: None,
             sent: None,
             was_refused: false,
             pause: FIRST_PAUSE,
@@ -154,7 +137,8 @@ impl Table {
             entry.blocked.clear();
             entry.sent = None;
         }
-        entry.lacking.insert(node);
+        entry.lacking.insert(gap.node);
+        entry.blocked.extend(gap.is_blocked.then_some(gap.node));
         (entry.lock, entry.pause, entry.was_refused) = (lock, FIRST_PAUSE, false);
         let is_later = match entry.phase {
             Phase::Parked => true,
@@ -206,7 +190,8 @@ impl Table {
                 self.remove(&lock.key, &lock.owner);
             } else if entry.lacking.iter().any(|node| are_up[*node]) {
                 let needs_new_number = entry.was_refused && entry.pause >= RELEASE_ARRIVED;
-                let blocked = entry.with_stale_values(are_up, now);
+                let blocked = entry.blocked.intersection(&entry.lacking).copied();
+                let blocked = blocked.filter(|node| are_up[*node]).collect();
                 return Some(Step::Copy { lock, needs_new_number, blocked });
             } else if let Some(sent) = entry.sent.take_if(|sent| sent.check_at <= now) {
                 let again =

@@ -128,6 +128,8 @@ pub(crate) struct Data {
     releases: BTreeMap<String, u64>,
     /// And those that have its cutoff.
     cutoffs: BTreeMap<String, u64>,
+    /// And its highest token that was above the number of its round.
+    ahead: BTreeMap<String, u64>,
 }
 
 impl Data {
@@ -383,6 +385,10 @@ impl Data {
             *last = cutoff.max(*last);
             return Answer::word("cut-off", []);
         }
+        let is_overtaken = |held: &Held| {
+            matches!(held.entry, Entry::Call(_)) && self.ahead.get(key) <= Some(&cutoff)
+        };
+        let held = held.filter(|held| operation == "delete" || is_overtaken(held));
         match held.filter(|held| held.owner != own.owner && held.entry.number() <= cutoff) {
             Some(held) if held.entry.since() != 0 => _ = self.strings.remove(key),
             Some(_) if self.releases.get(key) < Some(&cutoff) => {
@@ -416,7 +422,11 @@ impl Data {
         }
         self.set(key, value, now.plus(lease));
         let token = token.parse().unwrap();
-        if self.raise(key, token) && self.cutoffs.get(key) < Some(&number) {
+        let is_highest = self.raise(key, token);
+        if is_highest && token > number {
+            self.ahead.insert(key.to_owned(), token);
+        }
+        if is_highest && self.cutoffs.get(key) < Some(&number) {
             return Answer::word("granted", [Answer::Int(0)]);
         }
         let mut floor = self.tokens[key];

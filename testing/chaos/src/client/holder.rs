@@ -22,6 +22,7 @@ pub(super) const HOLDS: [(Kind, u64); 5] = [
 /// The keys of the workers have lower numbers, and their permits higher ones.
 const FIRST_KEY: usize = 50;
 
+const PROBE_LEASE: Duration = Duration::from_secs(1);
 const RENEW_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// A renewal that takes longer was paused: its two rounds have a node timeout each.
@@ -51,8 +52,9 @@ impl<L: Locks> Holder<'_, L> {
                 fifo: false,
                 kind,
             };
+            let is_free = self.probe(&request).await;
             let asked = now();
-            if let Ok((grant, data)) = self.locks.acquire(&request).await {
+            if is_free && let Ok((grant, data)) = self.locks.acquire(&request).await {
                 let resource = kind.parts(request.key, &owner, &data)[0].resource;
                 let hold = Hold {
                     client: self.config.id,
@@ -74,6 +76,19 @@ impl<L: Locks> Holder<'_, L> {
             }
             sleep(dice.millis(0, 300 + self.config.rest)).await;
         }
+    }
+
+    /// Tries to get the lock with a short lease, and releases it.
+    ///
+    /// A rival that is killed during its attempt leaves its key on the nodes that lack the holder's. The holder
+    /// needs a quorum to delete that key. So with the long lease, it could be a third failed node for a whole validity,
+    /// beyond the two of the nemesis.
+    async fn probe(&self, request: &AcquireRequest<'_>) -> bool {
+        let owner = &format!("{}-probe", request.owner);
+        let probe = AcquireRequest { owner, lease: PROBE_LEASE, ..*request };
+        let Ok((grant, _)) = self.locks.acquire(&probe).await else { return false };
+        self.locks.release(grant).await;
+        true
     }
 
     /// Renews the lock until that time. It ends with a renewal, so that no loss goes unseen.

@@ -6,7 +6,14 @@ use everlock_model::stale::{Config, KEPT, Rules, entries};
 fn breaks(change: impl FnOnce(&mut Rules)) {
     let mut rules = Rules::default();
     change(&mut rules);
-    super::breaks(Config { rules }, KEPT);
+    super::breaks(Config { rules, by_token: false }, KEPT);
+}
+
+#[track_caller]
+fn breaks_by_token(change: impl FnOnce(&mut Rules)) {
+    let mut rules = Rules::default();
+    change(&mut rules);
+    super::breaks(Config { rules, by_token: true }, KEPT);
 }
 
 #[track_caller]
@@ -59,6 +66,21 @@ fn a_late_request_replaces_the_placeholder_of_the_next_holder() {
 #[test]
 fn a_holder_deletes_the_placeholder_for_its_own_lock() {
     breaks(|rules| rules.inherits = false);
+}
+
+#[test]
+fn a_grant_deletes_a_key_whose_extension_is_under_way() {
+    breaks_by_token(|rules| rules.only_attempts = false);
+}
+
+#[test]
+fn a_grant_deletes_the_key_of_an_attempt_with_a_higher_token() {
+    breaks_by_token(|rules| rules.records_ahead = false);
+}
+
+#[test]
+fn a_grant_deletes_the_key_of_a_later_attempt() {
+    breaks_by_token(|rules| rules.compares_numbers = false);
 }
 
 #[test]
