@@ -133,6 +133,9 @@ impl Inner {
     ) -> Result<Extension, Error> {
         let (started, trace) = (self.clock.now(), self.follow());
         let mut round = self.ask_to_extend(held, lease, trace.as_ref()).await;
+        if round.was_cut_off() {
+            self.pass_cutoffs(&round.replies, self.clock.now().saturating_since(started));
+        }
         if let Some(lease) = self.restore(held, &round).or_else(|| round.after_cutoff(lease)) {
             round = self.ask_to_extend(held, lease, trace.as_ref()).await;
         }
@@ -265,13 +268,17 @@ impl ExtendRound {
         })
     }
 
-    /// The lease for another round, if this one has failed since it came after a [cutoff](crate::core::stale).
-    fn after_cutoff(&self, asked: NewLease) -> Option<NewLease> {
+    /// Whether it has failed, and a node has had a [cutoff](crate::core::stale) for it.
+    fn was_cut_off(&self) -> bool {
         let cut_off = Vote::Guarded { remaining: Some(Duration::ZERO), taken: false };
-        let was_cut_off = self.replies.votes().any(|vote| vote == Some(&cut_off));
-        let longest = self.extensions().map(|(remaining, _)| remaining).max();
-        (was_cut_off && self.outcome == HoldOutcome::Unavailable)
-            .then(|| longest.map_or(asked, NewLease::AtLeast))
+        self.outcome == HoldOutcome::Unavailable
+            && self.replies.votes().any(|vote| vote == Some(&cut_off))
+    }
+
+    /// The lease for another round, if this one was cut off.
+    fn after_cutoff(&self, asked: NewLease) -> Option<NewLease> {
+        let longest = self.was_cut_off().then(|| self.extensions().map(|(left, _)| left).max())?;
+        Some(longest.map_or(asked, NewLease::AtLeast))
     }
 
     /// The lock, for copies. `None` if no node has it, or if another Redlock library wrote its key.

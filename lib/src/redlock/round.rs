@@ -38,6 +38,7 @@ pub(super) struct Round {
     pub(super) ticket: Option<Arc<Ticket>>,
     pub(super) votes: VoteCount,
     started: Moment,
+    token: FencingToken,
     /// Undoes the round if the caller does not take the lock.
     pub(super) undo: Arc<Undo>,
     outcome: AttemptOutcome,
@@ -148,6 +149,7 @@ impl Round {
             proposed,
             ticket: ticket.cloned(),
             started,
+            token,
             undo,
             outcome: AttemptOutcome::Cancelled,
             driver: driver.traced(request.trace.as_ref()),
@@ -209,6 +211,11 @@ impl Round {
         let (inner, replies) = (&self.undo.request.inner, self.votes.replies());
         if let Some(median) = replies.median_time() {
             inner.align(median);
+        }
+        // A node that has a cutoff for the round names its own token as the floor.
+        let cut_off = Vote::Unfenced { floor: Some(self.token) };
+        if result.is_err() && replies.votes().any(|vote| vote == Some(&cut_off)) {
+            inner.pass_cutoffs(replies, inner.clock.now().saturating_since(self.started));
         }
         if replies.needs_check() {
             inner.maintenance_due.notify_one();

@@ -49,6 +49,19 @@ async fn cut_off_twice(server: &RedisServer, name: &str) {
     assert!(eventually(SLOW_STEP, async || score() != first).await);
 }
 
+/// Leaves a key that no cutoff covers, so that holders set one with each try.
+fn block_first_node(world: &World) {
+    world.memory[0].apply(&Command::Acquire {
+        resource: Resource::new("r").unwrap(),
+        owner: OwnerId::new("ahead").unwrap(),
+        lease: MAX_LEASE,
+        call: Call::new(u64::MAX, 1),
+        token: FencingToken::ZERO,
+        plain: true,
+        turn: None,
+    });
+}
+
 /// The names of locks, each with the options of a dead rival and of the next holder.
 fn conflicts() -> [(&'static str, AcquireOptions, AcquireOptions); 6] {
     [
@@ -79,6 +92,40 @@ async fn stale_keys_are_replaced_within_100_ms_of_a_grant() {
         world.faulty[3..].iter().for_each(|node| node.always(AWAY));
         assert!(client.extend(&grant, MINUTE).await.is_ok(), "{name}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_holder_is_not_stopped_by_the_cutoffs_of_others() {
+    let (world, near, _) = pair_of_format(3, 3).await;
+    block_first_node(&world);
+    let (far, links) = world.client_with_links(3).await;
+    links.iter().for_each(|link| link.always(Mishap::RequestDelayed(ms(80))));
+    let others = tokio::spawn(async move {
+        loop {
+            let grant = near.acquire("r", once().shared()).await.unwrap();
+            sleep(ms(15)).await;
+            near.release(&grant).await.unwrap();
+        }
+    });
+    sleep(ms(100)).await;
+    let grant = far.acquire("r", once().shared()).await.unwrap();
+    for _ in 0..3 {
+        sleep(SECOND).await;
+        far.extend(&grant, MINUTE).await.unwrap();
+    }
+    assert!(!others.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cutoff_does_not_let_a_late_release_delete_a_later_lock_of_the_owner() {
+    let (world, first, second) = pair_of_format(3, 3).await;
+    block_first_node(&world);
+    let expired = first.acquire("r", once().lease(2 * SECOND)).await.unwrap();
+    sleep(ms(500)).await;
+    let later = second.acquire("r", once().owner(expired.owner().clone())).await.unwrap();
+    sleep(3 * SECOND).await;
+    first.release(&expired).await.unwrap_err();
+    assert_eq!(world.held_by("r", later.owner()), 2);
 }
 
 #[tokio::test(start_paused = true)]

@@ -279,7 +279,7 @@ impl NodeState {
         let counts =
             is_highest || take.taken.is_some() && !is_released && holders.is_unused(*token);
         if counts && is_cut_off {
-            return Ok(reading.taken(*token, false, Some(floor.max(*token))));
+            return Ok(reading.taken(*token, false, Some(*token)));
         }
         if counts {
             holders.reserve(*token, now);

@@ -168,7 +168,7 @@ if counts == 0 and taken then
   local is_unused = is_recorded and token + 0 > base and not call('ZSCORE', INDEX, 't' .. token)
   if is_unused and released < tonumber(sub(ARGV[2], 1, 16)) then counts = 1 end
 end
-if counts == 1 and is_cut_off(TOKENS, LOCK, sub(ARGV[2], 1, 16)) then counts, floor = 0, math.max(floor or 0, token) end
+if counts == 1 and is_cut_off(TOKENS, LOCK, sub(ARGV[2], 1, 16)) then counts, floor = 0, token + 0 end
 unify(total)
 write(field, head, expiry, total, slots, not (has_key or writer) and own)
 if counts == 1 and is_recorded then

@@ -20,6 +20,15 @@ impl Inner {
         }
     }
 
+    /// Makes the next numbers higher than the cutoffs that a request may meet. The token clock is behind the nodes by
+    /// up to a round trip, so a distant client would otherwise be cut off again. The last round `took` this long.
+    pub(in crate::redlock) fn pass_cutoffs(&self, replies: &Replies, took: Duration) {
+        if let Some(median) = replies.median_time() {
+            self.align(median);
+            self.tokens.lock().pass(self.clock.now(), median.plus(took).as_micros());
+        }
+    }
+
     /// Deletes the keys of attempts whose tokens are not above that of the grant.
     fn delete_overtaken(&self, lock: &HeldLock, blocked: &[usize]) {
         let Some(token) = lock.token else { return };
@@ -37,6 +46,7 @@ impl Inner {
         let started = self.clock.now();
         let Some(time) = self.tokens.lock().nodes_time(started) else { return };
         let number = cutoff_at(time, lock.key.part().is_some());
+        self.tokens.lock().pass(started, number);
         let slots = lock.key.part().and_then(Part::slots).cloned();
         if slots.as_ref().is_some_and(|slots| slots.numbers.is_empty() && !slots.is_exclusive()) {
             // Without its slots, the nodes can't show that nothing conflicts with an entry.
@@ -55,13 +65,10 @@ impl Inner {
         if outcome != Some(HoldOutcome::Done) || !replies.has_format_3() || lease.is_zero() {
             return;
         }
-        // A placeholder becomes a copy with this number. The release and the check of copies must end that, too.
-        if let Some(validity) = &lock.validity {
-            validity.raise(number);
-        }
         let delete = Command::Repair { resource, owner, number, since: lock.since, lease };
         let driver = self.driver();
         for node in blocked {
+            // A placeholder becomes a copy with this number, which must be checked like the others.
             self.copies.table.lock().sending(lock, *node, number, now);
             driver.send_to(&*self.nodes[*node], *node, delete.clone());
             // The cutoff has shown that the lock is held, as an inspection does.

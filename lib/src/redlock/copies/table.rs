@@ -138,7 +138,10 @@ impl Table {
             entry.sent = None;
         }
         entry.lacking.insert(gap.node);
-        entry.blocked.extend(gap.is_blocked.then_some(gap.node));
+        // A cutoff also stops other holders. So readers and permits set one only after a node has refused a copy.
+        if gap.is_blocked && lock.key.part().is_none() {
+            entry.blocked.insert(gap.node);
+        }
         (entry.lock, entry.pause, entry.was_refused) = (lock, FIRST_PAUSE, false);
         let is_later = match entry.phase {
             Phase::Parked => true,
