@@ -67,7 +67,9 @@ impl Inner {
         }
         let delete = Command::Repair { resource, owner, number, since: lock.since, lease };
         let driver = self.driver();
-        for node in blocked {
+        // The owner may have released the lock meanwhile, also with another grant.
+        let lacking = self.copies.table.lock().lacking(lock);
+        for node in blocked.iter().filter(|node| lacking.contains(node)) {
             // A placeholder becomes a copy with this number, which must be checked like the others.
             self.copies.table.lock().sending(lock, *node, number, now);
             driver.send_to(&*self.nodes[*node], *node, delete.clone());

@@ -247,6 +247,13 @@ impl Table {
         lacking
     }
 
+    /// The nodes that still lack the lock.
+    pub(super) fn lacking(&mut self, lock: &HeldLock) -> BTreeSet<usize> {
+        let entry = self.entry(&lock.key, &lock.owner);
+        let entry = entry.filter(|entry| entry.lock.valid_until == lock.valid_until);
+        entry.map(|entry| entry.lacking.clone()).unwrap_or_default()
+    }
+
     /// Notes a copy that is about to be sent.
     pub(super) fn sending(&mut self, lock: &HeldLock, node: usize, number: u64, now: Moment) {
         if let Some(entry) = self.entry(&lock.key, &lock.owner) {
