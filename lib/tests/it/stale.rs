@@ -103,7 +103,7 @@ async fn a_distant_holder_is_not_stopped_by_the_cutoffs_of_others() {
     let others = tokio::spawn(async move {
         loop {
             let grant = near.acquire("r", once().shared()).await.unwrap();
-            sleep(ms(15)).await;
+            sleep(ms(40)).await;
             near.release(&grant).await.unwrap();
         }
     });
