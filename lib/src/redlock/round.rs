@@ -96,7 +96,15 @@ impl Round {
                 }
                 token
             }
-            None => TokenClock::token(number, above),
+            None => {
+                let token = TokenClock::token(number, above);
+                if token.as_u64() > number && request.attempts() == 0 {
+                    // The round can then use plain commands, unless the token is far ahead.
+                    inner.tokens.lock().pass(started, token.as_u64());
+                    number = inner.number();
+                }
+                token
+            }
         };
         let for_part = |part: Option<Part>| {
             part.map_or_else(|| request.key.clone(), |it| request.key.with_part(it))

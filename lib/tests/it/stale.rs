@@ -99,7 +99,9 @@ async fn a_distant_holder_is_not_stopped_by_the_cutoffs_of_others() {
     let (world, near, _) = pair_of_format(3, 3).await;
     block_first_node(&world);
     let (far, links) = world.client_with_links(3).await;
-    links.iter().for_each(|link| link.always(Mishap::RequestDelayed(ms(80))));
+    for link in &links {
+        link.always(Mishap::RequestDelayed(ms(80)));
+    }
     let others = tokio::spawn(async move {
         loop {
             let grant = near.acquire("r", once().shared()).await.unwrap();

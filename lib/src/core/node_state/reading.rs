@@ -138,7 +138,9 @@ impl Reading<'_> {
         };
         let Phase::VotesFrom { time, .. } = recovery.phase else { return false };
         let votes_from = NodeClock { time, ..self.clock() }.common_time();
-        (1..=lost_up_to(marker.floor_base, votes_from)).contains(&number)
+        // With fewer nodes, no value is deleted: a quorum is all of them.
+        marker.cluster.nodes >= 3
+            && (1..=lost_up_to(marker.floor_base, votes_from)).contains(&number)
     }
 
     /// Whether the node has accepted a ticket.

@@ -52,7 +52,9 @@ impl Rule {
             }
             Self::Guard => has(NodeFault::Amnesia) || is_rolling,
             Self::ClockGuard => has(NodeFault::ClockJumped),
-            Self::Generations | Self::Rebuild => is_rolling,
+            Self::Generations => is_rolling,
+            // A rival must ask while the holder makes no copies, and that must last until two nodes were emptied.
+            Self::Rebuild => is_rolling && terms.nodes == 3 && terms.max_lease >= ms(5_000),
             Self::Copies => terms.failures == Failures::Minority,
             _ => true,
         };
