@@ -87,24 +87,21 @@ impl Round {
         let started = inner.clock.now();
         let mut number = inner.number();
         let take = request.take(turn, slots);
-        let token = match &take {
-            Some(take) => {
-                let token = take.token(number, above);
-                if token.as_u64() == number + 1 {
-                    // The next round must get a higher token, and a release with this call's number must fence it.
-                    number = inner.number();
-                }
-                token
+        let token = if let Some(take) = &take {
+            let token = take.token(number, above);
+            if token.as_u64() == number + 1 {
+                // The next round must get a higher token, and a release with this call's number must fence it.
+                number = inner.number();
             }
-            None => {
-                let token = TokenClock::token(number, above);
-                if token.as_u64() > number && request.attempts() == 0 {
-                    // The round can then use plain commands, unless the token is far ahead.
-                    inner.tokens.lock().pass(started, token.as_u64());
-                    number = inner.number();
-                }
-                token
+            token
+        } else {
+            let token = TokenClock::token(number, above);
+            if token.as_u64() > number && request.attempts() == 0 {
+                // The round can then use plain commands, unless the token is far ahead.
+                inner.tokens.lock().pass(started, token.as_u64());
+                number = inner.number();
             }
+            token
         };
         let for_part = |part: Option<Part>| {
             part.map_or_else(|| request.key.clone(), |it| request.key.with_part(it))

@@ -24,7 +24,7 @@ fn takes(reading: &Reading<'_>, cutoff: u64) -> bool {
     behind.is_some_and(|behind| is_timely(cutoff, reading.time.plus(behind)))
 }
 
-/// What a node records of each lock, so that stale values can be deleted.
+/// The records of a node that allow holders to delete stale values.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Records {
     cutoffs: Tokens,

@@ -1,4 +1,4 @@
-//! What a reader or a permit may delete of a rival's entry on one node.
+//! The model of a reader or a permit that deletes a part of a rival's entry on one node.
 //!
 //! The rival has sent two requests, each with a slot and a total. The first was granted, and the second reached only
 //! this node, where the entry has both slots and the lower total. The holder's entry conflicts with nothing on a
