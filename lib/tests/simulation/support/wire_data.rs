@@ -303,8 +303,8 @@ impl Data {
                 self.set(key, value, now.plus(millis(lease).max(Duration::from_millis(left))));
                 Answer::Int(1)
             }
-            ("stale", [operation, field, head]) => {
-                let own = Held::read(&format!("{head}{}", &field[1..]));
+            ("stale", [operation, field, cutoff]) => {
+                let own = Held::read(&format!("{cutoff}{}", &field[1..]));
                 self.stale(key, held, (operation, own), now)
             }
             ("undo", [value, ..]) => {
