@@ -134,6 +134,8 @@ async fn locks_survive_the_failovers_of_all_primaries_in_turn() {
         }
         if primary == 1 {
             server.resume();
+            // Until it learns of the failover, the old server may answer in place of one that is not rebuilt yet.
+            redis.settle();
         }
         assert!(all_vote(&client, RECOVERED).await, "{:?}", client.readiness().await);
         assert!(all_vote(&rival, RECOVERED).await, "{:?}", rival.readiness().await);
