@@ -30,6 +30,7 @@ impl Explorable for rebuild::Config {}
 impl Explorable for refills::Config {}
 impl Explorable for stale::Config {}
 impl Explorable for stale::entries::Config {}
+impl Explorable for stale::times::Config {}
 impl Explorable for strays::Config {}
 impl Explorable for revocations::Config {}
 impl Explorable for settings::Config {}

@@ -8,6 +8,7 @@
 //! *overtaken*.
 
 pub mod entries;
+pub mod times;
 
 use stateright::{Model, Property};
 

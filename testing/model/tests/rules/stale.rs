@@ -1,6 +1,6 @@
 //! Keys of rivals that a holder deletes.
 
-use everlock_model::stale::{Config, KEPT, Rules, entries};
+use everlock_model::stale::{Config, KEPT, Rules, entries, times};
 
 #[track_caller]
 fn breaks(change: impl FnOnce(&mut Rules)) {
@@ -21,6 +21,13 @@ fn breaks_an_entry(change: impl FnOnce(&mut entries::Rules)) {
     let mut rules = entries::Rules::default();
     change(&mut rules);
     super::breaks(entries::Config { rules }, KEPT);
+}
+
+#[track_caller]
+fn breaks_in_time(promise: &'static str, change: impl FnOnce(&mut times::Rules)) {
+    let mut rules = times::Rules::default();
+    change(&mut rules);
+    super::breaks(times::Config { rules }, promise);
 }
 
 #[test]
@@ -96,4 +103,29 @@ fn a_rival_loses_its_granted_slot_with_a_stray_one() {
 #[test]
 fn a_rival_gets_a_higher_total_than_it_was_granted() {
     breaks_an_entry(|rules| rules.raises_total = false);
+}
+
+#[test]
+fn a_rebuilt_node_has_forgotten_a_cutoff_from_a_clock_that_is_ahead() {
+    breaks_in_time(KEPT, |rules| rules.refuses_ahead = false);
+}
+
+#[test]
+fn a_late_request_deletes_a_key_after_its_cutoff_was_trimmed() {
+    breaks_in_time(KEPT, |rules| rules.refuses_old = false);
+}
+
+#[test]
+fn a_suspended_rival_wins_after_the_cutoff_was_trimmed() {
+    breaks_in_time(KEPT, |rules| rules.ends_rounds = false);
+}
+
+#[test]
+fn a_rebuilt_node_whose_clock_is_behind_has_forgotten_the_cutoff() {
+    breaks_in_time(KEPT, |rules| rules.allows_for_errors = false);
+}
+
+#[test]
+fn a_token_from_a_wrong_clock_stops_all_rounds_on_a_rebuilt_node() {
+    breaks_in_time(times::SOON, |rules| rules.limits_floor = false);
 }
