@@ -316,8 +316,10 @@ impl Inner {
         Duration::from_micros(self.number().saturating_sub(since))
     }
 
-    fn align(&self, median: WallTime) {
-        self.tokens.lock().align(self.clock.now(), median);
+    /// Aligns the token clock with the replies to a command that was sent at `started`.
+    fn align(&self, started: Moment, median: WallTime) {
+        let (mut tokens, now) = (self.tokens.lock(), self.clock.now());
+        tokens.align_after(now.saturating_since(started), now, median);
     }
 
     /// Sends a command to all nodes and waits for their responses, up to the node timeout. Nodes that this client
@@ -343,10 +345,11 @@ impl Inner {
     /// Aligns the token clock with the nodes' clocks before the first token is proposed, since the clock of
     /// this machine may be wrong.
     async fn learn_time(&self) {
+        let started = self.clock.now();
         let replies = self.ask(&Command::Ping).await;
         let times = replies.into_iter().filter_map(|reply| Some(reply.clock?.time));
         if let Some(median) = median(times.collect()) {
-            self.align(median);
+            self.align(started, median);
         }
     }
 

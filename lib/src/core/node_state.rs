@@ -287,14 +287,15 @@ impl NodeState {
         lease: NewLease,
     ) -> Vote {
         let now = reading.time;
-        self.inherit(resource, owner, now);
-        let own = self.lock(resource, now).filter(|lock| lock.owner == *owner);
+        let inherited = self.inherited(resource, owner, now);
+        let lock = inherited.as_ref().or_else(|| self.lock(resource, now));
+        let own = lock.filter(|lock| lock.owner == *owner);
         if let Some(refusal) =
             own.and_then(|lock| self.if_revoked(resource, owner.as_str(), lock.entry, now))
         {
             return reading.guarded(false).unwrap_or(refusal);
         }
-        let vote = match self.lock(resource, now) {
+        let vote = match lock {
             None => Vote::Absent,
             Some(lock) if lock.owner != *owner => lock.held(now),
             Some(_) if self.stale.is_cut_off(resource, number) => stale::CUT_OFF,

@@ -16,6 +16,7 @@ use self::slots::{Wanted, for_slots};
 use super::clocks::{Agreement, Span};
 use super::generation::Generations;
 use super::share::Slots;
+use super::stale::LONGEST_ROUND;
 use super::time::{Moment, WallTime, median_of};
 use super::vote::{Fault, FaultKind, Reply, Vote, majority};
 
@@ -63,11 +64,17 @@ impl Replies {
     pub(crate) fn record_with(
         &mut self,
         node: usize,
-        reply: Reply,
+        mut reply: Reply,
         Details { generations, slots }: Details,
         now: Moment,
     ) {
         let Some(slot @ None) = self.all.get_mut(node) else { return };
+        // Timeouts don't run while the machine is suspended.
+        if now.saturating_since(self.sent) > LONGEST_ROUND
+            && (reply.vote.is_confirmation() || reply.vote.may_be_taken())
+        {
+            reply = Reply::failed(Fault::maybe_executed(FaultKind::Timeout, ""));
+        }
         let shift = reply.shift(self.sent, now);
         *slot = Some((reply, shift));
         if let Some(generations) = generations {

@@ -20,6 +20,8 @@ use super::token::FencingToken;
 pub(crate) const MOST_AHEAD: Duration = Duration::from_millis(500);
 /// An older cutoff may soon be deleted with the old tokens.
 pub(crate) const GREATEST_AGE: Duration = Duration::from_secs(KEEP_TOKENS.as_secs() / 2);
+/// Later votes don't count. The round may have begun before its key was deleted by a cutoff that is gone by now.
+pub(crate) const LONGEST_ROUND: Duration = Duration::from_secs(GREATEST_AGE.as_secs() / 2);
 /// The age of the cutoffs of readers and permits. They would otherwise stop the rounds of other holders.
 const AGE_IF_SHARED: Duration = Duration::from_millis(25);
 

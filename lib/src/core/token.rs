@@ -4,6 +4,8 @@
 //! of the nodes' clocks, which makes a first proposal likely to be high enough. The nodes ensure that tokens
 //! rise, without a clock.
 
+use std::time::Duration;
+
 use super::time::{Moment, WallTime, micros};
 
 /// A number that rises with every acquisition of one resource.
@@ -72,6 +74,8 @@ pub(crate) const TOKENS_PER_GRANT: u32 = 64;
 
 /// A token clock that is more than this many microseconds ahead of the nodes' clocks is set back.
 const FAR_AHEAD: u64 = 1_000_000;
+/// The replies to a longer round only show a range of the nodes' present time.
+const SHORT_ROUND: Duration = Duration::from_millis(250);
 
 /// A clock that follows the median of the nodes' clocks, and strictly rises. Its readings in microseconds are
 /// the numbers of calls, releases and extensions. Tokens are made from them.
@@ -127,12 +131,20 @@ impl TokenClock {
 
     /// Sets the clock to the median of the nodes' clocks, which was `median` at `now`.
     pub fn align(&mut self, now: Moment, median: WallTime) {
+        self.align_after(Duration::ZERO, now, median);
+    }
+
+    /// The same if it was `median` at some time of a round that `took` this long until `now`. The client may have
+    /// been paused meanwhile. If that set the numbers back, a late release could delete a later lock.
+    pub(crate) fn align_after(&mut self, took: Duration, now: Moment, median: WallTime) {
+        let (earliest, latest) = (median.as_micros(), median.plus(took).as_micros());
+        let time =
+            if took > SHORT_ROUND { self.time(now).clamp(earliest, latest) } else { earliest };
         self.is_aligned = true;
-        self.offset = median.as_micros().wrapping_sub(micros(now.since_origin()));
-        // A clock that was far ahead must be set back, or its tokens would be refused for long. A difference
-        // of a round trip is normal.
-        if self.last > median.as_micros().saturating_add(FAR_AHEAD) {
-            self.last = median.as_micros();
+        self.offset = time.wrapping_sub(micros(now.since_origin()));
+        // A clock that was far ahead must be set back, or its tokens would be refused for long.
+        if self.last > latest.saturating_add(FAR_AHEAD) {
+            self.last = time;
         }
     }
 }
@@ -140,7 +152,6 @@ impl TokenClock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     const NOW: Moment = Moment::from_origin(Duration::from_secs(5));
     const WALL: WallTime = WallTime::from_micros(1_000_000_000);
@@ -171,6 +182,17 @@ mod tests {
         assert_eq!(clock.nodes_time(NOW), Some(WALL));
         let next = clock.number(NOW);
         assert!((1_000_000_000..1_000_000_010).contains(&next), "{next}");
+    }
+
+    #[test]
+    fn a_long_round_corrects_the_clock_only_as_far_as_it_must() {
+        let took = Duration::from_secs(3);
+        for (own, expected) in [(990, 1_000), (1_002, 1_002), (1_010, 1_003)] {
+            let mut clock = TokenClock::new(NOW, WallTime::from_micros(own * 1_000_000));
+            clock.number(NOW);
+            clock.align_after(took, NOW, WALL);
+            assert_eq!(clock.number(NOW) / 1_000_000, expected);
+        }
     }
 
     #[test]

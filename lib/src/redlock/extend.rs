@@ -134,7 +134,7 @@ impl Inner {
         let (started, trace) = (self.clock.now(), self.follow());
         let mut round = self.ask_to_extend(held, lease, trace.as_ref()).await;
         if round.was_cut_off() {
-            self.pass_cutoffs(&round.replies, self.clock.now().saturating_since(started));
+            self.pass_cutoffs(&round.replies, started);
         }
         if let Some(lease) = self.restore(held, &round).or_else(|| round.after_cutoff(lease)) {
             round = self.ask_to_extend(held, lease, trace.as_ref()).await;

@@ -215,12 +215,12 @@ impl Round {
     fn end(&mut self, result: Result<Won, Failure>) {
         let (inner, replies) = (&self.undo.request.inner, self.votes.replies());
         if let Some(median) = replies.median_time() {
-            inner.align(median);
+            inner.align(self.started, median);
         }
         // A node that has a cutoff for the round names its own token as the floor.
         let cut_off = Vote::Unfenced { floor: Some(self.token) };
         if result.is_err() && replies.votes().any(|vote| vote == Some(&cut_off)) {
-            inner.pass_cutoffs(replies, inner.clock.now().saturating_since(self.started));
+            inner.pass_cutoffs(replies, self.started);
         }
         if replies.needs_check() {
             inner.maintenance_due.notify_one();

@@ -131,6 +131,34 @@ async fn a_cutoff_does_not_let_a_late_release_delete_a_later_lock_of_the_owner()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lock_that_is_released_during_its_cutoff_is_not_copied() {
+    let (world, client, _) = pair_of_format(3, 3).await;
+    let (rival, links) = world.client_with_links(3).await;
+    let left = rival.acquire("r", once()).await.unwrap();
+    sleep(ms(100)).await;
+    rival.extend(&left, MINUTE).await.unwrap();
+    links[0].always(AWAY);
+    rival.release(&left).await.unwrap();
+    let grant = client.acquire("r", once()).await.unwrap();
+    // The cutoff is an extension, and its replies come after the release.
+    for node in &world.faulty {
+        node.plan(|command| is_extension(command).then_some(Mishap::ReplyDelayed(ms(30))));
+    }
+    sleep(ms(20)).await;
+    client.release((grant.resource(), grant.owner())).await.unwrap();
+    let copies = Arc::new(AtomicBool::new(false));
+    let seen = Arc::clone(&copies);
+    world.faulty[0].plan(move |command| {
+        let is_copy = matches!(command, Command::Repair { .. });
+        seen.fetch_or(is_copy, Ordering::Relaxed);
+        None
+    });
+    sleep(SECOND).await;
+    assert!(!copies.load(Ordering::Relaxed));
+    assert_eq!(world.held_by("r", grant.owner()), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rebuilt_node_counts_no_round_that_a_lost_cutoff_may_cover() {
     let (world, client, _) = pair_of_format(3, 3).await;
     let grant = client.acquire("r", once()).await.unwrap();
@@ -347,4 +375,50 @@ async fn fifty_holders_replace_stale_keys_beside_a_rival_and_a_dead_node() {
     for (client, grant) in clients.iter().zip(&grants) {
         client.extend(grant, MINUTE).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fifty_holders_replace_placeholders_beside_a_rival_and_a_dead_node() {
+    let (cluster, rival) = real(5).await;
+    let clients = join_all((0..50).map(|_| builder(&cluster).node_timeout(SLOW_STEP).connect()));
+    let clients: Vec<_> = clients.await.into_iter().map(Result::unwrap).collect();
+    let kinds = [once(), once().shared(), once().permits(2)];
+    let acquire = async |(number, client): (usize, &Redlock)| {
+        let grant = client.acquire(format!("r{number}"), kinds[number % 3].clone()).await.unwrap();
+        assert!(is_on(&cluster, &grant, &[0, 1, 2, 3, 4]).await && client.drained(SLOW_STEP).await);
+        grant
+    };
+    let grants = join_all(clients.iter().enumerate().map(acquire)).await;
+    // The holders repeat a copy for a second, if that is gone.
+    sleep(ms(1_300)).await;
+    cluster.kill(4);
+    let names = || grants.iter().map(|grant| grant.resource().as_str());
+    for name in names() {
+        cluster[0].command(&[
+            "SET",
+            name,
+            "1000000000000000:0000000000000001 dead",
+            "PX",
+            "110000",
+        ]);
+    }
+    cluster[1].command(&["FLUSHALL"]);
+    let is_blocked = |name| cluster[1].get(name).is_some_and(|it| it.contains("placeholder"));
+    let is_rebuilt = async || names().all(is_blocked) && missing_votes(&rival).await == 1;
+    assert!(eventually(SETTLED, is_rebuilt).await);
+    // The holders need a quorum first.
+    for name in names() {
+        cluster[0].command(&["DEL", name]);
+    }
+    let holders = || clients.iter().zip(&grants);
+    let extend = async |(client, grant): (&Redlock, &Grant)| {
+        client.extend(grant, MINUTE).await.unwrap();
+        rival.acquire(grant.resource(), once()).await.unwrap_err();
+    };
+    join_all(holders().map(extend)).await;
+    for grant in &grants {
+        assert!(is_on(&cluster, grant, &[0, 1, 2, 3]).await, "{grant:?}");
+    }
+    cluster.kill(3);
+    join_all(holders().map(extend)).await;
 }

@@ -56,3 +56,42 @@ async fn an_extension_fails_if_the_lock_is_lost_during_a_suspension() {
     assert_lost(&client.extend(&grant, SECOND).await);
     assert!(!grant.is_valid());
 }
+
+#[tokio::test(start_paused = true)]
+async fn votes_do_not_count_after_a_suspension_that_may_outlast_a_cutoff() {
+    let lease = 600 * MINUTE;
+    for (missed, succeeds) in [(14 * MINUTE, true), (16 * MINUTE, false)] {
+        let world = World::with_max_lease(3, lease).await;
+        let (client, clock) = world.client_with_clock(1, 0).await;
+        suspend_at(&world, &clock, missed, is_acquire);
+        let acquired = client.acquire("r", once().lease(lease)).await;
+        assert_eq!(acquired.is_ok(), succeeds, "{acquired:?}");
+        sleep(SECOND).await;
+        assert_eq!(world.left() > 0, succeeds, "{missed:?}");
+
+        let grant = client.acquire("other", once().lease(lease)).await.unwrap();
+        suspend_at(&world, &clock, missed, is_extension);
+        let extended = client.extend(&grant, lease).await;
+        assert_eq!(extended.is_ok(), succeeds, "{extended:?}");
+        client.extend(&grant, lease).await.unwrap();
+    }
+}
+
+/// A repeated release would otherwise delete the owner's next lock.
+#[tokio::test(start_paused = true)]
+async fn replies_that_are_read_late_do_not_set_the_numbers_back() {
+    let world = World::of(3).await;
+    let client = world.client(1).await;
+    let mut blocked = Box::pin(client.acquire("blocked", once()));
+    world.faulty.iter().for_each(|node| node.always(Mishap::ReplyDelayed(ms(20))));
+    assert!(timeout(ms(10), &mut blocked).await.is_err());
+    sleep(3 * SECOND).await;
+    world.faulty.iter().for_each(FaultyNode::heal);
+
+    let earlier = client.acquire("earlier", once()).await.unwrap();
+    let _blocked = blocked.await.unwrap();
+    sleep(SECOND).await;
+    let later = client.acquire("later", once()).await.unwrap();
+    let passed = later.token().as_u64().saturating_sub(earlier.token().as_u64());
+    assert!((990_000..1_010_000).contains(&passed), "{passed} µs");
+}

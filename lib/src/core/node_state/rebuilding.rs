@@ -1,7 +1,7 @@
 //! The rules of one node for rebuilds: the same as in `scan.lua`, `read.lua` and `store.lua`.
 
-use super::NodeState;
 use super::holders::{Holder, Holders};
+use super::{Lock, NodeState};
 use crate::core::entry::Entry;
 use crate::core::heir::Heir;
 use crate::core::names::{OwnerId, Resource};
@@ -37,16 +37,19 @@ impl NodeState {
         Some(stored)
     }
 
-    /// Turns a placeholder into the lock of its heir, if that is this owner. The same rules as in `extend.lua`.
-    pub(super) fn inherit(&mut self, name: &Resource, owner: &OwnerId, now: WallTime) {
-        if let Some(lock) = self.lock(name, now)
-            && let Some(heir) = Heir::of(lock.owner.as_str())
-            && heir.owner == owner.as_str()
+    /// The lock that an extension makes of a placeholder, if this owner is its heir. The same rules as in `extend.lua`.
+    pub(super) fn inherited(
+        &self,
+        name: &Resource,
+        owner: &OwnerId,
+        now: WallTime,
+    ) -> Option<Lock> {
+        let lock = self.lock(name, now)?;
+        let heir = Heir::of(lock.owner.as_str())?;
+        let is_due = heir.owner == owner.as_str()
             && heir.waits(lock.expires.saturating_since(now)).is_zero()
-            && self.releases.highest(name).as_u64() < heir.entry.number()
-        {
-            self.set(name, heir.entry, owner, lock.expires);
-        }
+            && self.releases.highest(name).as_u64() < heir.entry.number();
+        is_due.then(|| Lock { entry: heir.entry, owner: owner.clone(), expires: lock.expires })
     }
 
     /// Turns a placeholder into a shared lock, if that is its heir. The same rules as in `holders.lua`.
@@ -126,5 +129,29 @@ impl NodeState {
     fn is_claimed(&self, claim: u64, now: WallTime) -> bool {
         let present = self.marker.as_ref().and_then(|stored| stored.recovery.as_ref()?.claim(now));
         present.is_some_and(|present| present.id == claim)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::core::command::{Command, NewLease};
+
+    #[test]
+    fn a_placeholder_stays_if_the_extension_of_its_heir_is_cut_off() {
+        let (now, time) = (WallTime::from_micros(1_000), Duration::from_mins(1));
+        let (name, owner) = (Resource::new("r").unwrap(), OwnerId::new("heir").unwrap());
+        let entry = Entry::Held { number: 8, since: 5 };
+        let placeholder = OwnerId::unchecked(&Heir { entry, owner: "heir", time }.placeholder());
+        let mut node = NodeState::default();
+        node.set(&name, entry, &placeholder, now.plus(time / 2));
+        node.stale.cutoffs.raise(&name, FencingToken::new(10));
+        for (number, holder) in [(10, &placeholder), (11, &owner)] {
+            let (resource, owner, lease) = (name.clone(), owner.clone(), NewLease::AtLeast(time));
+            node.apply(now, "run", &Command::Extend { resource, owner, number, lease });
+            assert_eq!(node.holder(&name, now), Some(holder));
+        }
     }
 }

@@ -27,7 +27,7 @@ fn takes(reading: &Reading<'_>, cutoff: u64) -> bool {
 /// The records of a node that allow holders to delete stale values.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Records {
-    cutoffs: Tokens,
+    pub(super) cutoffs: Tokens,
     /// The highest token that was above the number of its round, for the whole lock.
     ahead: Tokens,
 }

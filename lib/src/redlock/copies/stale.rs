@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::HeldLock;
+use crate::clock::Moment;
 use crate::core::command::{Command, NewLease};
 use crate::core::hold_outcome::{Counts, HoldOutcome};
 use crate::core::replies::Replies;
@@ -21,11 +22,12 @@ impl Inner {
     }
 
     /// Makes the next numbers higher than the cutoffs that a request may meet. The token clock is behind the nodes by
-    /// up to a round trip, so a distant client would otherwise be cut off again. The last round `took` this long.
-    pub(in crate::redlock) fn pass_cutoffs(&self, replies: &Replies, took: Duration) {
+    /// up to a round trip, so a distant client would otherwise be cut off again. The last round began at `started`.
+    pub(in crate::redlock) fn pass_cutoffs(&self, replies: &Replies, started: Moment) {
         if let Some(median) = replies.median_time() {
-            self.align(median);
-            self.tokens.lock().pass(self.clock.now(), median.plus(took).as_micros());
+            self.align(started, median);
+            let now = self.clock.now();
+            self.tokens.lock().pass(now, median.plus(now.saturating_since(started)).as_micros());
         }
     }
 
