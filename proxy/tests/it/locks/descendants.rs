@@ -8,12 +8,13 @@ use rustix::process::{Pid, kill_process};
 use super::{Bench, Mode, runs, until_gone};
 use crate::support::{SOON, words};
 
-/// After SIGTERM, it cleans up until the file `go` exists. It also ends with the directory of its test.
+/// After SIGTERM, it cleans up until the file `go` exists. It also ends with the directory of its test. The shell
+/// creates the files itself, since `timeout` repeats the signal, which could end a `touch`.
 const WORKER: &str = r#"
-trap 'touch "$DIR/term"' TERM
+trap ': >"$DIR/term"' TERM
 echo $$ >"$DIR/pid.tmp"; mv "$DIR/pid.tmp" "$DIR/pid"
 while [ -d "$DIR" ] && [ ! -e "$DIR/go" ]; do sleep 0.05; done
-touch "$DIR/done"
+: >"$DIR/done"
 "#;
 
 /// Commands whose worker is in their process group, in another one, and in another session without a parent.
