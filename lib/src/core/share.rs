@@ -126,6 +126,11 @@ impl Slots {
         other.numbers.iter().all(|number| self.numbers.binary_search(number).is_ok())
     }
 
+    /// Whether an entry with these slots and this total excludes all that one with the `other` ones does.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        self.total <= other.total && self.contains(other)
+    }
+
     /// Adds the slots that the same owner has on another node. The result conflicts with all that either did.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.numbers.extend(&other.numbers);

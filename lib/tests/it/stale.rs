@@ -159,6 +159,36 @@ async fn a_lock_that_is_released_during_its_cutoff_is_not_copied() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_extension_does_not_rely_on_a_stale_entry_with_a_higher_total() {
+    for is_by_name in [false, true] {
+        let (world, _, _) = pair_of_format(3, 3).await;
+        let mut clients = Vec::new();
+        for (seed, away) in [(3, 2), (4, 1), (5, 0)] {
+            let (client, mut links) = world.client_with_links(seed).await;
+            clients.push((client, links.swap_remove(away)));
+        }
+        let [(first, _), (second, _), (rival, _)] = &clients[..] else { unreachable!() };
+        let both = [once().permits(2), once().permits(2)].map(|kind| first.acquire("r", kind));
+        let both: Vec<_> = join_all(both).await.into_iter().map(Result::unwrap).collect();
+        sleep(ms(100)).await;
+        let (earlier, other) = if both[0].permit() == Some(1) { (0, 1) } else { (1, 0) };
+        first.release(&both[other]).await.unwrap();
+        sleep(ms(100)).await;
+        clients.iter().for_each(|(_, link)| link.always(AWAY));
+        // The last node keeps this entry, with the first slot of two.
+        first.release(&both[earlier]).await.unwrap();
+        let only = once().owner(both[earlier].owner().clone()).permits(1).lease(2 * SECOND);
+        let grant = first.acquire("r", only).await.unwrap();
+        let named = LockRef::from((grant.resource(), grant.owner())).permits(1);
+        let held =
+            if is_by_name { named.valid_until(grant.valid_until()) } else { (&grant).into() };
+        second.extend(held, MINUTE).await.unwrap();
+        sleep(3 * SECOND).await;
+        rival.acquire("r", once().permits(2)).await.unwrap_err();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rebuilt_node_counts_no_round_that_a_lost_cutoff_may_cover() {
     let (world, client, _) = pair_of_format(3, 3).await;
     let grant = client.acquire("r", once()).await.unwrap();

@@ -59,6 +59,8 @@ rules! {
     converts_only_own,
     /// A downgrade counts only within the writer's validity.
     checks_validity,
+    /// It converts no lock with a higher number.
+    compares_numbers,
 }
 
 /// A client's key or entry on a node.
@@ -104,6 +106,8 @@ pub enum Action {
     Extend(usize),
     /// The writer begins to downgrade.
     Downgrade(usize),
+    /// The downgrade of the first client's earlier lock, with a lower number, arrives at this node.
+    LateDowngrade(usize),
     /// A node deletes what the client has: by an undo, a release, or the end of the lease.
     Delete(usize, usize),
     /// The first node loses its data, and gets that of its peers.
@@ -225,6 +229,8 @@ impl Model for Config {
         }
         actions.extend((self.rebuilds && !state.was_rebuilt).then_some(Action::Rebuild));
         let has_key = state.nodes.map(|node| node[0] == Some(Stored::Key));
+        let converts = |node: &usize| self.downgrades && has_key[*node];
+        actions.extend((0..NODES).filter(converts).map(Action::LateDowngrade));
         let is_converted =
             state.clients[0].phase == Phase::Downgrading && has_key == [true, false, false];
         actions.extend((state.was_rebuilt && is_converted).then_some(Action::DeleteCopy));
@@ -249,6 +255,10 @@ impl Model for Config {
             }
             Action::Downgrade(client) => {
                 state.clients[client] = Client { phase: Phase::Downgrading, ..Client::default() };
+            }
+            Action::LateDowngrade(node) => {
+                (!self.rules.compares_numbers).then_some(())?;
+                state.nodes[node][0] = Some(Stored::Entry { slot: 1, total: 2 });
             }
             Action::Delete(client, node) => {
                 state.nodes[node][client] = None;

@@ -230,6 +230,12 @@ impl NodeState {
         if lacks_lock && own.is_none() {
             return Err(Vote::Absent);
         }
+        let of_key = self.lock(lock, now).filter(|_| has_key).map(|held| held.entry);
+        let converted = of_key.or_else(|| Some(self.entry_of(lock, &writer)?.entry));
+        if converts && converted.is_some_and(|entry| entry.number() > call.number()) {
+            // The owner may have acquired the lock again. Otherwise the client's next round has a higher number.
+            return Err(Vote::Exists);
+        }
         if own.is_some() || take.is_downgrade || take.access == Access::Upgrade {
             self.refusal_of(lock, &id.0, now).map_or(Ok(()), Err)?;
         }

@@ -3,7 +3,8 @@
 //! Nodes may have given an attempt *stray* slots, which the quorum did not. Copies and rebuilds may mix these with
 //! the granted ones.
 //!
-//! Invariant: once a quorum has shown the owner's entry or none, each granted slot is among the possible ones.
+//! Invariant: once a quorum has shown the owner's entry or none, each granted slot is among the possible ones,
+//! and the granted total is not below theirs.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::core::share::Slots;
 use crate::core::time::Moment;
 use crate::core::vote::{Vote, majority};
 
-/// Replaces the vote of a node that lacks one of the agreed slots.
+/// Replaces the vote of a node that lacks one of the agreed slots, or has a higher total.
 static OTHER_SLOTS: Vote = Vote::Unfenced { floor: None };
 
 /// The vote as it counts if the owner must have the `agreed` slots.
@@ -22,7 +23,7 @@ pub(super) fn for_slots<'a>(
     own: Option<&Slots>,
     agreed: Option<&Slots>,
 ) -> &'a Vote {
-    let differs = agreed.is_some_and(|agreed| own.is_none_or(|own| !own.contains(agreed)));
+    let differs = agreed.is_some_and(|agreed| own.is_none_or(|own| !own.covers(agreed)));
     if differs && vote.is_confirmation() { &OTHER_SLOTS } else { vote }
 }
 
@@ -82,24 +83,30 @@ impl Replies {
         Some(all)
     }
 
-    /// The owner's slots on each node that shows them, or that has no entry of it. A node that refuses an extension
-    /// may have any slots. One whose clock has jumped may have dropped them.
-    fn known_slots(&self) -> Vec<&[u16]> {
+    /// The owner's slots on each node that shows them, and `None` for each that has no entry of it. A node that
+    /// refuses an extension may have any slots. One whose clock has jumped may have dropped them.
+    fn known_slots(&self) -> Vec<Option<&Slots>> {
         let clocks = self.agreeing(|reply| reply.clock.is_some());
         let of = |node: usize| {
             let (reply, _) = self.all[node].as_ref().filter(|(_, it)| clocks.includes(*it))?;
-            let shown = self.shown_by(node).map(|slots| &slots.numbers[..]);
-            shown.or((reply.vote == Vote::Absent).then_some(&[]))
+            let shown = self.shown_by(node);
+            (shown.is_some() || reply.vote == Vote::Absent).then_some(shown)
         };
         (0..self.all.len()).filter_map(of).collect()
     }
 
-    /// The slots that were shown, and that a quorum may have. `None` if there are none.
+    /// The slots that were shown, and that a quorum may have, with the lowest such total. `None` if there are none.
     fn possible_slots(&self) -> Option<Slots> {
-        let (mut slots, known) = (self.shown_slots()?, self.known_slots());
-        let lacking = |number| known.iter().filter(|it| it.binary_search(&number).is_err()).count();
-        let nodes = self.all.len();
-        slots.numbers.retain(|number| nodes - lacking(*number) >= majority(nodes));
+        let (mut slots, known, nodes) = (self.shown_slots()?, self.known_slots(), self.all.len());
+        let is_possible = |has: &dyn Fn(&Slots) -> bool| {
+            nodes - known.iter().filter(|own| !own.is_some_and(has)).count() >= majority(nodes)
+        };
+        slots
+            .numbers
+            .retain(|number| is_possible(&|own| own.numbers.binary_search(number).is_ok()));
+        let totals = (0..nodes).filter_map(|node| Some(self.shown_by(node)?.total));
+        let totals = totals.filter(|total| is_possible(&|own| own.total <= *total));
+        slots.total = totals.min().unwrap_or(slots.total);
         (!slots.numbers.is_empty() || slots.is_exclusive()).then_some(slots)
     }
 
@@ -116,9 +123,9 @@ impl Replies {
                 && self.possible_slots().is_some_and(|possible| agreed.contains(&possible))
     }
 
-    /// The votes of the nodes that vote, and have given the owner at least these slots.
+    /// The votes of the nodes that vote, and have given the owner at least these slots with no higher total.
     fn takers_of<'a>(&'a self, slots: &'a Slots) -> impl Iterator<Item = &'a Vote> {
-        let nodes = self.slots.iter().filter(|(_, own)| own.contains(slots));
+        let nodes = self.slots.iter().filter(|(_, own)| own.covers(slots));
         nodes.filter_map(|(node, _)| Some(&self.of(*node)?.vote)).filter(|vote| is_taken(vote))
     }
 

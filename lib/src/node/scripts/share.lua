@@ -8,8 +8,8 @@
 -- ARGV[9]  unless join.lua may take the request: the number of slots, the lowest and the highest one, 1 for a
 --          downgrade, and `=` with the slots of an earlier round, if any   ARGV[10…12]  see tickets.lua
 -- Replies  slot (granted by join.lua); or granted total slots | unfenced total slots floor | held ttl value |
---          refused ttl since | old-permits | absent | not-a-lock | queued position length | queue-full length,
---          and last, whether a new ticket is higher than all before it
+--          refused ttl since | old-permits | exists | absent | not-a-lock | queued position length |
+--          queue-full length, and last, whether a new ticket is higher than all before it
 
 --include join.lua
 --include holders.lua
@@ -118,6 +118,9 @@ if downgrade == '1' then
   local lock = state == 'exclusive' and entry(value)
   has_key, writer = lock and lock.owner == sub(field, 2), has_entries and read('x' .. sub(field, 2))
   if not (has_key or writer or own) then return {'absent', accepted} end
+  -- The owner may have acquired the lock again. Otherwise the client's next round has a higher number.
+  local converted = has_key and lock or writer
+  if converted and converted.number > sub(head, 1, 16) then return {'exists', accepted} end
 elseif total == 0 and not own then
   if not (has_entries and call('ZSCORE', INDEX, 'UPGRADABLE_SLOTs' .. sub(field, 2))) then return {'absent', accepted} end
 end

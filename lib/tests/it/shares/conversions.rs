@@ -85,3 +85,54 @@ async fn a_conversion_that_is_dropped_leaves_nothing() {
         assert_eq!(world.left(), 0, "after {polls} polls");
     }
 }
+
+/// Replays a downgrade on one node after its owner has become the writer again.
+#[tokio::test(start_paused = true)]
+async fn a_late_downgrade_leaves_the_next_lock_of_its_owner() {
+    for is_upgrade in [false, true] {
+        let (world, client, rival) = pair_of_format(3, 3).await;
+        let as_owner = || once().owner(OwnerId::new("owner").unwrap());
+        let _writer = client.acquire("r", as_owner()).await.unwrap();
+        let late = Arc::new(Mutex::new(None));
+        let seen = Arc::clone(&late);
+        world.faulty[2].plan(move |command| {
+            if is_acquire(command) {
+                seen.lock().unwrap().get_or_insert(command.clone());
+            }
+            None
+        });
+        let reader = client.acquire("r", as_owner().downgrade()).await.unwrap();
+        sleep(ms(100)).await;
+        client.release(&reader).await.unwrap();
+        sleep(SECOND).await;
+        let mut kind = as_owner();
+        if is_upgrade {
+            let _reader = client.acquire("r", as_owner().upgradable()).await.unwrap();
+            kind = kind.upgrade();
+        }
+        let writer = client.acquire("r", kind).await.unwrap();
+        sleep(2 * SECOND).await;
+        world.memory[2].apply(&late.lock().unwrap().take().unwrap());
+        world.faulty[0].always(Mishap::Refused(FaultKind::Refused));
+        client.extend(&writer, MINUTE).await.unwrap();
+        rival.acquire("r", once().shared()).await.unwrap_err();
+    }
+}
+
+#[tokio::test]
+async fn a_server_converts_no_lock_with_a_higher_number() {
+    let (cluster, client) = real(1).await;
+    let as_owner = || once().owner(OwnerId::new("owner").unwrap());
+    let later = "9000000000000000+9000000000000000 owner";
+    cluster[0].command(&["SET", "key", later, "PX", "110000"]);
+    client.acquire("key", as_owner().downgrade()).await.unwrap_err();
+    assert_eq!(cluster[0].get("key").as_deref(), Some(later));
+
+    let _reader = client.acquire("entry", as_owner().upgradable()).await.unwrap();
+    let _writer = client.acquire("entry", as_owner().upgrade()).await.unwrap();
+    let read = || cluster[0].command(&["HGET", "entry~holders", "xowner"]);
+    let later = format!("9{}", &read()[1..]);
+    cluster[0].command(&["HSET", "entry~holders", "xowner", &later]);
+    client.acquire("entry", as_owner().downgrade()).await.unwrap_err();
+    assert_eq!(read(), later);
+}

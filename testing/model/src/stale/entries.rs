@@ -2,7 +2,8 @@
 //!
 //! The rival has sent two requests, each with a slot and a total. The first was granted, and the second reached only
 //! this node, where the entry has both slots and the lower total. The holder's entry conflicts with nothing on a
-//! quorum, which shares a node with that of the rival's grant.
+//! quorum, which shares a node with that of the rival's grant. Or the rival is granted its request only later, on other
+//! nodes, and then extends it with this node's vote.
 
 use stateright::{Model, Property};
 
@@ -17,6 +18,8 @@ rules! {
     keeps_slots,
     /// If the holder's slot is beyond the rival's total, that is raised to it, and no further.
     raises_total,
+    /// An extension counts only nodes whose total is not above the granted one.
+    compares_totals,
 }
 
 /// The configuration of the model.
@@ -41,6 +44,7 @@ pub struct State {
     slots: Vec<u8>,
     total: u8,
     was_cleared: bool,
+    is_granted_later: bool,
 }
 
 impl Request {
@@ -57,20 +61,21 @@ impl Model for Config {
     fn init_states(&self) -> Vec<State> {
         let all =
             || (1..=MOST).flat_map(|total| (1..=total).map(move |slot| Request { slot, total }));
-        let state = |holder, granted: Request, other: Request| State {
-            holder,
-            granted,
-            slots: vec![granted.slot, other.slot],
-            total: granted.total.min(other.total),
-            was_cleared: false,
+        let states = |holder, granted: Request, other: Request| {
+            [false, true].map(|is_granted_later| {
+                let first = if is_granted_later { other } else { granted };
+                let (slots, total) = (vec![first.slot, other.slot], first.total.min(other.total));
+                State { holder, granted, slots, total, was_cleared: false, is_granted_later }
+            })
         };
         let pairs = all().flat_map(|holder| all().map(move |granted| (holder, granted)));
-        pairs.flat_map(|(one, two)| all().map(move |other| state(one, two, other))).collect()
+        pairs.flat_map(|(one, two)| all().flat_map(move |other| states(one, two, other))).collect()
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<()>) {
         let State { holder, granted, .. } = state;
-        let conflicts = holder.conflicts_with(&[granted.slot], granted.total);
+        let conflicts =
+            !state.is_granted_later && holder.conflicts_with(&[granted.slot], granted.total);
         if !(state.was_cleared || conflicts && self.rules.checks_conflicts) {
             actions.push(());
         }
@@ -90,8 +95,11 @@ impl Model for Config {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(KEPT, |_, state: &State| {
-                state.slots.contains(&state.granted.slot) && state.total <= state.granted.total
+            Property::always(KEPT, |config: &Self, state: &State| {
+                let has_slot = state.slots.contains(&state.granted.slot);
+                let has_total = state.total <= state.granted.total;
+                let is_extended = has_slot && (has_total || !config.rules.compares_totals);
+                has_slot && has_total || state.is_granted_later && !is_extended
             }),
             Property::always("nothing is left in the holder's way", |_, state: &State| {
                 !(state.was_cleared && state.holder.conflicts_with(&state.slots, state.total))

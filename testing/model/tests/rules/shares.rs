@@ -62,6 +62,13 @@ fn a_downgrade_must_end_within_the_validity_of_the_writer() {
 }
 
 #[test]
+fn a_late_downgrade_must_leave_the_next_lock_of_its_owner() {
+    breaks(EXCLUSIVE, [Writer, Permit(2), Absent], |config| {
+        (config.downgrades, config.rules.compares_numbers) = (true, false);
+    });
+}
+
+#[test]
 fn a_second_token_must_be_above_the_floors() {
     tokens_break(RISING, |config| config.rules.exceeds_floors = false);
 }

@@ -129,3 +129,8 @@ fn a_rebuilt_node_whose_clock_is_behind_has_forgotten_the_cutoff() {
 fn a_token_from_a_wrong_clock_stops_all_rounds_on_a_rebuilt_node() {
     breaks_in_time(times::SOON, |rules| rules.limits_floor = false);
 }
+
+#[test]
+fn a_later_grant_is_extended_on_a_node_with_a_higher_total() {
+    breaks_an_entry(|rules| rules.compares_totals = false);
+}
