@@ -129,8 +129,10 @@ impl Maintenance {
             }
             let sent = self.clock.now();
             let marked = self.client(node).mark(Change::READ).await.ok()?;
-            let clock = ClockSample::new(marked.to_public(), sent, self.clock.now());
-            Some((marked, clock))
+            let received = self.clock.now();
+            let clock = ClockSample::new(marked.to_public(), sent, received);
+            // The timeout does not run while the client is paused. Such a reply would hide a jump of the clock.
+            (received <= sent + 2 * self.timeout).then_some((marked, clock))
         });
         let (markers, clocks) = join_all(samples).await.into_iter().map(Option::unzip).unzip();
         Sample { markers, clocks }
@@ -180,7 +182,7 @@ impl Maintenance {
         self.report_jumps(&markers, &updates);
         if let Some(settings) = &settings {
             self.number(&mut markers, settings).await;
-            self.change(&mut markers, |all, node| all.announcement(node, settings)).await;
+            self.change(&mut markers, |all, node| all.reminder(node, settings)).await;
             self.change(&mut markers, |all, node| all.wait(node, settings)).await;
             self.confirm(&markers, started).await;
         }

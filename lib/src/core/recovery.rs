@@ -182,7 +182,16 @@ impl<'a> Markers<'a> {
         let (recovery, known) = (self.0[node].as_ref()?.recovery()?, self.known());
         let is_behind =
             recovery.generations.known != known || recovery.settings.version < settings.version;
-        is_behind.then(|| Change::Announce { known, settings: settings.clone() })
+        is_behind.then(|| Change::Announce { known, settings: settings.clone(), were_lost: false })
+    }
+
+    /// Like an [announcement](Self::announcement), for settings that the client remembers.
+    pub(crate) fn reminder(self, node: usize, settings: &ClusterSettings) -> Option<Change> {
+        let mut change = self.announcement(node, settings)?;
+        if let Change::Announce { were_lost, .. } = &mut change {
+            *were_lost = self.settings()?.version < settings.version;
+        }
+        Some(change)
     }
 
     /// The change that begins a node's wait, once a quorum knows its generation. So their settings were read after

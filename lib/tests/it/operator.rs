@@ -118,6 +118,31 @@ async fn a_short_recovery_wait_ends_the_outage_of_a_single_node() {
 }
 
 #[tokio::test]
+async fn a_client_that_knows_newer_limits_lengthens_a_wait_that_began_with_the_old_ones() {
+    let cluster = RedisCluster::start(1);
+    let (old_links, outdated) = behind_proxies(&cluster, MAX_LEASE).await;
+    old_links[0].both(Flow::Stall);
+    operator(cluster.urls()).set(Limits::new().max_lease(DAY).recovery_wait(DAY)).await.unwrap();
+    let link = FaultProxy::in_front_of(&cluster[0]).await;
+    let holder = bare().node_urls([link.url()]).connect().await.unwrap();
+    let grant = holder.acquire("r", once().lease(DAY)).await.unwrap();
+    link.both(Flow::Stall);
+    flush(cluster.servers());
+    old_links[0].heal().await;
+    let wait = async || match outdated.readiness().await.nodes[0].1 {
+        Vote::Guarded { remaining, .. } => remaining,
+        _ => None,
+    };
+    let has_begun = async || cluster[0].get("everlock~marker").is_some() && wait().await.is_some();
+    assert!(eventually(SETTLED, has_begun).await);
+    sleep(SECOND).await;
+    assert!(wait().await < Some(2 * MAX_LEASE));
+    link.heal().await;
+    let outlasts = async || wait().await > Some(grant.remaining());
+    assert!(eventually(3 * SETTLED, outlasts).await, "{:?}", wait().await);
+}
+
+#[tokio::test]
 async fn limits_that_can_not_be_set_change_nothing() {
     let (cluster, _client) = real(3).await;
     let operator = operator(cluster.urls());

@@ -1,5 +1,8 @@
 //! Hazard: a client is suspended, and its leases end while its timers do not run.
 
+use everlock::cluster::Cluster;
+use everlock::protocol::NodeState;
+
 use crate::support::prelude::*;
 
 /// Suspends the client for this long while the first such command is executed.
@@ -94,4 +97,47 @@ async fn replies_that_are_read_late_do_not_set_the_numbers_back() {
     let later = client.acquire("later", once()).await.unwrap();
     let passed = later.token().as_u64().saturating_sub(earlier.token().as_u64());
     assert!((990_000..1_010_000).contains(&passed), "{passed} µs");
+}
+
+#[tokio::test]
+async fn a_connection_from_before_a_suspension_does_not_confirm_the_address() {
+    let (cluster, successor) = (RedisCluster::start(1), RedisServer::start());
+    let name = FaultProxy::in_front_of(&cluster[0]).await;
+    let clock = Arc::new(TokioClock::new(Instant::now()));
+    let builder = bare().node_urls([name.url()]).node_timeout(SLOW_STEP).clock(clock.clone());
+    let client = builder.initialise(Some(MAX_LEASE)).connect().await.unwrap();
+    let before = name.connections();
+    name.replies(Flow::Stall);
+    name.reset_connections();
+    assert!(eventually(SLOW_STEP, async || name.connections() > before).await);
+    sleep(ms(100)).await;
+    name.move_to(&successor);
+    clock.miss(10 * MINUTE);
+    name.replies(Flow::Pass);
+    let has_moved = async || {
+        assert_unavailable(&client.acquire("r", once()).await);
+        !successor.keys().is_empty()
+    };
+    assert!(eventually(SETTLED, has_moved).await);
+}
+
+/// Slow answers would agree with a peer whose clock has jumped, and whose leases are too short.
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_does_not_rely_on_clocks_that_were_read_across_a_suspension() {
+    let world = World::uninitialised(3);
+    let clock = Arc::new(world.clock());
+    let operator = Cluster::of(world.nodes(), clock.clone(), Arc::new(Dice::new(1)));
+    operator.init_with(with_format(3, MAX_LEASE)).await.unwrap();
+    world.memory[0].restart(Some(NodeState::default()));
+    // Each reply of this peer takes longer than any timeout, once the rebuild has begun.
+    let (suspended, target) = (Arc::clone(&clock), Arc::clone(&world.memory[0]));
+    world.faulty[1].plan_marks(move || {
+        if target.read(|data, _| data.marker().is_some()) {
+            suspended.miss(5 * SECOND);
+        }
+        Mishap::ReplyDelayed(Duration::ZERO)
+    });
+    assert!(!operator.repair(MINUTE).await.unwrap().is_complete());
+    world.faulty[1].heal();
+    assert!(operator.repair(MINUTE).await.unwrap().is_complete());
 }

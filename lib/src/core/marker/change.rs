@@ -35,8 +35,9 @@ pub(crate) enum Change {
     Renew { generation: Option<u64>, settings: ClusterSettings },
     /// Gives a server that has lost data its new generation.
     Number { position: usize, generation: u64 },
-    /// Adds the generations and settings that other nodes know.
-    Announce { known: Vec<u64>, settings: ClusterSettings },
+    /// Adds the generations and settings that other nodes know. If no node has these settings, they `were_lost`, and
+    /// a wait that has begun with older ones may be too short.
+    Announce { known: Vec<u64>, settings: ClusterSettings, were_lost: bool },
     /// Begins the wait, now or `from` an earlier time, after the generation was announced on a quorum.
     Wait { generation: u64, from: Option<WallTime>, wait: Duration, floor_base: FencingToken },
     /// Begins a rebuild, unless another client is at work.
@@ -204,9 +205,16 @@ impl Recovery {
                     self.phase = Phase::Numbered { restarted };
                 }
             }
-            (Change::Announce { known, settings }, _) => {
+            (Change::Announce { known, settings, were_lost }, _) => {
                 self.learn(&known);
                 if settings.version > self.settings.version {
+                    if let Phase::VotesFrom { time, .. } = &mut self.phase
+                        && were_lost
+                        && now < *time
+                    {
+                        *time =
+                            time.plus(settings.wait(now).saturating_sub(self.settings.wait(now)));
+                    }
                     self.settings = settings;
                 }
             }

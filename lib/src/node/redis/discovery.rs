@@ -62,20 +62,20 @@ pub(super) struct Discovery {
 }
 
 impl Discovery {
-    /// For a connection that was opened at `now`.
+    /// For a connection whose address was looked up after `started`.
     pub(super) fn new(
         look_up: LookUp,
         hints: Arc<Mutex<Hints>>,
         run_id: Arc<str>,
-        now: Moment,
+        started: Moment,
     ) -> Self {
         Self {
             look_up,
             hints,
             run_id,
             time: discovery_time(Duration::MAX),
-            confirmed_at: now,
-            started: now,
+            confirmed_at: started,
+            started,
             failure: None,
             running: Fuse::terminated(),
         }

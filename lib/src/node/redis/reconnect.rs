@@ -13,6 +13,7 @@ use super::login::Renewal;
 use super::moves::Signals;
 use super::session::Session;
 use super::task::NodeTask;
+use crate::clock::Moment;
 use crate::core::vote::Fault;
 use crate::node::Admission;
 use crate::observer::Event;
@@ -30,6 +31,8 @@ impl NodeTask {
         let mut last_fault = None;
         let (mut pause, mut signals) = (Duration::ZERO, self.moves.watch());
         loop {
+            // The process may be paused after it has looked up the address.
+            let started = self.context.environment.clock.now();
             let Some(connected) = self.connect(pause, last_fault.as_ref(), &mut signals).await
             else {
                 return;
@@ -40,7 +43,7 @@ impl NodeTask {
                     let connection = connection.for_client(&self.context.environment);
                     let connected = Some(Ok(connection.clone()));
                     self.status.send_modify(|status| status.connection = connected);
-                    let ended = self.serve(connection, &mut signals).await;
+                    let ended = self.serve(connection, started, &mut signals).await;
                     // Otherwise the first check has failed, and will probably fail again.
                     if !matches!(self.status.borrow().admission, Some(Admission::Unreachable(_))) {
                         pause = Duration::ZERO;
@@ -65,10 +68,15 @@ impl NodeTask {
     }
 
     /// Runs until the connection breaks, the address leads to another server, or the node was dropped.
-    async fn serve(&mut self, connection: Connection, signals: &mut Signals) -> Result<(), Fault> {
+    async fn serve(
+        &mut self,
+        connection: Connection,
+        started: Moment,
+        signals: &mut Signals,
+    ) -> Result<(), Fault> {
         let moved = until_moved(self.connector.look_up(), Arc::clone(&connection.run_id), signals);
         let renewal = connection.renewal.clone().map(Renewal::run);
-        let session = Session::new(self, connection).run();
+        let session = Session::new(self, connection, started).run();
         tokio::select! {
             biased;
             ended = along_with(session, renewal) => ended,

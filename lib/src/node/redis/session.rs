@@ -82,9 +82,10 @@ pub(super) struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub(super) fn new(task: &'a mut NodeTask, connection: Connection) -> Self {
-        let (look_up, now) = (task.connector.look_up(), task.context.environment.clock.now());
-        let discovery = Discovery::new(look_up, task.hints.clone(), connection.run_id.clone(), now);
+    /// For a connection whose address was looked up after `started`.
+    pub(super) fn new(task: &'a mut NodeTask, connection: Connection, started: Moment) -> Self {
+        let (look_up, run_id) = (task.connector.look_up(), connection.run_id.clone());
+        let discovery = Discovery::new(look_up, task.hints.clone(), run_id, started);
         Self {
             task,
             channels: Channels::new(connection.listener.clone()),
