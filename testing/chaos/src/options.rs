@@ -63,6 +63,9 @@ pub(crate) struct RunOptions {
     /// With --on cluster: adds a fourth primary, in place of the other faults
     #[arg(long, value_name = "HOW", requires = "on", conflicts_with_all = ["seconds", "faults"])]
     pub(crate) add_primary: Option<Resharding>,
+    /// Rivals of long holds ask with the long lease at once, so the key of a killed rival stays for as long
+    #[arg(long)]
+    pub(crate) long_rivals: bool,
     /// Clients rest between their locks, so that the run needs less CPU
     #[arg(long)]
     pub(crate) light: bool,

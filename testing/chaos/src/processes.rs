@@ -101,6 +101,7 @@ impl Launcher {
                     notes: self.notes.join(id.to_string()),
                     register: self.register,
                     rest: if self.options.light { LIGHT_REST } else { 20 },
+                    long_rivals: self.options.long_rivals,
                     // Older proxies don't copy locks to the nodes that lack them.
                     has_holders: self.options.mixed_with.is_none() || matches!(api, Api::Library),
                     takes_free_names: self.options.expects_availability(),

@@ -52,7 +52,7 @@ impl<L: Locks> Holder<'_, L> {
                 fifo: false,
                 kind,
             };
-            let is_free = self.probe(&request).await;
+            let is_free = self.config.long_rivals || self.probe(&request).await;
             let asked = now();
             if is_free && let Ok((grant, data)) = self.locks.acquire(&request).await {
                 let resource = kind.parts(request.key, &owner, &data)[0].resource;

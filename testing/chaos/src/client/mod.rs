@@ -62,6 +62,8 @@ pub(crate) struct Config {
     pub(crate) to: Vec<String>,
     /// The longest rest between two locks, in milliseconds.
     pub(crate) rest: u64,
+    /// Whether it asks for a long hold without a probe.
+    pub(crate) long_rivals: bool,
     /// Whether it also holds locks for long.
     pub(crate) has_holders: bool,
     /// Whether it also acquires free names.
