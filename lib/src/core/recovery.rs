@@ -189,7 +189,11 @@ impl<'a> Markers<'a> {
     pub(crate) fn reminder(self, node: usize, settings: &ClusterSettings) -> Option<Change> {
         let mut change = self.announcement(node, settings)?;
         if let Change::Announce { were_lost, .. } = &mut change {
-            *were_lost = self.settings()?.version < settings.version;
+            let has_them = |marked: &Marked| {
+                marked.recovery().is_some_and(|it| it.settings.version >= settings.version)
+            };
+            *were_lost =
+                !self.answered().any(|(peer, marked)| self.votes(peer) && has_them(marked));
         }
         Some(change)
     }

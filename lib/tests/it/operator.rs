@@ -118,28 +118,29 @@ async fn a_short_recovery_wait_ends_the_outage_of_a_single_node() {
 }
 
 #[tokio::test]
-async fn a_client_that_knows_newer_limits_lengthens_a_wait_that_began_with_the_old_ones() {
-    let cluster = RedisCluster::start(1);
+async fn a_client_that_knows_newer_limits_lengthens_the_waits_that_began_with_the_old_ones() {
+    let cluster = RedisCluster::start(3);
     let (old_links, outdated) = behind_proxies(&cluster, MAX_LEASE).await;
-    old_links[0].both(Flow::Stall);
+    old_links.iter().for_each(|link| link.both(Flow::Stall));
     operator(cluster.urls()).set(Limits::new().max_lease(DAY).recovery_wait(DAY)).await.unwrap();
-    let link = FaultProxy::in_front_of(&cluster[0]).await;
-    let holder = bare().node_urls([link.url()]).connect().await.unwrap();
+    let links = join_all(cluster.servers().iter().map(FaultProxy::in_front_of)).await;
+    let holder = bare().node_urls(links.iter().map(FaultProxy::url)).connect().await.unwrap();
     let grant = holder.acquire("r", once().lease(DAY)).await.unwrap();
-    link.both(Flow::Stall);
+    links.iter().for_each(|link| link.both(Flow::Stall));
     flush(cluster.servers());
-    old_links[0].heal().await;
-    let wait = async || match outdated.readiness().await.nodes[0].1 {
-        Vote::Guarded { remaining, .. } => remaining,
-        _ => None,
+    join_all(old_links.iter().map(FaultProxy::heal)).await;
+    let operator = operator(cluster.urls());
+    let all_wait = async |from: Duration, to: Duration| {
+        let Ok(overview) = operator.overview().await else { return false };
+        overview.nodes.iter().all(|node| {
+            matches!(node.recovery, Recovery::Waiting { votes_in: Some(left), .. } if (from..to).contains(&left))
+        })
     };
-    let has_begun = async || cluster[0].get("everlock~marker").is_some() && wait().await.is_some();
-    assert!(eventually(SETTLED, has_begun).await);
-    sleep(SECOND).await;
-    assert!(wait().await < Some(2 * MAX_LEASE));
-    link.heal().await;
-    let outlasts = async || wait().await > Some(grant.remaining());
-    assert!(eventually(3 * SETTLED, outlasts).await, "{:?}", wait().await);
+    assert!(eventually(SLOW_STEP, async || all_wait(MINUTE, 2 * MAX_LEASE).await).await);
+    // The other nodes get the newer limits from the first one.
+    links[0].heal().await;
+    let outlast = async || all_wait(grant.remaining(), 2 * DAY).await;
+    assert!(eventually(SLOW_STEP, outlast).await, "{:?}", outdated.readiness().await);
 }
 
 #[tokio::test]

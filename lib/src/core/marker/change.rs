@@ -35,8 +35,8 @@ pub(crate) enum Change {
     Renew { generation: Option<u64>, settings: ClusterSettings },
     /// Gives a server that has lost data its new generation.
     Number { position: usize, generation: u64 },
-    /// Adds the generations and settings that other nodes know. If no node has these settings, they `were_lost`, and
-    /// a wait that has begun with older ones may be too short.
+    /// Adds the generations and settings that other nodes know. If no node that votes has these settings, they
+    /// `were_lost`, and a wait that has begun with older ones may be too short.
     Announce { known: Vec<u64>, settings: ClusterSettings, were_lost: bool },
     /// Begins the wait, now or `from` an earlier time, after the generation was announced on a quorum.
     Wait { generation: u64, from: Option<WallTime>, wait: Duration, floor_base: FencingToken },
@@ -131,7 +131,9 @@ impl Change {
             (Self::Wait { generation: seen, from, wait, floor_base }, Some(recovery))
                 if Some(seen) == generation && matches!(recovery.phase, Phase::Numbered { .. }) =>
             {
-                let time = from.unwrap_or(now).plus(wait).max(now);
+                // The node may have got newer settings since the client read it.
+                let from = from.unwrap_or(now);
+                let time = from.plus(wait.max(recovery.settings.wait(from))).max(now);
                 recovery.phase = Phase::VotesFrom { time, claim: None };
                 marker.floor_base = marker.floor_base.max(floor_base);
             }
@@ -211,9 +213,9 @@ impl Recovery {
                     if let Phase::VotesFrom { time, .. } = &mut self.phase
                         && were_lost
                         && now < *time
+                        && settings.wait(now) > self.settings.wait(now)
                     {
-                        *time =
-                            time.plus(settings.wait(now).saturating_sub(self.settings.wait(now)));
+                        *time = now.plus(settings.wait(now)).max(*time);
                     }
                     self.settings = settings;
                 }
@@ -298,4 +300,38 @@ fn apply_command(
         }
         StoredMarker { marker, recovery }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::marker::ClusterInfo;
+
+    #[test]
+    fn a_wait_that_was_computed_from_older_settings_lasts_for_those_of_the_node() {
+        let (now, run) = (WallTime::from_micros(1 << 50), ServerRun::new("run"));
+        let (short, long) = (Duration::from_mins(5), Duration::from_hours(24));
+        let cluster = ClusterInfo { id: "cluster".to_owned(), nodes: 1, max_lease: short };
+        let (nonce, settings) = ("nonce".to_owned(), ClusterSettings::new(long, long, vec![0]));
+        let mut stored = None;
+        for change in [
+            Change::Command(MarkerCommand::Prepare { cluster, nonce: nonce.clone(), over: None }),
+            Change::Activate { nonce, position: 0, settings },
+        ] {
+            change.apply(&mut stored, &run, now);
+        }
+        let recovery = stored.as_mut().and_then(|it| it.recovery.as_mut()).unwrap();
+        recovery.phase = Phase::Numbered { restarted: None };
+        let (generation, floor_base) = (recovery.generations.own, FencingToken::ZERO);
+        Change::Wait { generation, from: None, wait: short, floor_base }.apply(
+            &mut stored,
+            &run,
+            now,
+        );
+        let phase = stored.unwrap().recovery.unwrap().phase;
+        assert!(
+            matches!(phase, Phase::VotesFrom { time, .. } if time > now.plus(long)),
+            "{phase:?}"
+        );
+    }
 }

@@ -231,8 +231,9 @@ impl NodeState {
             return Err(Vote::Absent);
         }
         let of_key = self.lock(lock, now).filter(|_| has_key).map(|held| held.entry);
-        let converted = of_key.or_else(|| Some(self.entry_of(lock, &writer)?.entry));
-        if converts && converted.is_some_and(|entry| entry.number() > call.number()) {
+        let of_entries = [&reader, &writer].map(|id| Some(self.entry_of(lock, id)?.entry));
+        let mut converted = of_entries.into_iter().chain([of_key]).flatten();
+        if converts && converted.any(|entry| entry.number() > call.number()) {
             // The owner may have acquired the lock again. Otherwise the client's next round has a higher number.
             return Err(Vote::Exists);
         }

@@ -58,10 +58,13 @@ impl Replies {
             _ if all.clone().all(|slots| Some(slots) == first) => first.cloned(),
             Wanted::Most => {
                 let quorum = majority(self.all.len());
-                let rank = |slots: &&Arc<Slots>| {
+                // No node has a higher total than the request.
+                let total = all.clone().map(|slots| slots.total).max().unwrap_or_default();
+                let rank = |slots: &Slots| {
                     (self.takers_of(slots).count().min(quorum), slots.numbers.len())
                 };
-                all.max_by_key(rank).cloned()
+                let shown = all.map(|slots| Slots { total, ..Slots::clone(slots) });
+                shown.max_by_key(rank).map(Arc::new)
             }
             // If no slot is possible, no quorum has all that were shown.
             Wanted::Possible => match self.possible_slots().or_else(|| self.shown_slots()) {
@@ -167,5 +170,33 @@ impl Replies {
     /// Like [`Replies::votes`], but a node that has given the owner other slots has not confirmed anything.
     pub(crate) fn votes_by_slots(&self) -> impl Iterator<Item = Option<&Vote>> + Clone {
         self.by_slots().map(|slot| slot.map(|(vote, _)| vote))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::replies::Details;
+    use crate::core::vote::Reply;
+
+    /// The agreed slots after two of three nodes have shown these.
+    fn agreed(mut replies: Replies, shown: [(&str, u16); 2]) -> (Slots, usize) {
+        for (node, (numbers, total)) in shown.into_iter().enumerate() {
+            let details =
+                Details { slots: Slots::parse(numbers, total).map(Arc::new), generations: None };
+            replies.record_with(
+                node,
+                Reply::without_clock(Vote::Granted),
+                details,
+                Moment::default(),
+            );
+        }
+        ((**replies.agreed_slots().unwrap()).clone(), replies.takers().count())
+    }
+
+    #[test]
+    fn a_repeated_acquire_counts_entries_with_lower_totals_and_more_slots() {
+        let replies = Replies::new(3, Moment::default());
+        assert_eq!(agreed(replies, [("1,2", 3), ("1", 2)]), (Slots::parse("1", 3).unwrap(), 2));
     }
 }

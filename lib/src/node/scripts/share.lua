@@ -119,8 +119,8 @@ if downgrade == '1' then
   has_key, writer = lock and lock.owner == sub(field, 2), has_entries and read('x' .. sub(field, 2))
   if not (has_key or writer or own) then return {'absent', accepted} end
   -- The owner may have acquired the lock again. Otherwise the client's next round has a higher number.
-  local converted = has_key and lock or writer
-  if converted and converted.number > sub(head, 1, 16) then return {'exists', accepted} end
+  local function is_newer(held) return held and held.number > sub(head, 1, 16) end
+  if is_newer(has_key and lock) or is_newer(writer) or writer and is_newer(own) then return {'exists', accepted} end
 elseif total == 0 and not own then
   if not (has_entries and call('ZSCORE', INDEX, 'UPGRADABLE_SLOTs' .. sub(field, 2))) then return {'absent', accepted} end
 end

@@ -128,11 +128,20 @@ async fn a_server_converts_no_lock_with_a_higher_number() {
     client.acquire("key", as_owner().downgrade()).await.unwrap_err();
     assert_eq!(cluster[0].get("key").as_deref(), Some(later));
 
-    let _reader = client.acquire("entry", as_owner().upgradable()).await.unwrap();
-    let _writer = client.acquire("entry", as_owner().upgrade()).await.unwrap();
-    let read = || cluster[0].command(&["HGET", "entry~holders", "xowner"]);
-    let later = format!("9{}", &read()[1..]);
-    cluster[0].command(&["HSET", "entry~holders", "xowner", &later]);
-    client.acquire("entry", as_owner().downgrade()).await.unwrap_err();
-    assert_eq!(read(), later);
+    for (name, field) in [("upgrade", "xowner"), ("reader", "sowner")] {
+        let _reader = client.acquire(name, as_owner().upgradable()).await.unwrap();
+        // The release of the reader's entry follows the upgrade, and leaves one with a higher number.
+        let holders = &format!("{name}~holders");
+        let read = || cluster[0].command(&["HGET", holders, field]);
+        let raise = || cluster[0].command(&["HSET", holders, field, &format!("9{}", &read()[1..])]);
+        if name == "reader" {
+            assert!(client.drained(SETTLED).await);
+            raise();
+        }
+        let _writer = client.acquire(name, as_owner().upgrade()).await.unwrap();
+        raise();
+        let later = read();
+        client.acquire(name, as_owner().downgrade()).await.unwrap_err();
+        assert_eq!(read(), later);
+    }
 }
