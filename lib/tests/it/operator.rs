@@ -121,12 +121,16 @@ async fn a_short_recovery_wait_ends_the_outage_of_a_single_node() {
 async fn a_client_that_knows_newer_limits_lengthens_the_waits_that_began_with_the_old_ones() {
     let cluster = RedisCluster::start(3);
     let (old_links, outdated) = behind_proxies(&cluster, MAX_LEASE).await;
-    old_links.iter().for_each(|link| link.both(Flow::Stall));
+    for link in &old_links {
+        link.both(Flow::Stall);
+    }
     operator(cluster.urls()).set(Limits::new().max_lease(DAY).recovery_wait(DAY)).await.unwrap();
     let links = join_all(cluster.servers().iter().map(FaultProxy::in_front_of)).await;
     let holder = bare().node_urls(links.iter().map(FaultProxy::url)).connect().await.unwrap();
     let grant = holder.acquire("r", once().lease(DAY)).await.unwrap();
-    links.iter().for_each(|link| link.both(Flow::Stall));
+    for link in &links {
+        link.both(Flow::Stall);
+    }
     flush(cluster.servers());
     join_all(old_links.iter().map(FaultProxy::heal)).await;
     let operator = operator(cluster.urls());

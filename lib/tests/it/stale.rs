@@ -174,7 +174,9 @@ async fn an_extension_does_not_rely_on_a_stale_entry_with_a_higher_total() {
         let (earlier, other) = if both[0].permit() == Some(1) { (0, 1) } else { (1, 0) };
         first.release(&both[other]).await.unwrap();
         sleep(ms(100)).await;
-        clients.iter().for_each(|(_, link)| link.always(AWAY));
+        for (_, link) in &clients {
+            link.always(AWAY);
+        }
         // The last node keeps this entry, with the first slot of two.
         first.release(&both[earlier]).await.unwrap();
         let only = once().owner(both[earlier].owner().clone()).permits(1).lease(2 * SECOND);
