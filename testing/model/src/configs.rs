@@ -112,6 +112,7 @@ fn of_fixed_servers() -> Vec<Named> {
         named::<revocations::Config>("revocations", SHORT, |_| {}),
         named::<refills::Config>("refills", SHORT, |config| config.states_validity = true),
         named::<refills::Config>("refills-without-validity", SHORT, |_| ()),
+        named::<settings::lost::Config>("lost-settings", SHORT, |_| ()),
         named::<stale::Config>("stale-keys", SHORT, |_| ()),
         named::<stale::Config>("overtaken-keys", SHORT, |config| config.by_token = true),
         named::<stale::entries::Config>("stale-entries", SHORT, |_| ()),

@@ -34,6 +34,7 @@ impl Explorable for stale::times::Config {}
 impl Explorable for strays::Config {}
 impl Explorable for revocations::Config {}
 impl Explorable for settings::Config {}
+impl Explorable for settings::lost::Config {}
 impl Explorable for share_tokens::Config {}
 impl Explorable for shares::Config {}
 impl Explorable for tickets::Config {}

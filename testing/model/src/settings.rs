@@ -4,6 +4,8 @@
 //! The nodes can't rebuild, so they wait. Each command sets both values to the same length. P1 holds if no
 //! node votes again while a lock that it forgot is valid. Times count down in ticks.
 
+pub mod lost;
+
 use stateright::{Model, Property};
 
 /// The name of P1 in the output.

@@ -1,7 +1,7 @@
 //! Changes of the maximum lease and the recovery wait: P1.
 
 use everlock_model::configs::lower;
-use everlock_model::settings::{Action, Config, LONG, ONE_HOLDER, SHORT};
+use everlock_model::settings::{Action, Config, LONG, ONE_HOLDER, SHORT, lost};
 use stateright::Model as _;
 
 use super::follow;
@@ -126,4 +126,26 @@ fn changes_with_equal_first_phases_need_their_nonces() {
     steps.extend(confirmed(2));
     steps.extend([change(1, 0), change(1, 1), change(2, 2), Action::Tick, Action::Tick]);
     assert!(loses_a_long_lease(&config, steps));
+}
+
+#[track_caller]
+fn breaks_after_a_total_loss(change: impl FnOnce(&mut lost::Rules)) {
+    let mut rules = lost::Rules::default();
+    change(&mut rules);
+    super::breaks(lost::Config { rules }, lost::LONG_ENOUGH);
+}
+
+#[test]
+fn an_outdated_client_has_begun_a_short_wait() {
+    breaks_after_a_total_loss(|rules| rules.lengthens = false);
+}
+
+#[test]
+fn only_the_first_node_that_gets_the_lost_settings_waits_longer() {
+    breaks_after_a_total_loss(|rules| rules.asks_voters = false);
+}
+
+#[test]
+fn a_short_wait_arrives_after_the_lost_settings() {
+    breaks_after_a_total_loss(|rules| rules.uses_own_settings = false);
 }
