@@ -68,8 +68,10 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
     let violations = judge(&notes.holds);
     let order = order::judge(&notes.waited, &facts.journal.losses, facts.quorum);
     let outages = notes.outages.iter().chain(&facts.journal.late);
-    let (excused, mut outages): (Vec<_>, Vec<_>) =
+    let (excused, outages): (Vec<_>, Vec<_>) =
         outages.partition(|outage| outage.is_excused(&facts.stalls));
+    let (beyond, mut outages): (Vec<_>, Vec<_>) =
+        outages.into_iter().partition(|it| it.has_three_failed_nodes(&facts.journal.absences));
     outages.sort_by_key(|outage| outage.until);
     let mut faults = Vec::new();
     if !facts.majority {
@@ -93,6 +95,9 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
 
     report(facts, &notes, &violations, &order);
     report_outages(facts, &notes, &outages, &excused);
+    for outage in beyond {
+        println!("with three failed nodes: {outage}\n");
+    }
     if faults.is_empty() {
         println!("chaos: passed, seed {}", facts.seed);
         return ExitCode::SUCCESS;

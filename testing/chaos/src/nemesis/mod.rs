@@ -23,7 +23,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 
 use crate::options::RunOptions;
-use crate::outage::{Outage, OutageKind};
+use crate::outage::{Absence, Outage, OutageKind};
 use crate::probes::Probes;
 use crate::world::{NODES, PERSISTENCE, World};
 use crate::{micros, now};
@@ -63,6 +63,8 @@ pub(crate) struct Journal {
     pub(crate) counts: BTreeMap<&'static str, u64>,
     /// The times at which nodes may have lost tickets.
     pub(crate) losses: Vec<Loss>,
+    /// The faults of single nodes.
+    pub(crate) absences: Vec<Absence>,
     /// Nodes that did not vote again in time.
     pub(crate) missing: Vec<String>,
     /// Nodes that delayed a rolling restart.
@@ -159,8 +161,9 @@ impl Nemesis {
             let from = now();
             self.inject(node, kind, &dice).await;
             self.until_back(node, kind.may_lose_tickets()).await;
-            if kind.may_lose_tickets() {
-                let until = now();
+            let (until, loses_data) = (now(), kind.may_lose_tickets());
+            self.journal.lock().unwrap().absences.push(Absence { node, from, until, loses_data });
+            if loses_data {
                 let loss = Loss { node, from, until };
                 self.journal.lock().unwrap().losses.push(loss);
             }
