@@ -161,9 +161,9 @@ impl Nemesis {
             let from = now();
             self.inject(node, kind, &dice).await;
             self.until_back(node, kind.may_lose_tickets()).await;
-            let (until, loses_data) = (now(), kind.may_lose_tickets());
+            let (until, loses_data) = (now(), kind.may_need_rebuild());
             self.journal.lock().unwrap().absences.push(Absence { node, from, until, loses_data });
-            if loses_data {
+            if kind.may_lose_tickets() {
                 let loss = Loss { node, from, until };
                 self.journal.lock().unwrap().losses.push(loss);
             }
