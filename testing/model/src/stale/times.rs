@@ -50,7 +50,7 @@ pub struct State {
     began: Option<u8>,
     /// The cutoff that the second node has confirmed.
     confirmed: Option<u8>,
-    /// What the second node still knows: its cutoff, and the highest one that it may have lost.
+    /// The cutoff that the second node still has, and the highest one that it may have lost.
     cutoff: u8,
     lost_up_to: u8,
     was_deleted: bool,
