@@ -192,8 +192,8 @@ impl<'a> Markers<'a> {
             let has_them = |marked: &Marked| {
                 marked.recovery().is_some_and(|it| it.settings.version >= settings.version)
             };
-            *were_lost =
-                !self.answered().any(|(peer, marked)| self.votes(peer) && has_them(marked));
+            let voters = self.answered().filter(|(peer, it)| self.votes(*peer) && has_them(it));
+            *were_lost = voters.count() < self.quorum();
         }
         Some(change)
     }

@@ -148,6 +148,29 @@ async fn a_client_that_knows_newer_limits_lengthens_the_waits_that_began_with_th
 }
 
 #[tokio::test]
+async fn a_node_that_has_kept_the_newer_limits_lengthens_the_waits_of_a_majority() {
+    let cluster = RedisCluster::start(3);
+    let (links, outdated) = behind_proxies(&cluster, MAX_LEASE).await;
+    links.iter().for_each(|link| link.both(Flow::Stall));
+    operator(cluster.urls()).set(Limits::new().max_lease(DAY).recovery_wait(DAY)).await.unwrap();
+    flush(&cluster.servers()[1..]);
+    join_all(links[1..].iter().map(FaultProxy::heal)).await;
+    // The end of the wait is the fifth word of a marker.
+    let both_wait = |from: Duration, to: Duration| {
+        cluster.servers()[1..].iter().all(|server| {
+            let marker = server.get("everlock~marker").unwrap_or_default();
+            let end = marker.split(' ').nth(4).and_then(|it| it.parse::<u64>().ok());
+            let left = end.unwrap_or_default().saturating_sub(SystemClock.wall().as_micros());
+            (from..to).contains(&Duration::from_micros(left))
+        })
+    };
+    assert!(eventually(SLOW_STEP, async || both_wait(MINUTE, 2 * MAX_LEASE)).await);
+    links[0].heal().await;
+    let outlast = async || both_wait(DAY / 2, 2 * DAY);
+    assert!(eventually(SLOW_STEP, outlast).await, "{:?}", outdated.readiness().await);
+}
+
+#[tokio::test]
 async fn limits_that_can_not_be_set_change_nothing() {
     let (cluster, _client) = real(3).await;
     let operator = operator(cluster.urls());

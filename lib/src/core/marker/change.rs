@@ -35,8 +35,8 @@ pub(crate) enum Change {
     Renew { generation: Option<u64>, settings: ClusterSettings },
     /// Gives a server that has lost data its new generation.
     Number { position: usize, generation: u64 },
-    /// Adds the generations and settings that other nodes know. If no node that votes has these settings, they
-    /// `were_lost`, and a wait that has begun with older ones may be too short.
+    /// Adds the generations and settings that other nodes know. Unless a quorum of voting nodes has these
+    /// settings, they `were_lost`, and a wait that has begun with older ones may be too short.
     Announce { known: Vec<u64>, settings: ClusterSettings, were_lost: bool },
     /// Begins the wait, now or `from` an earlier time, after the generation was announced on a quorum.
     Wait { generation: u64, from: Option<WallTime>, wait: Duration, floor_base: FencingToken },

@@ -1,4 +1,4 @@
-//! The model of settings that all nodes have lost.
+//! The model of settings that all nodes have lost, or all but one.
 //!
 //! One client remembers the old settings with a short wait, and has stored them. Another one remembers the new
 //! settings with a long wait. Each may reach any node at any time, and each request may arrive late.
@@ -14,8 +14,10 @@ pub const LONG_ENOUGH: &str =
 rules! {
     /// Settings that were lost lengthen a wait that has begun.
     lengthens,
-    /// They count as lost until a node that votes has them.
+    /// They count as lost until nodes that vote have them.
     asks_voters,
+    /// These must be a quorum.
+    needs_quorum,
     /// A wait lasts at least as long as the node's own settings say.
     uses_own_settings,
 }
@@ -36,6 +38,7 @@ enum Wait {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Node {
     has_new_settings: bool,
+    votes: bool,
     wait: Option<Wait>,
 }
 
@@ -59,13 +62,15 @@ impl Model for Config {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        vec![State::default()]
+        let mut with_survivor = State::default();
+        with_survivor.0[0] = Node { has_new_settings: true, votes: true, wait: None };
+        vec![State::default(), with_survivor]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         for (index, node) in state.0.iter().enumerate() {
             actions.extend((!node.has_new_settings).then_some(Action::Announce(index)));
-            if node.wait.is_none() {
+            if node.wait.is_none() && !node.votes {
                 actions.extend([Action::BeginShort(index), Action::BeginLong(index)]);
             }
         }
@@ -75,7 +80,9 @@ impl Model for Config {
         let (mut state, rules) = (last.clone(), self.rules);
         match action {
             Action::Announce(index) => {
-                let were_lost = rules.asks_voters || !last.0.iter().any(|it| it.has_new_settings);
+                let counts = |it: &&Node| it.has_new_settings && (it.votes || !rules.asks_voters);
+                let needed = if rules.needs_quorum { NODES / 2 + 1 } else { 1 };
+                let were_lost = last.0.iter().filter(counts).count() < needed;
                 let node = &mut state.0[index];
                 node.has_new_settings = true;
                 if rules.lengthens && were_lost {

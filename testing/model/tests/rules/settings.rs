@@ -146,6 +146,11 @@ fn only_the_first_node_that_gets_the_lost_settings_waits_longer() {
 }
 
 #[test]
+fn a_node_that_has_kept_the_settings_leaves_the_others_their_short_waits() {
+    breaks_after_a_total_loss(|rules| rules.needs_quorum = false);
+}
+
+#[test]
 fn a_short_wait_arrives_after_the_lost_settings() {
     breaks_after_a_total_loss(|rules| rules.uses_own_settings = false);
 }
