@@ -5,12 +5,15 @@
 //!
 //! Invariant: the peers are read only after they have the node's new generation, and checked after the last read.
 
+mod witness;
+
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
+use self::witness::Witness;
 use super::STEP_TIMEOUT;
 use super::maintenance::Maintenance;
 use crate::clock::Moment;
@@ -19,8 +22,7 @@ use crate::core::clocks::Agreement;
 use crate::core::marker::change::{CLAIM_LIFE, Change};
 use crate::core::marker::stored::{Marked, StoredMarker};
 use crate::core::names::Resource;
-use crate::core::rebuild::shares::{self, StoredShare};
-use crate::core::rebuild::{Candidate, StoredLock, candidates, copy, remaining};
+use crate::core::rebuild::{Candidate, StoredLock, copy, remaining, shares};
 use crate::core::recovery::Markers;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind, majority};
@@ -44,12 +46,6 @@ enum Stop {
     /// Another client rebuilds the node, it has lost data again, or it votes by now.
     NotClaimed,
     Failed(Fault),
-}
-
-/// Those who may hold a lock, by one read of it from each peer.
-struct Witness {
-    owners: Vec<Candidate>,
-    shares: Vec<StoredShare>,
 }
 
 /// One client's rebuild of one node.
@@ -169,21 +165,6 @@ impl Rebuild<'_> {
     async fn pause(&mut self, time: Duration) -> Result<(), Stop> {
         tokio::time::sleep(time).await;
         self.keep_claim().await
-    }
-
-    /// Reads one witness of each lock.
-    async fn witness(&self, names: &Arc<[Resource]>) -> Result<Vec<Witness>, Stop> {
-        let read =
-            async |peer: &usize| self.client(*peer).read(names).await.map_err(self.failed(*peer));
-        let all = try_join_all(self.peers.iter().map(read)).await?;
-        let of_lock = |index: usize| {
-            let witness: Vec<_> = all.iter().map(|locks| locks[index].as_ref()).collect();
-            let entries = witness.iter().map(|lock| lock.and_then(|it| it.shares.as_deref()));
-            let entries: Vec<_> = entries.map(Option::unwrap_or_default).collect();
-            let nodes = self.maintenance.nodes.len();
-            Witness { owners: candidates(&witness, nodes), shares: shares::copies(&entries, nodes) }
-        };
-        Ok((0..names.len()).map(of_lock).collect())
     }
 
     async fn store(&self, locks: Vec<(Resource, Option<StoredLock>)>) -> Result<(), Stop> {

@@ -56,6 +56,7 @@ pub(crate) mod ticket_queue;
 pub(crate) mod time;
 pub(crate) mod token;
 pub(crate) mod token_range;
+pub(crate) mod tombstone;
 pub(crate) mod validity;
 pub(crate) mod vote;
 pub(crate) mod vote_count;

@@ -187,34 +187,37 @@ impl Borrow<str> for Resource {
 /// It is enough to extend and release the lock.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
 #[debug("OwnerId({} bytes)", _0.len())]
-pub struct OwnerId(Arc<str>, Minimum);
+pub struct OwnerId(Arc<str>, Terms);
 
-/// The minimum hold in milliseconds that an owner's commands have (`minimum.rs`). Owners that differ only in it are
-/// equal.
+/// What an owner's commands carry besides its id. Owners that differ only in this are equal.
 #[derive(Clone, Copy, Default)]
-struct Minimum(u32);
+struct Terms {
+    /// The minimum hold in milliseconds (`minimum.rs`).
+    minimum: u32,
+    leaves_tombstone: bool,
+}
 
-impl PartialEq for Minimum {
+impl PartialEq for Terms {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Minimum {}
+impl Eq for Terms {}
 
-impl PartialOrd for Minimum {
+impl PartialOrd for Terms {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Minimum {
+impl Ord for Terms {
     fn cmp(&self, _: &Self) -> std::cmp::Ordering {
         std::cmp::Ordering::Equal
     }
 }
 
-impl std::hash::Hash for Minimum {
+impl std::hash::Hash for Terms {
     fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
 }
 
@@ -223,23 +226,34 @@ impl OwnerId {
     pub fn new(id: impl Into<Arc<str>>) -> Result<Self, InvalidName> {
         let id = id.into();
         bounded("owner", &id, MAX_OWNER_BYTES)?;
-        Ok(Self(id, Minimum::default()))
+        Ok(Self(id, Terms::default()))
     }
 
     /// The owner in a stored value, which may be that of a placeholder.
     pub(crate) fn unchecked(id: &str) -> Self {
-        Self(id.into(), Minimum::default())
+        Self(id.into(), Terms::default())
     }
 
     /// The same owner, for commands with this minimum hold.
     pub(crate) fn with_minimum(mut self, minimum: Duration) -> Self {
-        self.1 = Minimum(u32::try_from(millis_ceil(minimum)).unwrap_or(u32::MAX));
+        self.1.minimum = u32::try_from(millis_ceil(minimum)).unwrap_or(u32::MAX);
         self
     }
 
     /// The minimum hold of this owner's commands; zero for an ordinary lock.
     pub(crate) const fn minimum(&self) -> Duration {
-        Duration::from_millis(self.1.0 as u64)
+        Duration::from_millis(self.1.minimum as u64)
+    }
+
+    /// The same owner, for a release that goes to all nodes. Only that may leave a tombstone (`tombstone.rs`).
+    pub(crate) const fn with_tombstone(mut self) -> Self {
+        self.1.leaves_tombstone = true;
+        self
+    }
+
+    /// Whether this owner's release of an extended lock leaves a tombstone. With a minimum hold, the key may stay.
+    pub(crate) const fn leaves_tombstone(&self) -> bool {
+        self.1.leaves_tombstone && self.1.minimum == 0
     }
 
     /// Adds a note, which [`Redlock::status`](crate::Redlock::status) shows to others: for example the host and

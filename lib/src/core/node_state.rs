@@ -11,10 +11,12 @@ mod holders;
 mod marks;
 mod reading;
 mod rebuilding;
+mod releasing;
 mod shares;
 mod stale;
 mod surveying;
 mod tokens;
+mod tombstones;
 
 pub(crate) use reading::Reading;
 
@@ -56,6 +58,7 @@ pub struct NodeState {
     /// The number of the last release of each lock, unless that release found the entry of a call.
     releases: Tokens,
     stale: stale::Records,
+    tombstones: tombstones::Tombstones,
     /// Whether a revocation was ever stored among the locks.
     has_revocations: bool,
     commands: u32,
@@ -144,6 +147,7 @@ impl NodeState {
             self.tickets.trim(oldest);
             self.releases.trim(oldest);
             self.stale.trim(oldest);
+            self.tombstones.trim(now);
         }
     }
 
@@ -329,31 +333,6 @@ impl NodeState {
         }
         self.set(resource, copy.entry, &copy.owner, copy.expires);
         Vote::Granted
-    }
-
-    /// The same rules as in `release.lua`.
-    fn release(&mut self, now: WallTime, resource: &Resource, owner: &OwnerId, up_to: u64) -> Vote {
-        // A call that arrives later must not be fenced, so that the client undoes it. Another process may extend the
-        // lock at the same time. Its client must not restore it later.
-        let (vote, raises) = match self.lock(resource, now) {
-            None => (Vote::Absent, true),
-            Some(lock) if !lock.belongs_to(owner) => (lock.held(now), true),
-            Some(Lock { entry, .. }) if entry.number() > up_to => {
-                return Vote::Newer { number: entry.number() };
-            }
-            Some(Lock { entry, .. }) => {
-                let since = Some(entry.since());
-                (Vote::Released { since }, matches!(entry, Entry::Held { .. }))
-            }
-        };
-        if raises {
-            self.tokens.raise(resource, FencingToken::new(up_to));
-            self.releases.raise(resource, FencingToken::new(up_to));
-        }
-        if let Vote::Released { .. } = vote {
-            self.locks.remove(resource);
-        }
-        vote
     }
 
     /// Adds a waiter to the queue, or renews its ticket.

@@ -265,6 +265,7 @@ impl Inner {
             let again = (self.clock.now() + REPEAT_AFTER, Step::Check(lock.clone(), sent));
             self.copies.undecided.lock().push_back(again);
         }
+        // This leaves no tombstone: the lock may still be valid, if some nodes have lost it and others are silent.
         let HeldLock { key: resource, owner, .. } = lock;
         let release = Command::Release { resource, owner, up_to: sent.number, publish: true };
         for node in left {

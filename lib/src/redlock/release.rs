@@ -140,7 +140,7 @@ impl Inner {
 
     /// Ends the validity, and looks for the next waiter of this process. `None` if another section of the process
     /// has the lock, with the same owner id on the nodes.
-    fn begin_release(&self, held: LockRef) -> Option<(Release, AfterRelease)> {
+    fn begin_release(&self, mut held: LockRef) -> Option<(Release, AfterRelease)> {
         let up_to = held.release_number(self.clock.now(), self.number());
         // Another client may acquire the lock as soon as the release is sent.
         if !held.end(up_to) {
@@ -148,6 +148,9 @@ impl Inner {
         }
         self.freed_slots.record(&held.resource);
         self.copies.cancel(&held.resource, &held.owner);
+        if self.knows_format_3() {
+            held.owner = held.owner.clone().with_tombstone();
+        }
         let mut release = Release { held, publish: true, up_to: AtomicU64::new(up_to) };
         let mut after_release: AfterRelease = Box::new(|| ());
         if let Some(queue) = self.waiting.queue(&release.held.resource) {

@@ -81,6 +81,7 @@ mod suspended;
 mod tidy;
 mod tls;
 #[cfg(feature = "tracing")]
+mod tombstones;
 mod traced;
 mod under_token;
 mod waiting;

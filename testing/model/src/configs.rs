@@ -117,6 +117,7 @@ fn of_fixed_servers() -> Vec<Named> {
         named::<stale::Config>("overtaken-keys", SHORT, |config| config.by_token = true),
         named::<stale::entries::Config>("stale-entries", SHORT, |_| ()),
         named::<stale::times::Config>("cutoff-times", SHORT, |_| ()),
+        named::<stale::tombstones::Config>("tombstones", SHORT, |_| ()),
         named::<strays::Config>("strays", SHORT, |_| ()),
         named::<tickets::Config>("tickets-leaving", LONG, |config| config.leaving = true),
         named::<tickets::Config>("tickets-again", LONG, |config| {

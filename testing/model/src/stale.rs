@@ -9,6 +9,7 @@
 
 pub mod entries;
 pub mod times;
+pub mod tombstones;
 
 use stateright::{Model, Property};
 

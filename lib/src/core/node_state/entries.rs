@@ -8,12 +8,13 @@ use super::shares::Key;
 use super::stale::CUT_OFF;
 use super::{NodeState, Reading};
 use crate::core::entry::Entry;
-use crate::core::names::Resource;
+use crate::core::names::{OwnerId, Resource};
 use crate::core::rebuild::PLACEHOLDER_SINCE;
 use crate::core::rebuild::shares::ShareId;
 use crate::core::share::Part;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
+use crate::core::tombstone;
 use crate::core::vote::Vote;
 
 impl NodeState {
@@ -87,7 +88,7 @@ impl NodeState {
         &mut self,
         now: WallTime,
         (lock, key): (&Resource, Key),
-        id: &ShareId,
+        (id, owner): (&ShareId, &OwnerId),
         up_to: u64,
     ) -> Vote {
         let entry = self.entry_of(lock, id).map(|holder| holder.entry);
@@ -102,6 +103,9 @@ impl NodeState {
             return self.held_by_another(lock, key, now).unwrap_or(Vote::Absent);
         };
         self.remove_entry(lock, id, now);
+        if owner.leaves_tombstone() {
+            self.tombstones.leave(lock, tombstone::Holder::of_entry(&id.0, id.1), entry, now);
+        }
         Vote::Released { since: Some(entry.since()) }
     }
 }

@@ -21,7 +21,7 @@ impl NodeState {
     }
 
     pub(crate) fn stored_lock(&self, name: &Resource, now: WallTime) -> Option<StoredLock> {
-        let lock = self.lock(name, now)?;
+        let Some(lock) = self.lock(name, now) else { return self.tombstones.read(name, now) };
         let value = lock.entry.value(&lock.owner).into_bytes();
         let mut stored =
             StoredLock { value, lease: lock.expires.saturating_since(now), shares: None };

@@ -108,7 +108,7 @@ impl NodeState {
                 self.copy_entry(reading, (lock, key), (id_of(owner, part), part), copy)
             }
             (Command::Release { owner, up_to, .. }, _) => {
-                self.release_entry(now, (lock, key), &id_of(owner, part), *up_to)
+                self.release_entry(now, (lock, key), (&id_of(owner, part), owner), *up_to)
             }
             (Command::Undo { owner, call, .. }, _) => {
                 let id = id_of(owner, part);

@@ -4,6 +4,8 @@ use std::io::Write as _;
 
 use redis::{RedisWrite, ToRedisArgs};
 
+use crate::core::names::OwnerId;
+
 /// One argument that consists of several parts.
 pub(super) struct Joined<'a, const PARTS: usize>(pub(super) [&'a [u8]; PARTS]);
 
@@ -24,5 +26,15 @@ mod tests {
     #[test]
     fn the_parts_are_one_argument() {
         assert_eq!(Joined([b"a", b"", "ä".as_bytes()]).to_redis_args(), ["aä".as_bytes()]);
+    }
+}
+
+/// Tells a script whether a release is published, and whether it leaves a tombstone.
+pub(super) const fn release_sign(publish: bool, owner: &OwnerId) -> &'static str {
+    match (publish, owner.leaves_tombstone()) {
+        (true, true) => "+",
+        (false, true) => "-",
+        (true, false) => "*",
+        (false, false) => "/",
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use redis::{Cmd, Pipeline, Value};
 
-use super::arguments::Joined;
+use super::arguments::{Joined, release_sign};
 use super::keys::Keys;
 use super::scripts::{
     ACQUIRE, EXTEND, FINISH, LEAVE_QUEUE, MARK, RELEASE, REPAIR, TRIM, UNDO, begin, script, variant,
@@ -147,7 +147,7 @@ pub(super) fn release<'a>(
     }
     for release in releases {
         if let Command::Release { owner, up_to, publish, .. } = release {
-            let sign = if *publish { b"+" } else { b"-" };
+            let sign = release_sign(*publish, owner).as_bytes();
             call.arg(Joined([&digits::<10>(*up_to), sign, owner.as_str().as_bytes()]));
         }
     }

@@ -9,11 +9,11 @@ use redis::{Cmd, Pipeline, Script};
 use super::keys::CHANNEL;
 use crate::core::minimum::FINISHED;
 use crate::core::rebuild::shared_value;
-use crate::core::revocation;
 use crate::core::settings::TOKEN_LEAD;
 use crate::core::share::{BEHIND_WAITER, BEYOND_TOTAL, UPGRADABLE_SLOT};
 use crate::core::stale::{GREATEST_AGE, MOST_AHEAD};
 use crate::core::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
+use crate::core::{revocation, tombstone};
 
 /// The prefix of the members of `everlock~tokens` that have the number of a lock's last release.
 const RELEASED: &str = "everlock~released:";
@@ -50,6 +50,9 @@ fn code(text: &str) -> String {
         .map_or(("", body), |rest| (include_str!("../scripts/join.lua"), rest));
     format!("{description}\n{first}{functions}\n{check}\n{cutoff}\n{body}")
         .replace("--include newest.lua", include_str!("../scripts/newest.lua"))
+        .replace("--include tombstone.lua", include_str!("../scripts/tombstone.lua"))
+        .replace("TOMBSTONE_KEY", tombstone::KEY_PREFIX)
+        .replace("TOMBSTONE_LIFE", &tombstone::LIFE.as_millis().to_string())
         .replace("BASE_MEMBER", BASE_MEMBER)
         .replace("REVOCATION", revocation::KEY_PREFIX)
         .replace("RELEASED", RELEASED)

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use redis::{Cmd, Pipeline, Script, Value};
 
+use super::arguments::release_sign;
 use super::keys::Keys;
 use super::scripts::{HOLDER, RELEASE_SHARE, SHARE, STALE, WAITER, script, variant};
 use super::values::{held, number, queued, text};
 use crate::core::command::{Command, NewLease, Turn};
 use crate::core::entry::{Call, Entry};
-use crate::core::names::Resource;
+use crate::core::names::{OwnerId, Resource};
 use crate::core::node_state::Reading;
 use crate::core::share::{Access, MOST_OLD_PERMITS, Part, Slots, Take, is_recorded};
 use crate::core::time::millis_ceil;
@@ -75,12 +76,10 @@ pub(super) fn add(
         let holder = call(write, &HOLDER, (keys, lock));
         holder.arg(operation).arg(field(owner, part.is_exclusive()))
     };
-    let release = |write, owner: &str, up_to: String, publish: bool| {
+    let release = |write, owner: &OwnerId, up_to: String, publish: bool| {
         let release = begin_call(write, variant(&RELEASE_SHARE, keys.is_sharded), (keys, lock), 0);
-        release
-            .arg(field(owner, part.is_exclusive()))
-            .arg(up_to)
-            .arg((!publish).then_some("quiet"));
+        release.arg(field(owner.as_str(), part.is_exclusive())).arg(up_to);
+        release.arg(Some(release_sign(publish, owner)).filter(|sign| *sign != "+"));
     };
     let stale = |write, operation: &str, owner: &str, entry: Entry, slots: Option<&Slots>| {
         let stale = call(write, &STALE, (keys, lock)).arg(operation);
@@ -130,10 +129,10 @@ pub(super) fn add(
             copy.arg(matches!(part, Part::Only(_)).then_some("only"));
         }
         (Command::Release { owner, up_to, publish, .. }, _) => {
-            release(write, owner.as_str(), format!("{up_to:016}"), *publish);
+            release(write, owner, format!("{up_to:016}"), *publish);
         }
         (Command::Undo { owner, call, publish, .. }, _) => {
-            release(write, owner.as_str(), Entry::Call(*call).head(), *publish);
+            release(write, owner, Entry::Call(*call).head(), *publish);
         }
         (_, Part::Find { owner, .. }) => _ = holder(write, "find", owner),
         (Command::RenewTicket { turn, .. }, Part::Mark { limit }) => {

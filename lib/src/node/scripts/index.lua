@@ -11,7 +11,8 @@ for _, key in ipairs(page[2]) do
   -- The user may not read the keys of other applications.
   local left = string.sub(key, 1, #ARGV[3]) == ARGV[3] and redis.pcall('PTTL', key)
   local value = type(left) == 'number' and left >= 0 and redis.call('GET', key)
-  if value and entry(value) then
+  -- A tombstone has no owner.
+  if value and #value > 34 and entry(value) then
     redis.call('ZADD', KEYS[1], 'GT', 1, key)
     held[#held + 1] = key
   end

@@ -1,6 +1,7 @@
 -- Releases locks.
 -- KEYS[1]  the highest token of each lock   KEYS[2…]  the locks
--- ARGV  for each lock, one text: the release's number, 16 digits; `+` if it is published, or `-`; the owner
+-- ARGV  for each lock, one text: the release's number, 16 digits; a sign; the owner. With `+` or `*` it is
+--       published, and with `+` or `-` it leaves a tombstone
 -- Replies  value (released, and no client is subscribed) | released value subscribers | newer value |
 --          held ttl value | absent; for several locks, a list of these
 
@@ -9,7 +10,8 @@ local call, sub = redis.call, string.sub
 -- This script runs for every lock, so it avoids patterns and further functions: they cost the node 5 % more.
 local function release(key, order)
   local number, owner = sub(order, 1, 16), sub(order, 18)
-  local publish = sub(order, 17, 17) == '+'
+  local sign = sub(order, 17, 17)
+  local publish = sign == '+' or sign == '*'
   local held = redis.pcall('GET', key)
   -- The key's value is not a lock: returns the error. The other locks are still released.
   if type(held) == 'table' then return held end
@@ -24,7 +26,13 @@ local function release(key, order)
     if kind and sub(held, 1, 16) > number then return {'newer', held} end
     call('DEL', key)
     -- Another process may extend the lock at the same time. Its client must not restore the key later.
-    if kind == '+' then redis.pcall('ZADD', KEYS[1], 'GT', number, key, number, 'RELEASED' .. key) end
+    if kind == '+' then
+      redis.pcall('ZADD', KEYS[1], 'GT', number, key, number, 'RELEASED' .. key)
+      if sign == '+' or sign == '-' then
+        local tokens, holder, value = KEYS[1], 'w' .. owner, held
+        --include tombstone.lua
+      end
+    end
     -- Without the permission to publish, only the wake-up is lost.
     local subscribers = publish and redis.pcall('PUBLISH', 'CHANNEL' .. key, number) or 0
     if subscribers == 0 then return held end

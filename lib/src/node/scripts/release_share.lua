@@ -1,11 +1,12 @@
 -- Releases or undoes one entry of a shared lock. This runs for every reader, so it has no functions.
 -- KEYS[1…4]  see holders.lua   ARGV[1]  the field   ARGV[2]  the number of a release, or the head of the entry to undo
--- ARGV[3]  present if the release is not published
+-- ARGV[3]  the sign of the release, unless that is `+` (see release.lua)
 -- Replies  entry (released, and no client is subscribed) | released entry subscribers | newer entry |
 --          held ttl value | absent | undone 1 | undone 0
 
 local call, sub, match = redis.call, string.sub, string.match
 local lock, index, field, number = KEYS[1], KEYS[3], ARGV[1], ARGV[2]
+local publish = not ARGV[3] or ARGV[3] == '*'
 local value = redis.pcall('GET', lock)
 local is_shared = value == 'SHARED_VALUE'
 if not is_shared and type(value) == 'table' then return value end
@@ -20,7 +21,7 @@ if newest then
   if holder == field and is_shared and not is_undo and last > number and sub(newest, 1, 16) <= number
     and redis.pcall('HSET', KEYS[2], 'newest', rest) == 0 then
     call('SET', lock, value, 'PXAT', last)
-    local subscribers = not ARGV[3] and redis.pcall('PUBLISH', 'CHANNEL' .. lock, number)
+    local subscribers = publish and redis.pcall('PUBLISH', 'CHANNEL' .. lock, number)
     if subscribers == 0 then return newest end
     return {'released', newest, type(subscribers) == 'number' and subscribers or -1}
   end
@@ -65,10 +66,14 @@ end
 -- a call.
 if not (own and string.byte(own, 17) == 58) then
   redis.pcall('ZADD', KEYS[4], 'GT', number, lock, number, 'RELEASED' .. lock .. ' ' .. field)
+  if own and (not ARGV[3] or ARGV[3] == '-') then
+    local tokens, key, holder, value = KEYS[4], lock, field, own
+    --include tombstone.lua
+  end
 end
 if not own and value and not is_shared then return {'held', call('PTTL', lock), value} end
 -- Without the permission to publish, only the wake-up is lost.
-local subscribers = not ARGV[3] and redis.pcall('PUBLISH', 'CHANNEL' .. lock, number)
+local subscribers = publish and redis.pcall('PUBLISH', 'CHANNEL' .. lock, number)
 if is_undo then return {'undone', 1} end
 if not own then return {'absent'} end
 if subscribers == 0 then return own end

@@ -167,6 +167,12 @@ impl Data {
         *last = number.max(*last);
     }
 
+    fn leave_tombstone(&mut self, key: &str, held: &Held, now: WallTime) {
+        let hash = sha1_smol::Sha1::from(format!("{} {key}w{}", key.len(), held.owner)).digest();
+        let expires = now.plus(Duration::from_secs(30));
+        self.set(&format!("everlock~tombstone:{hash}"), &held.value[..34], expires);
+    }
+
     /// A number in the marker.
     fn marker(&self, word: usize, now: WallTime) -> Option<u64> {
         let marker = self.get("everlock~marker", now)?;
@@ -350,6 +356,10 @@ impl Data {
                     self.strings.remove(*key);
                     if matches!(held.entry, Entry::Held { .. }) {
                         self.record_release(key, up_to);
+                        let was_extended = held.entry.number() > held.entry.since();
+                        if was_extended && matches!(&order[16..17], "+" | "-") {
+                            self.leave_tombstone(key, &held, now);
+                        }
                     }
                     Answer::Text(held.value)
                 }

@@ -1,0 +1,84 @@
+//! Reads locks from the peers of a rebuild, without those that were released (`core/tombstone.rs`).
+
+use std::sync::Arc;
+
+use futures_util::future::try_join_all;
+
+use super::{Rebuild, Stop};
+use crate::core::entry::Entry;
+use crate::core::names::Resource;
+use crate::core::rebuild::shares::{self, StoredShare};
+use crate::core::rebuild::{Candidate, StoredLock, candidates};
+use crate::core::tombstone::{Holder, doubted, without_released};
+
+/// The most tombstones that are looked up for one page of locks, so that other commands don't wait long.
+const MAX_TOMBSTONES: usize = 1_000;
+
+/// Those who may hold a lock, by one read of it from each peer.
+pub(super) struct Witness {
+    pub(super) owners: Vec<Candidate>,
+    pub(super) shares: Vec<StoredShare>,
+}
+
+/// The value of a lock on each peer.
+type Values<'a> = Vec<Option<&'a StoredLock>>;
+
+impl Witness {
+    fn of(values: &Values<'_>, tombstones: &[(Holder<'_>, Entry)], nodes: usize) -> Self {
+        if !tombstones.is_empty() {
+            let rest = values.iter().map(|value| without_released((*value)?, tombstones));
+            let rest: Vec<_> = rest.collect();
+            return Self::of(&rest.iter().map(Option::as_ref).collect(), &[], nodes);
+        }
+        let entries = values.iter().map(|lock| lock.and_then(|it| it.shares.as_deref()));
+        let entries: Vec<_> = entries.map(Option::unwrap_or_default).collect();
+        Self { owners: candidates(values, nodes), shares: shares::copies(&entries, nodes) }
+    }
+}
+
+impl Rebuild<'_> {
+    /// Reads one witness of each lock.
+    pub(super) async fn witness(&self, names: &Arc<[Resource]>) -> Result<Vec<Witness>, Stop> {
+        let all = self.read_peers(names).await?;
+        let of_lock = |index: usize| all.iter().map(|locks| locks[index].as_ref()).collect();
+        let locks: Vec<Values<'_>> = (0..names.len()).map(of_lock).collect();
+        let tombstones = self.tombstones(names, &locks).await?;
+        let nodes = self.maintenance.nodes.len();
+        let witness = |(values, tombstones): (_, Vec<_>)| Witness::of(values, &tombstones, nodes);
+        Ok(locks.iter().zip(tombstones).map(witness).collect())
+    }
+
+    /// The tombstones that any peer has for each lock.
+    async fn tombstones<'a>(
+        &self,
+        names: &[Resource],
+        locks: &[Values<'a>],
+    ) -> Result<Vec<Vec<(Holder<'a>, Entry)>>, Stop> {
+        let mut holders = Vec::new();
+        for (index, values) in locks.iter().enumerate() {
+            let room = MAX_TOMBSTONES - holders.len();
+            holders.extend(doubted(values).into_iter().take(room).map(|holder| (index, holder)));
+        }
+        let mut found = vec![Vec::new(); locks.len()];
+        if holders.is_empty() {
+            return Ok(found);
+        }
+        let keys = holders.iter().map(|(index, holder)| holder.key(&names[*index])).collect();
+        for of_peer in self.read_peers(&keys).await? {
+            for ((index, holder), tombstone) in holders.iter().zip(of_peer) {
+                let entry = tombstone.and_then(|it| Entry::of_value(&it.value));
+                found[*index].extend(entry.map(|entry| (*holder, entry)));
+            }
+        }
+        Ok(found)
+    }
+
+    async fn read_peers(
+        &self,
+        keys: &Arc<[Resource]>,
+    ) -> Result<Vec<Vec<Option<StoredLock>>>, Stop> {
+        let read =
+            async |peer: &usize| self.client(*peer).read(keys).await.map_err(self.failed(*peer));
+        try_join_all(self.peers.iter().map(read)).await
+    }
+}
