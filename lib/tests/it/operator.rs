@@ -151,7 +151,9 @@ async fn a_client_that_knows_newer_limits_lengthens_the_waits_that_began_with_th
 async fn a_node_that_has_kept_the_newer_limits_lengthens_the_waits_of_a_majority() {
     let cluster = RedisCluster::start(3);
     let (links, outdated) = behind_proxies(&cluster, MAX_LEASE).await;
-    links.iter().for_each(|link| link.both(Flow::Stall));
+    for link in &links {
+        link.both(Flow::Stall);
+    }
     operator(cluster.urls()).set(Limits::new().max_lease(DAY).recovery_wait(DAY)).await.unwrap();
     flush(&cluster.servers()[1..]);
     join_all(links[1..].iter().map(FaultProxy::heal)).await;

@@ -19,16 +19,6 @@ impl<const PARTS: usize> ToRedisArgs for Joined<'_, PARTS> {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_parts_are_one_argument() {
-        assert_eq!(Joined([b"a", b"", "ä".as_bytes()]).to_redis_args(), ["aä".as_bytes()]);
-    }
-}
-
 /// Tells a script whether a release is published, and whether it leaves a tombstone.
 pub(super) const fn release_sign(publish: bool, owner: &OwnerId) -> &'static str {
     match (publish, owner.leaves_tombstone()) {
@@ -36,5 +26,15 @@ pub(super) const fn release_sign(publish: bool, owner: &OwnerId) -> &'static str
         (false, true) => "-",
         (true, false) => "*",
         (false, false) => "/",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_are_one_argument() {
+        assert_eq!(Joined([b"a", b"", "ä".as_bytes()]).to_redis_args(), ["aä".as_bytes()]);
     }
 }

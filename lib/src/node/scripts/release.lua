@@ -1,7 +1,7 @@
 -- Releases locks.
 -- KEYS[1]  the highest token of each lock   KEYS[2…]  the locks
 -- ARGV  for each lock, one text: the release's number, 16 digits; a sign; the owner. With `+` or `*` it is
---       published, and with `+` or `-` it leaves a tombstone
+--       published, and with `+` or `-` it leaves a tombstone.
 -- Replies  value (released, and no client is subscribed) | released value subscribers | newer value |
 --          held ttl value | absent; for several locks, a list of these
 
