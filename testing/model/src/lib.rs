@@ -14,7 +14,7 @@
 //! [`minimum`] explores locks that stay after their job has ended.
 //! [`revocations`] explores how an operator ends a stuck lock.
 //! [`refills`] explores extensions by name that fill free nodes, and [`strays`] the slots of failed attempts.
-//! [`stale`] explores how a holder deletes the keys of dead rivals.
+//! [`stale`] explores how a holder deletes the keys of dead rivals, and [`pauses`] replies that are read late.
 
 /// Defines the rules of a model.
 macro_rules! rules {
@@ -44,6 +44,7 @@ pub mod generations;
 pub mod locks;
 pub mod minimum;
 pub mod node;
+pub mod pauses;
 pub mod permits;
 pub mod rebuild;
 pub mod refills;

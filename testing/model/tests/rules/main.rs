@@ -11,6 +11,7 @@ mod generations;
 mod locks;
 mod minimum;
 mod node;
+mod pauses;
 mod permits;
 mod rebuild;
 mod refills;
