@@ -307,31 +307,44 @@ mod tests {
     use super::*;
     use crate::core::marker::ClusterInfo;
 
-    #[test]
-    fn a_wait_that_was_computed_from_older_settings_lasts_for_those_of_the_node() {
-        let (now, run) = (WallTime::from_micros(1 << 50), ServerRun::new("run"));
-        let (short, long) = (Duration::from_mins(5), Duration::from_hours(24));
-        let cluster = ClusterInfo { id: "cluster".to_owned(), nodes: 1, max_lease: short };
-        let (nonce, settings) = ("nonce".to_owned(), ClusterSettings::new(long, long, vec![0]));
+    const NOW: WallTime = WallTime::from_micros(1 << 50);
+    const SHORT: Duration = Duration::from_mins(5);
+    const LONG: Duration = Duration::from_hours(24);
+
+    /// Whether a node with these settings waits long, after a short wait has arrived and then these changes.
+    fn waits_long(settings: ClusterSettings, later: Option<Change>) -> bool {
+        let (run, nonce) = (ServerRun::new("run"), "nonce".to_owned());
+        let cluster = ClusterInfo { id: "cluster".to_owned(), nodes: 1, max_lease: SHORT };
         let mut stored = None;
         for change in [
             Change::Command(MarkerCommand::Prepare { cluster, nonce: nonce.clone(), over: None }),
             Change::Activate { nonce, position: 0, settings },
         ] {
-            change.apply(&mut stored, &run, now);
+            change.apply(&mut stored, &run, NOW);
         }
         let recovery = stored.as_mut().and_then(|it| it.recovery.as_mut()).unwrap();
         recovery.phase = Phase::Numbered { restarted: None };
         let (generation, floor_base) = (recovery.generations.own, FencingToken::ZERO);
-        Change::Wait { generation, from: None, wait: short, floor_base }.apply(
-            &mut stored,
-            &run,
-            now,
-        );
+        let wait = Change::Wait { generation, from: None, wait: SHORT, floor_base };
+        for change in [wait].into_iter().chain(later) {
+            change.apply(&mut stored, &run, NOW);
+        }
         let phase = stored.unwrap().recovery.unwrap().phase;
-        assert!(
-            matches!(phase, Phase::VotesFrom { time, .. } if time > now.plus(long)),
-            "{phase:?}"
-        );
+        matches!(phase, Phase::VotesFrom { time, .. } if time > NOW.plus(LONG))
+    }
+
+    #[test]
+    fn a_wait_that_was_computed_from_older_settings_lasts_for_those_of_the_node() {
+        assert!(waits_long(ClusterSettings::new(LONG, LONG, vec![0]), None));
+    }
+
+    #[test]
+    fn lost_limits_lengthen_a_wait_although_they_were_lowered_again() {
+        let first = ClusterSettings::new(SHORT, SHORT, vec![0]);
+        let lowered = first.with_limits(LONG, LONG, NOW).with_limits(SHORT, SHORT, NOW);
+        for were_lost in [false, true] {
+            let later = Change::Announce { known: vec![0], settings: lowered.clone(), were_lost };
+            assert_eq!(waits_long(first.clone(), Some(later)), were_lost);
+        }
     }
 }
