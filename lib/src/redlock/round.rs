@@ -146,6 +146,7 @@ impl Round {
         });
         let late = Arc::clone(&undo);
         let driver = Driver::with_late_details(not_after, move |node, vote, details| {
+            late.request.inner.overdue.replied(node);
             if let Some(confirmed) = late.won.get() {
                 late.after_win(node, confirmed.judge(vote, details));
             }
@@ -172,7 +173,9 @@ impl Round {
     /// Waits until the replies decide the result, or the time for replies is over.
     pub(super) async fn decide(&mut self) -> Result<Won, Failure> {
         let (clock, has_deferred) = (&*self.undo.request.inner.clock, self.first.is_some());
+        let overdue = &self.undo.request.inner.overdue;
         let verdict = |votes: &mut VoteCount, node, now| {
+            overdue.replied(node);
             let is_granted = match votes.replies().of(node).map(|it| &it.vote) {
                 Some(Vote::Unfenced { .. }) => votes.replies().agreed_slots().is_some(),
                 vote => vote == Some(&Vote::Granted),
@@ -185,10 +188,16 @@ impl Round {
                 .result(now)
                 .filter(|it| it.is_ok() || too_low.is_none() && !votes.awaits_takers());
             // The nodes may accept the ticket even if the round fails.
-            result.or(too_low.or(again).map(Err)).filter(|_| votes.knows_whether_accepted())
+            let result = result.or(too_low.or(again).map(Err));
+            let result = result.filter(|_| votes.knows_whether_accepted());
+            result.or_else(|| overdue.ends_round(votes.replies(), now).then(|| votes.time_out(now)))
         };
         let decided = self.driver.decide(clock, &mut self.votes, verdict).await;
         let now = clock.now();
+        if !matches!(decided, Some(Ok(_))) {
+            let due = self.started + self.undo.request.inner.settings.node_timeout;
+            overdue.expect(self.votes.replies(), due);
+        }
         let mut result = decided.unwrap_or_else(|| self.votes.time_out(now));
         if result == Err(Failure::Unavailable) && now >= self.votes.valid_until() {
             // The lease was too short to wait for the nodes. They may work well for other requests.
@@ -204,7 +213,10 @@ impl Round {
         if matches!(result, Err(Failure::Contended { .. })) && is_open(&self.votes) {
             let took = if has_ticket { Duration::ZERO } else { now.saturating_since(self.started) };
             self.driver.shorten(now + STRAGGLER_TIMEOUT.max(took));
-            let all = |votes: &mut VoteCount, _, _| (!is_open(votes)).then_some(());
+            let all = |votes: &mut VoteCount, node, _| {
+                overdue.replied(node);
+                (!is_open(votes)).then_some(())
+            };
             self.driver.decide(clock, &mut self.votes, all).await;
         }
         self.end(result);
