@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::clock::Moment;
 use crate::core::replies::Replies;
 use crate::core::time::micros;
-use crate::core::vote::Vote;
+use crate::core::vote::{Vote, majority};
 
 const NEVER: u64 = u64::MAX;
 
@@ -48,11 +48,13 @@ impl Overdue {
         (0..self.0.len()).any(|node| self.has(node, now))
     }
 
-    /// Whether a node has refused the round, and only overdue ones have not replied.
+    /// Whether a node has refused the round, and only an overdue minority has not replied. After an outage of the
+    /// client's own network, all nodes are overdue.
     pub(super) fn ends_round(&self, replies: &Replies, now: Moment) -> bool {
         let is_refusal =
             |vote: &Vote| matches!(vote, Vote::Exists | Vote::Held { .. } | Vote::Queued { .. });
-        replies.votes().flatten().any(is_refusal)
+        self.0.len() - replies.pending() >= majority(self.0.len())
+            && replies.votes().flatten().any(is_refusal)
             && missing(replies).all(|node| self.has(node, now))
     }
 }
