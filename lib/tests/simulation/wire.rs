@@ -27,8 +27,8 @@ const SEEDS: u64 = 40;
 const SEED: &str = "EVERLOCK_WIRE_SEED";
 /// The rule that the servers of a child process break.
 const WITHOUT: &str = "EVERLOCK_WIRE_WITHOUT";
-/// This must lead to a violation within this many schedules.
-const TEETH: u64 = 100;
+/// This must lead to a violation within this many schedules. About one in 25 does for the rarest rule.
+const TEETH: u64 = 300;
 /// The beginnings of lines that a child process prints about its schedule.
 const COUNTED: &str = "counted: ";
 const DIGEST: &str = "digest: ";
