@@ -189,7 +189,7 @@ impl Borrow<str> for Resource {
 #[debug("OwnerId({} bytes)", _0.len())]
 pub struct OwnerId(Arc<str>, Terms);
 
-/// What an owner's commands carry besides its id. Owners that differ only in this are equal.
+/// The options of an owner's commands. Comparisons of owner ids ignore them.
 #[derive(Clone, Copy, Default)]
 struct Terms {
     /// The minimum hold in milliseconds (`minimum.rs`).
