@@ -37,7 +37,7 @@ pub enum Event<'a> {
         /// The number of nodes in each group.
         size: usize,
     },
-    /// One round of requests to all nodes ended. An attempt to acquire a lock has one to four rounds.
+    /// One round of requests to all nodes ended. An attempt to acquire a lock has one to five rounds.
     Attempted {
         /// How it ended.
         outcome: AttemptOutcome,
@@ -222,7 +222,8 @@ pub enum AttemptOutcome {
     Unavailable,
     /// A quorum granted the lock, but too little of its validity was left.
     Late,
-    /// The next round follows at once: the lock's key existed, or the token was too low.
+    /// The next round follows at once: the lock's key existed, the token was too low, or the round was undone
+    /// before slow nodes granted it.
     AskedAgain,
     /// The caller dropped the future.
     Cancelled,

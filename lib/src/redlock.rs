@@ -13,7 +13,6 @@ mod guard;
 mod list;
 mod lock_ref;
 mod minimum;
-mod overdue;
 mod permits;
 mod quorum;
 mod rebuilds;
@@ -73,7 +72,6 @@ use cleanup::Cleanup;
 use copies::Copies;
 use first_quorum::FirstQuorum;
 use freed_slots::FreedSlots;
-use overdue::Overdue;
 use quorum::Driver;
 use waiting::Waiting;
 
@@ -100,7 +98,6 @@ pub(crate) struct Inner {
     copies: Copies,
     waiting: Waiting,
     first_quorum: FirstQuorum,
-    overdue: Overdue,
     freed_slots: FreedSlots,
     /// Whether a reply has shown an upgrade that the upkeep may not know yet.
     has_seen_format_3: AtomicBool,

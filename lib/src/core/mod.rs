@@ -51,6 +51,7 @@ pub(crate) mod settings;
 pub(crate) mod share;
 pub(crate) mod share_state;
 pub(crate) mod stale;
+pub(crate) mod stragglers;
 pub(crate) mod survey;
 pub(crate) mod ticket_queue;
 pub(crate) mod time;

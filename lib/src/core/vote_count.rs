@@ -45,8 +45,9 @@ pub struct Won {
 /// Why a round, or a whole attempt, failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The token or the ticket was too low, plain commands found that the lock's key exists, or one of the nodes that
-    /// were asked first did not grant the lock. The next round follows at once, with the script.
+    /// The token or the ticket was too low, plain commands found that the lock's key exists, one of the nodes that
+    /// were asked first did not grant the lock, or the round was undone before slow nodes granted it. The next round
+    /// follows at once, with the script.
     AskAgain {
         /// The next token must be above this one; `None` if no node requires that.
         floor: Option<FencingToken>,
@@ -174,6 +175,20 @@ impl VoteCount {
     pub(crate) fn is_refused_by_quorum(&self) -> Option<bool> {
         let queued = self.votes().filter(|vote| matches!(vote, Vote::Queued { .. })).count();
         self.is_quorum(self.most_nodes_of_another_owner() + queued)
+    }
+
+    /// Whether a quorum of nodes that vote has replied. If that decides nothing, one of them has not granted the lock.
+    pub(crate) fn has_quorum_of_voters(&self) -> bool {
+        let quorum = majority(self.terms.nodes);
+        let votes = |vote: &&Vote| !matches!(vote, Vote::Failed(_) | Vote::Guarded { .. });
+        self.terms.nodes - self.replies.pending() >= quorum
+            && self.replies.counted().flatten().filter(votes).count() >= quorum
+    }
+
+    /// Whether a quorum has granted the lock, or has given the same slots to a token that is too low.
+    pub(crate) fn is_taken_by_quorum(&self) -> bool {
+        self.replies.confirmed().count >= majority(self.terms.nodes)
+            || self.floor_of_takers().is_some()
     }
 
     /// Whether this many nodes are a quorum. `None` if it depends on missing replies.

@@ -13,6 +13,7 @@ use crate::core::command::Command;
 use crate::core::progress::FailedAttempt;
 use crate::core::revocation;
 use crate::core::share::Part;
+use crate::core::stragglers::Keep;
 use crate::core::token_range::TokenRange;
 use crate::core::vote_count::{Failure, Won};
 use crate::entropy::roll;
@@ -20,7 +21,11 @@ use crate::entropy::roll;
 impl Request {
     /// Makes one attempt, which begins with this `round`. Returns `None` if it failed.
     pub(super) async fn run_attempt(self: &Arc<Self>, mut round: Round) -> Option<Acquired> {
-        self.progress.lock().schedule.begin(self.inner.clock.now());
+        let mut keep = {
+            let mut progress = self.progress.lock();
+            progress.schedule.begin(self.inner.clock.now());
+            Keep::first(progress.last_failure.votes.as_deref())
+        };
         if let Some(counter) = &self.options.counter {
             counter.raise(self.attempts());
         }
@@ -28,7 +33,7 @@ impl Request {
         // Rounds whose slots the present one asks for. If they were undone, others could hold these in between.
         let mut kept: Vec<Round> = Vec::new();
         let reason = loop {
-            let result = round.decide().await;
+            let result = round.decide(keep).await;
             let has_ended = |round: &Round| round.votes.valid_until() <= self.inner.clock.now();
             let reason = match result {
                 Ok(won) if self.is_too_short(won) || kept.first().is_some_and(has_ended) => {
@@ -43,10 +48,13 @@ impl Request {
                 ticket.record(&round.votes);
             }
             self.learn(round.votes.replies(), reason);
+            // A round that was undone too soon does not count. That happens once at most.
+            let is_repeated = round.is_undone && round.votes.is_taken_by_quorum();
             if let Failure::AskAgain { floor } = reason
-                && rounds < MAX_ROUNDS
+                && (rounds < MAX_ROUNDS || is_repeated)
             {
-                rounds += 1;
+                rounds += u32::from(!is_repeated);
+                keep = if is_repeated { Keep::UntilTimeout } else { keep.next(&round.votes) };
                 if let Some(next) = round.with_higher_token(kept.len()) {
                     kept.push(std::mem::replace(&mut round, next));
                     continue;

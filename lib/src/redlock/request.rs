@@ -25,7 +25,7 @@ use crate::core::wait_queue::Demand;
 use crate::error::Error;
 use crate::observer::{Event, Trace};
 
-/// The most rounds of one attempt.
+/// The most rounds of one attempt, besides one that was undone too soon.
 pub(super) const MAX_ROUNDS: u32 = 4;
 
 pub(super) struct Request {

@@ -3,10 +3,12 @@
 //! An attempt has more rounds if plain commands are not enough, or if the token was too low.
 //!
 //! Invariant: a round that does not acquire the lock is undone on every node that has taken it, or may still take it.
-//! That includes a round that is dropped while it is under way.
+//! That includes a round that is dropped while it is under way. A round that was undone acquires no lock.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+use tokio::time::timeout;
 
 use super::Grant;
 use super::cleanup::RETRY_FOR;
@@ -22,6 +24,7 @@ use crate::core::entry::Call;
 use crate::core::names::Resource;
 use crate::core::replies::Confirmed;
 use crate::core::share::{Part, Slots};
+use crate::core::stragglers::Keep;
 use crate::core::token::{FencingToken, TokenClock};
 use crate::core::vote::Vote;
 use crate::core::vote_count::{Failure, Terms, VoteCount, Won};
@@ -45,6 +48,7 @@ pub(super) struct Round {
     driver: Driver,
     /// The nodes that were asked at once; `None` if all were.
     first: Option<NodeSet>,
+    pub(super) is_undone: bool,
 }
 
 impl Round {
@@ -66,7 +70,9 @@ impl Round {
     /// For readers and permits: sends a round for the slots that a quorum has given this one, whose token was too
     /// low. `None` if there are none. The request has sent `earlier` such rounds for these slots.
     pub(super) fn with_higher_token(&self, earlier: usize) -> Option<Self> {
-        let (request, floor) = (&self.undo.request, self.votes.floor_of_takers()?);
+        // After an undo, others may have held the slots.
+        let floor = self.votes.floor_of_takers().filter(|_| !self.is_undone)?;
+        let request = &self.undo.request;
         // Others may have seen the same floor. A wider spread would push all tokens ahead of the clocks.
         let spread = request.inner.entropy.bits() % (32 << (3 * earlier));
         let above = FencingToken::new(floor.as_u64() + spread);
@@ -146,7 +152,6 @@ impl Round {
         });
         let late = Arc::clone(&undo);
         let driver = Driver::with_late_details(not_after, move |node, vote, details| {
-            late.request.inner.overdue.replied(node);
             if let Some(confirmed) = late.won.get() {
                 late.after_win(node, confirmed.judge(vote, details));
             }
@@ -161,6 +166,7 @@ impl Round {
             driver: driver.traced(request.trace.as_ref()),
             first: may_defer.then(|| inner.first_quorum.get(started)).flatten(),
             votes,
+            is_undone: false,
         };
         // Nodes that are asked earlier respond earlier, so each attempt begins with another one. But if the lock is
         // contended, all clients must begin with the same node.
@@ -170,12 +176,10 @@ impl Round {
         sent
     }
 
-    /// Waits until the replies decide the result, or the time for replies is over.
-    pub(super) async fn decide(&mut self) -> Result<Won, Failure> {
+    /// Counts replies until they decide the result, or `stops` is true for them.
+    async fn count(&mut self, stops: fn(&VoteCount) -> bool) -> Option<Result<Won, Failure>> {
         let (clock, has_deferred) = (&*self.undo.request.inner.clock, self.first.is_some());
-        let overdue = &self.undo.request.inner.overdue;
         let verdict = |votes: &mut VoteCount, node, now| {
-            overdue.replied(node);
             let is_granted = match votes.replies().of(node).map(|it| &it.vote) {
                 Some(Vote::Unfenced { .. }) => votes.replies().agreed_slots().is_some(),
                 vote => vote == Some(&Vote::Granted),
@@ -190,15 +194,37 @@ impl Round {
             // The nodes may accept the ticket even if the round fails.
             let result = result.or(too_low.or(again).map(Err));
             let result = result.filter(|_| votes.knows_whether_accepted());
-            result.or_else(|| overdue.ends_round(votes.replies(), now).then(|| votes.time_out(now)))
+            (result.is_some() || stops(votes)).then_some(result)
         };
         let decided = self.driver.decide(clock, &mut self.votes, verdict).await;
-        let now = clock.now();
-        if !matches!(decided, Some(Ok(_))) {
-            let due = self.started + self.undo.request.inner.settings.node_timeout;
-            overdue.expect(self.votes.replies(), due);
+        decided.unwrap_or_else(|| Some(self.votes.time_out(clock.now())))
+    }
+
+    /// Waits for a minority of nodes that decides the result. If they are late, the round is undone meanwhile.
+    async fn await_stragglers(&mut self, keep: Keep) -> Option<Result<Won, Failure>> {
+        let took = self.undo.request.inner.clock.now().saturating_since(self.started);
+        let Some(time) = keep.time(took) else { return self.count(|_| false).await };
+        // Even a timeout of zero lasts until the timer's next millisecond.
+        if !time.is_zero()
+            && let Ok(decided) = timeout(time, self.count(|_| false)).await
+        {
+            return decided;
         }
-        let mut result = decided.unwrap_or_else(|| self.votes.time_out(now));
+        self.send_undo(false);
+        self.is_undone = true;
+        let again = Failure::AskAgain { floor: Some(self.token) };
+        self.count(|_| false).await.map(|result| result.and(Err(again)))
+    }
+
+    /// Waits until the replies decide the result, or the time for replies is over.
+    pub(super) async fn decide(&mut self, keep: Keep) -> Result<Won, Failure> {
+        let mut decided = self.count(VoteCount::has_quorum_of_voters).await;
+        if decided.is_none() {
+            decided = Box::pin(self.await_stragglers(keep)).await;
+        }
+        let mut result = decided.unwrap_or(Err(Failure::Unavailable));
+        let clock = &*self.undo.request.inner.clock;
+        let now = clock.now();
         if result == Err(Failure::Unavailable) && now >= self.votes.valid_until() {
             // The lease was too short to wait for the nodes. They may work well for other requests.
             result = Err(Failure::Late);
@@ -213,10 +239,7 @@ impl Round {
         if matches!(result, Err(Failure::Contended { .. })) && is_open(&self.votes) {
             let took = if has_ticket { Duration::ZERO } else { now.saturating_since(self.started) };
             self.driver.shorten(now + STRAGGLER_TIMEOUT.max(took));
-            let all = |votes: &mut VoteCount, node, _| {
-                overdue.replied(node);
-                (!is_open(votes)).then_some(())
-            };
+            let all = |votes: &mut VoteCount, _, _| (!is_open(votes)).then_some(());
             self.driver.decide(clock, &mut self.votes, all).await;
         }
         self.end(result);
@@ -258,6 +281,17 @@ impl Round {
         let quorum = result.is_ok().then(|| replies.counted().map(granted));
         inner.first_quorum.record(self.first.as_ref(), quorum, inner.clock.now());
     }
+
+    /// Undoes the round on all nodes that have taken the lock, or may still take it.
+    fn send_undo(&self, is_cancelled: bool) {
+        // Other clients may have seen the lock held, and must be woken. But if the request tries again, this
+        // would wake itself. With a ticket, the nodes wake the next waiter when the request leaves the queue.
+        let ends = is_cancelled || self.undo.request.options.most_retries() == 0;
+        let publish = ends && self.ticket.is_none();
+        for node in self.votes.to_undo() {
+            self.undo.send(node, publish);
+        }
+    }
 }
 
 impl Drop for Round {
@@ -265,15 +299,9 @@ impl Drop for Round {
         let (inner, outcome) = (&self.undo.request.inner, self.outcome);
         let took = inner.clock.now().saturating_since(self.started);
         inner.event(&Event::Attempted { outcome, took });
+        // An earlier undo is not enough: a node that lacked the script may have got the request again since.
         if outcome != AttemptOutcome::Won {
-            // Other clients may have seen the lock held, and must be woken. But if the request tries again, this
-            // would wake itself. With a ticket, the nodes wake the next waiter when the request leaves the queue.
-            let is_single = self.undo.request.options.most_retries() == 0;
-            let ends = is_single || outcome == AttemptOutcome::Cancelled;
-            let publish = ends && self.ticket.is_none();
-            for node in self.votes.to_undo() {
-                self.undo.send(node, publish);
-            }
+            self.send_undo(outcome == AttemptOutcome::Cancelled);
         }
     }
 }

@@ -3,7 +3,6 @@
 use everlock::protocol::NodeState;
 use everlock_testkit::nodes::conformance::release;
 
-use crate::support::over;
 use crate::support::prelude::*;
 
 const AWAY: Mishap = Mishap::Refused(FaultKind::Refused);
@@ -51,65 +50,6 @@ async fn nodes_that_fail_before_the_copies_are_made_do_not_end_the_lock() {
         sleep(SOON).await;
         rival.extend((grant.resource(), grant.owner()), MINUTE).await.unwrap();
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn rivals_that_wait_for_a_node_that_hangs_do_not_keep_the_free_nodes() {
-    for kind in [once(), once().permits(1)] {
-        let (world, client, _) = pair_of_format(3, 5).await;
-        let mut rivals = Vec::new();
-        for seed in 3..53 {
-            // A connection to a real server is given up after this time.
-            let links = world.links(2 * SECOND);
-            let rival = over(&links).clock(Arc::new(world.clock()));
-            rivals.push((rival.entropy(Arc::new(Dice::new(seed))).connect().await.unwrap(), links));
-        }
-        world.faulty[3..].iter().for_each(|node| node.always(AWAY));
-        let grant = client.acquire("r", kind.clone().lease(ms(1_500))).await.unwrap();
-        world.faulty[0].always(Mishap::Stopped);
-        world.faulty[3..].iter().for_each(FaultyNode::heal);
-        let wait = |(rival, links): &(Redlock, Vec<FaultyNode>)| {
-            links[0].always(Mishap::Stopped);
-            acquiring(rival, kind.clone().retries(1_000))
-        };
-        let waiting: Vec<_> = rivals.iter().map(wait).collect();
-        sleep(ms(500)).await;
-        while let Err(error) = client.extend(&grant, MINUTE).await {
-            assert!(matches!(error, Error::Unavailable { .. }), "{error}");
-        }
-        assert!(!waiting.iter().any(JoinHandle::is_finished));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_single_try_outlasts_a_collision_while_a_node_hangs() {
-    let (world, _, _) = pair_of_format(3, 3).await;
-    let links = world.links(2 * SECOND);
-    let client = over(&links).clock(Arc::new(world.clock())).entropy(Arc::new(Dice::new(3)));
-    let client = client.connect().await.unwrap();
-    let number = world.clock().wall().as_micros();
-    world.memory[0].apply(&acquire_command("r", "rival", number));
-    links[1].always(Mishap::Stopped);
-    // The rival waits for the same node, and is undone after the client has given that up.
-    let undo = async {
-        sleep(ms(550)).await;
-        world.memory[0].apply(&undo_command("r", "rival", number));
-    };
-    let (grant, ()) = tokio::join!(client.acquire("r", once()), undo);
-    assert!(grant.unwrap().is_valid());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_refused_attempt_waits_for_a_node_that_no_longer_hangs() {
-    let (world, client, rival) = pair_of_format(3, 3).await;
-    let later = world.clock().wall().plus(SECOND).as_micros();
-    world.memory[0].apply(&acquire_command("r", "dead", later));
-    world.faulty[1].always(Mishap::Stopped);
-    client.acquire("r", once()).await.unwrap_err();
-    world.faulty[1].always(Mishap::ReplyDelayed(ms(50)));
-    sleep(SOON).await;
-    let grant = client.acquire("r", once()).await.unwrap();
-    assert!(rival.acquire("r", once()).await.is_err() && grant.is_valid());
 }
 
 #[tokio::test(start_paused = true)]

@@ -29,6 +29,7 @@ mod fifo_cost;
 mod fuzz_seeds;
 mod handing;
 mod handles;
+mod hanging_node;
 mod holding;
 mod idle;
 mod late_messages;

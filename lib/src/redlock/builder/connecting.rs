@@ -26,7 +26,6 @@ use crate::redlock::cleanup::Cleanup;
 use crate::redlock::copies::Copies;
 use crate::redlock::first_quorum::FirstQuorum;
 use crate::redlock::freed_slots::FreedSlots;
-use crate::redlock::overdue::Overdue;
 use crate::redlock::waiting::Waiting;
 use crate::redlock::{Inner, Redlock, upkeep};
 
@@ -108,7 +107,6 @@ impl RedlockBuilder {
         let inner = Arc::new(Inner {
             cleanup: Cleanup::new(&nodes, &environment),
             maintenance: Arc::new(maintenance),
-            overdue: Overdue::new(nodes.len()),
             environment,
             nodes,
             namespace: Arc::clone(namespace),

@@ -104,10 +104,7 @@ impl Request {
             }
             _ => false,
         };
-        // The other attempt may wait for a node that this client has given up.
-        let least = self.inner.overdue.has_any(at).then_some(self.inner.settings.node_timeout);
-        let took = at.saturating_since(started).max(least.unwrap_or_default());
         (has_collided && self.tries_once() && earlier < most)
-            .then(|| collision_pause(earlier, took, roll))
+            .then(|| collision_pause(earlier, at.saturating_since(started), roll))
     }
 }
