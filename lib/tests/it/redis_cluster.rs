@@ -2,6 +2,7 @@
 
 mod layouts;
 mod moves;
+mod tombstones;
 mod wakeups;
 
 use everlock::cluster::{InitOptions, Limits, Placement};
