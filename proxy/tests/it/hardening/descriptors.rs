@@ -50,5 +50,5 @@ async fn a_flood_leaves_descriptors_for_the_nodes() {
     drop(flood);
     let log = process.output();
     assert!(!log.contains("can't be accepted"), "{log}");
-    assert!(peak_kib(process.pid()) - before < 32 * 1_024);
+    assert!(peak_kib(process.pid()).saturating_sub(before) < 32 * 1_024);
 }

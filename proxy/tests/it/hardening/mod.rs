@@ -53,7 +53,8 @@ impl Attacked {
     /// Asserts a limit for the growth of the peak memory.
     #[track_caller]
     fn grew_by_less_than(&self, mib: u64) {
-        let grown = (peak_kib(self.proxy.process.pid()) - self.before) / 1_024;
+        // The kernel's peak is approximate, and may fall.
+        let grown = peak_kib(self.proxy.process.pid()).saturating_sub(self.before) / 1_024;
         assert!(grown < mib, "the memory grew by {grown} MiB");
     }
 }
