@@ -108,6 +108,33 @@ async fn a_single_try_succeeds_with_a_slow_node_beside_a_dead_clients_key() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_last_round_of_a_single_try_is_repeated_if_it_was_undone_too_soon() {
+    const LAST: usize = 4;
+    let (world, client, _) = pair_of_format(3, 3).await;
+    let now = world.clock().wall().as_micros();
+    world.memory[0].apply(&acquire_command("r", "dead", now + 1_000_000));
+    let rounds = [1, 2].map(|node| {
+        let (memory, rounds) = (world.memory[node].clone(), Arc::new(Mutex::new(0)));
+        let counted = Arc::clone(&rounds);
+        world.faulty[node].plan(move |command| {
+            let Command::Acquire { token, .. } = command else { return None };
+            let mut round = counted.lock().unwrap();
+            *round += 1;
+            if *round < LAST {
+                // A rival was faster, so the token is too low.
+                let higher = token.as_u64() + 10;
+                memory.apply(&acquire_command("r", "rival", higher));
+                memory.apply(&undo_command("r", "rival", higher));
+            }
+            (*round >= LAST && node == 1).then_some(Mishap::ReplyDelayed(ms(100)))
+        });
+        rounds
+    });
+    assert!(client.acquire("r", once()).await.unwrap().is_valid());
+    assert_eq!(rounds.map(|it| *it.lock().unwrap()), [LAST + 1; 2]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_single_try_outlasts_a_collision_while_a_node_hangs() {
     let (world, _, _) = pair_of_format(3, 3).await;
     let links = world.links(2 * SECOND);
