@@ -21,6 +21,9 @@ pub struct Overview {
     pub max_lease: Duration,
     /// How long a node waits after a loss of data if it can't be rebuilt. In format 2 it is the maximum lease.
     pub recovery_wait: Duration,
+    /// How much longer a node waits that loses its data now. After the recovery wait was shortened, earlier leases
+    /// still rely on the old one. This time runs down to zero.
+    pub extra_wait: Duration,
     /// The nodes, in the order of the configuration, or of the groups of a Redis Cluster.
     pub nodes: Vec<NodeOverview>,
 }
@@ -131,6 +134,9 @@ impl Cluster {
         let (all, away) = (Markers(markers), seen.away());
         let limits = all.settings().map(|settings| (settings.max_lease, settings.recovery_wait));
         let (max_lease, recovery_wait) = limits.unwrap_or((first.max_lease(), first.max_lease()));
+        let now = markers.iter().flatten().map(|marked| marked.time).max();
+        let protected = all.settings().zip(now);
+        let protected = protected.map(|(it, now)| it.protected_until.saturating_since(now));
         let node = |(index, marked): (usize, &Option<Marked>)| {
             let id = self.nodes()[index].id().clone();
             let fault = away.iter().find(|(away, _)| *away == id).map(|(_, fault)| fault.clone());
@@ -147,6 +153,7 @@ impl Cluster {
         Ok(Overview {
             max_lease,
             recovery_wait,
+            extra_wait: protected.unwrap_or_default().saturating_sub(recovery_wait),
             nodes: markers.iter().enumerate().map(node).collect(),
         })
     }

@@ -76,3 +76,14 @@ fn notes(max_lease: Duration, recovery_wait: Duration) -> Vec<String> {
     }
     notes
 }
+
+/// Says that a shortened recovery wait does not apply in full yet, by the overview's `extra` wait.
+fn shortened(extra: Duration) -> Option<String> {
+    (extra.as_secs() > 0).then(|| {
+        let extra = shown(Duration::from_secs(extra.as_secs()));
+        format!(
+            "{extra} longer after a loss of data now, since earlier leases rely on the recovery wait from \
+             before it was shortened; this time runs down to zero"
+        )
+    })
+}

@@ -125,6 +125,26 @@ async fn leases_of_a_week_work_after_set_without_a_restart() {
 }
 
 #[tokio::test]
+async fn set_and_status_say_that_a_shortened_wait_does_not_apply_yet() {
+    let nodes = RedisCluster::start(3);
+    let pauses = async || json_of("status", &nodes, 0).await[0]["deployment"]["pauses"].to_string();
+    json_of("init --max-lease 10s", &nodes, 0).await;
+    let lowered = json_of("set --max-lease 1s", &nodes, 0).await;
+    assert!(lowered["notes"].to_string().contains("shortened"), "{lowered}");
+    assert!(eventually(2 * SOON, || async { !pauses().await.contains("shortened") }).await);
+
+    let raised = json_of("set --max-lease 7d", &nodes, 0).await;
+    assert!(!raised["notes"].to_string().contains("shortened"), "{raised}");
+    let set = json_of("set --recovery-wait 1m", &nodes, 0).await;
+    for said in [set["notes"].to_string(), pauses().await] {
+        assert!(said.contains("shortened") && said.contains("6days 23h 5"), "{said}");
+    }
+    (0..2).for_each(|node| nodes.restart(node));
+    let rows = json_of("status", &nodes, 1).await;
+    assert!(rows[0]["votesIn"].as_u64().unwrap() > WEEK - 600_000, "{rows}");
+}
+
+#[tokio::test]
 async fn format_2_needs_an_upgrade_for_new_limits() {
     let nodes = RedisCluster::start(3);
     assert_eq!(json_of("init --format 2", &nodes, 0).await["format"], 2);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use everlock::majority;
 use serde::Serialize;
 
+use super::shortened;
 use crate::config::shown;
 
 /// Clients need a quarter of the recovery wait, within these bounds, to notice that a server was replaced.
@@ -56,6 +57,8 @@ pub(super) struct Deployment {
     /// Whether a node of format 2 keeps all from being rebuilt.
     pub(super) has_old_format: bool,
     pub(super) recovery_wait: Duration,
+    /// What is left of a longer recovery wait.
+    pub(super) extra_wait: Duration,
     /// How many more nodes vote than a quorum needs, in the worst group. `None` without a quorum.
     pub(super) spare: Option<usize>,
     /// The nodes that don't vote.
@@ -102,6 +105,7 @@ impl Deployment {
             (None, [server]) => self.one_node(server, &mut said),
             (None, _) => self.nodes(&mut said),
         };
+        said.pauses.extend(shortened(self.extra_wait));
         if self.is_initialised && self.missing > 0 && self.spare == Some(0) {
             let missing = counted(self.missing, "node does", "nodes do");
             let first =

@@ -16,7 +16,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::status::State;
-use super::{WaitArg, Waiting, failure, notes};
+use super::{WaitArg, Waiting, failure, notes, shortened};
 use crate::cli::output::{Failure, JsonArg, Result, is_json, print_stderr};
 use crate::config::{NodeAccess, duration};
 use crate::identity::{Store, restore};
@@ -122,7 +122,8 @@ impl SetArgs {
         }
         let cluster = self.nodes.checked()?.builder().cluster()?;
         let overview = cluster.set(limits).await.map_err(failure)?;
-        let notes = notes(overview.max_lease, overview.recovery_wait);
+        let mut notes = notes(overview.max_lease, overview.recovery_wait);
+        notes.extend(shortened(overview.extra_wait).map(|longer| format!("nodes wait {longer}")));
         print(&State::read(&cluster, Some(overview)).await, &notes);
         Ok(ExitCode::SUCCESS)
     }
