@@ -42,6 +42,7 @@ pub(crate) mod node_state;
 pub(crate) mod progress;
 pub(crate) mod rebuild;
 pub(crate) mod recovery;
+pub(crate) mod refill;
 pub(crate) mod release_quorum;
 pub(crate) mod replies;
 pub(crate) mod revocation;

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use super::vote::{FaultKind, Vote};
+use super::vote::Vote;
 use super::vote_count::VoteCount;
 
 /// The least time for late nodes that may only be busy.
@@ -28,9 +28,8 @@ pub(crate) enum Keep {
 impl Keep {
     /// For the first round of an attempt, by the last round of the attempt before.
     pub(crate) fn first(last: Option<&VoteCount>) -> Self {
-        let is_silent =
-            |vote: &Vote| matches!(vote, Vote::Failed(fault) if fault.kind == FaultKind::Timeout);
-        let was_in_vain = last.is_some_and(|it| it.replies().votes().flatten().any(is_silent));
+        let was_in_vain =
+            last.is_some_and(|it| it.replies().votes().flatten().any(Vote::is_timeout));
         if was_in_vain { Self::NotAtAll } else { Self::Briefly }
     }
 

@@ -127,6 +127,11 @@ pub enum Vote {
 }
 
 impl Vote {
+    /// Whether the node has not replied in time.
+    pub(crate) fn is_timeout(&self) -> bool {
+        matches!(self, Self::Failed(fault) if fault.kind == FaultKind::Timeout)
+    }
+
     /// Whether the call may hold the lock on the node, now or later.
     pub const fn may_be_taken(&self) -> bool {
         match self {

@@ -12,6 +12,7 @@ use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
 use crate::core::command::{Command, NewLease};
 use crate::core::hold_outcome::{Counts, HoldOutcome, confirmed_for, unless_not_a_lock};
+use crate::core::refill::{Refill, to_fill};
 use crate::core::replies::{Confirmed, Replies};
 use crate::core::share::{Part, Slots};
 use crate::core::token::FencingToken;
@@ -132,16 +133,24 @@ impl Inner {
         lease: NewLease,
     ) -> Result<Extension, Error> {
         let (started, trace) = (self.clock.now(), self.follow());
-        let mut round = self.ask_to_extend(held, lease, trace.as_ref()).await;
+        let mut round = self.ask_to_extend(held, lease, None, trace.as_ref()).await;
         if round.was_cut_off() {
             self.pass_cutoffs(&round.replies, started);
         }
-        if let Some(lease) = self.restore(held, &round).or_else(|| round.after_cutoff(lease)) {
-            round = self.ask_to_extend(held, lease, trace.as_ref()).await;
+        if let Some(lease) = self.restore(held, &round) {
+            let refill =
+                Refill::after(&round.replies, self.clock.now(), self.settings.node_timeout);
+            round = Box::pin(self.ask_again(held, lease, refill, trace.as_ref())).await;
+        } else if let Some(lease) = round.after_cutoff(lease) {
+            round = self.ask_to_extend(held, lease, None, trace.as_ref()).await;
         }
         let ExtendRound { outcome, replies, copier, .. } = &round;
         let (outcome, took) = (*outcome, self.clock.now().saturating_since(started));
         self.event(&Event::Extended { outcome, took });
+        if round.ended_early {
+            // The validity has ended before the next try.
+            return Err(Error::Lost);
+        }
         if outcome != HoldOutcome::Done {
             return Err(self.hold_error("extend", outcome, replies));
         }
@@ -163,10 +172,28 @@ impl Inner {
         Ok(extension)
     }
 
+    /// Asks again after the free nodes were sent copies. If rivals' attempts have kept these away, it repeats both.
+    async fn ask_again(
+        self: &Arc<Self>,
+        held: &LockRef,
+        mut lease: NewLease,
+        mut refill: Refill,
+        trace: Option<&Arc<dyn Trace>>,
+    ) -> ExtendRound {
+        loop {
+            let round = self.ask_to_extend(held, lease, Some(&mut refill), trace).await;
+            if !round.ended_early || held.has_expired(self.clock.now()) {
+                return round;
+            }
+            lease = self.restore(held, &round).unwrap_or(lease);
+        }
+    }
+
     async fn ask_to_extend(
         self: &Arc<Self>,
         held: &LockRef,
         lease: NewLease,
+        refill: Option<&mut Refill>,
         trace: Option<&Arc<dyn Trace>>,
     ) -> ExtendRound {
         let (started, number) = (self.clock.now(), self.number());
@@ -193,12 +220,25 @@ impl Inner {
                 && !(outcome == HoldOutcome::Done && replies.rules_out_other_slots());
             unless_not_a_lock(outcome, replies).filter(|_| !is_open)
         };
-        let outcome = driver.outcome(&*self.clock, &mut replies, verdict).await;
+        let clock = &*self.clock;
+        let is_due =
+            |replies: &Replies| refill.as_ref().is_some_and(|it| it.is_due(replies, clock.now()));
+        let ends = |replies: &Replies| match verdict(replies) {
+            None if is_due(replies) => Some(None),
+            outcome => outcome.map(Some),
+        };
+        let (mut outcome, mut ended_early) =
+            (driver.outcome(clock, &mut replies, ends).await, false);
+        if let (Some(None), Some(refill)) = (outcome, refill) {
+            driver.shorten(refill.next_try(clock.now()));
+            outcome = Some(driver.outcome(clock, &mut replies, verdict).await);
+            ended_early = outcome == Some(Some(HoldOutcome::Unavailable));
+        }
         if replies.needs_check() {
             self.maintenance_due.notify_one();
         }
-        let outcome = outcome.unwrap_or(HoldOutcome::Unavailable);
-        ExtendRound { started, outcome, replies, copier, _driver: driver }
+        let outcome = outcome.flatten().unwrap_or(HoldOutcome::Unavailable);
+        ExtendRound { started, outcome, ended_early, replies, copier, _driver: driver }
     }
 
     /// Copies a valid lock to free nodes if too few of the nodes that have it answer. Returns the lease for
@@ -208,20 +248,14 @@ impl Inner {
     fn restore(self: &Arc<Self>, held: &LockRef, round: &ExtendRound) -> Option<NewLease> {
         let end = held.end_of_validity().filter(|_| round.outcome == HoldOutcome::Unavailable)?;
         let replies = &round.replies;
-        // A rival's attempt may be undone by now. `Unfenced` stands for an entry with other slots.
-        let lacks =
-            |vote: &Vote| matches!(vote, Vote::Absent | Vote::Held { .. } | Vote::Unfenced { .. });
-        let lacking = replies.counted().enumerate().filter(|(_, vote)| vote.is_some_and(lacks));
-        if Counts::of(replies.counted()).done + lacking.clone().count() < self.quorum() {
-            return None;
-        }
+        let lacking = to_fill(replies)?;
         // Without a grant, the slots come from the nodes.
         let is_by_name = held.validity.is_none() && held.resource.part().is_some();
         if is_by_name && !replies.rules_out_other_slots() {
             return None;
         }
         let lock = round.lock(held, end)?;
-        for (node, _) in lacking {
+        for node in lacking {
             self.send_copy(&lock, node, round.copier.number);
         }
         let longest = round.extensions().map(|(remaining, _)| remaining).max()?;
@@ -246,6 +280,8 @@ impl Inner {
 struct ExtendRound {
     started: Moment,
     outcome: HoldOutcome,
+    /// Whether it has not waited for silent nodes, so that the free ones are filled again.
+    ended_early: bool,
     replies: Replies,
     copier: Arc<Copier>,
     /// Keeps further replies until the copier knows the lock.

@@ -65,6 +65,7 @@ mod prefix;
 mod quorum_exhaustive;
 mod rebuild;
 mod redis_cluster;
+mod refill;
 mod releases;
 mod relied_on;
 mod renewals;
