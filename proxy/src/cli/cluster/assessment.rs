@@ -57,7 +57,7 @@ pub(super) struct Deployment {
     /// Whether a node of format 2 keeps all from being rebuilt.
     pub(super) has_old_format: bool,
     pub(super) recovery_wait: Duration,
-    /// What is left of a longer recovery wait.
+    /// How much longer nodes still wait, because an operator has shortened the recovery wait.
     pub(super) extra_wait: Duration,
     /// How many more nodes vote than a quorum needs, in the worst group. `None` without a quorum.
     pub(super) spare: Option<usize>,
