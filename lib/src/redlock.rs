@@ -153,6 +153,12 @@ impl Redlock {
         self.inner.nodes.iter().filter_map(|node| node.data()).collect()
     }
 
+    /// The present moment on this client's clock, for the proxy.
+    #[doc(hidden)]
+    pub fn now(&self) -> Moment {
+        self.clock().now()
+    }
+
     pub(crate) fn clock(&self) -> &Arc<dyn Clock> {
         &self.inner.clock
     }

@@ -24,7 +24,7 @@ use crate::telemetry;
 
 /// `POST /lock/extend`
 pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -> Handled {
-    let (held, lease) = request.check(caller.max_lease(app.max_lease()))?;
+    let (held, lease) = request.check(caller.max_lease(app.max_lease()), app.redlock.now())?;
     let namespaces = app.authenticator.namespaces_to_extend(caller).await?;
     let extended = linked::extend(app, caller, namespaces, &held, lease).await;
     let (identity, owner) = (caller.identity.as_str(), held.owner.as_str());

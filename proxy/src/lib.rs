@@ -62,6 +62,8 @@ use serde_json::json;
 #[cfg(feature = "test-util")]
 #[doc(hidden)]
 pub fn check_body(operation: &str, body: &[u8]) -> Result<serde_json::Value, String> {
+    use everlock::clock::{Clock as _, SystemClock};
+
     let longest = std::time::Duration::from_mins(5);
     let held = |held: api::Held| json!({"key": held.key, "uuid": held.owner.as_str()});
     let checked = match operation {
@@ -69,9 +71,41 @@ pub fn check_body(operation: &str, body: &[u8]) -> Result<serde_json::Value, Str
             .and_then(|request| request.check(longest, longest))
             .map(|(config, _)| json!(config)),
         "extend" => body::parse::<api::ExtendRequest>(body)
-            .and_then(|request| request.check(longest))
+            .and_then(|request| request.check(longest, SystemClock.now()))
             .map(|(lock, _)| held(lock)),
         _ => body::parse(body).and_then(api::ReleaseRequest::check).map(held),
     };
     checked.map_err(|problem| problem.message.into_owned())
+}
+
+/// Serves a request to a lock route without a connection, for the simulation. Returns the status and the body.
+/// Dropping the future is a disconnect.
+#[cfg(feature = "test-util")]
+#[doc(hidden)]
+pub async fn serve_body(app: &App, path: &str, bytes: &[u8]) -> (u16, Vec<u8>) {
+    use routes::Operation;
+
+    let operation = routes::find(path).map(|route| route.operation);
+    let handling = async {
+        let caller = &app.authenticator.authenticate(None).await?;
+        match operation {
+            Some(Operation::Acquire) => {
+                let attempts = everlock::AttemptCounter::default();
+                handlers::acquire(app, caller, body::parse(bytes)?, &attempts).await
+            }
+            Some(Operation::Extend) => handlers::extend(app, caller, body::parse(bytes)?).await,
+            Some(Operation::Release) => handlers::release(app, caller, body::parse(bytes)?).await,
+            Some(Operation::Status) => handlers::status(app, caller, body::parse(bytes)?).await,
+            Some(Operation::List) => {
+                handlers::listing::list(app, caller, body::parse(bytes)?).await
+            }
+            Some(Operation::Revoke) => {
+                handlers::listing::revoke(app, caller, body::parse(bytes)?).await
+            }
+            _ => Err(problem::Problem::no_such_path()),
+        }
+    };
+    let outcome_field = operation.and_then(Operation::outcome_field);
+    let answer = handling.await.unwrap_or_else(|problem| problem.answer(outcome_field));
+    (answer.status.as_u16(), answer.body.into())
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use everlock::clock::{Clock as _, Moment, SystemClock};
+use everlock::clock::Moment;
 use everlock::config::{MAX_MIN_HOLD, MIN_LEASE};
 use everlock::protocol::NewLease;
 use everlock::{LockRef, MAX_OWNER_BYTES, OwnerId, Resource};
@@ -104,7 +104,11 @@ pub(crate) struct Held {
 
 impl ExtendRequest {
     /// Checks the request against the bounds of its fields. Also returns the new lease.
-    pub(crate) fn check(self, max_lease: Duration) -> Result<(Held, NewLease), Problem> {
+    pub(crate) fn check(
+        self,
+        max_lease: Duration,
+        now: Moment,
+    ) -> Result<(Held, NewLease), Problem> {
         let most = millis(max_lease);
         // `extendBy` wins, since clients add it to the `config` of an acquire, which has a `lease`.
         let lease = if let Some(by) = lease_time("extendBy", self.extend_by, 1..=most)? {
@@ -125,7 +129,7 @@ impl ExtendRequest {
             min_hold: self.min_hold.filter(|_| !has_permits),
         };
         let valid_for = integer("validFor", self.valid_for, 0..=millis(MAX_MIN_HOLD))?;
-        let valid_until = valid_for.map(|left| SystemClock.now() + Duration::from_millis(left));
+        let valid_until = valid_for.map(|left| now + Duration::from_millis(left));
         Ok((Held { valid_until, ..held.check()? }, lease))
     }
 }
