@@ -9,7 +9,8 @@
 //! - [`FaultProxy`]: a TCP proxy for one address that can lose, delay, stall, cut or refuse traffic.
 //! - [`ProcessUnderTest`]: a program with its output, its signals and its exit status.
 //! - [`Terminal`]: a program in a pseudo-terminal, with keys, job control, size and hang-up.
-//! - [`history`]: the locks that clients held, and a checker for them.
+//! - [`history`]: the locks that clients held, and the specification that checks them.
+//! - [`workload`]: clients that use the whole HTTP API through several proxies.
 //! - [`FakePolar`]: the part of Polar's API that licences need, over TLS, with faults.
 //! - [`schedules`]: runs many seeded schedules, and counts their events.
 //! - [`replay_seeds`]: runs the seeds of the fuzzers, and mutations of them, in an ordinary test.
@@ -43,6 +44,7 @@ mod terminal;
 mod tls;
 mod wait;
 mod watchdog;
+pub mod workload;
 
 pub use clock::{ManualClock, TokioClock};
 pub use dice::Dice;

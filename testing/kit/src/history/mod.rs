@@ -1,14 +1,22 @@
 //! The locks that clients held, as input for the checker.
 //!
+//! [`check`] is the specification of a whole deployment. [`judge`] and [`judge_order`] are for clients of the library.
+//!
 //! All times are true times in microseconds, not the times of the clients' clocks.
 
 mod checker;
+mod event;
+mod finding;
+mod specification;
 mod turns;
 
 use std::collections::HashMap;
 use std::fmt;
 
 pub use checker::{Violation, judge};
+pub use event::{Event, Held, Kind, Response};
+pub use finding::{Finding, Rule};
+pub use specification::check;
 pub use turns::{Order, Overtaking, Stood, Turn, Waiter, judge_order};
 
 /// The time for which one acquire or extension lets a client rely on a lock. An extension is another hold

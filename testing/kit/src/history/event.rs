@@ -1,0 +1,139 @@
+//! What the users of a deployment see, as input for the [specification](super::check).
+//!
+//! Events are JSON objects, so that other processes can report them.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// How an owner has a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Kind {
+    /// Alone.
+    Write,
+    /// With other readers.
+    Read,
+    /// As the one reader that may upgrade.
+    Upgradable,
+    /// With some of its permits.
+    Permits {
+        /// The number of permits that the owner has asked for.
+        of: u32,
+        /// The number that it has.
+        take: u32,
+    },
+}
+
+/// The time for which an owner relied on one key. Each grant begins a new one, and extensions lengthen it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Held {
+    /// The name of the lock.
+    pub key: String,
+    /// The note in the owner's uuid.
+    pub owner: String,
+    /// How the owner had it.
+    pub kind: Kind,
+    /// The fencing token. `None` if it is unknown, or if no grant began this time.
+    pub token: Option<u64>,
+    /// When the request for the grant began.
+    pub asked: u64,
+    /// When its response arrived.
+    pub from: u64,
+    /// The end of the validity, or the beginning of the release or downgrade.
+    pub until: u64,
+    /// When the last successful extension or repetition was sent, or 0.
+    #[serde(default)]
+    pub renewed: u64,
+    /// The numbers of its permits, if they are known.
+    #[serde(default)]
+    pub permits: Vec<u32>,
+}
+
+/// The response of a proxy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Response {
+    /// The HTTP status.
+    pub status: u16,
+    /// The body, or null if it is not JSON.
+    pub body: Value,
+    /// The milliseconds in the header `Server-Timing`, or 0.
+    pub dur: u64,
+}
+
+impl Response {
+    /// The code of the error, also with `softFail`.
+    pub fn code(&self) -> Option<&str> {
+        self.body["code"].as_str()
+    }
+
+    /// Whether the request succeeded.
+    pub fn is_success(&self) -> bool {
+        self.status == 200 && self.code().is_none()
+    }
+
+    /// Whether it says what became of the request. Otherwise that may still take effect.
+    pub fn is_final(&self) -> bool {
+        self.status < 500 && !matches!(self.code(), Some("unavailable" | "draining"))
+    }
+}
+
+/// One entry of a history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "event", rename_all = "camelCase", rename_all_fields = "camelCase")]
+#[allow(missing_docs, reason = "the comment of each variant explains its fields")]
+pub enum Event {
+    /// An owner relied on a lock.
+    Held(Held),
+    /// A holder that tried to renew `since` that time lost its lock.
+    Lost { key: String, owner: String, since: u64, at: u64 },
+    /// A holder got `not_held` or `held_by_another`.
+    Denied { key: String, owner: String, at: u64, valid_until: u64 },
+    /// An owner was promised a minimum hold. A release without `minHold` ends it.
+    Minimum { key: String, owner: String, from: u64, until: u64 },
+    /// A revocation was sent, and its result is unknown.
+    Revoking { key: String, at: u64 },
+    /// A revocation has named this holder in its response.
+    Revoked { key: String, owner: String, asked: u64, at: u64 },
+    /// A release or a downgrade without `step` was sent, and its result is unknown.
+    Unanswered { key: String, owner: String, at: u64, downgrade: bool },
+    /// The lock may exist until this time, since it was not released for certain.
+    MayStay { key: String, until: u64 },
+    /// Whether a lock was free after all faults had healed, or after one more restart.
+    Probed { key: String, at: u64, free: bool, restarted: bool },
+    /// A node had the key of a lock after all faults had healed.
+    KeyLeft { key: String, at: u64 },
+    /// A pause that was injected, or measured outside the product.
+    Pause { from: u64, until: u64 },
+    /// A fault was injected.
+    Fault { at: u64 },
+    /// A request and its response, for people and for counts. `what` is the name of the operation.
+    Call {
+        owner: String,
+        proxy: usize,
+        path: String,
+        request: Value,
+        response: Option<Response>,
+        sent: u64,
+        ended: u64,
+        what: String,
+    },
+}
+
+impl Event {
+    /// The lock that it is about. Calls have none, since the specification ignores them.
+    pub fn key(&self) -> Option<&str> {
+        match self {
+            Self::Held(Held { key, .. })
+            | Self::Lost { key, .. }
+            | Self::Denied { key, .. }
+            | Self::Minimum { key, .. }
+            | Self::Revoking { key, .. }
+            | Self::Revoked { key, .. }
+            | Self::Unanswered { key, .. }
+            | Self::MayStay { key, .. }
+            | Self::Probed { key, .. }
+            | Self::KeyLeft { key, .. } => Some(key),
+            Self::Pause { .. } | Self::Fault { .. } | Self::Call { .. } => None,
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The results of the [specification](super::check).
+
+use std::fmt;
+
+use super::Held;
+
+/// The kinds of findings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Rule {
+    /// Owners relied on a lock at the same time, and their kinds don't allow that.
+    Exclusion,
+    /// A later grant has no higher token, or two owners have the same one.
+    TokenOrder,
+    /// Another owner got a lock within its minimum hold.
+    MinimumHold,
+    /// A holder has renewed its lock after it was revoked.
+    Revocation,
+    /// A holder was told within its validity that it does not have the lock.
+    FalseNotHeld,
+    /// A holder that renews lost its lock without a pause.
+    LostHolder,
+    /// A released lock is not free.
+    Blocked,
+    /// A released lock is not free after one more restart.
+    BlockedAfterRestart,
+    /// A node has the key of a released lock.
+    KeyLeft,
+    /// One of the last three, in a history without any fault.
+    LeftWithoutFault,
+}
+
+impl Rule {
+    /// Whether a finding fails a run. The others concern availability, and are counted.
+    pub const fn fails(self) -> bool {
+        matches!(self, Self::Exclusion | Self::TokenOrder | Self::MinimumHold | Self::Revocation)
+    }
+}
+
+/// A breach of the specification.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    /// Its kind.
+    pub rule: Rule,
+    /// The lock.
+    pub key: String,
+    /// When it happened.
+    pub at: u64,
+    /// What happened.
+    pub text: String,
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} of {} at {}: {}", self.rule, self.key, self.at, self.text)
+    }
+}
+
+impl fmt::Display for Held {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { owner, kind, from, until, .. } = self;
+        write!(f, "{owner} has {kind:?} from {from} to {until}")?;
+        if !self.permits.is_empty() {
+            write!(f, " with permits {:?}", self.permits)?;
+        }
+        self.token.map_or(Ok(()), |token| write!(f, " under token {token}"))
+    }
+}

@@ -1,0 +1,184 @@
+//! What everlock promises, in terms of what its users see.
+//!
+//! There is one limit: a release or a downgrade without `step` that got no response may affect a later
+//! acquisition with the same uuid. Nothing else excuses a second holder, and nothing a token out of order.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::{Event, Finding, Held, Kind, Rule};
+
+/// All breaches in a history, by their time. The order of the events does not matter.
+pub fn check(events: &[Event]) -> Vec<Finding> {
+    let mut locks: BTreeMap<&str, Lock<'_>> = BTreeMap::new();
+    let mut faults = Vec::new();
+    for event in events {
+        match (event, event.key()) {
+            (Event::Held(held), Some(key)) => locks.entry(key).or_default().holds.push(held),
+            (_, Some(key)) => locks.entry(key).or_default().events.push(event),
+            (Event::Pause { .. } | Event::Fault { .. }, None) => faults.push(event),
+            (_, None) => {}
+        }
+    }
+    let mut findings = Vec::new();
+    for (key, mut lock) in locks {
+        let mut report =
+            |rule, at, text| findings.push(Finding { rule, key: key.into(), at, text });
+        lock.holds.sort_by_key(|held| held.from);
+        lock.exclusion(&mut report);
+        lock.token_order(&mut report);
+        for event in &lock.events {
+            if let Some((rule, at, text)) = lock.breach(event, &faults) {
+                report(rule, at, text);
+            }
+        }
+    }
+    findings.sort_by_key(|finding| finding.at);
+    findings
+}
+
+/// The history of one key.
+#[derive(Default)]
+struct Lock<'a> {
+    /// In the order of their grants.
+    holds: Vec<&'a Held>,
+    events: Vec<&'a Event>,
+}
+
+/// The number of permits that a holder allows, and the number that it has.
+const fn permits(kind: Kind) -> (u32, u32) {
+    match kind {
+        Kind::Write => (1, 1),
+        Kind::Read | Kind::Upgradable => (10_001, 1),
+        Kind::Permits { of, take } => (of, take),
+    }
+}
+
+impl Lock<'_> {
+    /// The one limit: whether such a request of this owner was sent before this time.
+    fn is_exposed(&self, of: &str, time: u64, to_downgrade: bool) -> bool {
+        self.events.iter().any(|event| {
+            matches!(event, Event::Unanswered { owner, at, downgrade, .. }
+                if owner == of && *at <= time && *downgrade == to_downgrade)
+        })
+    }
+
+    /// What is promised to a holder.
+    fn promised(&self, held: &Held) -> Option<Kind> {
+        if held.until <= held.from || self.is_exposed(&held.owner, held.asked, false) {
+            return None;
+        }
+        let may_read = held.kind == Kind::Write && self.is_exposed(&held.owner, held.asked, true);
+        Some(if may_read { Kind::Read } else { held.kind })
+    }
+
+    /// The holders never have more permits than any of them allows, and none has the permit of another one.
+    /// Only one may upgrade.
+    fn exclusion(&self, report: &mut impl FnMut(Rule, u64, String)) {
+        let mut present: Vec<(&Held, Kind)> = Vec::new();
+        for &held in &self.holds {
+            let Some(kind) = self.promised(held) else { continue };
+            present.retain(|(other, _)| other.until > held.from);
+            let others = present.iter().filter(|(other, _)| other.owner != held.owner);
+            let others: BTreeMap<_, _> = others.map(|it| (&it.0.owner, *it)).collect();
+            let all = || others.values().map(|(_, kind)| *kind).chain([kind]).map(permits);
+            let taken: u32 = all().map(|(_, take)| take).sum();
+            let conflicts = |(other, its): &(&Held, Kind)| {
+                (kind, *its) == (Kind::Upgradable, Kind::Upgradable)
+                    || other.permits.iter().any(|permit| held.permits.contains(permit))
+            };
+            if all().any(|(allowed, _)| taken > allowed) || others.values().any(conflicts) {
+                let others: Vec<_> = others.values().map(|(other, _)| other.to_string()).collect();
+                report(
+                    Rule::Exclusion,
+                    held.from,
+                    format!("{held}, while {}", others.join(" and ")),
+                );
+            }
+            present.push((held, kind));
+        }
+    }
+
+    /// A token is higher than those that were granted before its request, and than those of earlier holders
+    /// that it excludes. No two owners have the same one.
+    fn token_order(&self, report: &mut impl FnMut(Rule, u64, String)) {
+        // After each number of grants, the one with the highest token: of all, and of the writers.
+        let mut highest: Vec<[Option<&Held>; 2]> = vec![[None; 2]];
+        let mut first_with = HashMap::new();
+        for (index, &held) in self.holds.iter().enumerate() {
+            let before = |time| highest[self.holds[..index].partition_point(|it| it.from < time)];
+            let excluded = match self.promised(held) {
+                Some(kind) => before(held.from)[usize::from(kind != Kind::Write)],
+                None => None,
+            };
+            let same = first_with.get(&held.token).copied();
+            let mut earlier = [before(held.asked)[0], excluded, same].into_iter().flatten();
+            let is_in_order = |it: &Held| {
+                it.token < held.token || (it.token, &it.owner) == (held.token, &held.owner)
+            };
+            if held.token.is_some()
+                && let Some(other) = earlier.find(|it| !is_in_order(it))
+            {
+                report(Rule::TokenOrder, held.from, format!("{held}, after {other}"));
+            }
+            first_with.entry(held.token).or_insert(held);
+            let [any, writer] = highest[index];
+            let raised = |top: Option<_>| top.into_iter().chain([held]).max_by_key(|it| it.token);
+            highest.push([
+                raised(any),
+                if held.kind == Kind::Write { raised(writer) } else { writer },
+            ]);
+        }
+    }
+
+    /// The rules for minimum holds, revocations, losses and released locks.
+    fn breach(&self, event: &Event, faults: &[&Event]) -> Option<(Rule, u64, String)> {
+        let is_exposed = |owner, at| [false, true].iter().any(|it| self.is_exposed(owner, at, *it));
+        let may_be_revoked = |of: &str, time| {
+            self.events.iter().any(|event| match event {
+                Event::Revoking { at, .. } => *at < time,
+                Event::Revoked { owner, asked, .. } => owner == of && *asked < time,
+                _ => false,
+            })
+        };
+        let left = |rule, at: u64, text: &str| {
+            let stays = |it: &&Event| matches!(it, Event::MayStay { until, .. } if *until > at);
+            let rule = if faults.is_empty() { Rule::LeftWithoutFault } else { rule };
+            (!self.events.iter().any(stays)).then(|| (rule, at, text.to_owned()))
+        };
+        match event {
+            Event::Minimum { owner, from, until, .. } if !is_exposed(owner, *from) => {
+                let is_early =
+                    |it: &&&Held| it.owner != *owner && (*from..*until).contains(&it.from);
+                let early = self.holds.iter().find(|it| it.until > it.from && is_early(it))?;
+                let text = format!("{early}, within the minimum of {owner} until {until}");
+                (!may_be_revoked(owner, early.from)).then_some((
+                    Rule::MinimumHold,
+                    early.from,
+                    text,
+                ))
+            }
+            Event::Revoked { owner, asked, at, .. } if !is_exposed(owner, *asked) => {
+                let mut holds = self.holds.iter().filter(|it| it.owner == *owner);
+                let kept = holds.find(|it| it.from < *asked && it.renewed > *at)?;
+                Some((Rule::Revocation, kept.renewed, format!("{kept}, but was revoked at {at}")))
+            }
+            Event::Denied { owner, at, valid_until, .. } if at < valid_until => {
+                let text = format!("{owner} may rely on it until {valid_until}");
+                (!is_exposed(owner, *at)).then_some((Rule::FalseNotHeld, *at, text))
+            }
+            Event::Lost { owner, since, at, .. } if !is_exposed(owner, *at) => {
+                let pauses = |it: &&Event| matches!(it, Event::Pause { from, until } if from < at && until > since);
+                let text = format!("{owner} has tried to renew it since {since}");
+                (!faults.iter().any(pauses)).then_some((Rule::LostHolder, *at, text))
+            }
+            Event::Probed { at, free: false, restarted: false, .. } => {
+                left(Rule::Blocked, *at, "it is not free")
+            }
+            Event::Probed { at, free: false, .. } => {
+                left(Rule::BlockedAfterRestart, *at, "it is not free after a restart")
+            }
+            Event::KeyLeft { at, .. } => left(Rule::KeyLeft, *at, "a node has its key"),
+            _ => None,
+        }
+    }
+}

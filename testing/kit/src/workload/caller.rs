@@ -1,0 +1,150 @@
+//! Sends the requests of one turn: each to any proxy, and some only for a moment.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::{Proxies, Response, Turn};
+use crate::Dice;
+use crate::history::Event;
+
+pub(super) const ACQUIRE: &str = "/lock/acquire";
+pub(super) const EXTEND: &str = "/lock/extend";
+pub(super) const RELEASE: &str = "/lock/release";
+
+/// How much longer than its `wait` a request may take, in milliseconds.
+const TIMEOUT: u64 = 10_000;
+/// A request without a response is executed within this many milliseconds, or never.
+const LATEST: u64 = 60_000;
+
+/// Sleeps for this many microseconds.
+pub(super) async fn sleep(micros: u64) {
+    if micros > 0 {
+        tokio::time::sleep(Duration::from_micros(micros)).await;
+    }
+}
+
+/// A response that says what became of its request.
+pub(super) struct Answer {
+    pub(super) sent: u64,
+    pub(super) response: Response,
+}
+
+impl Answer {
+    /// The end of the validity that it states.
+    pub(super) fn valid_until(&self) -> u64 {
+        let validity = self.response.body["validity"].as_u64().expect("a success has a validity");
+        self.sent + (self.response.dur + validity) * 1_000
+    }
+
+    pub(super) fn step(&self) -> Option<String> {
+        self.response.body["step"].as_str().map(str::to_owned)
+    }
+
+    /// Whether it says that the owner does not have the lock.
+    pub(super) fn denies(&self) -> bool {
+        matches!(self.response.code(), Some("not_held" | "held_by_another"))
+    }
+}
+
+pub(super) struct Caller<'a, P> {
+    pub(super) proxies: &'a P,
+    pub(super) turn: &'a Turn,
+}
+
+impl<P: Proxies> Caller<'_, P> {
+    pub(super) fn now(&self) -> u64 {
+        self.proxies.now()
+    }
+
+    /// Records an event for each key. The closure gets the key and the owner.
+    pub(super) fn record(&self, event: impl Fn(String, String) -> Event) {
+        for key in &self.turn.keys {
+            self.proxies.record(event(key.clone(), self.turn.owner.clone()));
+        }
+    }
+
+    /// Records that the lock may exist for this many milliseconds.
+    pub(super) fn may_stay(&self, millis: u64) {
+        let until = self.now() + (millis + millis / 50) * 1_000;
+        self.record(|key, _| Event::MayStay { key, until });
+    }
+
+    /// The fields that name the lock and its owner.
+    pub(super) fn body(&self, dice: &Dice) -> Value {
+        let Turn { keys, owner, .. } = self.turn;
+        let mut body = json!({"key": keys[0], "uuid": format!("u#{owner}")});
+        if keys.len() > 1 {
+            body["also"] = json!(keys[1..]);
+        }
+        if dice.one_in(20) {
+            body["softFail"] = true.into();
+        }
+        body
+    }
+
+    /// Sends a request, and may abort it. `None` if its result is unknown.
+    pub(super) async fn call(
+        &self,
+        dice: &Dice,
+        (what, path): (&str, &'static str),
+        body: &Value,
+    ) -> Option<Answer> {
+        let wait = body["wait"].as_u64().unwrap_or(0);
+        let early = dice.mostly_short(1, 50 + wait);
+        let aborts = dice.below(100) < self.turn.aborts;
+        let limit = if aborts { early } else { Duration::from_millis(wait + TIMEOUT) };
+        self.call_within(limit, dice, (what, path), body).await
+    }
+
+    /// Sends a request, and aborts it after this time.
+    pub(super) async fn call_within(
+        &self,
+        limit: Duration,
+        dice: &Dice,
+        (what, path): (&str, &'static str),
+        body: &Value,
+    ) -> Option<Answer> {
+        let (proxy, sent) = (dice.index(self.proxies.count()), self.now());
+        let mut call = Call { caller: self, what, path, proxy, body, sent, response: None };
+        let response = tokio::time::timeout(limit, self.proxies.send(proxy, path, body)).await;
+        call.response = response.ok().flatten();
+        call.response.clone().filter(Response::is_final).map(|response| Answer { sent, response })
+    }
+}
+
+/// Records a request when it ends, also if it is dropped.
+struct Call<'a, P: Proxies> {
+    caller: &'a Caller<'a, P>,
+    what: &'a str,
+    path: &'static str,
+    proxy: usize,
+    body: &'a Value,
+    sent: u64,
+    response: Option<Response>,
+}
+
+impl<P: Proxies> Drop for Call<'_, P> {
+    fn drop(&mut self) {
+        let Self { caller, path, proxy, body, sent, .. } = *self;
+        if !self.response.as_ref().is_some_and(Response::is_final) {
+            let downgrade = body["downgrade"] == true;
+            if (path == RELEASE || downgrade) && body["step"].is_null() {
+                caller.record(|key, owner| Event::Unanswered { key, owner, at: sent, downgrade });
+            }
+            if path == ACQUIRE {
+                caller.may_stay(LATEST + body["lease"].as_u64().unwrap_or(0));
+            }
+        }
+        caller.proxies.record(Event::Call {
+            owner: caller.turn.owner.clone(),
+            proxy,
+            path: path.to_owned(),
+            request: body.clone(),
+            response: self.response.take(),
+            sent,
+            ended: caller.now(),
+            what: self.what.to_owned(),
+        });
+    }
+}

@@ -1,0 +1,148 @@
+//! The specification accepts a correct history, and finds each mutation of it.
+
+use everlock_testkit::history::{Event, Held, Kind, Rule, check};
+
+fn held(owner: &str, kind: Kind, from: u64, until: u64) -> Held {
+    let (key, owner, token) = ("k".to_owned(), owner.to_owned(), Some(from));
+    Held { key, owner, kind, token, asked: from - 5, from, until, renewed: 0, permits: Vec::new() }
+}
+
+/// Each token is the time of its grant.
+fn correct() -> Vec<Held> {
+    let permits = |of, take| Kind::Permits { of, take };
+    vec![
+        held("writer", Kind::Write, 10, 20),
+        held("reader", Kind::Read, 20, 40),
+        held("upgrader", Kind::Upgradable, 30, 50),
+        held("upgrader", Kind::Write, 50, 60),
+        Held { permits: vec![1, 2], ..held("two", permits(3, 2), 70, 90) },
+        Held { permits: vec![3], ..held("one", permits(5, 1), 80, 90) },
+        Held { renewed: 110, ..held("job", Kind::Write, 100, 120) },
+        held("next", Kind::Write, 200, 210),
+    ]
+}
+
+fn rules(mutate: impl FnOnce(&mut [Held]), more: &[Event]) -> Vec<Rule> {
+    let mut holds = correct();
+    mutate(&mut holds);
+    let events: Vec<_> = holds.into_iter().rev().map(Event::Held).chain(more.to_vec()).collect();
+    check(&events).iter().map(|finding| finding.rule).collect()
+}
+
+fn with(more: &[Event]) -> Vec<Rule> {
+    rules(|_| {}, more)
+}
+
+fn unanswered(owner: &str, at: u64, downgrade: bool) -> Event {
+    Event::Unanswered { key: "k".into(), owner: owner.into(), at, downgrade }
+}
+
+fn revoked(owner: &str, asked: u64, at: u64) -> Event {
+    Event::Revoked { key: "k".into(), owner: owner.into(), asked, at }
+}
+
+#[test]
+fn a_correct_history_has_no_findings() {
+    assert_eq!(with(&[]), []);
+}
+
+#[test]
+fn each_kind_of_second_holder_is_found() {
+    let mutations: [fn(&mut [Held]); 7] = [
+        |holds| holds[0].until = 21,
+        |holds| holds[1].until = 51,
+        |holds| holds[1].kind = Kind::Upgradable,
+        |holds| holds[5].kind = Kind::Permits { of: 5, take: 2 },
+        |holds| holds[5].kind = Kind::Permits { of: 2, take: 1 },
+        |holds| holds[5].permits = vec![2],
+        |holds| holds[6].until = 201,
+    ];
+    for (index, mutation) in mutations.into_iter().enumerate() {
+        assert_eq!(rules(mutation, &[]), [Rule::Exclusion], "mutation {index}");
+    }
+}
+
+#[test]
+fn each_kind_of_token_out_of_order_is_found() {
+    let mutations: [fn(&mut [Held]); 5] = [
+        |holds| holds[2].token = Some(19),
+        |holds| holds[3].token = Some(29),
+        // These have asked before the earlier grant.
+        |holds| (holds[7].asked, holds[7].token) = (1, Some(99)),
+        |holds| (holds[1].asked, holds[1].token) = (1, Some(9)),
+        |holds| (holds[5].asked, holds[5].token) = (69, Some(70)),
+    ];
+    for (index, mutation) in mutations.into_iter().enumerate() {
+        assert_eq!(rules(mutation, &[]), [Rule::TokenOrder], "mutation {index}");
+    }
+    assert_eq!(rules(|holds| (holds[5].asked, holds[5].token) = (69, Some(65)), &[]), []);
+}
+
+#[test]
+fn an_unanswered_release_excuses_only_later_acquisitions_of_its_owner() {
+    let overlap = |event| rules(|holds| holds[6].until = 201, &[event]);
+    assert_eq!(overlap(unanswered("job", 90, false)), []);
+    assert_eq!(overlap(unanswered("job", 99, false)), [Rule::Exclusion]);
+    assert_eq!(overlap(unanswered("one", 90, false)), [Rule::Exclusion]);
+    let tokens = rules(|holds| holds[6].token = Some(1), &[unanswered("job", 90, false)]);
+    assert_eq!(tokens, [Rule::TokenOrder]);
+}
+
+#[test]
+fn an_unanswered_downgrade_excuses_a_reader_but_no_writer() {
+    assert_eq!(rules(|holds| holds[0].until = 21, &[unanswered("writer", 1, true)]), []);
+    let writers = rules(|holds| holds[6].until = 201, &[unanswered("job", 90, true)]);
+    assert_eq!(writers, [Rule::Exclusion]);
+}
+
+#[test]
+fn only_a_revocation_ends_a_minimum_early() {
+    let minimum = |until| Event::Minimum { key: "k".into(), owner: "job".into(), from: 100, until };
+    assert_eq!(with(&[minimum(200)]), []);
+    assert_eq!(with(&[minimum(201)]), [Rule::MinimumHold]);
+    assert_eq!(with(&[minimum(201), revoked("job", 150, 160)]), []);
+    assert_eq!(with(&[minimum(201), Event::Revoking { key: "k".into(), at: 150 }]), []);
+    assert_eq!(with(&[minimum(201), revoked("one", 85, 86)]), [Rule::MinimumHold]);
+}
+
+#[test]
+fn a_renewal_after_a_revocation_is_found() {
+    assert_eq!(with(&[revoked("job", 101, 109)]), [Rule::Revocation]);
+    assert_eq!(with(&[revoked("job", 101, 111)]), []);
+    assert_eq!(with(&[revoked("job", 99, 109)]), [], "it may have revoked an earlier acquisition");
+}
+
+#[test]
+fn not_held_is_false_within_the_validity() {
+    let denied = |at| Event::Denied { key: "k".into(), owner: "job".into(), at, valid_until: 120 };
+    assert_eq!(with(&[denied(119)]), [Rule::FalseNotHeld]);
+    assert_eq!(with(&[denied(120)]), []);
+}
+
+#[test]
+fn only_a_pause_during_its_renewals_excuses_a_loss() {
+    let lost = || Event::Lost { key: "k".into(), owner: "job".into(), since: 110, at: 120 };
+    assert_eq!(with(&[lost(), Event::Pause { from: 105, until: 115 }]), []);
+    assert_eq!(with(&[lost(), Event::Pause { from: 105, until: 110 }]), [Rule::LostHolder]);
+    assert_eq!(with(&[lost(), Event::Fault { at: 115 }]), [Rule::LostHolder]);
+}
+
+#[test]
+fn a_released_lock_must_be_free() {
+    let probed = |free, restarted| Event::Probed { key: "k".into(), at: 300, free, restarted };
+    let stays = |until| Event::MayStay { key: "k".into(), until };
+    let (fault, left) = (|| Event::Fault { at: 1 }, || Event::KeyLeft { key: "k".into(), at: 300 });
+    assert_eq!(with(&[fault(), probed(true, true)]), []);
+    assert_eq!(with(&[fault(), probed(false, false)]), [Rule::Blocked]);
+    assert_eq!(with(&[fault(), probed(false, true), stays(300)]), [Rule::BlockedAfterRestart]);
+    assert_eq!(with(&[fault(), probed(false, true), stays(301)]), []);
+    assert_eq!(with(&[fault(), left()]), [Rule::KeyLeft]);
+    assert_eq!(with(&[left()]), [Rule::LeftWithoutFault]);
+}
+
+#[test]
+fn other_processes_can_report_holds_as_json() {
+    let line = r#"{"event":"held","key":"k","owner":"o","kind":"write","token":10,"asked":5,"from":10,"until":20}"#;
+    let event: Event = serde_json::from_str(line).unwrap();
+    assert_eq!(event, Event::Held(held("o", Kind::Write, 10, 20)));
+}
