@@ -3,6 +3,7 @@
 
     testing/releases/beside.py            the last release
     testing/releases/beside.py b389d16
+    testing/releases/beside.py path/to/everlock
 
 Clients of both versions compete for one lock all the time. The script checks that there is one holder at a time,
 that tokens rise, that deleted API keys stay refused, and that each attempt is billed once. It is not part of
@@ -18,10 +19,9 @@ from collections import Counter
 from pathlib import Path
 
 import scenario
-from scenario import expect
-from services import ROOT, TARGET, Json, Proxy, World, build, program_of, until
+from services import ROOT, TARGET, Json, Proxy, World, build, expect, program_of, until
 
-LAST_RELEASE = "bc491ef"
+LAST_RELEASE = "5d5406dc"
 MAX_LEASE = 60_000
 
 
@@ -74,6 +74,8 @@ def main() -> None:
     release, current = program_of(args.release), args.current or build(ROOT, TARGET)
     with World() as world:
         old, facts = scenario.write(world, release, MAX_LEASE)
+        # The last node was guarded. Format 3 has rebuilt it.
+        voting = 5 if world.has_rebuilds() else 4
         rivals = Rivals(facts["apiKey"])
         rivals.add(old[0], "old")
         print(world.run(current, "cluster", "upgrade", "--dry-run"))
@@ -84,12 +86,13 @@ def main() -> None:
         rivals.add(new, "new")
         world.polar.confirms = True
         check_locks(new, facts)
+        check_requests(new, facts)
         rivals.check()
         for key in facts["revoked"]:
             expect(401, new.lock("acquire", key, {"key": "any"}))
         print(f"ok: {len(facts['revoked'])} deleted API keys are refused")
         nodes = json.loads(world.run(current, "cluster", "status", "--json"))
-        if [(node["maxLease"], node["votes"]) for node in nodes] != [(MAX_LEASE, at < 4) for at in range(5)]:
+        if [(node["maxLease"], node["votes"]) for node in nodes] != [(MAX_LEASE, at < voting) for at in range(5)]:
             raise AssertionError(f"the maximum lease or the guard of the last node has changed: {nodes}")
         print("ok: the maximum lease and the guard are kept")
         scenario.attempt([new], facts, 35)
@@ -113,6 +116,15 @@ def check_locks(proxy: Proxy, facts: Json) -> None:
     for held in facts["held"] + facts["released"]:
         acquire(held, 200)
     print(f"ok: the tokens of {len(facts['held'] + facts['released'])} locks rise")
+
+
+def check_requests(proxy: Proxy, facts: Json) -> None:
+    for request in facts.get("requests", []):
+        answer = expect(request["status"], proxy.lock(request["verb"], facts["apiKey"], request["body"]))
+        is_lower = "above" in request and answer["fencingToken"] <= request["above"]
+        if is_lower or answer != answer | request["fields"]:
+            raise AssertionError(f"{request} got {answer}")
+    print(f"ok: {len(facts.get('requests', []))} requests about other kinds of locks got the right responses")
 
 
 def check_usage(world: World, proxy: Proxy, facts: Json) -> None:

@@ -1,7 +1,7 @@
 #!/usr/bin/env -S python3 -B
 """Records the data that a release writes to five nodes, for the tests in proxy/tests/it/releases/.
 
-    testing/releases/record.py bc491ef testing/releases/bc491ef
+    testing/releases/record.py 5d5406dc testing/releases/5d5406dc
 
 keys.jsonl has one line for each key of each node: its type, its remaining milliseconds and the arguments that
 write it. facts.json has what later versions must find, and the time and the run ids, which the tests replace.

@@ -3,20 +3,17 @@
 import time
 from pathlib import Path
 
-from services import LICENCE, Json, Proxy, World, until
-
-
-def expect(status: int, response: tuple[int, Json]) -> Json:
-    if response[0] != status:
-        raise AssertionError(f"expected status {status}: {response}")
-    return response[1]
+import format3
+from services import LICENCE, Json, Proxy, World, expect, until
 
 
 def write(world: World, program: Path, max_lease: int) -> tuple[list[Proxy], Json]:
     """Returns two running proxies, and the facts that later versions must find. Times are in milliseconds."""
     world.run(program, "cluster", "init", "--max-lease", f"{max_lease}ms")
+    if world.has_rebuilds():
+        world.run(program, "cluster", "set", "--recovery-wait", f"{max_lease - 1000}ms")
     proxies = [Proxy(program, world), Proxy(program, world)]
-    # The last node loses its data, so it is guarded.
+    # The last node loses its data, so it is guarded. From format 3 on, it is then rebuilt.
     world.nodes[4].stop()
     world.nodes[4].start()
     until("the node is guarded", lambda: world.nodes[4].command("EXISTS", "everlock~marker"))
@@ -34,6 +31,8 @@ def write(world: World, program: Path, max_lease: int) -> tuple[list[Proxy], Jso
     expect(204, proxies[0].request("DELETE", "/api-key", **deleted))
     write_usage(world, proxies, facts)
     write_locks(world, proxies[0], facts)
+    if world.has_rebuilds():
+        format3.write(world, program, proxies[0], facts)
     until("the usage is stored", lambda: usage(proxies[1], facts) == facts["attempts"])
     return proxies, facts
 
@@ -87,6 +86,10 @@ def write_locks(world: World, proxy: Proxy, facts: Json) -> None:
     if not world.has_format_1():
         held.append(acquire("one permit", permits=1))
     facts["released"] = [released("released")]
+    if world.has_rebuilds():
+        # These nodes take no token that is far ahead.
+        facts["held"] = held
+        return
     # As after a client with a fast clock, these tokens are ahead of the nodes' clocks. So they only rise in a
     # later version if it reads them.
     for name in ["ahead", "ahead and held"]:

@@ -28,6 +28,7 @@ LICENCE: Json = {
     "organization_id": ORGANISATION,
     "customer_id": "5d0c2f4e-8a17-4b39-9c6d-1e2f3a4b5c6d",
     "user_id": "77777777-7777-4777-8777-777777777777",
+    "benefit_id": "7c1b4a52-9d3e-4f60-a1b2-c3d4e5f60718",
     "status": "granted",
     "expires_at": None,
     "limit_usage": None,
@@ -71,6 +72,12 @@ def until(what: str, condition: Callable[[], object], seconds: float = 60) -> No
 def free_port() -> int:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         return int(listener.getsockname()[1])
+
+
+def expect(status: int, response: tuple[int, Json]) -> Json:
+    if response[0] != status:
+        raise AssertionError(f"expected status {status}: {response}")
+    return response[1]
 
 
 class Node:
@@ -221,3 +228,7 @@ class World(ExitStack):
 
     def has_format_1(self) -> bool:
         return bool(self.nodes[0].command("TYPE", "everlock~marker") == b"hash")
+
+    def has_rebuilds(self) -> bool:
+        """Whether the nodes have format 3 or a later one."""
+        return not self.has_format_1() and int(self.nodes[0].command("GET", "everlock~marker").split()[0]) >= 3

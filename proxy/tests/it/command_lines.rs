@@ -27,6 +27,11 @@ async fn those_of_bc491ef_work() {
     replay("bc491ef").await;
 }
 
+#[tokio::test]
+async fn those_of_5d5406dc_work() {
+    replay("5d5406dc").await;
+}
+
 async fn replay(release: &str) {
     let fixture = |extension: &str| {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/command_lines");
@@ -53,6 +58,7 @@ async fn replay(release: &str) {
         ("POLAR_URL", polar.url()),
         ("POLAR_ORGANISATION", FakePolar::ORGANISATION.to_owned()),
         ("POLAR_TOKEN", FakePolar::TOKEN.to_owned()),
+        ("POLAR_BENEFIT", FakePolar::BENEFIT.to_owned()),
         ("LICENCE_KEY", LICENCE_KEY.to_owned()),
     ]);
     let commands = fixture("txt").replace("\\\n", "");

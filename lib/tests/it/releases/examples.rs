@@ -84,6 +84,59 @@ mod bc491ef {
     }
 }
 
+mod v5d5406dc {
+    #[cfg(feature = "kubernetes")]
+    use super::kubernetes;
+    use super::{ms, servers, simulated};
+
+    examples! { "5d5406dc";
+        readme,
+        docs_lease,
+        #[cfg(feature = "kubernetes")]
+        docs_lease_2,
+        docs_rust,
+        docs_rust_2 => import(&super::simulated(3).await.1).await.unwrap(),
+        docs_rust_3,
+        lib_readme,
+        blocking,
+        blocking_handles,
+        blocking_handles_2,
+        blocking_handles_3,
+        config,
+        config_2 => example(super::simulated(3).await.1).await.unwrap(),
+        lease,
+        lease_redlock,
+        #[cfg(feature = "metrics")]
+        metrics,
+        redlock_builder_sources,
+        redlock_guard,
+        redlock_guard_2,
+        redlock_list,
+        redlock_revoke,
+        redlock_several,
+        redlock_status,
+        redlock_with_lock,
+        sync,
+        sync_mutex,
+        sync_mutex_2,
+        sync_mutex_3,
+        sync_rw_lock,
+        sync_rw_lock_2,
+        sync_rw_lock_3,
+        sync_rw_lock_4,
+        sync_rw_lock_5,
+        sync_semaphore,
+        sync_semaphore_2,
+        sync_semaphore_3,
+        sync_semaphore_4,
+        #[cfg(feature = "tracing")]
+        tracing,
+        hold,
+        leader_election => assert!(demonstrate(super::ms(700)).await.unwrap() >= 3),
+        split_brain,
+    }
+}
+
 /// Five Redis servers that are initialised.
 async fn servers() -> RedisCluster {
     real(5).await.0

@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::support::SOON;
 
 pub(super) const MARKER: &str = "everlock~marker";
-/// The last node of each data set is guarded.
+/// The last node of each data set is guarded, unless it has format 3.
 pub(super) const VOTING: usize = 4;
 /// Numbers that are this close to the time of the recording are times or tokens, in microseconds.
 const NEAR: u64 = 48 * 3_600 * 1_000_000;
@@ -37,6 +37,23 @@ pub(super) struct Facts {
     pub(super) attempts: u64,
     /// The attempts that Polar has counted, by the ids of their events.
     pub(super) events: BTreeMap<String, u64>,
+    /// Requests with `api_key`, in their order. Earlier formats have none.
+    #[serde(default)]
+    pub(super) requests: Vec<Request>,
+    /// The key of a released lock that two nodes still have. The others have its tombstone.
+    pub(super) missed_release: Option<String>,
+}
+
+/// A request about a stored lock, and the response that it must get.
+#[derive(Debug, Deserialize)]
+pub(super) struct Request {
+    pub(super) verb: String,
+    pub(super) body: Value,
+    pub(super) status: u16,
+    /// Some fields of the response.
+    pub(super) fields: BTreeMap<String, Value>,
+    /// The fencing token of the response must be higher.
+    pub(super) above: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -85,6 +102,9 @@ pub(super) fn load_with(name: &str, nodes: &RedisCluster, is_ahead: bool) -> Fac
     for lock in facts.held.iter_mut().chain(&mut facts.released) {
         lock.token = moved_token(lock.token);
     }
+    for request in &mut facts.requests {
+        request.above = request.above.map(moved_token);
+    }
     let run_ids = nodes.servers().iter().map(|server| {
         server.command(&["FLUSHALL"]);
         let info = server.command(&["INFO", "server"]);
@@ -102,15 +122,17 @@ pub(super) fn load_with(name: &str, nodes: &RedisCluster, is_ahead: bool) -> Fac
             };
             let text = text.replace(&facts.run_ids[node], &run_ids[node]);
             let is_digits = |a: &u8, b: &u8| a.is_ascii_digit() && b.is_ascii_digit();
-            let parts =
-                text.as_bytes().chunk_by(is_digits).flat_map(|part| match String::from_utf8_lossy(
-                    part,
-                )
-                .parse::<u64>()
-                {
-                    Ok(time) if time.abs_diff(recorded) < NEAR => moved(time).to_string().into(),
+            let parts = text.as_bytes().chunk_by(is_digits).flat_map(|part| {
+                let is_near = |time: u64| time.abs_diff(recorded) < NEAR;
+                match String::from_utf8_lossy(part).parse::<u64>() {
+                    Ok(time) if is_near(time) => moved(time).to_string().into(),
+                    // The leases of readers and permits end at a time in milliseconds.
+                    Ok(millis) if is_near(millis.saturating_mul(1_000)) => {
+                        (moved(millis * 1_000) / 1_000).to_string().into()
+                    }
                     _ => part.to_vec(),
-                });
+                }
+            });
             parts.collect()
         };
         let command = match &*kind {

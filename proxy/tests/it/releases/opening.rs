@@ -21,6 +21,40 @@ async fn the_data_of_bc491ef_is_whole_after_the_upgrade() {
 }
 
 #[tokio::test]
+async fn the_data_of_5d5406dc_is_whole() {
+    let (nodes, facts) = start("5d5406dc");
+    check_data(&nodes, &facts, 5).await;
+}
+
+#[tokio::test]
+async fn the_data_of_5d5406dc_is_whole_after_most_nodes_were_rebuilt_in_turn() {
+    let (nodes, facts) = start("5d5406dc");
+    let released = facts.missed_release.as_deref().unwrap();
+    // Tombstones last for 30 s, which a busy machine may need for the rebuilds.
+    for server in nodes.servers() {
+        for key in server.keys().iter().filter(|key| key.starts_with("everlock~tombstone:")) {
+            server.command(&["PEXPIRE", key, "600000"]);
+        }
+    }
+    // The second and the third node have missed the release.
+    for node in [4, 1, 2] {
+        let keys = nodes[node].keys();
+        let locks = keys.iter().filter(|key| {
+            key.starts_with("Evermind:acme:") && *key != released
+                || key.starts_with("everlock~revoked:")
+        });
+        nodes[node].command(&["FLUSHALL"]);
+        let (status, output) = cluster("repair", &nodes.urls(), &["--wait", "1m"]).await;
+        assert!(status.success(), "{output}");
+        let rebuilt = nodes[node].keys();
+        let lost: Vec<_> = locks.filter(|key| !rebuilt.contains(key)).collect();
+        assert!(lost.is_empty(), "node {node} lacks {lost:?}");
+        assert_eq!(nodes[node].get(released), None, "node {node}");
+    }
+    check_data(&nodes, &facts, 5).await;
+}
+
+#[tokio::test]
 async fn usage_and_deleted_keys_are_whole_after_an_upgrade_by_hand() {
     check("b389d16-by-hand", 5).await;
 }
@@ -43,10 +77,17 @@ async fn check(name: &str, voting: usize) {
     assert!(status.success(), "{output}");
     let upgrade: Value = serde_json::from_str(&output).unwrap();
     assert_eq!(upgrade["maxLease"], facts.max_lease);
+    for node in 0..5 {
+        assert_eq!(upgrade["nodes"][node]["outcome"], "upgraded", "{upgrade}");
+    }
+    check_data(&nodes, &facts, voting).await;
+}
+
+/// Uses a data set of the current format through a proxy.
+async fn check_data(nodes: &RedisCluster, facts: &Facts, voting: usize) {
     let (_, output) = cluster("status", &nodes.urls(), &["--json"]).await;
     let status: Value = serde_json::from_str(&output).unwrap();
     for node in 0..5 {
-        assert_eq!(upgrade["nodes"][node]["outcome"], "upgraded", "{upgrade}");
         assert_eq!(status[node]["maxLease"], facts.max_lease, "{output}");
         assert_eq!(status[node]["format"], 3, "{output}");
         assert_eq!(status[node]["votes"], node < voting, "{output}");
@@ -60,13 +101,14 @@ async fn check(name: &str, voting: usize) {
         assert_eq!(Holder::new(proxy.client(), key).release("k", "u").await.status, 401);
     }
     // The licence is not used before that.
-    until_billed(&polar, &facts, facts.attempts).await;
-    let attempts = facts.attempts + use_locks(&proxy, &facts).await;
+    until_billed(&polar, facts, facts.attempts).await;
+    let attempts = facts.attempts + use_locks(&proxy, facts).await;
+    send_requests(&proxy, facts).await;
     let holder = Holder::new(proxy.client(), &facts.licensed_key);
     let headers = [("authorization", holder.authorization.as_str())];
     let usage = holder.client.send("GET", "/usage", &headers, "").await;
     assert_eq!(usage.json["attempts"], attempts, "{usage:?}");
-    until_billed(&polar, &facts, attempts).await;
+    until_billed(&polar, facts, attempts).await;
 }
 
 /// Returns the attempts that count for the licence.
@@ -95,6 +137,18 @@ async fn use_locks(proxy: &Proxy, facts: &Facts) -> u64 {
         assert!(next.json["fencingToken"].as_u64().unwrap() > lock.token, "{}", lock.body);
     }
     attempts
+}
+
+async fn send_requests(proxy: &Proxy, facts: &Facts) {
+    let holder = Holder::new(proxy.client(), &facts.api_key);
+    for request in &facts.requests {
+        let answer = holder.post(&format!("/lock/{}", request.verb), &request.body).await;
+        let token = answer.json["fencingToken"].as_u64();
+        let is_right = answer.status == request.status
+            && request.fields.iter().all(|(name, value)| answer.json[name] == *value)
+            && request.above.is_none_or(|above| token > Some(above));
+        assert!(is_right, "{request:?}: {answer:?}");
+    }
 }
 
 /// Waits until Polar has these attempts, with the events that it had counted at the time of the recording.
