@@ -1,8 +1,10 @@
 /** The client: the class that programs construct and call. */
 
-import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError, UnavailableError } from "./errors.js";
+import { acquireHold } from "./acquiring.js";
+import { Endpoints } from "./endpoints.js";
+import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
-import { Lock, remainingMs } from "./lock.js";
+import { Lock, releaseAcquisition } from "./lock.js";
 import { checkNames, describe, isGiven, isText } from "./names.js";
 import { Operations } from "./operations.js";
 import { retryPolicy } from "./retry.js";
@@ -30,8 +32,7 @@ import { type Call, Warnings } from "./warnings.js";
 /** Longer than the proxy needs to notice that no quorum of nodes answers. */
 const DEFAULT_TIMEOUT_MS = 10_000;
 
-/** The server's default and minimum for `lease`, in milliseconds. */
-const DEFAULT_LEASE = 10_000;
+/** The server's minimum for `lease`, in milliseconds. */
 const MIN_LEASE = 10;
 
 /** The errors that are results with `softFail`: those of the lock, not of the request. */
@@ -41,6 +42,7 @@ const SOFT_CODES: ReadonlySet<string> = new Set([
   "held_by_another",
   "not_held",
   "revoked",
+  "step_outdated",
   "not_a_lock",
   "unavailable",
   "draining",
@@ -83,7 +85,8 @@ export class Everlock {
         throw new ConfigurationError(`retry.${name} is ${value}: it takes a number of at least 0`);
       }
     }
-    const target = { endpoint: endpoint(options.endpoint), fetch: fetcher(options.fetch), headers: headers(options) };
+    const endpoints = new Endpoints(options.endpoint);
+    const target = { endpoints, fetch: fetcher(options.fetch), headers: headers(options) };
     this.#operations = new Operations(target, policy, timeoutMs, prefixOf(options));
     this.#onReleaseFailure = options.onReleaseFailure;
   }
@@ -115,8 +118,8 @@ export class Everlock {
    * Acquires a lock, and waits for it if another owner holds it. The lock is not renewed: see
    * `lock` and `withLock`.
    *
-   * If this rejects, the lock is not held: a lock that was acquired without a response, or after the
-   * signal was aborted, is released in the background.
+   * If this rejects, a lock that was acquired without a response, or after the signal was aborted, is
+   * released in the background. With a `uuid` in the options it is not, since this owner may hold it anyway.
    *
    * Rejects with a `ContendedError` if another owner holds the lock until the wait ends.
    */
@@ -221,52 +224,15 @@ export class Everlock {
    */
   async lock(options: LockOptions): Promise<Lock> {
     this.#check("lock", options);
-    const uuid = ownerOf(options);
     checkHold(options);
-    const { renew = true, minHold = 0 } = options;
-    const maxHold = options.maxHold ?? Infinity;
-    let granted = await this.#operations.acquire(options, uuid);
-    if ((granted.body.config.minHold ?? granted.body.config.lease) < minHold) {
-      // A server of an earlier release has ignored the minimum, so the lease must cover it.
-      try {
-        const config = { ...granted.body.config, lease: minHold };
-        const { body, ...reply } = await this.#operations.extend({ ...config, signal: options.signal });
-        granted = { ...reply, body: { ...granted.body, config, validity: body.validity } };
-      } catch (error) {
-        this.#operations.undo(granted.body.config);
-        throw error;
-      }
-    }
-    const { lease } = granted.body.config;
-    if (remainingMs(granted, lease) < lease / 2) {
-      // The response was slow, or did not say how long the server waited. A second acquire with the
-      // same uuid renews the lease. With permits, it would wait behind other clients.
-      try {
-        if (granted.body.permit === undefined) {
-          granted = await this.#operations.acquire({ ...options, lease, wait: undefined, retryAttempts: 0 }, uuid);
-        } else {
-          const { signal } = options;
-          const again = { ...granted.body.config, lease, extendBy: undefined, signal };
-          const { body, ...reply } = await this.#operations.extend(again);
-          granted = { ...reply, body: { ...granted.body, validity: body.validity } };
-        }
-        if (remainingMs(granted, lease) === 0) {
-          throw new UnavailableError("unavailable", "the response took longer than the lease");
-        }
-      } catch (error) {
-        this.#operations.undo(granted.body.config);
-        throw error;
-      }
-    }
-    // Renewals need not cover `minHold` again.
-    const hold = { renew, minHold, maxHold, lease: Math.min(lease, options.lease ?? DEFAULT_LEASE) };
-    return new Lock(this.#operations, granted, hold, this.#onReleaseFailure);
+    const hold = await acquireHold(this.#operations, options, ownerOf(options), this.#onReleaseFailure);
+    return new Lock(hold, hold.term);
   }
 
   /**
    * Runs a routine while a lock is held. The lock is renewed during the routine, and released
-   * afterwards. The routine gets the {@link Lock}, with its fencing token and a signal that is aborted
-   * if the lock is lost.
+   * afterwards, also if the routine has upgraded or downgraded it. The routine gets the {@link Lock},
+   * with its fencing token and a signal that is aborted if the lock is lost.
    *
    * Resolves with the result of the routine. Rejects
    * - like `acquire` if the lock was not acquired: the routine did not run;
@@ -287,7 +253,7 @@ export class Everlock {
       throw error;
     }
     try {
-      await lock.release();
+      await releaseAcquisition(lock);
     } catch (error) {
       if (error instanceof LockLostError) {
         throw new LockLostError(error.message, error.cause, result);
@@ -306,7 +272,7 @@ export class Everlock {
    * Some platforms stop a function as soon as it has responded: `ctx.waitUntil(everlock.settled())`.
    */
   settled(): Promise<void> {
-    return this.#operations.settled();
+    return this.#operations.releases.settled();
   }
 
   #check(call: Call, options: object): void {
@@ -355,20 +321,6 @@ function softened(options: { readonly softFail?: boolean | undefined }, error: u
     return { ...error.body, code: error.code, message: error.message };
   }
   throw error;
-}
-
-function endpoint(given: string): string {
-  let url: URL;
-  try {
-    url = new URL(given);
-  } catch {
-    // The text is not shown, since it may contain a password.
-    throw new ConfigurationError("endpoint is not a valid URL: it takes one such as http://127.0.0.1:8080");
-  }
-  if (!["http:", "https:"].includes(url.protocol) || url.search !== "" || url.hash !== "" || url.username !== "") {
-    throw new ConfigurationError("endpoint takes an http or https URL without user, query and fragment");
-  }
-  return `${url.origin}${url.pathname}`.replace(/\/+$/, "");
 }
 
 function fetcher(given: ClientOptions["fetch"]): NonNullable<ClientOptions["fetch"]> {

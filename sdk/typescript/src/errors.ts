@@ -14,6 +14,7 @@ type KnownErrorCode =
   | "held_by_another"
   | "not_held"
   | "revoked"
+  | "step_outdated"
   | "not_a_lock"
   | "unavailable"
   | "lost"
@@ -37,6 +38,7 @@ type KnownErrorCode =
   // Errors of the client itself.
   | "configuration"
   | "timeout"
+  | "unsupported"
   | "unexpected_response";
 
 /** The exact reason of an error. A newer server may send codes that are not in this list. */
@@ -73,7 +75,7 @@ export class EverlockError extends Error {
   readonly body: Readonly<Record<string, unknown>> | undefined;
   /**
    * Whether the server may have carried out the operation in spite of the error. After such an
-   * error, `acquire` releases the lock in the background.
+   * error, `acquire` releases the lock in the background, unless the caller has chosen its `uuid`.
    */
   readonly ambiguous: boolean;
 
@@ -164,7 +166,7 @@ export class TimeoutError extends UnavailableError {
   }
 }
 
-/** The response was not one of the lock API: the endpoint may be wrong, or a proxy answered. */
+/** The response was not one of the lock API, or the server does not support the request. */
 export class UnexpectedResponseError extends EverlockError {
   override readonly name = "UnexpectedResponseError";
 }

@@ -1,16 +1,20 @@
 /**
  * Acquires, extends and releases locks, with retries.
  *
- * Invariants: a lock that was acquired without the caller's knowledge is released in the background,
- * whether its response was lost or the caller gave up. A release is sent even if the caller gave up.
- * Time that was asked for with `extendBy` is added only once.
+ * Invariants: a lock that was acquired without the caller's knowledge is released in the background, but only
+ * if this client has generated its uuid. With another uuid, the request may have been a repetition or a
+ * conversion, or be followed by one. A release is sent even if the caller gave up. Time that was asked for with
+ * `extendBy` is added only once.
  */
 
-import { elapsedSince, now, sleep, untilAborted } from "./clock.js";
+import { sleep, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
+import { isGiven } from "./names.js";
+import { Releases } from "./releases.js";
 import type { Operation } from "./response.js";
 import { type RetryPolicy, isTransient, retrying } from "./retry.js";
+import { ignoredOption, takeOf, unsupported } from "./support.js";
 import { type Reply, type RequestBody, type Target, post } from "./transport.js";
 import type {
   AcquireOptions,
@@ -18,34 +22,36 @@ import type {
   ExtendOptions,
   Extended,
   HeldLock,
+  Named,
   Released,
   ReleaseOptions,
   StatusOptions,
   StatusResponse,
 } from "./types.js";
+import { waitFor } from "./waiting.js";
 
 /**
  * The delays before the releases that undo an acquire, in milliseconds. All are sent, whatever the
  * response to the earlier ones: a delayed acquire may reach the server after the first of them.
  */
 const UNDO_DELAYS = [0, 250, 1_000];
+/** How often a release is repeated with the step of its response. */
+const MAX_LATER_STEPS = 4;
 
-/** One or more releases of a lock that are planned or in progress. */
-interface Releases {
-  readonly key: string;
-  readonly uuid: string;
-  /** Aborted to prevent those that are planned. */
-  readonly stopped: AbortController;
-  readonly ended: Promise<unknown>;
+/** The times of an extension that is not repeated, in milliseconds. */
+interface Once {
+  readonly timeoutMs: number;
+  /** After this time without a response, other requests use the next server. */
+  readonly slowMs: number;
 }
 
 /** The lock operations of one client. */
 export class Operations {
+  readonly releases: Releases = new Releases();
   readonly #target: Target;
   readonly #retry: RetryPolicy;
   readonly #timeoutMs: number;
   readonly #prefix: string;
-  readonly #releases = new Set<Releases>();
 
   constructor(target: Target, retry: RetryPolicy, timeoutMs: number, prefix: string) {
     this.#target = target;
@@ -54,77 +60,67 @@ export class Operations {
     this.#prefix = prefix;
   }
 
-  /** Waits until all releases have ended. */
-  async settled(): Promise<void> {
-    while (this.#releases.size > 0) {
-      await Promise.all([...this.#releases].map(({ ended }) => ended));
+  /** Acquires a lock for this uuid, which is new unless the options have one. */
+  async acquire(options: AcquireOptions & Named, uuid: string): Promise<Reply<Acquired>> {
+    const { signal } = options;
+    const lock = lockOf(options, uuid);
+    const isOwn = !isGiven(options.uuid);
+    if (!isOwn) {
+      await untilAborted(this.releases.beforeAcquire(lock), signal);
     }
-  }
-
-  /** Acquires a lock for this uuid. */
-  async acquire(options: AcquireOptions, uuid: string): Promise<Reply<Acquired>> {
-    const { key, also, permits, shared, exclusive, signal, lease, wait, fifo } = options;
-    const { retryAttempts, retryDelay, retryJitter, minHold, keepPlace, place } = options;
-    const { take, upgradable, upgrade, downgrade } = options;
-    const lock = { key, uuid, also, permits, shared: upgradable === true || downgrade === true || shared };
-    const kind = { exclusive, take, upgradable, upgrade, downgrade };
-    const waiting = { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place };
-    const fields = { ...lock, ...kind, lease, minHold, ...waiting };
-    const longestWait = longestWaitOf(options);
-    const started = now();
-    // The undo of an earlier acquire with the same uuid must not release this lock.
-    const earlier = [...this.#releases].filter((releases) => releases.key === key && releases.uuid === uuid);
-    earlier.forEach(({ stopped }) => stopped.abort());
-    let ambiguous = earlier.length > 0;
-    const send = async (retry: number): Promise<Reply<Acquired>> => {
-      signal?.throwIfAborted();
-      // A repeated request waits only for the rest of the time.
-      const left = retry === 0 ? longestWait : Math.max(Math.ceil(longestWait - elapsedSince(started)), 0);
-      const timeoutMs = left + this.#timeoutMs;
-      try {
-        return await this.#post("acquire", retry === 0 ? fields : { ...fields, wait: left }, timeoutMs, signal);
-      } catch (error) {
-        // The reason of the signal may be an error of another lock.
-        ambiguous ||= signal?.aborted === true || (error instanceof EverlockError && error.ambiguous);
-        throw error;
-      }
-    };
+    // The time on the monotonic clock until which a request without a response may get the lock.
+    let unclearUntil: number | undefined;
+    let granted: Reply<Acquired> | undefined;
     try {
-      await untilAborted(Promise.all(earlier.map(({ ended }) => ended)), signal);
-      const { body, ...reply } = await retrying<Reply<Acquired>>(this.#retry, signal, isTransient, send);
-      if (signal?.aborted) {
-        ambiguous = true;
-        throw signal.reason;
-      }
-      const tokens = body.fencingTokens && { fencingTokens: this.#withoutPrefix(body.fencingTokens) };
-      return { ...reply, body: { ...body, ...tokens, config: { ...body.config, key, ...(also && { also }) } } };
+      granted = await this.#request(options, lock, () => options.step, (until) => {
+        unclearUntil = Math.max(unclearUntil ?? 0, until);
+      });
+      signal?.throwIfAborted();
+      return await this.#checked(options, granted, isOwn);
     } catch (error) {
-      if (ambiguous) {
-        this.undo(lock);
-        const left = longestWait - elapsedSince(started);
-        if (left > 0 && options.uuid === undefined) {
-          // The server stops waiting when the client disconnects, but not all load balancers forward the disconnect.
-          void sleep(left + 1_000, undefined, false).then(() => this.#release(lock)).catch(() => {});
-        }
+      if (isOwn && (granted !== undefined || unclearUntil !== undefined)) {
+        this.undo(granted?.body.config ?? lock, unclearUntil);
       }
       throw error;
     }
   }
 
+  /** Upgrades or downgrades a lock. Whatever the outcome, it releases nothing. */
+  async convert(options: AcquireOptions & HeldLock, step: () => string | undefined): Promise<Reply<Acquired>> {
+    const granted = await this.#request(options, lockOf(options, options.uuid), step, () => {});
+    return this.#checked(options, granted, false);
+  }
+
   /** Extends a lock. */
-  async extend(options: ExtendOptions, timeoutMs = this.#timeoutMs, policy = this.#retry): Promise<Reply<Extended>> {
+  async extend(options: ExtendOptions & Named, once?: Once): Promise<Reply<Extended>> {
     const { lease, extendBy, validFor, signal } = options;
     const fields = { ...heldLock(options), validFor, ...(extendBy === undefined ? { lease } : { extendBy }) };
+    if (once !== undefined) {
+      return this.#post("extend", fields, once.timeoutMs, signal, once.slowMs);
+    }
     // A repeated request with `extendBy` might add its time twice.
     const mayRetry = (error: unknown): error is EverlockError =>
       isTransient(error) && !(error.ambiguous && extendBy !== undefined);
-    return retrying(policy, signal, mayRetry, () => this.#post("extend", fields, timeoutMs, signal));
+    return retrying(this.#retry, signal, mayRetry, () => this.#post("extend", fields, this.#timeoutMs, signal));
+  }
+
+  /** Extends a lock that was just granted. Returns the grant as it is then. */
+  async prolong(granted: Reply<Acquired & Named>, lease: number, signal?: AbortSignal): Promise<Reply<Acquired>> {
+    const { config, step } = granted.body;
+    const { body, ...reply }: Reply<Extended & Named> = await this.extend({ ...config, lease, step, signal });
+    const later = { validity: body.validity, ...(body.step !== undefined && { step: body.step }) };
+    return { ...reply, body: { ...granted.body, ...later, config: { ...config, lease } } };
   }
 
   /** Releases a lock. The signal ends only the caller's wait for the response. */
-  release(options: ReleaseOptions): Promise<Released> {
+  release(options: ReleaseOptions & Named): Promise<Released> {
     const lock = heldLock(options);
-    return untilAborted(this.#track(lock, () => this.#release(lock)), options.signal);
+    return untilAborted(this.releases.track(lock, () => this.#release(lock, false)), options.signal);
+  }
+
+  /** Releases a lock, also if the owner has a later step. The caller must have it tracked in `releases`. */
+  releaseLatest(lock: HeldLock & Named): Promise<Released> {
+    return this.#release(heldLock(lock), true);
   }
 
   /** Reads the state of a lock. */
@@ -149,42 +145,106 @@ export class Operations {
     return (await retrying(this.#retry, signal, mayRetry, send)).body;
   }
 
-  /** Releases, in the background, a lock that may have been acquired. */
-  undo(held: HeldLock): void {
+  /**
+   * Releases, in the background, a lock that may have been acquired with a uuid of this client.
+   *
+   * @param unclearUntil - The time on the monotonic clock until which a request may still wait for the lock.
+   */
+  undo(held: HeldLock, unclearUntil: number = 0): void {
     // No job has run, so the lock must not stay.
     const lock = heldLock({ ...held, minHold: undefined });
-    const undone = this.#track(lock, async (stopped) => {
-      for (const delay of UNDO_DELAYS) {
-        await sleep(delay, stopped);
-        await this.#release(lock, stopped).catch(() => {});
+    const release = async (delays: readonly number[], keepsAlive: boolean, stopped: AbortSignal): Promise<void> => {
+      for (const delay of delays) {
+        await sleep(delay, stopped, keepsAlive);
+        await this.#release(lock, false, stopped).catch(() => {});
       }
-    });
-    undone.catch(() => {});
+    };
+    this.releases.track(lock, (stopped) => release(UNDO_DELAYS, true, stopped)).catch(() => {});
+    const left = unclearUntil - performance.now();
+    if (left > 0) {
+      // The server stops waiting when the client disconnects, but not all load balancers forward the disconnect.
+      this.releases.track(lock, (stopped) => release([left + 1_000], false, stopped), false).catch(() => {});
+    }
   }
 
-  #track<T>({ key, uuid }: HeldLock, release: (stopped: AbortSignal) => Promise<T>): Promise<T> {
-    const stopped = new AbortController();
-    const result = release(stopped.signal);
-    const ended = result.catch(() => {}).finally(() => this.#releases.delete(releases));
-    const releases = { key, uuid, stopped, ended };
-    this.#releases.add(releases);
-    return result;
-  }
-
-  async #release(lock: HeldLock, stopped?: AbortSignal): Promise<Released> {
-    let ambiguous = false;
-    return retrying(this.#retry, stopped, isTransient, async () => {
+  /** Sends the requests of an acquire. Reports each one whose outcome is unknown, with the end of its wait. */
+  async #request(
+    options: AcquireOptions,
+    lock: HeldLock,
+    step: () => string | undefined,
+    onUnclear: (until: number) => void,
+  ): Promise<Reply<Acquired>> {
+    const { key, also, exclusive, upgradable, upgrade, downgrade, lease, minHold, signal } = options;
+    const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place } = options;
+    const kind = { exclusive, take: takeOf(options), upgradable, upgrade, downgrade };
+    const waiting = { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place };
+    const fields = { ...lock, ...kind, lease, minHold, ...waiting };
+    const { body, ...reply } = await waitFor(options, this.#retry, async (part, waitMs) => {
+      signal?.throwIfAborted();
+      const until = performance.now() + waitMs;
       try {
-        return (await this.#post<Released>("release", { ...lock }, this.#timeoutMs)).body;
+        return await this.#post("acquire", { ...fields, ...part, step: step() }, waitMs + this.#timeoutMs, signal);
       } catch (error) {
-        if (ambiguous && error instanceof NotHeldError) {
-          // An earlier request released it, and its response was lost.
-          return { released: true, message: null };
+        // The reason of the signal may be an error of another lock.
+        if (signal?.aborted === true || (error instanceof EverlockError && error.ambiguous)) {
+          onUnclear(until);
         }
-        ambiguous ||= error instanceof EverlockError && error.ambiguous;
         throw error;
       }
     });
+    const tokens = body.fencingTokens && { fencingTokens: this.#withoutPrefix(body.fencingTokens) };
+    const keys = { key, ...(also && (body.config.also !== undefined || also.length === 0) && { also }) };
+    return { ...reply, body: { ...body, ...tokens, config: { ...body.config, ...keys } } };
+  }
+
+  /** Returns the grant once all options have taken effect. */
+  async #checked(options: AcquireOptions, granted: Reply<Acquired>, isOwn: boolean): Promise<Reply<Acquired>> {
+    const ignored = ignoredOption(options, granted.body);
+    if (ignored !== undefined) {
+      throw unsupported(ignored, isOwn);
+    }
+    const { config } = granted.body;
+    if (!isGiven(options.take)) {
+      delete config.take;
+    }
+    const minHold = options.minHold ?? 0;
+    // A server of an earlier release ignores the minimum, so the lease must cover it.
+    return (config.minHold ?? config.lease) < minHold ? this.prolong(granted, minHold, options.signal) : granted;
+  }
+
+  /** Repeats a release while its response has a step. Without `isLatest`, only once the lock is free. */
+  async #release(lock: HeldLock & Named, isLatest: boolean, stopped?: AbortSignal): Promise<Released> {
+    let { step } = lock;
+    let released: (Released & Named) | undefined;
+    let mayBeReleased = false;
+    const send = async (): Promise<Released> => {
+      try {
+        return (await this.#post<Released>("release", { ...lock, step }, this.#timeoutMs)).body;
+      } catch (error) {
+        if (mayBeReleased && error instanceof NotHeldError) {
+          // An earlier request released it, and its response was lost.
+          return { released: true, message: null };
+        }
+        mayBeReleased ||= error instanceof EverlockError && error.ambiguous;
+        throw error;
+      }
+    };
+    for (let round = 0; ; round += 1) {
+      try {
+        released = await retrying(this.#retry, stopped, isTransient, send);
+        step = released.step;
+      } catch (error) {
+        step = isLatest ? laterStep(error) : undefined;
+        if (released === undefined && (step === undefined || round === MAX_LATER_STEPS)) {
+          throw error;
+        }
+        // The owner had the lock, and the request may have ended it on some nodes.
+        mayBeReleased = true;
+      }
+      if (released !== undefined && (step === undefined || round === MAX_LATER_STEPS || stopped?.aborted)) {
+        return released;
+      }
+    }
   }
 
   async #post<T>(
@@ -192,6 +252,7 @@ export class Operations {
     fields: RequestBody,
     timeoutMs: number,
     signal?: AbortSignal,
+    slowMs?: number,
   ): Promise<Reply<T>> {
     for (const [name, value] of Object.entries(fields)) {
       // JSON would turn these into `null`, and the server `null` into the default.
@@ -200,7 +261,7 @@ export class Operations {
       }
     }
     const also = fields.also?.map((key) => this.#prefix + key);
-    return post(this.#target, operation, { ...fields, key: this.#prefix + fields.key, also }, timeoutMs, signal);
+    return post(this.#target, operation, { ...fields, key: this.#prefix + fields.key, also }, timeoutMs, signal, slowMs);
   }
 
   #withoutPrefix(tokens: Readonly<Record<string, number>>): Record<string, number> {
@@ -209,12 +270,17 @@ export class Operations {
 }
 
 /** Without the other options, which may contain the `config` of an acquire. */
-function heldLock({ key, uuid, also, permits, shared, minHold }: HeldLock): HeldLock {
-  return { key, uuid, also, permits, shared, minHold };
+function heldLock({ key, uuid, also, permits, shared, minHold, step }: HeldLock & Named): HeldLock & Named {
+  return { key, uuid, also, permits, shared, minHold, step };
 }
 
-/** The longest time that an acquire waits for its lock, by the server's defaults. */
-function longestWaitOf({ wait, retryAttempts, retryDelay = 500, retryJitter = 0 }: AcquireOptions): number {
-  const retries = retryAttempts ?? (wait === undefined ? 10 : Infinity);
-  return Math.min(retries * Math.max(retryDelay + retryJitter, 1), wait ?? Infinity);
+/** The lock that an acquire asks for. */
+function lockOf({ key, also, permits, shared, upgradable, downgrade }: AcquireOptions, uuid: string): HeldLock {
+  return { key, uuid, also, permits, shared: upgradable === true || downgrade === true || shared };
+}
+
+/** The owner's present step, if a request has named an earlier one. */
+function laterStep(error: unknown): string | undefined {
+  const step = error instanceof EverlockError && error.code === "step_outdated" ? error.body?.["step"] : undefined;
+  return typeof step === "string" ? step : undefined;
 }

@@ -33,6 +33,8 @@ const CLASSES = new Map<ErrorCode, typeof EverlockError>([
   ["held_by_another", NotHeldError],
   ["not_held", NotHeldError],
   ["revoked", NotHeldError],
+  // The lock is still held.
+  ["step_outdated", EverlockError],
   ["not_a_lock", InvalidRequestError],
   ["invalid_request", InvalidRequestError],
   ["body_too_large", InvalidRequestError],
@@ -56,7 +58,7 @@ type Body = Readonly<Record<string, unknown>>;
 /** Returns the body of a successful operation, or throws the error that the response stands for. */
 export function read(operation: Operation, uuid: string | undefined, response: Response, text: string): Body {
   const { status, headers } = response;
-  const json = parse(text);
+  const json = withoutOwnWarnings(parse(text));
   const outcome = hasOutcome(operation) ? json?.[OUTCOMES[operation]] : outcomeOf(json, RESULTS[operation]);
   if (json !== undefined && outcome === true && status === 200 && (operation !== "acquire" || isGrant(json, uuid))) {
     return json;
@@ -84,6 +86,16 @@ function parse(text: string): Body | undefined {
   } catch {
     return undefined;
   }
+}
+
+/** Servers of earlier releases warn of the field `step`. */
+function withoutOwnWarnings(body: Body | undefined): Body | undefined {
+  const { warnings, ...rest } = body ?? {};
+  if (!Array.isArray(warnings)) {
+    return body;
+  }
+  const others = warnings.filter((warning) => !String(warning).startsWith("'step' "));
+  return others.length > 0 ? { ...rest, warnings: others } : rest;
 }
 
 function notFromApi({ status, headers }: Response): string {

@@ -1,16 +1,16 @@
 /** Sends one request to the lock API and waits for its response. */
 
 import { type Moment, now, timer, untilAborted } from "./clock.js";
+import type { Endpoints } from "./endpoints.js";
 import { EverlockError, TimeoutError, UnavailableError } from "./errors.js";
 import { type Operation, read } from "./response.js";
 
 /** A function like the global `fetch`. */
 export type Fetch = (input: string, init: RequestInit) => Promise<Response>;
 
-/** The server, and the headers for it. */
+/** The servers, and the headers for them. */
 export interface Target {
-  /** A URL without a slash at its end. */
-  readonly endpoint: string;
+  readonly endpoints: Endpoints;
   readonly fetch: Fetch;
   /** These may contain the API key. */
   readonly headers: Headers;
@@ -36,7 +36,9 @@ export interface Reply<T> {
 
 /**
  * Sends a request. Rejects with the signal's reason if the signal is aborted, and with an
- * {@link EverlockError} if the operation failed.
+ * {@link EverlockError} if the operation failed. After a failure of the server, later requests use the next one.
+ *
+ * @param slowMs - They also do so if there is no response within this time.
  */
 export async function post<T>(
   target: Target,
@@ -44,8 +46,11 @@ export async function post<T>(
   fields: Partial<RequestBody>,
   timeoutMs: number,
   signal: AbortSignal | undefined,
+  slowMs: number = timeoutMs,
 ): Promise<Reply<T>> {
   signal?.throwIfAborted();
+  const endpoint = target.endpoints.current;
+  const cancelSlow = timer(slowMs, false, () => target.endpoints.avoid(endpoint));
   const controller = new AbortController();
   const abort = (): void => {
     controller.abort();
@@ -54,7 +59,7 @@ export async function post<T>(
   const cancelTimeout = timer(timeoutMs, true, abort);
   const sentAt = now();
   const exchange = async (): Promise<[Response, string]> => {
-    const response = await target.fetch(`${target.endpoint}/lock/${operation}`, {
+    const response = await target.fetch(`${endpoint}/lock/${operation}`, {
       method: "POST",
       headers: target.headers,
       body: JSON.stringify(fields),
@@ -73,6 +78,10 @@ export async function post<T>(
     return { body, sentAt, handledMs: handledMs(response.headers) };
   } catch (error) {
     signal?.throwIfAborted();
+    const isAnswer = error instanceof EverlockError && !error.ambiguous && !(error instanceof UnavailableError);
+    if (!isAnswer && !isControlFlow(error)) {
+      target.endpoints.avoid(endpoint);
+    }
     if (controller.signal.aborted) {
       throw new TimeoutError(timeoutMs);
     }
@@ -82,6 +91,7 @@ export async function post<T>(
     throw new UnavailableError("unavailable", "the connection failed", { ambiguous: true, cause: error });
   } finally {
     cancelTimeout();
+    cancelSlow();
     signal?.removeEventListener("abort", abort);
   }
 }

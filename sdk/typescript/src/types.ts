@@ -6,7 +6,10 @@ import type { Fetch } from "./transport.js";
 
 /** The options of a client. */
 export interface ClientOptions {
-  /** The URL of the proxy, or of a load balancer in front of several, such as `http://127.0.0.1:8080`. */
+  /**
+   * The URL of the proxy or of a load balancer, such as `http://127.0.0.1:8080`. With several URLs, separated by
+   * commas, the client uses the next when one fails.
+   */
   readonly endpoint: string;
   /** The API key, if the deployment uses authentication. */
   readonly apiKey?: string | undefined;
@@ -46,7 +49,7 @@ export interface AcquireOptions extends Abortable {
   readonly lease?: number | undefined;
   /**
    * Milliseconds to wait while another owner holds the lock; 0 makes one attempt. By default, the
-   * number of retries ends the wait.
+   * number of retries ends the wait. Without `retryAttempts`, the wait lasts through outages of the server.
    */
   readonly wait?: number | undefined;
   /** The number of retries after the first attempt. Default 10, or unlimited with `wait`. */
@@ -113,6 +116,11 @@ export interface HeldLock {
   readonly shared?: boolean | undefined;
   /** `config.minHold` of the acquire. A release with it leaves the lock until that time is over. */
   readonly minHold?: number | undefined;
+}
+
+/** A request or a response that names a step of an acquisition. */
+export interface Named {
+  readonly step?: string | undefined;
 }
 
 /** The options of `release`. */

@@ -42,8 +42,8 @@ export function built(name: string): string {
 }
 
 // A proxy with nodes in its memory.
-export async function devProxy(): Promise<Server> {
-  return proxy(["--dev"]);
+export async function devProxy(...flags: string[]): Promise<Server> {
+  return proxy(["--dev", ...flags]);
 }
 
 export interface Cluster extends Server {

@@ -1,0 +1,67 @@
+/** Acquires a lock for `lock` and `withLock`, with enough validity to begin the work. */
+
+import { type EverlockError, InvalidRequestError, UnavailableError } from "./errors.js";
+import { Hold } from "./hold.js";
+import { isGiven } from "./names.js";
+import type { Operations } from "./operations.js";
+import type { Reply } from "./transport.js";
+import type { Acquired, LockOptions } from "./types.js";
+import { remaining, validityOf } from "./validity.js";
+
+/** The server's default for `lease`, in milliseconds. */
+const DEFAULT_LEASE = 10_000;
+
+/** Acquires a lock for this uuid, which is new unless the options have one. */
+export async function acquireHold(
+  operations: Operations,
+  options: LockOptions,
+  uuid: string,
+  onReleaseFailure: ((error: EverlockError) => void) | undefined,
+): Promise<Hold> {
+  const first = await operations.acquire(options, uuid);
+  const { renew = true, minHold = 0 } = options;
+  // Renewals need not cover `minHold` again.
+  const lease = Math.min(first.body.config.lease, options.lease ?? DEFAULT_LEASE);
+  try {
+    const fresh = await refreshed(operations, options, first);
+    const granted = renew ? fresh : await coveringMinimum(operations, options, fresh);
+    return new Hold(operations, granted, { renew, lease, minHold, maxHold: options.maxHold ?? Infinity, onReleaseFailure });
+  } catch (error) {
+    if (!isGiven(options.uuid)) {
+      operations.undo(first.body.config);
+    }
+    throw error;
+  }
+}
+
+/** Renews the lease if the response was slow, or did not say how long the server waited. */
+async function refreshed(operations: Operations, options: LockOptions, first: Reply<Acquired>): Promise<Reply<Acquired>> {
+  const { lease, uuid } = first.body.config;
+  if (remaining(validityOf(first, lease)) >= lease / 2) {
+    return first;
+  }
+  // A second acquire with the same uuid renews the lease. With permits, it would wait behind other clients.
+  const again = { ...options, uuid, lease, wait: undefined, retryAttempts: 0 };
+  const isAlone = first.body.permit === undefined;
+  const granted = await (isAlone ? operations.acquire(again, uuid) : operations.prolong(first, lease, options.signal));
+  if (remaining(validityOf(granted, lease)) === 0) {
+    throw new UnavailableError("unavailable", "the response took longer than the lease");
+  }
+  return granted;
+}
+
+/** Makes a lock that is not renewed valid for its `minHold`, unless that is longer than the maximum lease. */
+async function coveringMinimum(
+  operations: Operations,
+  { minHold = 0, signal }: LockOptions,
+  granted: Reply<Acquired>,
+): Promise<Reply<Acquired>> {
+  try {
+    return minHold > granted.body.config.lease ? await operations.prolong(granted, minHold, signal) : granted;
+  } catch (error) {
+    if (error instanceof InvalidRequestError && error.code === "invalid_request") {
+      return granted;
+    }
+    throw error;
+  }
+}

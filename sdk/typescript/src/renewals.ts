@@ -1,0 +1,103 @@
+/**
+ * Decides when a lock is renewed.
+ *
+ * A slow renewal is not given up, but joined by another one. Its response may have arrived already, while the
+ * program blocks the event loop.
+ */
+
+import { timer } from "./clock.js";
+
+/** The lease is extended after this fraction of it. Two more attempts fit into the rest. */
+const RENEW_AFTER = 1 / 3;
+/** After a failure, the lease is extended again after this fraction of the remaining time. */
+const RETRY_AFTER = 1 / 4;
+/** Without a response, it is extended again after this fraction of the remaining time. */
+const SLOW_AFTER = 1 / 2;
+/** The shortest time between two renewals, in milliseconds. */
+const MIN_PAUSE = 20;
+/** The shortest time after which a renewal is slow, in milliseconds. */
+const MIN_SLOW = 50;
+/** How long a release or a downgrade waits for the renewals in progress, in milliseconds. */
+const FINISH_WITHIN = 500;
+
+/** A lock to renew. Times are in milliseconds. */
+export interface Renewable {
+  readonly lease: number;
+  /** The time for which the lock is valid, or 0 if it must not be renewed any more. */
+  remainingMs(): number;
+  /** Sends one renewal. Resolves with the time that it took, or with `undefined` if it failed. */
+  renew(signal: AbortSignal, slowMs: number): Promise<number | undefined>;
+}
+
+/** The renewals of one lock. */
+export class Renewals {
+  readonly #lock: Renewable;
+  readonly #cancelled = new AbortController();
+  readonly #inProgress = new Set<Promise<void>>();
+  #cancelTimer: () => void = () => {};
+  #isStopped = false;
+
+  constructor(lock: Renewable) {
+    this.#lock = lock;
+  }
+
+  /** Renews the lock from now on. */
+  start(): void {
+    const { lease } = this.#lock;
+    this.#schedule(Math.max(Math.min(lease * RENEW_AFTER, this.#lock.remainingMs() * SLOW_AFTER), MIN_PAUSE));
+  }
+
+  /** Sends no more renewals, and gives those in progress a moment to end. */
+  async finish(): Promise<void> {
+    this.#stop();
+    if (this.#inProgress.size > 0) {
+      const cancelTimeout = timer(FINISH_WITHIN, true, () => this.cancel());
+      await Promise.all(this.#inProgress).finally(cancelTimeout);
+    }
+  }
+
+  /** Sends no more renewals, and aborts those in progress. */
+  cancel(): void {
+    this.#stop();
+    this.#cancelled.abort();
+  }
+
+  #stop(): void {
+    this.#isStopped = true;
+    this.#cancelTimer();
+  }
+
+  #schedule(delayMs: number): void {
+    this.#cancelTimer();
+    if (this.#isStopped) {
+      return;
+    }
+    if (delayMs > 0) {
+      this.#cancelTimer = timer(delayMs, false, () => this.#renew());
+    } else {
+      // A timer would cost another turn of the event loop.
+      this.#renew();
+    }
+  }
+
+  #renew(): void {
+    const remainingMs = this.#lock.remainingMs();
+    if (remainingMs > 0) {
+      const slowMs = Math.max(remainingMs * SLOW_AFTER, MIN_SLOW);
+      const renewal: Promise<void> = this.#lock.renew(this.#cancelled.signal, slowMs).then((tookMs) => {
+        this.#inProgress.delete(renewal);
+        return this.#ended(tookMs);
+      });
+      this.#inProgress.add(renewal);
+      this.#schedule(slowMs);
+    }
+  }
+
+  #ended(tookMs: number | undefined): void {
+    if (tookMs === undefined) {
+      this.#schedule(Math.max(this.#lock.remainingMs() * RETRY_AFTER, MIN_PAUSE));
+    } else {
+      this.#schedule(Math.max(this.#lock.lease * RENEW_AFTER, MIN_PAUSE) - tookMs);
+    }
+  }
+}

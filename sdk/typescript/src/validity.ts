@@ -1,0 +1,31 @@
+/** The time for which a lock is valid after a response. */
+
+import { type Moment, elapsedSince } from "./clock.js";
+import type { Reply } from "./transport.js";
+
+/** The fraction of a lease that is reserved for clock drift if the server does not send `validity`. */
+const DRIFT = 0.01;
+
+/** The end of a lock: so many milliseconds after a moment. */
+export interface Validity {
+  readonly since: Moment;
+  readonly millis: number;
+}
+
+/**
+ * The validity of a lock after a response. The server counts it from when it responded; how long the
+ * response then took is unknown. So it is counted from when the request was sent, plus the time that
+ * the server says it needed.
+ *
+ * @param longest - The most that counts of the server's validity.
+ */
+export function validityOf(reply: Reply<{ validity?: number }>, lease: number, longest: number = Infinity): Validity {
+  const { body, sentAt, handledMs } = reply;
+  const validity = Math.min(body.validity ?? lease * (1 - DRIFT), longest);
+  return { since: sentAt, millis: validity + Math.min(handledMs, elapsedSince(sentAt)) };
+}
+
+/** The milliseconds until a validity ends. */
+export function remaining({ since, millis }: Validity): number {
+  return Math.max(millis - elapsedSince(since), 0);
+}

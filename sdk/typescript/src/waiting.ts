@@ -1,0 +1,139 @@
+/**
+ * Waits for a lock: decides which requests make up one acquire.
+ *
+ * An acquire with `wait`, and without `retryAttempts`, lasts through outages. It is split into requests that
+ * load balancers and the server accept. With `fifo`, each continues in the place of the last one.
+ */
+
+import { elapsedSince, now, sleep } from "./clock.js";
+import { ContendedError, InvalidRequestError, UnavailableError } from "./errors.js";
+import { isGiven } from "./names.js";
+import { type RetryPolicy, isTransient, retrying } from "./retry.js";
+import type { Reply } from "./transport.js";
+import type { AcquireOptions, Acquired } from "./types.js";
+
+/** The longest wait of one request. Many load balancers have a timeout of a minute. */
+const LONGEST_REQUEST = 25_000;
+/** The wait of the first of several requests with `fifo`, which returns the place. */
+const FIRST_QUEUED_REQUEST = 1_000;
+/** The longest wait of a request that would lose its turn by ending. The `fetch` of Node.js allows 300 s. */
+const LONGEST_QUEUED_REQUEST = 290_000;
+/** If the server refuses a wait, it is halved, down to this. */
+const SHORTEST_REQUEST = 1_000;
+/** The pause between two requests, for servers that ignore `wait`. */
+const SHORTEST_PAUSE = 20;
+/** The pause after all retries of a request have failed. */
+const OUTAGE_PAUSE = 1_000;
+
+/** The fields of a request that differ from the options. */
+export type Part = Pick<AcquireOptions, "wait" | "keepPlace" | "place">;
+
+/** Sends one request, which waits for up to `waitMs`. */
+export type Send = (part: Part, waitMs: number) => Promise<Reply<Acquired>>;
+
+/** Sends requests until one is granted, or the wait is over. */
+export function waitFor(options: AcquireOptions, policy: RetryPolicy, send: Send): Promise<Reply<Acquired>> {
+  const [whole, started] = [longestWaitOf(options), now()];
+  const left = (): number => Math.max(Math.ceil(whole - elapsedSince(started)), 0);
+  if (Number.isSafeInteger(options.wait) && whole > 0 && !isGiven(options.retryAttempts)) {
+    return new Wait(options, policy, send, left).next();
+  }
+  // A repeated request waits only for the rest of the time.
+  const repeat = (): Promise<Reply<Acquired>> =>
+    send({ wait: left() }, left()).catch((error: unknown) => {
+      // A server with a short maximum has fewer retries by default.
+      if (refusesWait(error) && !isGiven(options.wait)) {
+        return send({}, left());
+      }
+      throw error;
+    });
+  return retrying(policy, options.signal, isTransient, (retry) => (retry === 0 ? send({}, whole) : repeat()));
+}
+
+class Wait {
+  readonly #options: AcquireOptions;
+  readonly #policy: RetryPolicy;
+  readonly #send: Send;
+  readonly #left: () => number;
+  #place: string | undefined;
+  /** The longest wait that the server is not known to refuse. */
+  #allowed = Infinity;
+  /** The wait of the last request, if there was one. */
+  #asked: number | undefined;
+  /** Whether that request covered the rest of the wait. */
+  #isLast = false;
+  /** The attempts of the requests that have ended without the lock. */
+  #attempts = 0;
+
+  constructor(options: AcquireOptions, policy: RetryPolicy, send: Send, left: () => number) {
+    this.#options = options;
+    this.#policy = policy;
+    this.#send = send;
+    this.#left = left;
+    this.#place = options.place;
+  }
+
+  /** Continues the wait with the next request. */
+  async next(): Promise<Reply<Acquired>> {
+    const { signal, wait = 0 } = this.#options;
+    try {
+      const { body, ...reply } = await retrying(this.#policy, signal, isTransient, () => this.#request());
+      const lockAcquisitionAttempts = this.#attempts + body.lockAcquisitionAttempts;
+      return { ...reply, body: { ...body, lockAcquisitionAttempts, config: { ...body.config, wait } } };
+    } catch (error) {
+      signal?.throwIfAborted();
+      await sleep(Math.min(this.#pauseAfter(error), this.#left()), signal);
+      return this.next();
+    }
+  }
+
+  #request(): Promise<Reply<Acquired>> {
+    const left = this.#asked === undefined ? (this.#options.wait ?? 0) : this.#left();
+    const wait = Math.min(left, this.#allowed, this.#longestRequest(left));
+    this.#asked = wait;
+    this.#isLast = wait === left;
+    const keepsPlace = this.#options.fifo === true && !this.#isLast;
+    return this.#send({ wait, place: this.#place, ...(keepsPlace && { keepPlace: true }) }, wait);
+  }
+
+  #longestRequest(left: number): number {
+    const { fifo, exclusive, upgrade } = this.#options;
+    if (exclusive === true || upgrade === true) {
+      return LONGEST_QUEUED_REQUEST;
+    }
+    if (fifo !== true || isGiven(this.#place) || left <= LONGEST_REQUEST) {
+      return LONGEST_REQUEST;
+    }
+    // Servers of earlier releases return no place.
+    return this.#attempts === 0 ? FIRST_QUEUED_REQUEST : LONGEST_QUEUED_REQUEST;
+  }
+
+  /** The pause before the next request. Throws the error if the wait ends with it. */
+  #pauseAfter(error: unknown): number {
+    const asked = this.#asked ?? 0;
+    if (refusesWait(error) && asked > SHORTEST_REQUEST) {
+      this.#allowed = Math.ceil(asked / 2);
+      return 0;
+    }
+    if (error instanceof ContendedError && error.code === "contended" && !this.#isLast) {
+      const place = error.body?.["place"];
+      this.#place = typeof place === "string" ? place : this.#place;
+      this.#attempts += Math.max(error.attempts, 1);
+      return SHORTEST_PAUSE;
+    }
+    if (error instanceof UnavailableError && this.#policy.attempts > 0 && this.#left() > 0) {
+      return OUTAGE_PAUSE;
+    }
+    throw error;
+  }
+}
+
+function refusesWait(error: unknown): boolean {
+  return error instanceof InvalidRequestError && error.message.startsWith("wait ");
+}
+
+/** The longest time that an acquire waits for its lock, by the server's defaults. */
+function longestWaitOf({ wait, retryAttempts, retryDelay = 500, retryJitter = 0 }: AcquireOptions): number {
+  const retries = retryAttempts ?? (isGiven(wait) ? Infinity : 10);
+  return Math.min(retries * Math.max(retryDelay + retryJitter, 1), wait ?? Infinity);
+}

@@ -1,0 +1,177 @@
+// Upgrades and downgrades that are aborted or get no response, and options that last through them.
+
+import assert from "node:assert/strict";
+import { after, afterEach, before, beforeEach, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Everlock, type Lock, LockLostError, NotHeldError, UnavailableError } from "@everlock/client";
+import { type FaultProxy, PASS, faultProxy } from "./faults.js";
+import { type Server, devProxy, eventually, isFree } from "./servers.js";
+
+// Long enough for a busy machine to renew the lease in time.
+const LEASE = 3_000;
+const LONG = 120_000;
+
+let server: Server;
+let proxy: FaultProxy;
+let everlock: Everlock;
+let direct: Everlock;
+before(async () => {
+  server = await devProxy();
+  direct = new Everlock({ endpoint: server.url });
+});
+after(() => server.stop());
+beforeEach(async () => {
+  proxy = await faultProxy(server.url);
+  everlock = new Everlock({ endpoint: proxy.url, retry: { baseDelayMs: 10 } });
+});
+afterEach(async () => {
+  proxy.always(() => PASS);
+  await everlock.settled();
+  await proxy.stop();
+});
+
+const releases = (): number => proxy.seen.filter(({ path }) => path === "/lock/release").length;
+const kindOf = async (key: string): Promise<string | undefined> => (await direct.list({ prefix: key })).locks[0]?.kind;
+
+// Aborts an upgrade between its grant and its response.
+async function abortGrantedUpgrade(reader: Lock): Promise<void> {
+  proxy.always(({ body }) => (body["upgrade"] === true ? { response: "nothing" } : PASS));
+  const controller = new AbortController();
+  const upgrading = reader.upgrade({ signal: controller.signal });
+  await eventually("the upgrade is granted", async () => (await kindOf(reader.key)) === "exclusive");
+  controller.abort();
+  await assert.rejects(upgrading, { name: "AbortError" });
+  proxy.always(() => PASS);
+}
+
+test("an aborted upgrade does not release a later one", async () => {
+  const reader = await everlock.lock({ key: "again", upgradable: true, lease: LONG });
+  const other = await direct.lock({ key: "again", shared: true, lease: LONG });
+  const controller = new AbortController();
+  const aborted = reader.upgrade({ wait: 1_000, signal: controller.signal });
+  await eventually("the upgrade is sent", () => proxy.seen.length === 2);
+  controller.abort();
+  await assert.rejects(aborted, { name: "AbortError" });
+  await other.release();
+  const writer = await reader.upgrade({ wait: 10_000 });
+  // The clean-up of an acquire would take this long.
+  await sleep(2_500);
+  assert.deepEqual([releases(), writer.isHeld, await isFree(server.url, "again")], [0, true, false]);
+  await writer.release();
+  assert.ok(await isFree(server.url, "again"));
+});
+
+test("a reader whose upgrade is aborted after its grant keeps the lock until it releases it", async () => {
+  const reader = await everlock.lock({ key: "granted", upgradable: true, lease: LEASE });
+  await abortGrantedUpgrade(reader);
+  await everlock.settled();
+  assert.equal(await isFree(server.url, "granted"), false);
+  await sleep(LEASE * 1.2);
+  assert.deepEqual([reader.isHeld, await isFree(server.url, "granted")], [true, false]);
+  await reader.extend(LONG);
+  await reader.release();
+  assert.ok(await isFree(server.url, "granted"));
+});
+
+test("an upgrade without a response lasts as long as the read lock, and can be repeated", async () => {
+  const reader = await everlock.lock({ key: "lasting", upgradable: true, renew: false });
+  await reader.extend(LONG);
+  await abortGrantedUpgrade(reader);
+  await everlock.settled();
+  const [listed] = (await direct.list({ prefix: "lasting" })).locks;
+  assert.ok(listed!.holders[0]!.remaining! >= reader.remainingMs);
+  await (await reader.upgrade()).release();
+  assert.ok(await isFree(server.url, "lasting"));
+});
+
+test("an acquire without a response releases nothing if the caller has chosen the uuid", async () => {
+  const held = { key: "chosen", uuid: "mine", lease: LONG };
+  await everlock.acquire({ ...held, upgradable: true });
+  proxy.always(({ path }) => (path === "/lock/acquire" ? { response: "reset" } : PASS));
+  await assert.rejects(everlock.acquire({ ...held, upgradable: true }), UnavailableError);
+  await assert.rejects(everlock.acquire({ ...held, upgrade: true }), UnavailableError);
+  await assert.rejects(everlock.lock(held), UnavailableError);
+  await everlock.settled();
+  assert.deepEqual([releases(), await isFree(server.url, "chosen")], [0, false]);
+});
+
+test("a downgrade without a response releases the lock, whether or not it was executed", async () => {
+  await Promise.all([true, false].map(async (drop) => {
+    const key = `downgrade-${drop}`;
+    const writer = await everlock.lock({ key, lease: LONG });
+    proxy.always(({ body }) => (body["downgrade"] ? { drop: body["key"] === "downgrade-true", response: "reset" } : PASS));
+    await assert.rejects(writer.downgrade(), UnavailableError);
+    assert.deepEqual([writer.isHeld, await isFree(server.url, key)], [false, true]);
+  }));
+});
+
+test("a release ends an upgrade that waits", async () => {
+  const reader = await everlock.lock({ key: "waiting", upgradable: true, lease: LONG });
+  const other = await direct.lock({ key: "waiting", shared: true, lease: LONG });
+  const upgrading = assert.rejects(reader.upgrade({ wait: LONG }), (error: Error) => {
+    return error instanceof NotHeldError && error.message === "the lock was released";
+  });
+  await eventually("the upgrade is sent", () => proxy.seen.length === 2);
+  await reader.release();
+  await other.release();
+  await upgrading;
+  await eventually("the lock is free", () => isFree(server.url, "waiting"));
+});
+
+test("withLock and await using release the result of a conversion", async () => {
+  const writer = await everlock.withLock({ key: "with", upgradable: true, lease: LONG }, (lock) => lock.upgrade());
+  assert.deepEqual([writer.isHeld, await isFree(server.url, "with")], [false, true]);
+  {
+    await using lock = await everlock.lock({ key: "with", lease: LONG });
+    await lock.downgrade();
+  }
+  assert.ok(await isFree(server.url, "with"));
+});
+
+test("the release of a lock that was replaced does nothing", async () => {
+  const reader = await everlock.lock({ key: "replaced", upgradable: true, lease: LONG });
+  const writer = await reader.upgrade();
+  await reader.release();
+  await assert.rejects(reader.extend(LONG), NotHeldError);
+  assert.deepEqual([writer.isHeld, await isFree(server.url, "replaced")], [true, false]);
+  await writer.release();
+});
+
+test("the signal of a reader reports the loss of its write lock", async () => {
+  const run = everlock.withLock({ key: "signal", upgradable: true, lease: LEASE }, async (reader) => {
+    const { signal } = reader;
+    const writer = await reader.upgrade();
+    await direct.revoke({ key: "signal" });
+    await eventually("the write lock is lost", () => !writer.isHeld);
+    return signal.aborted;
+  });
+  await assert.rejects(run, (error) => error instanceof LockLostError && error.result === true);
+  assert.ok(await isFree(server.url, "signal"));
+});
+
+test("a revocation ends an upgrade that waits, at the next renewal", async () => {
+  const reader = await everlock.lock({ key: "revoked", upgradable: true, lease: LEASE });
+  await direct.acquire({ key: "revoked", shared: true, lease: LONG });
+  const upgrading = reader.upgrade({ wait: 15_000 }).catch((error: unknown) => error);
+  await eventually("the upgrade is sent", () => proxy.seen.some(({ body }) => body["upgrade"]));
+  await direct.revoke({ key: "revoked" });
+  await upgrading;
+  assert.match(String(reader.signal.reason), /LockLostError: .*revoked/);
+});
+
+test("`minHold` lasts through conversions", async () => {
+  const options = { lease: LEASE, minHold: LONG };
+  await everlock.withLock({ ...options, key: "up", upgradable: true }, async (lock) => (await lock.upgrade()).release());
+  await everlock.withLock({ ...options, key: "down" }, async (lock) => (await lock.downgrade()).release());
+  const { locks } = await direct.list();
+  const kept = new Set(locks.filter(({ holders }) => holders[0]!.remaining! > LONG / 2).map(({ key }) => key));
+  assert.ok(kept.has("up") && kept.has("down"), JSON.stringify(locks));
+});
+
+test("`maxHold` lasts through conversions", async () => {
+  const reader = await everlock.lock({ key: "longest", upgradable: true, lease: LEASE, maxHold: 500 });
+  const { signal } = reader;
+  await (await reader.upgrade()).downgrade();
+  await eventually("the lock is lost", () => signal.aborted);
+  assert.match(signal.reason.message, /maxHold/);
+});

@@ -1,0 +1,77 @@
+// Options that set how long a lock is held have one meaning for all kinds of lock.
+
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+import { Everlock, LockLostError } from "@everlock/client";
+import { type Server, devProxy, eventually, isFree } from "./servers.js";
+
+const LEASE = 3_000;
+const LONG = 120_000;
+const KINDS = Object.entries({
+  plain: {},
+  also: { also: ["second"] },
+  permits: { permits: 2 },
+  shared: { shared: true },
+  exclusive: { exclusive: true },
+});
+
+let server: Server;
+before(async () => {
+  server = await devProxy();
+});
+after(() => server.stop());
+
+function forEachKind(name: string, check: (everlock: Everlock, options: { key: string }) => Promise<void>): void {
+  test(name, async () => {
+    const everlock = new Everlock({ endpoint: server.url, prefix: name });
+    await Promise.all(KINDS.map(([key, kind]) => check(everlock, { key, ...kind })));
+  });
+}
+
+forEachKind("`maxHold` does not wait for `minHold`", async (everlock, options) => {
+  const lock = await everlock.lock({ ...options, lease: LEASE, minHold: LONG, maxHold: LEASE / 2 });
+  await eventually(`${options.key} is lost`, () => lock.signal.aborted);
+  assert.match(lock.signal.reason.message, /maxHold/);
+  await assert.rejects(lock.release(), LockLostError);
+  await assert.rejects(everlock.acquire({ key: options.key, wait: 0 }), { code: "contended" });
+});
+
+forEachKind("a revocation ends `minHold`", async (everlock, options) => {
+  const lock = await everlock.lock({ ...options, lease: LEASE, minHold: LONG });
+  await everlock.revoke({ key: options.key });
+  await eventually(`${options.key} is lost`, () => lock.signal.aborted);
+  await assert.rejects(lock.release(), LockLostError);
+  await everlock.acquire({ ...options, permits: undefined, shared: undefined, wait: 5_000 });
+});
+
+forEachKind("without renewal, a lock is held for `minHold`", async (everlock, options) => {
+  await everlock.withLock({ ...options, lease: LEASE / 2, minHold: LONG, renew: false }, () => sleep(LEASE * 0.6));
+});
+
+test("without renewal, `minHold` can exceed the maximum lease", async () => {
+  const everlock = new Everlock({ endpoint: server.url });
+  await everlock.withLock({ key: "days", minHold: 86_400_000, renew: false }, () => {});
+  assert.ok((await everlock.status({ key: "days" })).remaining! > 80_000_000);
+});
+
+test("the release of a lost lock does not end a later one with its uuid", async () => {
+  const everlock = new Everlock({ endpoint: server.url });
+  const options = { key: "successor", uuid: "mine" };
+  const lost = await everlock.lock({ ...options, lease: 1_000, renew: false });
+  await eventually("the lock is lost", () => lost.signal.aborted);
+  const next = await everlock.lock({ ...options, lease: LONG });
+  await assert.rejects(lost.release(), LockLostError);
+  assert.equal(await isFree(server.url, "successor"), false);
+  await next.release();
+});
+
+test("a lock is renewed while its routine blocks the event loop for a fifth of the lease at a time", async () => {
+  const cell = new Int32Array(new SharedArrayBuffer(4));
+  const work = async (turns: number): Promise<void> => {
+    Atomics.wait(cell, 0, 0, 2_000);
+    await nextTurn();
+    return turns > 1 ? work(turns - 1) : undefined;
+  };
+  await new Everlock({ endpoint: server.url }).withLock({ key: "blocked", lease: 10_000 }, () => work(10));
+});

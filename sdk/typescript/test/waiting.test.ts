@@ -1,0 +1,109 @@
+// Long waits, outages of a proxy, and several proxies.
+
+import assert from "node:assert/strict";
+import { after, afterEach, before, beforeEach, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { ConfigurationError, ContendedError, Everlock, UnavailableError } from "@everlock/client";
+import { type FaultProxy, PASS, faultProxy, refuse } from "./faults.js";
+import { type Server, devProxy, eventually, isFree } from "./servers.js";
+
+const LONG = 120_000;
+const DOWN = { drop: true, response: "reset" } as const;
+const retry = { baseDelayMs: 10 };
+
+let server: Server;
+let direct: Everlock;
+let first: FaultProxy;
+let second: FaultProxy;
+before(async () => {
+  server = await devProxy("--max-wait", "2s");
+  direct = new Everlock({ endpoint: server.url });
+});
+after(() => server.stop());
+beforeEach(async () => {
+  [first, second] = await Promise.all([faultProxy(server.url), faultProxy(server.url)]);
+});
+afterEach(() => Promise.all([first.stop(), second.stop()]));
+
+const isInPlace = ({ seen }: FaultProxy): boolean => seen.some(({ body }) => body["place"] && Number(body["wait"]) <= 2_000);
+
+test("a wait lasts through an outage", async () => {
+  first.always(() => (first.seen.length <= 10 ? DOWN : PASS));
+  const everlock = new Everlock({ endpoint: first.url, retry });
+  assert.equal(await everlock.withLock({ key: "outage", wait: 60_000 }, () => "done"), "done");
+});
+
+test("an outage is reported at the end of the wait, or at once without retries", async () => {
+  first.always(() => refuse(503, "unavailable"));
+  const started = performance.now();
+  await assert.rejects(new Everlock({ endpoint: first.url, retry }).acquire({ key: "k", wait: 1_500 }), UnavailableError);
+  assert.ok(performance.now() - started >= 1_490);
+  first.seen.length = 0;
+  await assert.rejects(new Everlock({ endpoint: first.url, retry: false }).acquire({ key: "k", wait: LONG }), UnavailableError);
+  assert.equal(first.seen.length, 1);
+});
+
+test("a wait can be longer than the proxy allows for one request", async () => {
+  const holder = await direct.acquire({ key: "long", lease: LONG, wait: 0 });
+  const started = performance.now();
+  await assert.rejects(direct.acquire({ key: "long", wait: 3_000 }), ContendedError);
+  assert.ok(performance.now() - started >= 2_900);
+  const waiting = direct.acquire({ key: "long", wait: 3_600_000 });
+  await sleep(2_500);
+  await direct.release(holder.config);
+  assert.equal((await waiting).config.wait, 3_600_000);
+});
+
+test("a repeated request does not ask for a longer wait than the proxy allows", async () => {
+  first.plan(DOWN);
+  assert.equal(await new Everlock({ endpoint: first.url, retry }).withLock({ key: "default" }, () => "done"), "done");
+});
+
+test("waiters keep their order through several requests", async () => {
+  const holder = await direct.acquire({ key: "order", lease: LONG, wait: 0 });
+  const order: FaultProxy[] = [];
+  const wait = (proxy: FaultProxy): Promise<number> =>
+    new Everlock({ endpoint: proxy.url }).withLock({ key: "order", fifo: true, wait: LONG }, () => order.push(proxy));
+  const early = wait(first);
+  await eventually("the first has a place", () => isInPlace(first));
+  const late = wait(second);
+  await eventually("the second has a place", () => isInPlace(second));
+  // Without its place, the first waiter would now be the last.
+  const requests = first.seen.length;
+  await eventually("the first asks again", () => first.seen.length > requests);
+  await direct.release(holder.config);
+  await Promise.all([early, late]);
+  assert.ok(order[0] === first && order[1] === second);
+});
+
+for (const [name, fault] of Object.entries({ "is down": DOWN, "shuts down": refuse(503, "draining") })) {
+  test(`if a proxy ${name}, the client uses the next one, and stays with it`, async () => {
+    const everlock = Everlock.fromEnv({ retry }, { EVERLOCK_ENDPOINT: `${first.url}/, ${second.url}` });
+    first.always(() => fault);
+    await everlock.withLock({ key: name, wait: 0 }, () => {});
+    assert.deepEqual([first.seen.length, second.seen.length], [1, 2]);
+    first.always(() => PASS);
+    second.always(() => fault);
+    await everlock.withLock({ key: name, wait: 0 }, () => {});
+    assert.deepEqual([first.seen.length, second.seen.length], [3, 3]);
+  });
+}
+
+test("a lock is renewed through the next proxy if one hangs", async () => {
+  const everlock = new Everlock({ endpoint: [first.url, second.url].join() });
+  await everlock.withLock({ key: "hangs", lease: 6_000 }, async () => {
+    first.always(() => ({ drop: true, response: "nothing" }));
+    await sleep(6_500);
+  });
+  assert.ok(await isFree(server.url, "hangs"));
+});
+
+test("an error of the lock is no failure of the proxy", async () => {
+  const everlock = new Everlock({ endpoint: `${first.url},${second.url}` });
+  await everlock.withLock({ key: "busy" }, () => assert.rejects(everlock.acquire({ key: "busy", wait: 0 }), ContendedError));
+  assert.equal(second.seen.length, 0);
+});
+
+test("each URL is checked", () => {
+  assert.throws(() => new Everlock({ endpoint: `${first.url}/a,http://user@127.0.0.1` }), ConfigurationError);
+});
