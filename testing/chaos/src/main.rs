@@ -15,6 +15,8 @@
 //! name must succeed, too. The same holds with `--on`, which fails over Sentinel deployments or a Redis Cluster,
 //! and moves slots.
 //!
+//! `--handover` injects no faults. It acquires names on one proxy, releases them on another, and looks for keys that stay.
+//!
 //! `scripts/chaos` builds and runs it. The seed determines the planned faults. The timing of the servers and
 //! the kernel differs, so the same seed does not repeat a run exactly.
 
@@ -25,18 +27,23 @@
 )]
 
 mod client;
+mod handover;
+mod http;
 mod nemesis;
 mod options;
 mod order;
 mod outage;
+mod pauses;
 mod probes;
 mod processes;
+mod programs;
 mod record;
 mod register;
 mod servers;
 mod verdict;
 mod world;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -62,23 +69,24 @@ enum Command {
     /// One client process (started by `run`), with its settings as JSON
     #[command(hide = true)]
     Client { settings: String },
-    /// A proxy that ends with the run (started by `run`), with its settings as JSON
+    /// A program that ends with the run (started by `run`)
     #[command(hide = true)]
-    Proxy { settings: String },
+    Bound { program: PathBuf, arguments: Vec<String> },
 }
 
 fn main() -> ExitCode {
     match Cli::parse().command {
         Command::Run(options) => match options.check() {
-            Ok(()) => on_runtime(world::run(options)),
+            Ok(()) => match options.handover {
+                Some(names) => on_runtime(handover::run(options, names)),
+                None => on_runtime(world::run(options)),
+            },
             Err(problem) => Cli::command().error(ErrorKind::ArgumentConflict, problem).exit(),
         },
         Command::Client { settings } => {
             on_runtime(client::run(serde_json::from_str(&settings).unwrap()))
         }
-        Command::Proxy { settings } => {
-            processes::become_proxy(&serde_json::from_str(&settings).unwrap())
-        }
+        Command::Bound { program, arguments } => processes::become_bound(&program, &arguments),
     }
 }
 

@@ -1,13 +1,13 @@
 //! The options of a run.
 
-use std::path::PathBuf;
+use std::fmt;
 use std::time::Duration;
-use std::{fmt, fs};
 
 use clap::{Args, ValueEnum};
 use everlock::cluster::{InitOptions, Limits};
 
 use crate::LONG_LEASE;
+use crate::programs::Programs;
 
 /// A deployment in which Redis replaces servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -40,10 +40,9 @@ pub(crate) struct RunOptions {
     /// that checks tokens must lose no update
     #[arg(long)]
     pub(crate) majority: bool,
-    /// The `everlock` program of another version, for one of the two proxies; format 2 is then the default
-    #[arg(long, value_name = "PROGRAM", value_parser = program)]
-    pub(crate) mixed_with: Option<PathBuf>,
-    /// The format of the nodes; 3 by default. Format 2 gets no failovers
+    #[command(flatten)]
+    pub(crate) programs: Programs,
+    /// The format of the nodes; by default the highest that all programs serve. Format 2 gets no failovers
     #[arg(long, value_parser = clap::value_parser!(u32).range(2..=3))]
     format: Option<u32>,
     /// Kills one of three nodes without persistence every five seconds and starts it again, this many
@@ -51,11 +50,11 @@ pub(crate) struct RunOptions {
     #[arg(
         long,
         value_name = "RESTARTS",
-        conflicts_with_all = ["seconds", "majority", "mixed_with", "format"]
+        conflicts_with_all = ["seconds", "majority", "format"]
     )]
     pub(crate) rolling: Option<u64>,
     /// Fails over this deployment, one node at a time, in place of the other faults
-    #[arg(long, conflicts_with_all = ["rolling", "majority", "mixed_with", "format"])]
+    #[arg(long, conflicts_with_all = ["rolling", "majority", "format"])]
     pub(crate) on: Option<Deployment>,
     /// With --on: ends after this many faults, however long they take
     #[arg(long, value_name = "N", requires = "on", conflicts_with = "seconds")]
@@ -63,9 +62,17 @@ pub(crate) struct RunOptions {
     /// With --on cluster: adds a fourth primary, in place of the other faults
     #[arg(long, value_name = "HOW", requires = "on", conflicts_with_all = ["seconds", "faults"])]
     pub(crate) add_primary: Option<Resharding>,
-    /// Rivals of long holds ask with the long lease at once, so the key of a killed rival stays for as long
+    /// Acquires this many names on one proxy and releases each at once on another, without faults. No key may stay
+    #[arg(
+        long,
+        value_name = "NAMES",
+        value_parser = clap::value_parser!(u64).range(1..),
+        conflicts_with_all = ["seconds", "majority", "format", "rolling", "on"]
+    )]
+    pub(crate) handover: Option<u64>,
+    /// Rivals of long holds ask with a lease of one second first, so the key of a killed rival ends soon
     #[arg(long)]
-    pub(crate) long_rivals: bool,
+    pub(crate) short_rivals: bool,
     /// Clients rest between their locks, so that the run needs less CPU
     #[arg(long)]
     pub(crate) light: bool,
@@ -73,13 +80,18 @@ pub(crate) struct RunOptions {
 
 impl RunOptions {
     pub(crate) fn format(&self) -> u32 {
-        self.format.unwrap_or(if self.mixed_with.is_some() { 2 } else { 3 })
+        self.format.unwrap_or(self.programs.format())
     }
 
     /// Checks the combinations that clap can't express.
     pub(crate) fn check(&self) -> Result<(), &'static str> {
         if self.add_primary.is_some() && self.on != Some(Deployment::Cluster) {
             return Err("--add-primary needs --on cluster");
+        }
+        if self.format() > self.programs.format()
+            || self.format() < 3 && self.expects_availability()
+        {
+            return Err("this run needs format 3, which the other program does not serve");
         }
         Ok(())
     }
@@ -117,11 +129,4 @@ impl fmt::Display for RunOptions {
             None => write!(f, ", format {}", self.format()),
         }
     }
-}
-
-/// Checks the path before the run begins.
-fn program(path: &str) -> Result<PathBuf, String> {
-    let path = fs::canonicalize(path).map_err(|error| error.to_string())?;
-    let is_file = path.is_file();
-    is_file.then_some(path).ok_or_else(|| "not a file".to_owned())
 }

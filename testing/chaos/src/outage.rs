@@ -1,7 +1,7 @@
 //! Decides whether an outage, such as a lost lock, is a violation.
 //!
-//! Faults of a minority of the nodes must cause none. An outage is excused if its client, or a server without a
-//! fault, did not run for a quarter of its time. So a run also passes on a busy machine.
+//! Faults of a minority of the nodes must cause none. An outage is excused if pauses took a quarter of its time
+//! (see [`crate::pauses`]). So a run also passes on a busy machine.
 //!
 //! Two nodes have a fault at a time, but the next fault may begin before a holder can store its lock on the node that
 //! is back. Then three nodes have failed for that lock, so its loss is only reported.
@@ -9,6 +9,8 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+use crate::pauses::{Cause, Pause, Shares, Wait};
 
 /// Holders have this many microseconds to store their locks on a node that is back.
 const CATCH_UP: u64 = 100_000;
@@ -20,13 +22,6 @@ pub(crate) struct Absence {
     pub(crate) from: u64,
     pub(crate) until: u64,
     pub(crate) loses_data: bool,
-}
-
-/// A time in which a server without a fault, or the run itself, was too slow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Stall {
-    pub(crate) from: u64,
-    pub(crate) until: u64,
 }
 
 /// The ways in which the locks can fail their users without being unsafe.
@@ -48,22 +43,21 @@ pub(crate) struct Outage {
     /// The time of the last success, or of the start.
     pub(crate) from: u64,
     pub(crate) until: u64,
-    /// The part of this time in which the client was paused, or waited for a proxy that did not answer. For a
-    /// late node, it is the time that its server needed to start.
-    pub(crate) paused: u64,
+    /// The client that had the outage.
+    pub(crate) client: Option<usize>,
+    /// Its slow or unanswered requests in this time.
+    pub(crate) waits: Vec<Wait>,
     pub(crate) detail: String,
 }
 
 impl Outage {
-    /// `stalls` must be sorted, and may overlap.
-    pub(crate) fn is_excused(&self, stalls: &[Stall]) -> bool {
-        let (mut slow, mut counted_until) = (self.paused, self.from);
-        for stall in stalls.iter().filter(|_| self.kind != OutageKind::Gone) {
-            let until = stall.until.min(self.until);
-            slow += until.saturating_sub(stall.from.max(counted_until));
-            counted_until = counted_until.max(until);
-        }
-        slow > (self.until - self.from) / 4
+    /// The parts of its time in which its client was delayed by pauses.
+    pub(crate) fn shares(&self, pauses: &[Pause]) -> Shares {
+        let counts =
+            |pause: &&Pause| self.kind != OutageKind::Gone || pause.cause != Cause::SlowServer;
+        let delays =
+            pauses.iter().filter(counts).flat_map(|it| it.delays(self.client, &self.waits));
+        Shares::of(&(self.from..self.until), &delays.collect::<Vec<_>>())
     }
 
     /// Whether one node missed the holder's last success, and two others had lost their data before it could catch up.
@@ -99,19 +93,40 @@ impl fmt::Display for Outage {
 mod tests {
     use super::*;
 
-    fn is_excused(kind: OutageKind, paused: u64, stalls: &[(u64, u64)]) -> bool {
-        let stalls: Vec<_> = stalls.iter().map(|&(from, until)| Stall { from, until }).collect();
-        Outage { kind, from: 100, until: 200, paused, detail: String::new() }.is_excused(&stalls)
+    use crate::pauses::Target;
+
+    /// Client 1 has an outage from 100 to 200, and waits for proxy 0 from 100 to 160.
+    fn is_excused(kind: OutageKind, pauses: &[(Cause, Target, u64, u64)]) -> bool {
+        let pause = |&(cause, target, from, until)| Pause { cause, target, time: from..until };
+        let pauses: Vec<_> = pauses.iter().map(pause).collect();
+        let (waits, detail) = (vec![Wait { proxy: 0, time: 100..160 }], String::new());
+        Outage { kind, from: 100, until: 200, client: Some(1), waits, detail }
+            .shares(&pauses)
+            .excuse()
     }
 
     #[test]
-    fn only_slow_times_within_an_outage_excuse_it() {
-        let kind = OutageKind::Expired;
-        assert!(!is_excused(kind, 0, &[]));
-        assert!(!is_excused(kind, 0, &[(0, 110), (190, 900)]));
-        assert!(!is_excused(kind, 0, &[(120, 140), (121, 130), (122, 141)]), "they overlap");
-        assert!(is_excused(kind, 0, &[(120, 140), (150, 160)]));
-        assert!(is_excused(kind, 20, &[(150, 160)]));
+    fn only_pauses_within_an_outage_excuse_it() {
+        let excuses = |times: &[(u64, u64)]| {
+            let pause = |&(from, until)| (Cause::BusyMachine, Target::All, from, until);
+            is_excused(OutageKind::Expired, &times.iter().map(pause).collect::<Vec<_>>())
+        };
+        assert!(!excuses(&[]), "a slow request is no pause");
+        assert!(!excuses(&[(0, 110), (190, 900)]));
+        assert!(!excuses(&[(120, 140), (121, 130), (122, 141)]), "they overlap");
+        assert!(excuses(&[(120, 140), (150, 160)]));
+    }
+
+    #[test]
+    fn a_pause_excuses_only_its_client_or_those_that_wait_for_its_proxy() {
+        let excuses =
+            |target, from| is_excused(OutageKind::Expired, &[(Cause::Injected, target, from, 200)]);
+        assert!(excuses(Target::Client(1), 100));
+        assert!(!excuses(Target::Client(2), 100));
+        assert!(excuses(Target::Proxy(0), 100));
+        assert!(!excuses(Target::Proxy(0), 140), "the wait ended at 160");
+        assert!(!excuses(Target::Proxy(1), 100));
+        assert!(!excuses(Target::Restart, 100));
     }
 
     #[test]
@@ -123,8 +138,9 @@ mod tests {
             loses_data,
         };
         let judge = |kind, all: [Absence; 3]| {
+            let (waits, detail) = (Vec::new(), String::new());
             let outage =
-                Outage { kind, from: 500_000, until: 5_500_000, paused: 0, detail: String::new() };
+                Outage { kind, from: 500_000, until: 5_500_000, client: None, waits, detail };
             outage.has_three_failed_nodes(&all)
         };
         let (missed, lost) = (absence(0, 400, 600, false), absence(1, 0, 2_000, true));
@@ -144,7 +160,7 @@ mod tests {
 
     #[test]
     fn slow_nodes_do_not_excuse_a_lock_that_is_gone() {
-        assert!(!is_excused(OutageKind::Gone, 0, &[(0, 900)]));
-        assert!(is_excused(OutageKind::Gone, 30, &[]));
+        assert!(!is_excused(OutageKind::Gone, &[(Cause::SlowServer, Target::All, 0, 900)]));
+        assert!(is_excused(OutageKind::Gone, &[(Cause::Injected, Target::Client(1), 100, 130)]));
     }
 }

@@ -4,17 +4,24 @@ use std::fs;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use everlock_testkit::{Dice, ProcessUnderTest, ReservedPort, Signal};
-use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
 
 use crate::client::{self, Api};
 use crate::options::RunOptions;
+use crate::pauses::Target;
+use crate::probes::Probes;
 
 pub(crate) const PROXIES: usize = 2;
+
+/// Timeout for the start and the end of a process.
+pub(crate) const START: Duration = Duration::from_secs(20);
 
 /// The name of the log, among the records of the clients.
 pub(crate) const LOG: &str = "log";
@@ -26,6 +33,7 @@ const LIGHT_REST: u64 = 1_000;
 pub(crate) struct Process {
     pub(crate) running: ProcessUnderTest,
     pub(crate) role: Role,
+    pub(crate) target: Target,
 }
 
 #[derive(Clone, Copy)]
@@ -36,13 +44,13 @@ pub(crate) enum Role {
 
 /// The settings for new processes.
 pub(crate) struct Launcher {
-    program: PathBuf,
     options: RunOptions,
     notes: PathBuf,
     register: SocketAddr,
     /// The node URLs for clients of the library, and those for the proxies.
     node_urls: [Vec<String>; 2],
     pub(crate) ports: Vec<ReservedPort>,
+    pub(crate) probes: Arc<Probes>,
     dice: Dice,
     started: AtomicUsize,
 }
@@ -60,14 +68,15 @@ impl Launcher {
         notes: PathBuf,
         register: SocketAddr,
         node_urls: [Vec<String>; 2],
+        probes: Arc<Probes>,
     ) -> Self {
         Self {
-            program: std::env::current_exe().unwrap(),
             options: options.clone(),
             notes,
             register,
             node_urls,
             ports: (0..PROXIES).map(|_| ReservedPort::take()).collect(),
+            probes,
             dice: Dice::new(!seed),
             started: AtomicUsize::new(0),
         }
@@ -80,16 +89,11 @@ impl Launcher {
     }
 
     pub(crate) fn start(&self, role: Role) -> Process {
-        let (kind, settings) = match role {
+        let (running, target) = match role {
             Role::Proxy(number) => {
-                let other = self.options.mixed_with.clone();
-                let other = other.filter(|_| number + 1 == PROXIES);
-                let proxy = Proxy {
-                    program: other.unwrap_or_else(|| self.program.with_file_name("everlock")),
-                    listen: self.ports[number].addr(),
-                    nodes: self.node_urls[1].clone(),
-                };
-                ("proxy", serde_json::to_string(&proxy))
+                let program = self.options.programs.of_proxy(number, PROXIES);
+                let listen = self.ports[number].addr();
+                (start_proxy(&program, listen, &self.node_urls[1]), Target::Proxy(number))
             }
             Role::Client(api) => {
                 let id = self.started.fetch_add(1, Ordering::Relaxed);
@@ -101,43 +105,58 @@ impl Launcher {
                     notes: self.notes.join(id.to_string()),
                     register: self.register,
                     rest: if self.options.light { LIGHT_REST } else { 20 },
-                    long_rivals: self.options.long_rivals,
-                    // Older proxies don't copy locks to the nodes that lack them.
-                    has_holders: self.options.mixed_with.is_none() || matches!(api, Api::Library),
+                    short_rivals: self.options.short_rivals,
+                    // Releases of format 2 don't copy locks to the nodes that lack them.
+                    has_holders: self.options.programs.format() > 2 || matches!(api, Api::Library),
                     takes_free_names: self.options.expects_availability(),
                     to: match api {
                         Api::Library => self.node_urls[0].clone(),
                         Api::Http => ports.collect(),
                     },
                 };
-                ("client", serde_json::to_string(&client))
+                let settings = serde_json::to_string(&client).unwrap();
+                let running = ProcessUnderTest::spawn(this_program(), &["client", &settings], &[]);
+                (running, Target::Client(id))
             }
         };
-        let settings = settings.unwrap();
-        let running = ProcessUnderTest::spawn(&self.program, &[kind, &settings], &[]);
-        Process { running, role }
+        self.probes.watch(running.pid(), target);
+        Process { running, role, target }
     }
 }
 
-/// The settings of a proxy.
-#[derive(Deserialize, Serialize)]
-pub(crate) struct Proxy {
-    program: PathBuf,
+pub(crate) fn this_program() -> PathBuf {
+    std::env::current_exe().unwrap()
+}
+
+pub(crate) fn start_proxy(
+    program: &Path,
     listen: SocketAddr,
-    nodes: Vec<String>,
+    nodes: &[String],
+) -> ProcessUnderTest {
+    let (listen, nodes) = (listen.to_string(), nodes.join(","));
+    start_bound(program, &["serve", "--log-level", "warn", "--listen", &listen, "--node", &nodes])
 }
 
-/// Replaces this process by `everlock serve`.
-pub(crate) fn become_proxy(proxy: &Proxy) -> ExitCode {
+/// Starts a program that ends with the run.
+pub(crate) fn start_bound(program: &Path, arguments: &[&str]) -> ProcessUnderTest {
+    let command = [&["bound", "--", program.to_str().unwrap()], arguments].concat();
+    ProcessUnderTest::spawn(this_program(), &command, &[])
+}
+
+pub(crate) async fn until_listening(address: SocketAddr) {
+    let listening = async {
+        while tokio::net::TcpStream::connect(address).await.is_err() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(START, listening).await.expect("a proxy listens");
+}
+
+/// Replaces this process by the program.
+pub(crate) fn become_bound(program: &Path, arguments: &[String]) -> ExitCode {
     end_with_parent();
-    let mut command = std::process::Command::new(&proxy.program);
-    command.args(["serve", "--log-level", "warn"]);
-    command.args(["--listen", &proxy.listen.to_string()]);
-    for node in &proxy.nodes {
-        command.args(["--node", node]);
-    }
-    let error = command.exec();
-    eprintln!("{}: {error}", proxy.program.display());
+    let error = std::process::Command::new(program).args(arguments).exec();
+    eprintln!("{}: {error}", program.display());
     ExitCode::FAILURE
 }
 

@@ -9,7 +9,8 @@ use everlock_testkit::history::{History, Hold, Order, Violation, judge};
 
 use crate::nemesis::Journal;
 use crate::order;
-use crate::outage::{Outage, OutageKind, Stall};
+use crate::outage::{Outage, OutageKind};
+use crate::pauses::{Cause, Pause, Shares};
 use crate::processes::LOG;
 use crate::record::{self, Note, Waited};
 use crate::register::{Tallies, Tally};
@@ -25,7 +26,7 @@ const AROUND: u64 = 3_000_000;
 /// Holds that are not longer than this are not printed with a violation.
 const SHORT: u64 = 50_000;
 
-/// The number of excused outages that are printed, and of others whose events are.
+/// The number of outages whose events are printed.
 const EXAMPLES: usize = 3;
 
 /// The results of a run apart from the records of the clients.
@@ -38,8 +39,7 @@ pub(crate) struct Facts {
     pub(crate) takes_free_names: bool,
     /// Whether lost and refused locks are only reported.
     pub(crate) allows_outages: bool,
-    /// When the machine was too busy, in order.
-    pub(crate) stalls: Vec<Stall>,
+    pub(crate) pauses: Vec<Pause>,
     /// The output of clients and proxies that ended unexpectedly.
     pub(crate) crashed: Vec<String>,
     pub(crate) tallies: Tallies,
@@ -69,13 +69,14 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
     let order = order::judge(&notes.waited, &facts.journal.losses, facts.quorum);
     let outages = notes.outages.iter().chain(&facts.journal.late);
     let (excused, outages): (Vec<_>, Vec<_>) =
-        outages.partition(|outage| outage.is_excused(&facts.stalls));
+        outages.partition(|outage| outage.shares(&facts.pauses).excuse());
     let (beyond, mut outages): (Vec<_>, Vec<_>) =
         outages.into_iter().partition(|it| it.has_three_failed_nodes(&facts.journal.absences));
     outages.sort_by_key(|outage| outage.until);
     let mut faults = Vec::new();
     if !facts.majority {
-        faults.extend(outages.iter().filter(|_| !facts.allows_outages).map(ToString::to_string));
+        let with_shares = |outage: &&Outage| format!("{outage}; {}", outage.shares(&facts.pauses));
+        faults.extend(outages.iter().filter(|_| !facts.allows_outages).map(with_shares));
         faults.extend(violations.iter().map(Violation::to_string));
         faults.extend(facts.journal.missing.iter().cloned());
         faults.extend(order.first.as_ref().map(ToString::to_string));
@@ -241,10 +242,12 @@ fn report_outages(facts: &Facts, notes: &Notes, outages: &[&Outage], excused: &[
     for line in &facts.journal.findings {
         println!("  {line}");
     }
-    for outage in excused.iter().take(EXAMPLES) {
-        println!("  excused: {outage}");
+    for outage in excused {
+        println!("  excused, {}: {outage}", outage.shares(&facts.pauses));
     }
-    println!("  late answers of servers without a fault: {}\n", facts.stalls.len());
+    let measured = facts.pauses.iter().filter(|pause| pause.cause != Cause::Injected);
+    let shares = Shares::of(&(facts.from..facts.until), &measured.cloned().collect::<Vec<_>>());
+    println!("  measured in the whole run: some process was {shares}\n");
 }
 
 fn rate(tally: &Tally) -> String {

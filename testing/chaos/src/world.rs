@@ -11,13 +11,14 @@ use everlock::Redlock;
 use everlock::cluster::Cluster;
 use everlock_testkit::{FaultProxy, RedisBuilder, RedisCluster, Signal};
 use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::client::Api;
 use crate::nemesis::Nemesis;
 use crate::options::{Deployment, RunOptions};
+use crate::pauses::Target;
 use crate::probes::Probes;
-use crate::processes::{Launcher, PROXIES, Process, Role};
+use crate::processes::{Launcher, PROXIES, Process, Role, START, until_listening};
 use crate::register::Service;
 use crate::servers::Servers;
 use crate::{now, verdict};
@@ -25,9 +26,6 @@ use crate::{now, verdict};
 pub(crate) const NODES: usize = 5;
 /// The number of processes that use the library. As many processes use HTTP.
 const CLIENTS: usize = 2;
-
-/// Timeout for the start and the end of a process.
-const START: Duration = Duration::from_secs(20);
 
 /// By then, a node with `appendfsync everysec` has synced.
 const SYNCED: Duration = Duration::from_secs(3);
@@ -87,18 +85,13 @@ pub(crate) struct World {
 pub(crate) async fn run(options: RunOptions) -> ExitCode {
     let seed = options.seed.unwrap_or_else(|| now() % 1_000_000);
     println!("chaos: {options}, seed {seed}");
-    if let Some(other) = &options.mixed_with {
-        println!("chaos: one proxy is {}", other.display());
-    }
+    options.programs.announce();
     let service = Service::default();
     let notes = std::env::temp_dir().join(format!("everlock-chaos-{}", std::process::id()));
     fs::create_dir(&notes).unwrap();
     let register = service.start().await;
     let world = Arc::new(World::start(seed, notes.clone(), register, &options).await);
-    let probes = Probes::start(&world.servers);
-    for port in world.launcher.ports.iter().filter(|_| options.expects_availability()) {
-        probes.watch(port.addr());
-    }
+    let probes = Arc::clone(&world.launcher.probes);
     let nemesis = Nemesis::new(Arc::clone(&world), Arc::clone(&probes), seed, options.clone());
 
     let from = now();
@@ -116,7 +109,7 @@ pub(crate) async fn run(options: RunOptions) -> ExitCode {
         quorum: if options.expects_availability() { 2 } else { NODES / 2 + 1 },
         takes_free_names: options.expects_availability(),
         allows_outages: options.allows_outages(),
-        stalls: probes.stalls(),
+        pauses: probes.pauses(),
         crashed,
         tallies: service.tallies(),
         journal: nemesis.journal(),
@@ -139,7 +132,7 @@ impl World {
         let has_links = !options.expects_availability();
         let for_servers = options.clone();
         let starting = tokio::task::spawn_blocking(move || Servers::start(&for_servers));
-        let servers = starting.await.unwrap();
+        let servers = Arc::new(starting.await.unwrap());
         let (mut links, mut own_links) = (Vec::new(), Vec::new());
         for node in servers.all().into_iter().filter(|_| has_links) {
             links.push([FaultProxy::in_front_of(node).await, FaultProxy::in_front_of(node).await]);
@@ -162,16 +155,12 @@ impl World {
             monitor = Some(builder().connect().await.unwrap());
         }
         let node_urls = [0, 1].map(|api| urls(links.iter().map(|links| &links[api]).collect()));
-        let launcher = Launcher::new(options, seed, folder, register, node_urls);
+        let launcher =
+            Launcher::new(options, seed, folder, register, node_urls, Probes::start(&servers));
         let roles = (0..PROXIES).map(Role::Proxy);
         let proxies: Vec<_> = roles.map(|role| Mutex::new(launcher.start(role))).collect();
         for port in &launcher.ports {
-            let listening = async {
-                while tokio::net::TcpStream::connect(port.addr()).await.is_err() {
-                    sleep(Duration::from_millis(20)).await;
-                }
-            };
-            timeout(START, listening).await.expect("a proxy listens");
+            until_listening(port.addr()).await;
         }
         let is_rolling = options.rolling.is_some();
         let apis = if is_rolling { &[Api::Http][..] } else { &[Api::Library, Api::Http] };
@@ -180,16 +169,7 @@ impl World {
         let apis = apis.repeat(if is_small { 1 } else { CLIENTS });
         let clients = apis.into_iter().map(Role::Client);
         let clients = clients.map(|role| Mutex::new(launcher.start(role))).collect();
-        Self {
-            servers: Arc::new(servers),
-            links,
-            own_links,
-            monitor,
-            operator,
-            proxies,
-            clients,
-            launcher,
-        }
+        Self { servers, links, own_links, monitor, operator, proxies, clients, launcher }
     }
 
     /// The independent servers. Panics in a run on Sentinel or Redis Cluster.
@@ -203,10 +183,19 @@ impl World {
     /// Kills a process and starts another in its place.
     pub(crate) async fn replace(&self, process: &Mutex<Process>) {
         let mut process = process.lock().await;
+        let from = now();
         process.running.signal(Signal::KILL);
         process.running.wait_exit(START).await;
         self.launcher.keep_log(&process.running.output());
         *process = self.launcher.start(process.role);
+        if let Role::Proxy(number) = process.role {
+            let (probes, port) =
+                (Arc::clone(&self.launcher.probes), self.launcher.ports[number].addr());
+            tokio::spawn(async move {
+                until_listening(port).await;
+                probes.injected(Target::Proxy(number), from);
+            });
+        }
     }
 
     /// Kills all clients and proxies. Returns the output of those that had ended unexpectedly.

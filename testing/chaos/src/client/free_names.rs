@@ -24,7 +24,15 @@ pub(super) async fn take(config: &Config, notes: &Notes, locks: &impl Locks) {
             }
             Err(why) => {
                 let (kind, detail) = (OutageKind::Refused, format!("{name}: {why}"));
-                notes.add(&Note::Outage(Outage { kind, from, until: now(), paused: 0, detail }));
+                let (client, waits) = (Some(config.id), locks.waits(&name));
+                notes.add(&Note::Outage(Outage {
+                    kind,
+                    from,
+                    until: now(),
+                    client,
+                    waits,
+                    detail,
+                }));
             }
         }
         sleep(dice.millis(0, config.rest / 10)).await;

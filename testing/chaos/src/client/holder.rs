@@ -24,8 +24,8 @@ const FIRST_KEY: usize = 50;
 
 const PROBE_LEASE: Duration = Duration::from_secs(1);
 const RENEW_AFTER: Duration = Duration::from_secs(1);
-const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// A renewal that takes longer was paused: its two rounds have a node timeout each.
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// After this time, a renewal goes to the next proxy: its two rounds have a node timeout each.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 pub(super) struct Holder<'a, L> {
@@ -52,7 +52,7 @@ impl<L: Locks> Holder<'_, L> {
                 fifo: false,
                 kind,
             };
-            let is_free = self.config.long_rivals || self.probe(&request).await;
+            let is_free = !self.config.short_rivals || self.probe(&request).await;
             let asked = now();
             if is_free && let Ok((grant, data)) = self.locks.acquire(&request).await {
                 let resource = kind.parts(request.key, &owner, &data)[0].resource;
@@ -81,8 +81,8 @@ impl<L: Locks> Holder<'_, L> {
     /// Tries to get the lock with a short lease, and releases it.
     ///
     /// A rival that is killed during its attempt leaves its key on the nodes that lack the holder's. The holder
-    /// needs a quorum to delete that key. So with the long lease, it could be a third failed node for a whole validity,
-    /// beyond the two of the nemesis.
+    /// needs a quorum to delete that key. So with the long lease, it can be a third failed node for a whole validity,
+    /// beyond the two of the nemesis. A run with this probe shows whether a loss has that cause.
     async fn probe(&self, request: &AcquireRequest<'_>) -> bool {
         let owner = &format!("{}-probe", request.owner);
         let probe = AcquireRequest { owner, lease: PROBE_LEASE, ..*request };
@@ -107,28 +107,18 @@ impl<L: Locks> Holder<'_, L> {
 
     /// Waits until a renewal is due, and tries until the validity ends.
     async fn renew(&self, grant: &L::Grant, hold: Hold) -> Result<Hold, Outage> {
-        let (mut pause, mut last) = (RENEW_AFTER, hold.acquired);
-        let (mut paused, mut refusal) = (hold.acquired - hold.asked, String::new());
-        // The time in which all proxies were down.
-        let mut cut_off = 0;
+        let (mut pause, mut refusal) = (RENEW_AFTER, String::new());
         let kind = loop {
-            sleep(pause).await;
+            sleep(std::mem::replace(&mut pause, RETRY_AFTER)).await;
             let asked = now();
-            paused += asked.saturating_sub(last + micros(pause));
             if asked >= hold.valid_until {
-                paused += cut_off;
                 break OutageKind::Expired;
             }
             let renewed = self.locks.renew(grant, hold.valid_until).await;
-            (pause, last) = (RETRY_AFTER, now());
-            if last - asked >= micros(ANSWER_WITHIN) {
-                paused += last - asked;
-            } else if matches!(renewed, Err(Refusal::NoAnswer)) {
-                cut_off += last - asked + micros(RETRY_AFTER);
-            }
+            let acquired = now();
             match renewed {
-                Ok(valid_until) => return Ok(Hold { asked, acquired: last, valid_until, ..hold }),
-                Err(Refusal::Gone(why)) if last < hold.valid_until => {
+                Ok(valid_until) => return Ok(Hold { asked, acquired, valid_until, ..hold }),
+                Err(Refusal::Gone(why)) if acquired < hold.valid_until => {
                     refusal = why;
                     break OutageKind::Gone;
                 }
@@ -136,7 +126,8 @@ impl<L: Locks> Holder<'_, L> {
                 Err(Refusal::Gone(_) | Refusal::NoAnswer) => {}
             }
         };
+        let (client, waits) = (Some(self.config.id), self.locks.waits(&hold.owner));
         let detail = format!("{hold}; {refusal}");
-        Err(Outage { kind, from: hold.asked, until: now(), paused, detail })
+        Err(Outage { kind, from: hold.asked, until: now(), client, waits, detail })
     }
 }

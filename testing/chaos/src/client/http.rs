@@ -1,31 +1,35 @@
 //! Locks over HTTP. Each request goes to a random proxy.
 
+use std::collections::VecDeque;
+use std::sync::Mutex;
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Full};
-use hyper::Request;
-use hyper::body::Bytes;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::{
     AcquireRequest, Config, DELAY, GrantData, JITTER, Kind, Locks, Miss, PERMITS, Refusal, holder,
 };
-use crate::{LEASE, LONG_LEASE, now};
+use crate::http::Client;
+use crate::pauses::Wait;
+use crate::{LEASE, LONG_LEASE, micros, now};
 use everlock_testkit::Dice;
 
 /// Timeout of a request. The proxy may be stopped or killed.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// The same for an acquire with the default retries.
 const ALL_RETRIES: Duration = Duration::from_secs(15);
+/// A request that takes longer is remembered as a wait.
+const SLOW: Duration = Duration::from_millis(50);
+/// The number of waits that are remembered.
+const WAITS: usize = 5_000;
 
 pub(crate) struct Http {
-    client: Client<HttpConnector, Full<Bytes>>,
+    client: Client,
     proxies: Vec<String>,
     dice: Dice,
+    /// Each with its owner.
+    waits: Mutex<VecDeque<(Value, Wait)>>,
 }
 
 impl Http {
@@ -35,9 +39,10 @@ impl Http {
 
     pub(crate) fn new(config: &Config) -> Self {
         Self {
-            client: Client::builder(TokioExecutor::new()).build_http(),
+            client: Client::new(),
             proxies: config.to.clone(),
             dice: Dice::new(!config.seed),
+            waits: Mutex::default(),
         }
     }
 
@@ -53,17 +58,18 @@ impl Http {
         body: &Value,
         within: Duration,
     ) -> Option<(u16, Value)> {
-        let proxy = &self.proxies[proxy % self.proxies.len()];
-        let request = Request::post(format!("http://{proxy}{path}"))
-            .body(Full::new(body.to_string().into()))
-            .unwrap();
-        let answer = async {
-            let response = self.client.request(request).await.ok()?;
-            let status = response.status().as_u16();
-            let body = response.into_body().collect().await.ok()?.to_bytes();
-            Some((status, serde_json::from_slice(&body).ok()?))
-        };
-        timeout(within, answer).await.ok()?
+        let (proxy, from) = (proxy % self.proxies.len(), now());
+        let answer = self.client.post(&self.proxies[proxy], path, body);
+        let answer = timeout(within, answer).await.ok().flatten();
+        let answer = answer.map(|response| (response.status, response.body));
+        // The holder rests before it repeats a request that was refused at once.
+        let until = now() + if answer.is_none() { micros(holder::RETRY_AFTER) } else { 0 };
+        if until > from + micros(SLOW) {
+            let mut waits = self.waits.lock().unwrap();
+            waits.truncate(WAITS);
+            waits.push_front((body["uuid"].clone(), Wait { proxy, time: from..until }));
+        }
+        answer
     }
 }
 
@@ -112,7 +118,7 @@ impl Locks for Http {
     async fn acquire_free(&self, name: &str, kind: Kind) -> Result<Self::Grant, String> {
         let lock = json!({
             "key": name,
-            "uuid": "owner",
+            "uuid": name,
             "permits": (kind == Kind::Permit).then_some(PERMITS),
             "shared": kind == Kind::Reader,
         });
@@ -120,6 +126,11 @@ impl Locks for Http {
             Some((200, _)) => Ok(lock),
             answer => Err(format!("{answer:?}")),
         }
+    }
+
+    fn waits(&self, owner: &str) -> Vec<Wait> {
+        let waits = self.waits.lock().unwrap();
+        waits.iter().filter(|(of, _)| of == owner).map(|(_, wait)| wait.clone()).collect()
     }
 
     async fn extend(&self, lock: &Self::Grant) -> Option<u64> {
@@ -139,7 +150,9 @@ impl Locks for Http {
             let asked = now();
             body["validFor"] = json!(until.saturating_sub(asked).div_ceil(1_000));
             return match self.post_to(proxy, "/lock/extend", &body, holder::ANSWER_WITHIN).await {
-                Some((200, _)) if now() >= until => Err(Refusal::Gone("a late response".into())),
+                Some((200, _)) if now() >= until => {
+                    Err(Refusal::Unavailable("a late response".into()))
+                }
                 Some((200, answer)) => Ok(valid_until(asked, &answer)),
                 Some((503, answer)) => Err(Refusal::Unavailable(answer.to_string())),
                 Some((404 | 409, answer)) => Err(Refusal::Gone(answer.to_string())),

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use self::kinds::{Kind, Part};
+use crate::pauses::Wait;
 use crate::record::{Note, Notes, Stay, Waited};
 use crate::{LEASE, now, register};
 use everlock_testkit::Dice;
@@ -62,8 +63,8 @@ pub(crate) struct Config {
     pub(crate) to: Vec<String>,
     /// The longest rest between two locks, in milliseconds.
     pub(crate) rest: u64,
-    /// Whether it asks for a long hold without a probe.
-    pub(crate) long_rivals: bool,
+    /// Whether it asks with a short lease before a long hold.
+    pub(crate) short_rivals: bool,
     /// Whether it also holds locks for long.
     pub(crate) has_holders: bool,
     /// Whether it also acquires free names.
@@ -129,6 +130,11 @@ pub(crate) trait Locks {
 
     /// The nodes that are known to have had the ticket of this acquire.
     fn stood(&self, _worker: usize) -> Vec<Stay> {
+        Vec::new()
+    }
+
+    /// The latest requests of this owner that a proxy answered late, or not at all.
+    fn waits(&self, _owner: &str) -> Vec<Wait> {
         Vec::new()
     }
 

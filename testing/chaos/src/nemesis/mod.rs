@@ -24,6 +24,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::options::RunOptions;
 use crate::outage::{Absence, Outage, OutageKind};
+use crate::pauses::Target;
 use crate::probes::Probes;
 use crate::world::{NODES, PERSISTENCE, World};
 use crate::{micros, now};
@@ -135,11 +136,12 @@ impl Nemesis {
             self.probes.faulty.lock().unwrap()[node] = true;
             nodes::on(self.world.nodes(), node, RedisServer::restart).await;
             self.probes.faulty.lock().unwrap()[node] = false;
-            let paused = now() - from;
+            self.probes.injected(Target::Restart, from);
             due.await;
             if let Err(why) = self.votes(node, true).await {
                 let (kind, detail) = (OutageKind::Late, format!("node {node}: {why}"));
-                let late = Outage { kind, from, until: now(), paused, detail };
+                let late =
+                    Outage { kind, from, until: now(), client: None, waits: Vec::new(), detail };
                 self.journal.lock().unwrap().late.push(late);
                 self.until_back(node, true).await;
             }
@@ -229,9 +231,11 @@ impl Nemesis {
                 self.world.replace(process).await;
             } else {
                 let mut process = process.lock().await;
+                let from = now();
                 process.signal(Signal::STOP);
                 sleep(dice.mostly_short(10, LONGEST_STOP)).await;
                 process.signal(Signal::CONT);
+                self.probes.injected(process.target, from);
             }
             sleep(dice.millis(0, 300)).await;
         }

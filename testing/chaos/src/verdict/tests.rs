@@ -1,6 +1,7 @@
 //! The checks fail the runs that they should.
 
 use super::*;
+use crate::pauses::Target;
 use everlock_testkit::TempDir;
 
 const SECOND: u64 = 1_000_000;
@@ -14,7 +15,7 @@ fn facts(seconds: u64) -> Facts {
         quorum: 3,
         takes_free_names: false,
         allows_outages: false,
-        stalls: Vec::new(),
+        pauses: Vec::new(),
         crashed: Vec::new(),
         tallies: Tallies {
             fenced: Tally { accepted: 1_000, lost: Vec::new() },
@@ -109,9 +110,12 @@ fn violations_set_the_exit_code() {
 fn a_lost_lock_fails_the_run_unless_its_holder_was_paused() {
     let passes = |paused| {
         let (kind, detail) = (OutageKind::Expired, String::new());
-        let lost = Note::Outage(Outage { kind, from: 0, until: 4 * SECOND, paused, detail });
+        let (client, waits) = (Some(1), Vec::new());
+        let lost = Note::Outage(Outage { kind, from: 0, until: 4 * SECOND, client, waits, detail });
+        let pause = Pause { cause: Cause::Injected, target: Target::Client(1), time: 0..paused };
         let notes = [held("a", SECOND, 1), lost, held("b", 4 * SECOND, 2)];
-        pass(&facts(2), recorded(&notes).path()) == ExitCode::SUCCESS
+        pass(&Facts { pauses: vec![pause], ..facts(2) }, recorded(&notes).path())
+            == ExitCode::SUCCESS
     };
     assert_eq!([0, 2 * SECOND].map(passes), [false, true]);
 }

@@ -1,0 +1,72 @@
+//! Chooses the `everlock` programs of a run, so that it can test another version, alone or beside this one.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use clap::Args;
+
+use crate::processes::this_program;
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Programs {
+    /// The `everlock` program for all proxies and commands, in place of this version
+    #[arg(long, value_parser = Program::parse)]
+    program: Option<Program>,
+    /// The `everlock` program of another version, for some of the proxies
+    #[arg(long, value_name = "PROGRAM", value_parser = Program::parse)]
+    mixed_with: Option<Program>,
+    /// With --mixed-with: the number of proxies that run it. At least one does not
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "mixed_with")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=2))]
+    mixed_proxies: u8,
+}
+
+#[derive(Clone, Debug)]
+struct Program {
+    path: PathBuf,
+    /// The highest format of nodes that it serves.
+    format: u32,
+}
+
+impl Programs {
+    /// The program of one of `count` proxies. The last ones run the other version.
+    pub(crate) fn of_proxy(&self, number: usize, count: usize) -> PathBuf {
+        let is_other = number > 0 && number + usize::from(self.mixed_proxies) >= count;
+        let program = self.mixed_with.as_ref().filter(|_| is_other).or(self.program.as_ref());
+        program.map_or_else(|| this_program().with_file_name("everlock"), |it| it.path.clone())
+    }
+
+    /// Whether any proxy runs the version that was built with this program.
+    pub(crate) const fn has_this_version(&self) -> bool {
+        self.program.is_none()
+    }
+
+    /// The highest format that all programs serve.
+    pub(crate) fn format(&self) -> u32 {
+        self.program.iter().chain(&self.mixed_with).map(|it| it.format).min().unwrap_or(3)
+    }
+
+    pub(crate) fn announce(&self) {
+        if let Some(program) = &self.program {
+            println!("chaos: the program is {}", program.path.display());
+        }
+        if let Some(other) = &self.mixed_with {
+            println!("chaos: mixed with {}", other.path.display());
+        }
+    }
+}
+
+impl Program {
+    /// Asks the program before the run begins. The option `--format` came with format 3.
+    fn parse(path: &str) -> Result<Self, String> {
+        let path = fs::canonicalize(path).map_err(|error| error.to_string())?;
+        let help = Command::new(&path).args(["cluster", "init", "--help"]).output();
+        let help = help.map_err(|error| error.to_string())?;
+        if !help.status.success() {
+            return Err("it has no command `cluster init`: give the path of `everlock`".to_owned());
+        }
+        let has_formats = String::from_utf8_lossy(&help.stdout).contains("--format");
+        Ok(Self { path, format: if has_formats { 3 } else { 2 } })
+    }
+}
