@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use everlock::Redlock;
-use everlock::cluster::{InitOptions, Limits};
 use everlock_testkit::{RedisCluster, ReservedPort, SETTLED};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -17,10 +16,9 @@ use tokio::time::{sleep, timeout};
 use crate::http::{Client, Response};
 use crate::options::RunOptions;
 use crate::processes::{PROXIES, start_proxy, until_listening};
-use crate::servers::FEW_NODES;
-use crate::{micros, now};
+use crate::servers::{FEW_NODES, LOCK_PREFIX};
+use crate::{LONGEST_LEASE, micros, now};
 
-const LEASE: Duration = Duration::from_hours(1);
 /// The number of names in progress.
 const WORKERS: usize = 8;
 /// A request is repeated for this long while a busy machine makes it fail with 503.
@@ -44,7 +42,7 @@ pub(crate) async fn run(options: RunOptions, names: u64) -> ExitCode {
     println!("chaos: handover of {names} names, format {}", options.format());
     options.programs.announce();
     let nodes = tokio::task::spawn_blocking(|| RedisCluster::start(FEW_NODES)).await.unwrap();
-    let init = InitOptions::new().format(options.format()).limits(Limits::new().max_lease(LEASE));
+    let init = options.init_options();
     Redlock::builder().node_urls(nodes.urls()).cluster().unwrap().init_with(init).await.unwrap();
     let ports: Vec<_> = (0..PROXIES).map(|_| ReservedPort::take()).collect();
     let mut running = Vec::new();
@@ -116,7 +114,7 @@ impl Pass<'_> {
         let key = format!("{}{number}", self.prefix);
         let mut lock = json!({ "key": key, "uuid": format!("owner-{key}") });
         let mut acquire = lock.clone();
-        acquire["lease"] = json!(micros(LEASE) / 1_000);
+        acquire["lease"] = json!(micros(LONGEST_LEASE) / 1_000);
         let (mut last, _) = self.post(one, "/lock/acquire", &acquire).await?;
         if last.status != 200 {
             return Err(format!("{key} was not acquired: {last:?}"));
@@ -179,7 +177,7 @@ impl Pass<'_> {
 
     /// The keys of this pass's locks that any node has.
     fn left(&self, nodes: &RedisCluster) -> BTreeSet<String> {
-        let pattern = format!("Evermind:anonymous:{}*", self.prefix);
+        let pattern = format!("{LOCK_PREFIX}{}*", self.prefix);
         let of_nodes =
             nodes.servers().iter().map(|node| node.command_bytes(&[b"KEYS", pattern.as_bytes()]));
         of_nodes.flat_map(everlock_testkit::Reply::into_array).map(|key| key.to_string()).collect()

@@ -5,7 +5,8 @@
 //!
 //! Four checks follow:
 //!
-//! - The history of all holds must show no two owners at once and no token out of order.
+//! - The history of all holds must meet the specification of the test kit: no conflicting owners at once, and no
+//!   token out of order.
 //! - A register that checks tokens must lose no update, although clients also write after their lease has
 //!   ended. A second register checks nothing. Its losses show the effect of the lock without the token.
 //! - In a FIFO queue, no waiter may be overtaken by a later request.
@@ -15,6 +16,7 @@
 //! name must succeed, too. The same holds with `--on`, which fails over Sentinel deployments or a Redis Cluster,
 //! and moves slots.
 //!
+//! `--balanced` checks the whole API behind a load balancer, against the specification of the test kit.
 //! `--handover` injects no faults. It acquires names on one proxy, releases them on another, and looks for keys that stay.
 //!
 //! `scripts/chaos` builds and runs it. The seed determines the planned faults. The timing of the servers and
@@ -26,6 +28,7 @@
     reason = "a test program: errors end it, and its output is for people"
 )]
 
+mod balanced;
 mod client;
 mod handover;
 mod http;
@@ -54,6 +57,8 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 pub(crate) const LEASE: Duration = Duration::from_secs(2);
 /// The lease of the locks that are held for long. It leaves time for many attempts to renew them.
 pub(crate) const LONG_LEASE: Duration = Duration::from_secs(5);
+/// The maximum lease of the runs that look for keys that stay. Such a key does not expire during a run.
+pub(crate) const LONGEST_LEASE: Duration = Duration::from_hours(1);
 
 #[derive(Parser)]
 #[command(name = "chaos", about = "Everlock on real servers, under faults")]
@@ -69,6 +74,9 @@ enum Command {
     /// One client process (started by `run`), with its settings as JSON
     #[command(hide = true)]
     Client { settings: String },
+    /// The command under `everlock lock` (started by `run`), which works for this many milliseconds
+    #[command(hide = true)]
+    Work { millis: u64 },
     /// A program that ends with the run (started by `run`)
     #[command(hide = true)]
     Bound { program: PathBuf, arguments: Vec<String> },
@@ -79,6 +87,7 @@ fn main() -> ExitCode {
         Command::Run(options) => match options.check() {
             Ok(()) => match options.handover {
                 Some(names) => on_runtime(handover::run(options, names)),
+                None if options.balanced => on_runtime(balanced::run(options)),
                 None => on_runtime(world::run(options)),
             },
             Err(problem) => Cli::command().error(ErrorKind::ArgumentConflict, problem).exit(),
@@ -86,6 +95,7 @@ fn main() -> ExitCode {
         Command::Client { settings } => {
             on_runtime(client::run(serde_json::from_str(&settings).unwrap()))
         }
+        Command::Work { millis } => balanced::be_command(millis),
         Command::Bound { program, arguments } => processes::become_bound(&program, &arguments),
     }
 }

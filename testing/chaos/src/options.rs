@@ -1,13 +1,14 @@
 //! The options of a run.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use everlock::cluster::{InitOptions, Limits};
 
-use crate::LONG_LEASE;
 use crate::programs::Programs;
+use crate::{LONG_LEASE, LONGEST_LEASE};
 
 /// A deployment in which Redis replaces servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -29,6 +30,7 @@ pub(crate) enum Resharding {
 
 /// The options of `run`.
 #[derive(Args, Clone, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct RunOptions {
     /// Duration of the faults in seconds
     #[arg(long, default_value_t = 60)]
@@ -62,6 +64,12 @@ pub(crate) struct RunOptions {
     /// With --on cluster: adds a fourth primary, in place of the other faults
     #[arg(long, value_name = "HOW", requires = "on", conflicts_with_all = ["seconds", "faults"])]
     pub(crate) add_primary: Option<Resharding>,
+    /// Runs three proxies behind HAProxy, with the whole API, the SDK and `everlock lock` as clients
+    #[arg(long, conflicts_with_all = ["majority", "format", "rolling", "on", "handover", "short_rivals", "light"])]
+    pub(crate) balanced: bool,
+    /// With --balanced: the directory of another version of the SDK, which must be built
+    #[arg(long, value_name = "DIRECTORY", requires = "balanced", value_parser = crate::balanced::built_sdk)]
+    pub(crate) sdk: Option<PathBuf>,
     /// Acquires this many names on one proxy and releases each at once on another, without faults. No key may stay
     #[arg(
         long,
@@ -89,7 +97,7 @@ impl RunOptions {
             return Err("--add-primary needs --on cluster");
         }
         if self.format() > self.programs.format()
-            || self.format() < 3 && self.expects_availability()
+            || self.format() < 3 && (self.expects_availability() || self.balanced)
         {
             return Err("this run needs format 3, which the other program does not serve");
         }
@@ -107,10 +115,21 @@ impl RunOptions {
         self.add_primary == Some(Resharding::Rebalance)
     }
 
+    /// Whether the SDK or a proxy may be of a release without `step`.
+    pub(crate) const fn may_ignore_steps(&self) -> bool {
+        self.programs.has_other_version() || self.sdk.is_some()
+    }
+
     pub(crate) fn init_options(&self) -> InitOptions {
         // Only a rebuild can end such a long wait in time.
         let needs_rebuilds = self.expects_availability() && !self.allows_outages();
-        let max_lease = if needs_rebuilds { Duration::from_mins(5) } else { LONG_LEASE };
+        let max_lease = if self.balanced || self.handover.is_some() {
+            LONGEST_LEASE
+        } else if needs_rebuilds {
+            Duration::from_mins(5)
+        } else {
+            LONG_LEASE
+        };
         InitOptions::new().format(self.format()).limits(Limits::new().max_lease(max_lease))
     }
 }
@@ -126,6 +145,7 @@ impl fmt::Display for RunOptions {
         match self.on {
             Some(Deployment::Sentinel) => f.write_str(" on Sentinel"),
             Some(Deployment::Cluster) => f.write_str(" on Redis Cluster"),
+            None if self.balanced => f.write_str(" behind HAProxy"),
             None => write!(f, ", format {}", self.format()),
         }
     }

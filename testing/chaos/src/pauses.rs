@@ -90,6 +90,11 @@ impl Shares {
         }
     }
 
+    /// The time in any pause.
+    pub(crate) const fn paused(self) -> u64 {
+        self.all
+    }
+
     /// Whether the pauses took more than a quarter of the time.
     pub(crate) const fn excuse(self) -> bool {
         self.all > self.whole / 4

@@ -42,6 +42,11 @@ impl Programs {
         self.program.is_none()
     }
 
+    /// Whether any proxy runs another version.
+    pub(crate) const fn has_other_version(&self) -> bool {
+        self.program.is_some() || self.mixed_with.is_some()
+    }
+
     /// The highest format that all programs serve.
     pub(crate) fn format(&self) -> u32 {
         self.program.iter().chain(&self.mixed_with).map(|it| it.format).min().unwrap_or(3)

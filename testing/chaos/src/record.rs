@@ -7,7 +7,7 @@ use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 use std::path::Path;
 
-use everlock_testkit::history::Hold;
+use everlock_testkit::history::{Hold, Kind};
 use serde::{Deserialize, Serialize};
 
 use crate::outage::Outage;
@@ -55,6 +55,8 @@ pub(crate) enum Note {
     Held {
         #[serde(with = "HoldFields")]
         hold: Hold,
+        kind: Kind,
+        permit: Option<u32>,
         fresh: bool,
     },
     /// The client is about to release its grants up to this token.

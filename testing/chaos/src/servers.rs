@@ -10,6 +10,9 @@ use crate::world::{NODES, PERSISTENCE};
 /// The number of nodes, or of nodes in a group, in runs that expect availability.
 pub(crate) const FEW_NODES: usize = 3;
 
+/// On a node, the key of a lock of a proxy is this and its name.
+pub(crate) const LOCK_PREFIX: &str = "Evermind:anonymous:";
+
 pub(crate) enum Servers {
     Independent(Arc<RedisCluster>),
     /// One deployment for each node.

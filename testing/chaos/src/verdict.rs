@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 
-use everlock_testkit::history::{History, Hold, Order, Violation, judge};
+use everlock_testkit::history::{Event, Finding, Held, History, Hold, Kind, Order, Rule, check};
 
 use crate::nemesis::Journal;
 use crate::order;
@@ -26,6 +26,8 @@ const AROUND: u64 = 3_000_000;
 /// Holds that are not longer than this are not printed with a violation.
 const SHORT: u64 = 50_000;
 
+/// The number of violations that are printed. One cause may lead to many.
+const MOST_VIOLATIONS: usize = 20;
 /// The number of outages whose events are printed.
 const EXAMPLES: usize = 3;
 
@@ -49,7 +51,7 @@ pub(crate) struct Facts {
 /// The records of all clients.
 #[derive(Default)]
 struct Notes {
-    holds: Vec<Hold>,
+    holds: Vec<Held>,
     /// When locks were newly acquired, in order.
     acquired: Vec<u64>,
     missed: BTreeMap<String, u64>,
@@ -65,7 +67,7 @@ struct Notes {
 /// Prints the results. The exit code is a failure if a check failed.
 pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
     let notes = Notes::gather(notes);
-    let violations = judge(&notes.holds);
+    let violations = check(&notes.holds.iter().cloned().map(Event::Held).collect::<Vec<_>>());
     let order = order::judge(&notes.waited, &facts.journal.losses, facts.quorum);
     let outages = notes.outages.iter().chain(&facts.journal.late);
     let (excused, outages): (Vec<_>, Vec<_>) =
@@ -77,7 +79,7 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
     if !facts.majority {
         let with_shares = |outage: &&Outage| format!("{outage}; {}", outage.shares(&facts.pauses));
         faults.extend(outages.iter().filter(|_| !facts.allows_outages).map(with_shares));
-        faults.extend(violations.iter().map(Violation::to_string));
+        faults.extend(violations.iter().take(MOST_VIOLATIONS).map(Finding::to_string));
         faults.extend(facts.journal.missing.iter().cloned());
         faults.extend(order.first.as_ref().map(ToString::to_string));
     }
@@ -123,16 +125,17 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
 impl Notes {
     fn gather(folder: &Path) -> Self {
         let mut history = History::default();
-        let mut all = Self::default();
+        let (mut all, mut kinds) = (Self::default(), Vec::new());
         let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
         for file in files.filter(|file| !file.ends_with(LOG)) {
             for note in record::read(&file) {
                 match note {
-                    Note::Held { hold, fresh } => {
+                    Note::Held { hold, kind, permit, fresh } => {
                         if fresh {
                             all.acquired.push(hold.acquired);
                         }
                         history.held(hold);
+                        kinds.push((kind, permit));
                     }
                     Note::Freed { resource, owner, token, at } => {
                         history.released(resource, &owner, token, at);
@@ -149,7 +152,11 @@ impl Notes {
             }
         }
         all.acquired.sort_unstable();
-        Self { holds: history.holds(), ..all }
+        let holds = history.holds().into_iter().zip(kinds);
+        Self {
+            holds: holds.map(|(hold, (kind, permit))| specified(hold, kind, permit)).collect(),
+            ..all
+        }
     }
 
     /// The longest time without a new holder of any lock.
@@ -192,7 +199,22 @@ impl Notes {
     }
 }
 
-fn report(facts: &Facts, notes: &Notes, violations: &[Violation], order: &Order) {
+/// A hold in the terms of the specification. An extension is another hold with the same token.
+fn specified(hold: Hold, kind: Kind, permit: Option<u32>) -> Held {
+    Held {
+        key: format!("chaos-{}", hold.resource),
+        kind,
+        token: Some(hold.token),
+        asked: hold.asked,
+        from: hold.acquired,
+        until: hold.end(),
+        renewed: 0,
+        permits: permit.into_iter().collect(),
+        owner: hold.owner,
+    }
+}
+
+fn report(facts: &Facts, notes: &Notes, violations: &[Finding], order: &Order) {
     println!("\ninjected faults:");
     for (kind, count) in &facts.journal.counts {
         println!("  {count:>6}  {kind}");
@@ -207,13 +229,11 @@ fn report(facts: &Facts, notes: &Notes, violations: &[Violation], order: &Order)
         notes.longest_gap(facts) / 1_000
     );
     println!("  not acquired: {:?}", notes.missed);
-    let count =
-        |kind: fn(&Violation) -> bool| violations.iter().filter(|found| kind(found)).count();
+    let count = |rule| violations.iter().filter(|found| found.rule == rule).count();
     println!(
-        "  keys with two holders at once: {}; with tokens out of order: {}; with one token for two owners: {}",
-        count(|found| matches!(found, Violation::Overlap(..))),
-        count(|found| matches!(found, Violation::Inversion(..))),
-        count(|found| matches!(found, Violation::Shared(..))),
+        "  holds beside a conflicting one: {}; with a token out of order or of another owner: {}",
+        count(Rule::Exclusion),
+        count(Rule::TokenOrder),
     );
     println!("\nupdates, including late writes of clients whose lease has ended:");
     println!("  register that checks tokens: {}", rate(&facts.tallies.fenced));
@@ -257,19 +277,15 @@ fn rate(tally: &Tally) -> String {
 }
 
 /// Prints the holds of the affected lock and the injected faults, in order of time.
-fn show_around(facts: &Facts, notes: &Notes, violation: &Violation) {
-    let (Violation::Overlap(one, other)
-    | Violation::Inversion(one, other)
-    | Violation::Shared(one, other)) = violation;
-    let from = one.asked.min(other.asked).saturating_sub(AROUND);
-    let until = one.acquired.max(other.acquired) + AROUND;
+fn show_around(facts: &Facts, notes: &Notes, violation: &Finding) {
+    let (from, until) = (violation.at.saturating_sub(2 * AROUND), violation.at + AROUND);
     let holds = notes.holds.iter().filter(|hold| {
-        let long = hold.end().saturating_sub(hold.acquired) > SHORT;
-        let of_the_two = [&one.owner, &other.owner].contains(&&hold.owner);
-        hold.resource == one.resource && (long || of_the_two)
+        let long = hold.until.saturating_sub(hold.from) > SHORT;
+        let is_named = violation.text.contains(&format!("{} has", hold.owner));
+        hold.key == violation.key && (long || is_named)
     });
     let mut lines: Vec<_> = holds
-        .map(|hold| (hold.acquired, hold.to_string()))
+        .map(|hold| (hold.from, hold.to_string()))
         .chain(facts.journal.entries.iter().cloned())
         .filter(|(at, _)| (from..until).contains(at))
         .collect();

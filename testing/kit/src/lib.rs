@@ -7,6 +7,7 @@
 //! - [`PostgresServer`]: a real Postgres server, as storage that checks fencing tokens.
 //! - [`TlsFiles`]: certificates for these servers.
 //! - [`FaultProxy`]: a TCP proxy for one address that can lose, delay, stall, cut or refuse traffic.
+//! - [`HaProxy`]: a real load balancer with the configuration of `deploy/`.
 //! - [`ProcessUnderTest`]: a program with its output, its signals and its exit status.
 //! - [`Terminal`]: a program in a pseudo-terminal, with keys, job control, size and hang-up.
 //! - [`history`]: the locks that clients held, and the specification that checks them.
@@ -29,6 +30,7 @@ mod clock;
 mod dice;
 mod fault_proxy;
 pub mod fuzz;
+mod haproxy;
 pub mod history;
 pub mod leases;
 pub mod nodes;
@@ -49,6 +51,7 @@ pub mod workload;
 pub use clock::{ManualClock, TokioClock};
 pub use dice::Dice;
 pub use fault_proxy::{Door, FaultProxy, Flow};
+pub use haproxy::HaProxy;
 pub use polar::{FakePolar, Fault as PolarFault, Licence as PolarLicence};
 pub use port::ReservedPort;
 pub use postgres::PostgresServer;

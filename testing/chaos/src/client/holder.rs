@@ -19,7 +19,7 @@ pub(super) const HOLDS: [(Kind, u64); 5] = [
     (Kind::Permit, 10_000),
     (Kind::Reader, 10_000),
 ];
-/// The keys of the workers have lower numbers, and their permits higher ones.
+/// The keys of the workers have lower numbers.
 const FIRST_KEY: usize = 50;
 
 const PROBE_LEASE: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ impl<L: Locks> Holder<'_, L> {
             let is_free = !self.config.short_rivals || self.probe(&request).await;
             let asked = now();
             if is_free && let Ok((grant, data)) = self.locks.acquire(&request).await {
-                let resource = kind.parts(request.key, &owner, &data)[0].resource;
+                let resource = request.key;
                 let hold = Hold {
                     client: self.config.id,
                     resource,
@@ -67,7 +67,7 @@ impl<L: Locks> Holder<'_, L> {
                     released: None,
                 };
                 let until = now() + micros(dice.millis(0, longest));
-                if let Err(outage) = self.keep(&grant, hold, until).await {
+                if let Err(outage) = self.keep(&grant, hold, data.permit, until).await {
                     self.notes.add(&Note::Outage(outage));
                 }
                 let token = L::released_up_to(&grant);
@@ -92,15 +92,27 @@ impl<L: Locks> Holder<'_, L> {
     }
 
     /// Renews the lock until that time. It ends with a renewal, so that no loss goes unseen.
-    async fn keep(&self, grant: &L::Grant, mut hold: Hold, until: u64) -> Result<(), Outage> {
-        self.notes.add(&Note::Held { hold: hold.clone(), fresh: true });
+    async fn keep(
+        &self,
+        grant: &L::Grant,
+        mut hold: Hold,
+        permit: Option<u32>,
+        until: u64,
+    ) -> Result<(), Outage> {
+        let kind = HOLDS[self.number].0.into();
+        self.notes.add(&Note::Held { hold: hold.clone(), kind, permit, fresh: true });
         // Other holders of a shared lock may get higher tokens meanwhile.
         let first_asked = Some(hold.asked).filter(|_| HOLDS[self.number].0 != Kind::Plain);
         while hold.acquired < until {
             hold = self.renew(grant, hold).await?;
             self.notes.add(&Note::Renewed);
             let asked = first_asked.unwrap_or(hold.asked);
-            self.notes.add(&Note::Held { hold: Hold { asked, ..hold.clone() }, fresh: false });
+            self.notes.add(&Note::Held {
+                hold: Hold { asked, ..hold.clone() },
+                kind,
+                permit,
+                fresh: false,
+            });
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use self::kinds::{Kind, Part};
+use self::kinds::Kind;
 use crate::pauses::Wait;
 use crate::record::{Note, Notes, Stay, Waited};
 use crate::{LEASE, now, register};
@@ -87,6 +87,13 @@ pub(crate) struct GrantData {
     pub(crate) permit: Option<u32>,
     /// The token of the next key, if both were locked together.
     pub(crate) next: Option<u64>,
+}
+
+impl GrantData {
+    /// Each key of the grant with its token.
+    fn tokens(&self, key: usize) -> impl Iterator<Item = (usize, u64)> {
+        (key..).zip([self.token].into_iter().chain(self.next))
+    }
 }
 
 /// Why an acquire failed, in one word.
@@ -242,8 +249,7 @@ impl<L: Locks> Worker<'_, L> {
         data: GrantData,
         grant: L::Grant,
     ) -> io::Result<()> {
-        let resources = request.kind.parts(request.key, request.owner, &data);
-        self.held(&resources, asked, &data, true);
+        self.held(request, asked, &data, true);
 
         let seen = match request.kind {
             Kind::Plain => Some(self.registers.read(request.key, data.token).await?),
@@ -264,7 +270,7 @@ impl<L: Locks> Worker<'_, L> {
             && let Some(valid_until) = self.locks.extend(&grant).await
         {
             let extended = GrantData { valid_until, ..data };
-            self.held(&resources, asked, &extended, false);
+            self.held(request, asked, &extended, false);
         }
         let mut released_up_to = L::released_up_to(&grant);
         if let Some(seen) = seen {
@@ -280,14 +286,9 @@ impl<L: Locks> Worker<'_, L> {
             // Does not release the lock, so it ends with its lease.
             return Ok(());
         }
-        for Part { resource, owner, token } in resources {
-            self.notes.add(&Note::Freed {
-                resource,
-                // Later readers must not count as released.
-                token: if owner == request.owner { released_up_to.max(token) } else { token },
-                owner: owner.to_owned(),
-                at: now(),
-            });
+        for (resource, token) in data.tokens(request.key) {
+            let (owner, token) = (request.owner.to_owned(), released_up_to.max(token));
+            self.notes.add(&Note::Freed { resource, owner, token, at: now() });
         }
         self.locks.release(grant).await;
         sleep(self.dice.millis(0, self.config.rest)).await;
@@ -340,24 +341,28 @@ impl<L: Locks> Worker<'_, L> {
         let asked = now();
         let again = AcquireRequest { retries: 0, ..*request };
         let (_, data) = self.locks.acquire(&again).await.ok()?;
-        let resources = request.kind.parts(request.key, request.owner, &data);
-        self.held(&resources, asked, &data, false);
+        self.held(request, asked, &data, false);
         Some(data.token)
     }
 
-    fn held(&self, resources: &[Part<'_>], asked: u64, data: &GrantData, fresh: bool) {
-        for Part { resource, owner, token } in resources {
+    fn held(&self, request: &AcquireRequest<'_>, asked: u64, data: &GrantData, fresh: bool) {
+        for (resource, token) in data.tokens(request.key) {
             let hold = Hold {
                 client: self.config.id,
-                resource: *resource,
-                owner: (*owner).to_owned(),
-                token: *token,
+                resource,
+                owner: request.owner.to_owned(),
+                token,
                 asked,
                 acquired: now(),
                 valid_until: data.valid_until,
                 released: None,
             };
-            self.notes.add(&Note::Held { hold, fresh });
+            self.notes.add(&Note::Held {
+                hold,
+                kind: request.kind.into(),
+                permit: data.permit,
+                fresh,
+            });
         }
     }
 }

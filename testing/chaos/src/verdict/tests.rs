@@ -63,7 +63,7 @@ fn held(owner: &str, at: u64, token: u64) -> Note {
         valid_until: at + 2 * SECOND,
         released: None,
     };
-    Note::Held { hold, fresh: true }
+    Note::Held { hold, kind: Kind::Write, permit: None, fresh: true }
 }
 
 /// A folder with the records of one client.
@@ -87,7 +87,7 @@ fn a_release_by_owner_ends_all_grants_of_the_owner() {
     let folder = recorded(&[held("a", SECOND, 1), held("a", 2 * SECOND, 2), released]);
     let holds = Notes::gather(folder.path()).holds;
     assert_eq!(holds.len(), 2);
-    let ended = |hold: &Hold| hold.end() == 2 * SECOND + 2;
+    let ended = |hold: &Held| hold.until == 2 * SECOND + 2;
     assert!(holds.iter().all(ended), "{holds:?}");
 }
 
@@ -104,6 +104,23 @@ fn violations_set_the_exit_code() {
     assert!(passes(at_once(), true), "not checked with --majority");
     let falling = [held("a", SECOND, 2), held("b", 4 * SECOND, 1)];
     assert!(!passes(falling, false));
+}
+
+#[test]
+fn readers_and_permits_conflict_only_by_their_number_or_with_a_writer() {
+    let passes = |holders: [(Kind, Option<u32>); 2]| {
+        let mut notes = [held("a", SECOND, 1), held("b", 2 * SECOND, 2)];
+        for (note, holder) in notes.iter_mut().zip(holders) {
+            let Note::Held { kind, permit, .. } = note else { unreachable!() };
+            (*kind, *permit) = holder;
+        }
+        pass(&facts(2), recorded(&notes).path()) == ExitCode::SUCCESS
+    };
+    for kind in [Kind::Read, Kind::Permits { of: 2, take: 1 }] {
+        assert!(passes([(kind, Some(1)), (kind, Some(2))]));
+        assert!(!passes([(kind, Some(1)), (kind, Some(1))]));
+        assert!(!passes([(kind, Some(2)), (Kind::Write, None)]));
+    }
 }
 
 #[test]

@@ -1,0 +1,226 @@
+//! Runs `everlock lock` as a client. The time for which its command runs is the hold.
+//!
+//! The command is this program, which prints the time every few milliseconds. It may ignore SIGTERM, and
+//! `everlock lock` may be ended, killed or stopped at any moment.
+
+use std::collections::BTreeMap;
+use std::process::{ExitCode, ExitStatus};
+use std::time::Duration;
+
+use everlock_testkit::history::{Event, Held, Kind};
+use everlock_testkit::{Dice, ProcessUnderTest, Signal};
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use super::deployment::PROXIES;
+use super::{Run, key_sets_at};
+use crate::pauses::{Cause, Shares, Target};
+use crate::processes::{start_bound, this_program};
+use crate::{micros, now};
+
+pub(super) const COMMAND: &str = "runs of `everlock lock`";
+
+/// In milliseconds.
+const LEASES: [u64; 5] = [1_000, 1_000, 2_000, 15_000, 3_600_000];
+const LONGEST: u64 = 3_000;
+
+const PRINT_EVERY: Duration = Duration::from_millis(5);
+const END_WITHIN: Duration = Duration::from_mins(3);
+/// A stalled proxy may begin a lease this much later than its client has ended.
+const LATEST: Duration = Duration::from_secs(20);
+
+/// The first line of the command: what its environment says about the lock.
+#[derive(Deserialize, Serialize)]
+struct Grant {
+    tokens: BTreeMap<String, u64>,
+    permit: Option<u32>,
+}
+
+/// One run of `everlock lock`.
+struct Job {
+    owner: String,
+    keys: Vec<String>,
+    kind: Kind,
+    lease: Duration,
+    min_hold: Option<Duration>,
+    asked: u64,
+}
+
+/// The command under the lock.
+pub(crate) fn be_command(millis: u64) -> ExitCode {
+    let variable = |name: &str| std::env::var(format!("EVERLOCK_{name}")).ok();
+    let tokens = variable("TOKENS").map_or_else(
+        || [(variable("KEY").unwrap(), variable("TOKEN").unwrap().parse().unwrap())].into(),
+        |tokens| serde_json::from_str(&tokens).unwrap(),
+    );
+    let permit = variable("PERMIT").map(|number| number.parse().unwrap());
+    println!("{}", serde_json::to_string(&Grant { tokens, permit }).unwrap());
+    let until = now() + millis * 1_000;
+    loop {
+        let time = now();
+        println!("{time}");
+        if time >= until {
+            return ExitCode::SUCCESS;
+        }
+        std::thread::sleep(PRINT_EVERY);
+    }
+}
+
+impl Job {
+    fn draw(owner: String, dice: &Dice) -> Self {
+        let mut keys = key_sets_at(now())[dice.index(2)].clone();
+        let first = dice.index(keys.len());
+        keys.rotate_left(first);
+        let permits = Kind::Permits { of: 3, take: [1, 2][dice.index(2)] };
+        let kind = [Kind::Write, Kind::Write, Kind::Read, permits][dice.index(4)];
+        keys.truncate(if kind == Kind::Write && dice.one_in(4) { 2 } else { 1 });
+        let min_hold =
+            (kind == Kind::Write && dice.one_in(6)).then(|| dice.mostly_short(100, LONGEST));
+        let lease = Duration::from_millis(LEASES[dice.index(LEASES.len())]);
+        Self { owner, keys, kind, lease, min_hold, asked: now() }
+    }
+
+    /// The arguments after the URL. None has a space, except for the path of the command.
+    fn arguments(&self, dice: &Dice) -> Vec<String> {
+        let (lease, wait) = (self.lease.as_millis(), dice.mostly_short(100, LONGEST).as_millis());
+        let mut words = vec![format!("--note {} --lease {lease}ms --wait {wait}ms", self.owner)];
+        words.extend(self.min_hold.map(|time| format!("--min-hold {}ms", time.as_millis())));
+        words.extend(match (self.kind, self.keys.get(1)) {
+            (Kind::Permits { of, take }, _) => Some(format!("--permits {of} --take {take}")),
+            (Kind::Read, _) => Some("--shared".to_owned()),
+            (_, Some(other)) => Some(format!("--also {other}")),
+            (_, None) => dice.one_in(3).then(|| "--fifo=yes".to_owned()),
+        });
+        words.push(format!("{} --", self.keys[0]));
+        words.extend(dice.one_in(2).then(|| "env --ignore-signal=TERM".to_owned()));
+        let mut arguments: Vec<_> = words.join(" ").split(' ').map(str::to_owned).collect();
+        let work = dice.mostly_short(20, LONGEST).as_millis().to_string();
+        arguments.extend([this_program().to_str().unwrap().to_owned(), "work".to_owned(), work]);
+        arguments
+    }
+}
+
+impl Run {
+    /// Runs one command after the other, until the run is over.
+    pub(super) async fn run_commands(&self, number: u64) {
+        let dice = self.dice(500 + number);
+        for turn in (0_u64..).take_while(|_| now() < self.until) {
+            let job = Job::draw(format!("command{number}-{turn}"), &dice);
+            let url = format!("http://{}", self.deployment.balancer.addr());
+            let arguments = job.arguments(&dice);
+            self.recorder.note_on(&job.keys, &format!("everlock lock {}", arguments.join(" ")));
+            let arguments = arguments.iter().map(String::as_str);
+            let arguments: Vec<_> = ["lock", "--url", &url].into_iter().chain(arguments).collect();
+            let program = &self.deployment.proxies[dice.index(PROXIES)].program;
+            let mut process = start_bound(program, &arguments);
+            let signal = self.may_signal(&mut process, &job, &dice).await;
+            let status = process.wait_exit(END_WITHIN).await;
+            self.record_job(&job, &process, status, signal);
+            sleep(dice.millis(0, 300)).await;
+        }
+    }
+
+    /// Sometimes sends a signal, while the process waits or holds. Returns its name.
+    async fn may_signal(
+        &self,
+        process: &mut ProcessUnderTest,
+        job: &Job,
+        dice: &Dice,
+    ) -> Option<&'static str> {
+        let signals =
+            [(Signal::TERM, "SIGTERM"), (Signal::KILL, "SIGKILL"), (Signal::STOP, "SIGSTOP")];
+        let (signal, name) = *signals.get(dice.index(12))?;
+        // The lock of a killed holder would block its keys for the rest of their use.
+        if signal != Signal::TERM && job.lease > Duration::from_millis(LONGEST) {
+            return None;
+        }
+        timeout(dice.mostly_short(10, 1_000), process.wait_exit(END_WITHIN)).await.err()?;
+        self.recorder.fault(&format!("everlock lock: {name}"), &job.owner);
+        let from = now();
+        process.signal(signal);
+        if signal == Signal::STOP {
+            sleep(dice.millis(0, LONGEST)).await;
+            process.signal(Signal::CONT);
+            self.deployment.probes.injected(Target::Client(1), from);
+        }
+        Some(name)
+    }
+
+    fn record_job(
+        &self,
+        job: &Job,
+        process: &ProcessUnderTest,
+        status: ExitStatus,
+        signal: Option<&str>,
+    ) {
+        let (stdout, stderr) = (process.stdout(), process.stderr());
+        let outcome = match status.code() {
+            Some(0) => "ok",
+            Some(1) => "unavailable",
+            Some(75) => "contended",
+            Some(76) if stderr.contains("revoked") => "revoked",
+            Some(76) => "lost",
+            Some(137 | 143) | None if signal.is_some() => "ended by a signal",
+            _ => return self.recorder.fail(format!("everlock lock ended with {status}: {stderr}")),
+        };
+        self.recorder.count(COMMAND, "lock", outcome, 1);
+        self.recorder
+            .note_on(&job.keys, &format!("{} ended, {outcome}: {}", job.owner, stderr.trim()));
+        if !matches!(outcome, "ok" | "contended") || stderr.contains("release") {
+            for key in job.keys.iter().cloned() {
+                self.recorder
+                    .add(Event::MayStay { key, until: now() + micros(job.lease + LATEST) });
+            }
+        }
+        let mut lines = stdout.lines();
+        let grant = lines.next().map(|line| serde_json::from_str::<Grant>(line).unwrap());
+        let times: Vec<u64> = lines.map(|line| line.parse().unwrap()).collect();
+        let (Some(grant), Some(&from), Some(&last)) = (grant, times.first(), times.last()) else {
+            if outcome == "ok" {
+                self.recorder
+                    .fail(format!("everlock lock succeeded without its command: {stderr}"));
+            }
+            return;
+        };
+        let until = if outcome == "ok" { last } else { last - self.kill_delay(job, from, last) };
+        for (key, token) in grant.tokens {
+            let (owner, asked) = (job.owner.clone(), job.asked);
+            if outcome == "lost" {
+                let since = from.max(last.saturating_sub(micros(job.lease)));
+                self.recorder.add(Event::Lost {
+                    key: key.clone(),
+                    owner: owner.clone(),
+                    since,
+                    at: last,
+                });
+            }
+            if let Some(time) = job.min_hold.filter(|_| outcome == "ok") {
+                let until = asked + micros(time) * 99 / 100;
+                self.recorder.add(Event::Minimum {
+                    key: key.clone(),
+                    owner: owner.clone(),
+                    from,
+                    until,
+                });
+            }
+            let (kind, token, permits) =
+                (job.kind, Some(token), grant.permit.into_iter().collect());
+            let held = Held { key, owner, kind, token, asked, from, until, renewed: 0, permits };
+            self.recorder.add(Event::Held(held));
+        }
+    }
+
+    /// For how long the machine itself stalled just before a command was killed. No program can kill it in that time.
+    fn kill_delay(&self, job: &Job, from: u64, last: u64) -> u64 {
+        let mut pauses = self.deployment.probes.pauses();
+        let is_last = |end: u64| end + 2 * micros(PRINT_EVERY) >= last;
+        pauses.retain(|it| {
+            (it.cause, it.target) == (Cause::BusyMachine, Target::All) && is_last(it.time.end)
+        });
+        let shares = Shares::of(&(from..last), &pauses);
+        if shares.paused() > 0 {
+            println!("chaos: the hold of {} counts as shorter, since it was {shares}", job.owner);
+        }
+        shares.paused()
+    }
+}

@@ -1,0 +1,138 @@
+//! The nodes, the proxies, the links between them and the load balancer.
+
+use std::collections::BTreeSet;
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use everlock::Redlock;
+use everlock::cluster::Cluster;
+use everlock_testkit::{FaultProxy, HaProxy, ProcessUnderTest, RedisCluster, ReservedPort, Signal};
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+
+use super::recorder::Recorder;
+use crate::http::Client;
+use crate::options::RunOptions;
+use crate::pauses::Target;
+use crate::probes::Probes;
+use crate::processes::{START, start_proxy, until_listening};
+use crate::servers::{FEW_NODES, LOCK_PREFIX, Servers};
+
+pub(super) const PROXIES: usize = 3;
+
+pub(super) struct Deployment {
+    servers: Arc<Servers>,
+    pub(super) nodes: Arc<RedisCluster>,
+    pub(super) proxies: Vec<Proxy>,
+    pub(super) balancer: HaProxy,
+    /// Reads the markers, on links without faults. It rebuilds no node.
+    pub(super) operator: Cluster,
+    pub(super) probes: Arc<Probes>,
+    /// The output of the proxies that have ended.
+    log: Mutex<String>,
+}
+
+pub(super) struct Proxy {
+    pub(super) program: PathBuf,
+    port: ReservedPort,
+    /// One for each node.
+    pub(super) links: Vec<FaultProxy>,
+    /// Locked during a fault of the process.
+    pub(super) process: Mutex<ProcessUnderTest>,
+}
+
+impl Deployment {
+    pub(super) async fn start(options: &RunOptions) -> Self {
+        let nodes = tokio::task::spawn_blocking(|| Arc::new(RedisCluster::start(FEW_NODES)));
+        let nodes = nodes.await.unwrap();
+        let servers = Arc::new(Servers::Independent(Arc::clone(&nodes)));
+        let probes = Probes::start(&servers);
+        let operator: Cluster = Redlock::builder().node_urls(nodes.urls()).cluster().unwrap();
+        operator.init_with(options.init_options()).await.unwrap();
+        let mut proxies = Vec::new();
+        for number in 0..PROXIES {
+            let mut links = Vec::new();
+            for node in nodes.servers() {
+                links.push(FaultProxy::in_front_of(node).await);
+            }
+            let (program, port) =
+                (options.programs.of_proxy(number, PROXIES), ReservedPort::take());
+            let process = start_proxy(&program, port.addr(), &urls(&links));
+            probes.watch(process.pid(), Target::Proxy(number));
+            proxies.push(Proxy { program, port, links, process: Mutex::new(process) });
+        }
+        let addresses: Vec<_> = proxies.iter().map(|proxy| proxy.port.addr()).collect();
+        for address in &addresses {
+            until_listening(*address).await;
+        }
+        let balancer = tokio::task::spawn_blocking(move || HaProxy::start(&addresses));
+        let balancer = balancer.await.unwrap();
+        let started =
+            Self { servers, nodes, proxies, balancer, operator, probes, log: Mutex::default() };
+        started.until_ready().await;
+        started
+    }
+
+    /// Waits until each proxy reaches a quorum.
+    pub(super) async fn until_ready(&self) {
+        let client = Client::new();
+        for proxy in &self.proxies {
+            let (address, body) =
+                (proxy.port.addr().to_string(), serde_json::json!({"key": "ready"}));
+            let ready = async {
+                while client
+                    .post(&address, "/lock/status", &body)
+                    .await
+                    .is_none_or(|it| it.status != 200)
+                {
+                    sleep(Duration::from_millis(50)).await;
+                }
+            };
+            timeout(3 * START, ready).await.expect("a proxy without faults reaches a quorum");
+        }
+    }
+
+    /// Kills a proxy, and waits until another one listens in its place.
+    pub(super) async fn replace(&self, number: usize, recorder: &Recorder) {
+        let proxy = &self.proxies[number];
+        let mut process = proxy.process.lock().await;
+        self.kill(&mut process, recorder).await;
+        *process = start_proxy(&proxy.program, proxy.port.addr(), &urls(&proxy.links));
+        self.probes.watch(process.pid(), Target::Proxy(number));
+        until_listening(proxy.port.addr()).await;
+    }
+
+    /// The names of the locks whose key is on any node.
+    pub(super) fn stored_locks(&self) -> BTreeSet<String> {
+        let keys = self.nodes.servers().iter().flat_map(everlock_testkit::RedisServer::keys);
+        keys.filter_map(|key| Some(key.strip_prefix(LOCK_PREFIX)?.to_owned())).collect()
+    }
+
+    /// Kills the proxies. Returns the logs of all processes.
+    pub(super) async fn end(&self, recorder: &Recorder) -> String {
+        for proxy in &self.proxies {
+            self.kill(&mut *proxy.process.lock().await, recorder).await;
+        }
+        format!(
+            "{}\nhaproxy:\n{}{}",
+            self.log.lock().await,
+            self.balancer.log(),
+            self.servers.logs()
+        )
+    }
+
+    async fn kill(&self, process: &mut ProcessUnderTest, recorder: &Recorder) {
+        process.signal(Signal::KILL);
+        let (status, output) = (process.wait_exit(START).await, process.output());
+        if status.signal() != Some(Signal::KILL.as_raw()) || output.contains("panicked at") {
+            recorder.fail(format!("a proxy crashed: {status}\n{output}"));
+        }
+        self.log.lock().await.push_str(&output);
+    }
+}
+
+fn urls(links: &[FaultProxy]) -> Vec<String> {
+    links.iter().map(FaultProxy::url).collect()
+}

@@ -1,0 +1,133 @@
+//! A run with three nodes and three proxies behind HAProxy, in which each request may reach any proxy.
+//!
+//! The clients are the workload of the test kit, the TypeScript SDK and `everlock lock`. They share their keys and one
+//! clock, and the specification of the test kit checks their history. When the faults have healed, each released name
+//! is probed, and again after one more restart.
+
+mod command;
+mod deployment;
+mod faults;
+mod recorder;
+mod report;
+mod sdk;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use everlock_testkit::Dice;
+use everlock_testkit::history::Event;
+use everlock_testkit::workload::{self, Client, Mix, Planner, Proxies as _};
+use futures_util::future::{join_all, join4};
+use tokio::time::sleep;
+
+pub(crate) use self::command::be_command;
+use self::deployment::Deployment;
+use self::recorder::Recorder;
+pub(crate) use self::sdk::built_sdk;
+use crate::options::RunOptions;
+use crate::{micros, now};
+
+/// The numbers of clients in each group of the workload, of `everlock lock` processes at a time, and of users of the SDK.
+const CLIENTS: u64 = 6;
+const COMMANDS: u64 = 2;
+const SDK_WORKERS: u64 = 6;
+
+/// The time for which the second group keeps its habits.
+const MIX_FOR: Duration = Duration::from_secs(5);
+
+/// The time that the proxies get for their work in the background, before the keys are probed.
+const SETTLE: Duration = Duration::from_secs(4);
+/// The number of keys that are probed at a time.
+const PROBERS: usize = 6;
+
+/// What the clients and the faults of a run share.
+struct Run {
+    options: RunOptions,
+    seed: u64,
+    /// The end of the faults and of the last turns' beginning.
+    until: u64,
+    deployment: Deployment,
+    recorder: Recorder,
+}
+
+/// Starts the processes, injects faults and checks the history.
+pub(crate) async fn run(options: RunOptions) -> ExitCode {
+    let seed = options.seed.unwrap_or_else(|| now() % 1_000_000);
+    println!("chaos: {options}, seed {seed}");
+    options.programs.announce();
+    let folder = std::env::temp_dir().join(format!("everlock-chaos-{}", std::process::id()));
+    fs::create_dir(&folder).unwrap();
+    let deployment = Deployment::start(&options).await;
+    let recorder = Recorder::new(&folder, deployment.balancer.addr(), options.may_ignore_steps());
+    let from = now();
+    let until = from + micros(Duration::from_secs(options.seconds));
+    let run = Run { options, seed, until, deployment, recorder };
+
+    let clients = (0..2 * CLIENTS).map(|number| run.run_workload(number));
+    let commands = (0..COMMANDS).map(|number| run.run_commands(number));
+    join4(run.inject_faults(), join_all(clients), join_all(commands), run.run_sdk(&folder)).await;
+    run.probe_released_names().await;
+
+    let log = run.deployment.end(&run.recorder).await;
+    if report::pass(&run, from) {
+        fs::remove_dir_all(&folder).unwrap();
+        println!("chaos: passed, seed {seed}");
+        return ExitCode::SUCCESS;
+    }
+    fs::write(folder.join(crate::processes::LOG), log).unwrap();
+    println!("the history and the log of the proxies and servers are in {}", folder.display());
+    println!("chaos: FAILED, seed {seed}");
+    ExitCode::FAILURE
+}
+
+/// The keys of the SDK and of `everlock lock` at this time: those of the workload, and two on which they only meet each
+/// other. On these, a lock that ends too early is soon taken by a rival.
+fn key_sets_at(time: u64) -> [Vec<String>; 2] {
+    let shared = workload::keys_at(time);
+    let own = shared[..2].iter().map(|key| format!("{key}-sdk")).collect();
+    [shared.into(), own]
+}
+
+impl Run {
+    fn dice(&self, stream: u64) -> Dice {
+        Dice::stream(self.seed, stream)
+    }
+
+    /// The first group shares its keys with the other clients. These hold locks for seconds, so the second group has
+    /// keys of its own, on which it takes many more turns.
+    async fn run_workload(&self, number: u64) {
+        let (name, seed) = (format!("http{number}-"), self.dice(100 + number).below(u64::MAX));
+        if number < CLIENTS {
+            return workload::work(&self.recorder, &name, seed, self.until).await;
+        }
+        let (mut planner, mut client) = (Planner::new(&name, seed), Client::default());
+        while now() < self.until {
+            let mix = Mix::draw(&self.dice(now() / micros(MIX_FOR)));
+            let keys = workload::keys_at(now()).map(|key| format!("http-{key}"));
+            client.take(&self.recorder, &planner.turn(&mix, &keys)).await;
+            sleep(Duration::from_millis(number)).await;
+        }
+    }
+
+    async fn probe_released_names(&self) {
+        let keys = self.recorder.with_events(workload::keys_of);
+        let mut parts = vec![BTreeSet::new(); PROBERS];
+        for (index, key) in keys.into_iter().enumerate() {
+            parts[index % PROBERS].insert(key);
+        }
+        let probe = |restarted| {
+            join_all(parts.iter().map(move |keys| workload::probe(&self.recorder, keys, restarted)))
+        };
+        self.deployment.until_ready().await;
+        sleep(SETTLE).await;
+        for key in self.deployment.stored_locks() {
+            self.recorder.record(Event::KeyLeft { key, at: now() });
+        }
+        probe(false).await;
+        self.restart_node(self.dice(0).index(self.deployment.nodes.len())).await;
+        self.deployment.until_ready().await;
+        probe(true).await;
+    }
+}

@@ -1,0 +1,163 @@
+//! Sends the requests of the workload to the load balancer, and keeps the history of all clients.
+//!
+//! All events go to a file, with the faults as notes between them. The calls are only there, since they are many.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+
+use everlock_testkit::history::{Event, Response};
+use everlock_testkit::workload::Proxies;
+use serde_json::{Value, json};
+
+use crate::http::Client;
+use crate::now;
+
+pub(super) struct Recorder {
+    client: Client,
+    balancer: String,
+    may_ignore_steps: bool,
+    path: PathBuf,
+    state: Mutex<State>,
+}
+
+struct State {
+    file: BufWriter<File>,
+    events: Vec<Event>,
+    counts: Counts,
+    failures: Vec<String>,
+}
+
+/// By section of the report and by action, how often each outcome occurred.
+pub(super) type Counts = BTreeMap<&'static str, BTreeMap<String, BTreeMap<String, u64>>>;
+
+pub(super) const FAULTS: &str = "faults";
+pub(super) const WORKLOAD: &str = "requests of the workload";
+pub(super) const RESPONSES: &str = "responses to the workload";
+
+impl Recorder {
+    pub(super) fn new(folder: &Path, balancer: SocketAddr, may_ignore_steps: bool) -> Self {
+        let path = folder.join("history");
+        let file = BufWriter::new(File::create(&path).unwrap());
+        let state = State { file, events: Vec::new(), counts: Counts::new(), failures: Vec::new() };
+        let (client, balancer) = (Client::new(), balancer.to_string());
+        Self { client, balancer, may_ignore_steps, path, state: Mutex::new(state) }
+    }
+
+    /// Adds an event of any client to the history.
+    pub(super) fn add(&self, event: Event) {
+        let line = serde_json::to_string(&event).unwrap();
+        let mut state = self.state.lock().unwrap();
+        writeln!(state.file, "{line}").unwrap();
+        if !matches!(event, Event::Call { .. }) {
+            state.events.push(event);
+        }
+    }
+
+    /// Adds a line for people.
+    pub(super) fn note(&self, text: &str) {
+        writeln!(self.state.lock().unwrap().file, "{}", json!({"at": now(), "note": text}))
+            .unwrap();
+    }
+
+    /// The same for a line that only concerns these locks.
+    pub(super) fn note_on(&self, keys: &[String], text: &str) {
+        let line = json!({"at": now(), "keys": keys, "note": text});
+        writeln!(self.state.lock().unwrap().file, "{line}").unwrap();
+    }
+
+    /// Called before a fault is injected.
+    pub(super) fn fault(&self, kind: &str, target: &str) {
+        self.add(Event::Fault { at: now() });
+        self.note(&format!("{target}: {kind}"));
+        self.count(FAULTS, kind, "injected", 1);
+    }
+
+    pub(super) fn count(&self, section: &'static str, action: &str, outcome: &str, times: u64) {
+        let mut state = self.state.lock().unwrap();
+        let outcomes = state.counts.entry(section).or_default().entry(action.into()).or_default();
+        *outcomes.entry(outcome.into()).or_default() += times;
+    }
+
+    /// Fails the run for a reason that is not in the history.
+    pub(super) fn fail(&self, why: String) {
+        self.state.lock().unwrap().failures.push(why);
+    }
+
+    pub(super) fn counts(&self) -> Counts {
+        self.state.lock().unwrap().counts.clone()
+    }
+
+    pub(super) fn failures(&self) -> Vec<String> {
+        self.state.lock().unwrap().failures.clone()
+    }
+
+    /// Reads the events so far, without the calls.
+    pub(super) fn with_events<T>(&self, read: impl FnOnce(&[Event]) -> T) -> T {
+        read(&self.state.lock().unwrap().events)
+    }
+
+    /// The lines of the file so far.
+    pub(super) fn lines(&self) -> impl Iterator<Item = String> + use<> {
+        self.state.lock().unwrap().file.flush().unwrap();
+        BufReader::new(File::open(&self.path).unwrap()).lines().map(Result::unwrap)
+    }
+
+    /// To a proxy that ignores `step`, a request with one is like a request without.
+    fn add_ignored_step(&self, call: &Event) {
+        let Event::Call { owner, path, request, response, sent, .. } = call else { return };
+        let downgrade = request["downgrade"] == true;
+        let is_unanswered = !response.as_ref().is_some_and(Response::is_final);
+        if is_unanswered && !request["step"].is_null() && (downgrade || path == "/lock/release") {
+            let keys = request["also"].as_array().into_iter().flatten().chain([&request["key"]]);
+            for key in keys.filter_map(Value::as_str) {
+                self.add(Event::Unanswered {
+                    key: key.into(),
+                    owner: owner.clone(),
+                    at: *sent,
+                    downgrade,
+                });
+            }
+        }
+    }
+}
+
+impl Proxies for Recorder {
+    /// The load balancer chooses the proxy.
+    fn count(&self) -> usize {
+        1
+    }
+
+    fn now(&self) -> u64 {
+        now()
+    }
+
+    async fn send(&self, _: usize, path: &'static str, body: &Value) -> Option<Response> {
+        let mut response = self.client.post(&self.balancer, path, body).await?;
+        if let Some(proxy) = response.proxy {
+            self.count(RESPONSES, &format!("proxy {proxy}"), "sent", 1);
+            response.body["proxy"] = proxy.into();
+        }
+        if !matches!(response.status, 200 | 404 | 409 | 502..=504) {
+            self.fail(format!("an unexpected response to {path} {body}: {response:?}"));
+        }
+        Some(Response { status: response.status, body: response.body, dur: response.dur })
+    }
+
+    fn record(&self, mut event: Event) {
+        if let Event::Call { what, response, proxy, .. } = &mut event {
+            let outcome = response.as_ref().map_or("no response", |it| it.code().unwrap_or("ok"));
+            self.count(WORKLOAD, what, outcome, 1);
+            let served_by =
+                response.as_mut().and_then(|it| it.body.as_object_mut()?.remove("proxy"));
+            *proxy = served_by.and_then(|it| serde_json::from_value(it).ok()).unwrap_or(*proxy);
+        }
+        if self.may_ignore_steps {
+            self.add_ignored_step(&event);
+        }
+        self.add(event);
+    }
+}

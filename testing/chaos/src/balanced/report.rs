@@ -1,0 +1,178 @@
+//! Checks the history against the specification, and prints the results.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use everlock_testkit::history::{Event, Finding, Rule, check};
+use serde_json::Value;
+
+use super::Run;
+use super::command::COMMAND;
+use super::deployment::PROXIES;
+use super::recorder::{Counts, FAULTS, RESPONSES, WORKLOAD};
+use super::sdk::SDK;
+use crate::pauses::{Cause, Pause, Shares};
+
+/// The number of findings of each rule that are printed, and of breaches whose events are.
+const EXAMPLES: usize = 3;
+/// The events of a lock within this many microseconds before a breach are printed, up to a number of lines.
+const BEFORE: u64 = 4_000_000;
+const LINES: usize = 60;
+/// A run of this many seconds must have seen the rare actions succeed, too.
+const LONG_RUN: u64 = 300;
+
+/// Returns whether all checks passed.
+pub(super) fn pass(run: &Run, from: u64) -> bool {
+    let (recorder, mut pauses) = (&run.recorder, run.deployment.probes.pauses());
+    for Pause { time, .. } in &pauses {
+        recorder.add(Event::Pause { from: time.start, until: time.end });
+    }
+    let (findings, counts) = (recorder.with_events(check), recorder.counts());
+    print_counts(&counts);
+    recorder.with_events(print_history);
+    pauses.retain(|pause| pause.cause != Cause::Injected);
+    println!(
+        "  measured in the whole run: some process was {}",
+        Shares::of(&(from..run.until), &pauses)
+    );
+    print_findings(&findings);
+
+    let breaches: Vec<_> = findings.iter().filter(|finding| finding.rule.fails()).collect();
+    // Further breaches of a lock often have the same cause.
+    let mut shown = BTreeSet::new();
+    for breach in breaches.iter().filter(|it| shown.insert(&it.key)).take(EXAMPLES) {
+        println!("\nevents before the breach of {} at {}:", breach.key, breach.at);
+        for line in events_before(breach, recorder.lines()) {
+            println!("  {line}");
+        }
+    }
+    let mut failures = recorder.failures();
+    failures.extend(too_little(&counts, run.options.seconds));
+    failures.extend(breaches.iter().map(ToString::to_string));
+    println!();
+    for failure in &failures {
+        println!("FAILURE: {failure}");
+    }
+    failures.is_empty()
+}
+
+/// A run in which nothing succeeds breaks no rule. So this names the actions that should have succeeded, and never did.
+fn too_little(counts: &Counts, seconds: u64) -> Vec<String> {
+    let mut expected = vec![(WORKLOAD, "release".to_owned(), "ok")];
+    expected.extend([SDK, COMMAND].map(|client| (client, "lock".to_owned(), "ok")));
+    expected.extend((0..PROXIES).map(|proxy| (RESPONSES, format!("proxy {proxy}"), "sent")));
+    if seconds >= LONG_RUN {
+        let rare = ["upgrade", "upgrade after an abort", "downgrade", "extend"];
+        expected.extend(rare.map(|action| (SDK, action.to_owned(), "ok")));
+        let tried = counts.get(WORKLOAD).into_iter().flat_map(BTreeMap::keys);
+        expected.extend(tried.map(|action| (WORKLOAD, action.clone(), "ok")));
+    }
+    expected.retain(|(section, action, outcome)| {
+        counts.get(section).and_then(|actions| actions.get(action)?.get(*outcome)).is_none()
+    });
+    expected
+        .iter()
+        .map(|(section, action, _)| format!("no success among the {section}: {action}"))
+        .collect()
+}
+
+fn print_counts(counts: &Counts) {
+    for section in [FAULTS, RESPONSES, WORKLOAD, SDK, COMMAND] {
+        println!("\n{section}:");
+        for (action, outcomes) in counts.get(section).into_iter().flatten() {
+            let parts: Vec<_> =
+                outcomes.iter().map(|(outcome, times)| format!("{times} {outcome}")).collect();
+            println!("  {action}: {}", parts.join(", "));
+        }
+    }
+}
+
+fn print_history(events: &[Event]) {
+    let count = |is: fn(&Event) -> bool| events.iter().filter(|event| is(event)).count();
+    println!("\nhistory:\n  {} holds", count(|it| matches!(it, Event::Held(_))));
+    println!(
+        "  {} locks lost by holders that renew, with or without a pause",
+        count(|it| matches!(it, Event::Lost { .. }))
+    );
+    println!(
+        "  {} names probed; not free, released or not: {}, and {} after one more restart",
+        count(|it| matches!(it, Event::Probed { restarted: false, .. })),
+        count(|it| matches!(it, Event::Probed { restarted: false, free: false, .. })),
+        count(|it| matches!(it, Event::Probed { restarted: true, free: false, .. })),
+    );
+}
+
+fn print_findings(findings: &[Finding]) {
+    let mut by_rule: BTreeMap<Rule, Vec<&Finding>> = BTreeMap::new();
+    for finding in findings {
+        by_rule.entry(finding.rule).or_default().push(finding);
+    }
+    println!("\nfindings of the specification: {}", findings.len());
+    for (rule, findings) in by_rule {
+        println!(
+            "  {rule:?}: {}{}",
+            findings.len(),
+            if rule.fails() { "" } else { ", only counted" }
+        );
+        for finding in findings.iter().take(EXAMPLES) {
+            println!("    {finding}");
+        }
+    }
+}
+
+/// The last calls for the lock and the last faults, each with its time in milliseconds from the breach.
+fn events_before(breach: &Finding, history: impl Iterator<Item = String>) -> Vec<String> {
+    let relative = |time: u64| (time.cast_signed() - breach.at.cast_signed()) / 1_000;
+    let (key, time) = (format!("\"{}\"", breach.key), breach.at.saturating_sub(BEFORE)..=breach.at);
+    let mut lines = Vec::new();
+    for line in history.filter(|line| {
+        line.contains(&key) || line.contains("\"note\":") && !line.contains("\"keys\":")
+    }) {
+        if let Ok(Event::Call { proxy, path, request, response, sent, ended, .. }) =
+            serde_json::from_str(&line)
+        {
+            let outcome = response.map_or("no response".to_owned(), |it| {
+                format!("{} from proxy {proxy}", it.code().unwrap_or("ok"))
+            });
+            lines.push((sent, format!("{path} {request}: {outcome} at {}", relative(ended))));
+        } else if let Ok(note) = serde_json::from_str::<Value>(&line)
+            && let (Some(at), Some(text)) = (note["at"].as_u64(), note["note"].as_str())
+        {
+            lines.push((at, text.to_owned()));
+        }
+    }
+    lines.retain(|(at, _)| time.contains(at));
+    lines.sort();
+    let last = &lines[lines.len().saturating_sub(LINES)..];
+    last.iter().map(|(at, text)| format!("{:>6}  {text}", relative(*at))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_fails_if_a_client_or_a_proxy_never_succeeds() {
+        let mut counts = Counts::new();
+        let mut count = |section, action: &str, outcome: &str| {
+            counts
+                .entry(section)
+                .or_default()
+                .entry(action.into())
+                .or_default()
+                .insert(outcome.into(), 1);
+        };
+        count(WORKLOAD, "release", "ok");
+        count(WORKLOAD, "upgrade", "contended");
+        count(SDK, "lock", "ok");
+        count(COMMAND, "lock", "unavailable");
+        count(RESPONSES, "proxy 0", "sent");
+        count(RESPONSES, "proxy 2", "sent");
+        let expected = [
+            "no success among the runs of `everlock lock`: lock",
+            "no success among the responses to the workload: proxy 1",
+        ];
+        assert_eq!(too_little(&counts, 20), expected);
+        let rare = "no success among the requests of the workload: upgrade".to_owned();
+        assert!(too_little(&counts, LONG_RUN).contains(&rare));
+    }
+}
