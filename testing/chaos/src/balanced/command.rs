@@ -29,7 +29,7 @@ const END_WITHIN: Duration = Duration::from_mins(3);
 /// A stalled proxy may begin a lease this much later than its client has ended.
 const LATEST: Duration = Duration::from_secs(20);
 
-/// The first line of the command: what its environment says about the lock.
+/// The first line of the command, with the values from its environment.
 #[derive(Deserialize, Serialize)]
 struct Grant {
     tokens: BTreeMap<String, u64>,
