@@ -6,8 +6,10 @@
 
 mod args;
 mod listing;
+mod owner;
 mod place;
 mod proxy;
+mod support;
 
 use std::time::Duration;
 
@@ -16,11 +18,12 @@ use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::cluster::LONGEST_MAX_LEASE;
 use everlock::config::{MAX_DELAY, MAX_PERMITS};
 use everlock::protocol::SHORTEST_DELAY;
-use everlock::{Error, LockRef, OwnerId, Redlock, Report, Resource};
+use everlock::{Error, Extension, LockRef, Redlock, Report, Resource};
 use serde_json::{Value, json};
 
 pub(super) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
 pub(super) use self::listing::ListClient;
+pub(super) use self::owner::Owner;
 use self::place::Place;
 use self::proxy::Proxy;
 use super::MAX_WAIT;
@@ -39,7 +42,7 @@ const MAX_PATIENCE: Duration = Duration::from_hours(1);
 /// not delay the exit. A lock that remains there ends with its lease.
 const FINISH_WITHIN: Duration = Duration::from_millis(200);
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Lock {
     /// The key in the HTTP API, with the client's prefix.
     pub(super) key: String,
@@ -48,7 +51,7 @@ pub(super) struct Lock {
     permits: Option<u32>,
     /// The length of the client's prefix in each key.
     prefix: usize,
-    pub(super) uuid: OwnerId,
+    pub(super) owner: Owner,
 }
 
 pub(super) struct Options {
@@ -113,6 +116,8 @@ impl Options {
         }
         if let Some(field) = self.retry.conversion {
             body[field] = json!(true);
+            // The response returns it, which shows that the proxy knows conversions.
+            body["take"] = json!(self.retry.take.unwrap_or(1));
         }
         if !self.min_hold.is_zero() {
             body["minHold"] = json!(millis_up(self.min_hold));
@@ -131,6 +136,18 @@ pub(super) struct Acquired {
     pub(super) valid_until: Moment,
 }
 
+#[derive(Debug)]
+pub(super) struct Extended {
+    pub(super) valid_until: Moment,
+    pub(super) step: Option<String>,
+}
+
+impl From<Extension> for Extended {
+    fn from(extension: Extension) -> Self {
+        Self { valid_until: extension.valid_until(), step: None }
+    }
+}
+
 /// The client for one lock.
 pub(super) struct LockClient {
     pub(super) lock: Lock,
@@ -144,6 +161,7 @@ enum Server {
 
 impl LockClient {
     /// Acquires the lock. If the future is dropped, the lock may be held: call [`LockClient::abandon`].
+    /// Later requests name its step.
     pub(super) async fn acquire(&self, options: &Options) -> Result<Acquired> {
         let (lock, started) = (&self.lock, SystemClock.now());
         let left = || {
@@ -167,6 +185,7 @@ impl LockClient {
             let failure = match acquired {
                 Ok(mut acquired) => {
                     acquired.answer[ATTEMPTS] = attempts.into();
+                    lock.owner.set_step(owner::step_of(&acquired.answer));
                     lock.remove_prefix(&mut acquired.answer);
                     return Ok(acquired);
                 }
@@ -194,9 +213,9 @@ impl LockClient {
         }
     }
 
-    /// Extends the lock to at least `lease` from now, and returns the end of its validity. Can be
-    /// repeated. `within` is the timeout of a request to a proxy.
-    pub(super) async fn extend(&self, lease: Duration, within: Duration) -> Result<Moment> {
+    /// Extends the lock to at least `lease` from now. Can be repeated. `within` is the timeout of a request
+    /// to a proxy.
+    pub(super) async fn extend(&self, lease: Duration, within: Duration) -> Result<Extended> {
         self.renew(lease, Duration::ZERO, None, within).await
     }
 
@@ -208,28 +227,28 @@ impl LockClient {
         min_hold: Duration,
         valid_until: Option<Moment>,
         within: Duration,
-    ) -> Result<Moment> {
-        match &self.server {
+    ) -> Result<Extended> {
+        let extended = match &self.server {
             Server::Nodes(redlock) => {
                 let mut held = self.lock.held()?.min_hold(min_hold);
                 if let Some(end) = valid_until {
                     held = held.valid_until(end);
                 }
-                Ok(redlock.extend(held, lease).await?.valid_until())
+                redlock.extend(held, lease).await?.into()
             }
             Server::Proxy(proxy) => {
-                proxy.extend(&self.lock, lease, min_hold, valid_until, within).await
+                proxy.extend(&self.lock, lease, min_hold, valid_until, within).await?
             }
-        }
+        };
+        // Behind a load balancer, some proxies may give no step.
+        self.lock.owner.set_step(extended.step.clone().or_else(|| self.lock.owner.step()));
+        Ok(extended)
     }
 
-    /// Adds time to the lease, and returns the end of its validity. A repetition adds the time again.
-    pub(super) async fn extend_by(&self, by: Duration, within: Duration) -> Result<Moment> {
+    /// Adds time to the lease. A repetition adds the time again.
+    pub(super) async fn extend_by(&self, by: Duration, within: Duration) -> Result<Extended> {
         match &self.server {
-            Server::Nodes(redlock) => {
-                let extended = redlock.extend_by(self.lock.held()?, by).await;
-                Ok(extended?.valid_until())
-            }
+            Server::Nodes(redlock) => Ok(redlock.extend_by(self.lock.held()?, by).await?.into()),
             Server::Proxy(proxy) => proxy.extend_by(&self.lock, by, within).await,
         }
     }
@@ -257,13 +276,14 @@ impl LockClient {
         }
     }
 
-    /// Releases a lock that may have been acquired by a future that was dropped.
+    /// Releases a lock that may have been acquired by a future that was dropped, unless the user has given its uuid.
     pub(super) async fn abandon(&self) {
         match &self.server {
             Server::Nodes(redlock) => {
                 redlock.drained(FINISH_WITHIN).await;
             }
-            Server::Proxy(proxy) => proxy.abandon(&self.lock).await,
+            Server::Proxy(proxy) if self.lock.owner.is_own => proxy.abandon(&self.lock).await,
+            Server::Proxy(_) => {}
         }
     }
 }
@@ -315,14 +335,18 @@ impl Lock {
 
     /// The fields that all requests for the lock have.
     fn request(&self) -> Value {
-        json!({
+        let mut body = json!({
             "key": self.key,
             "also": self.also,
             // Proxies of earlier releases have fewer permits for readers.
             "permits": self.permits.filter(|permits| *permits < MAX_PERMITS),
             "shared": self.permits == Some(MAX_PERMITS),
-            "uuid": self.uuid.as_str(),
-        })
+            "uuid": self.owner.uuid.as_str(),
+        });
+        if let Some(step) = self.owner.step() {
+            body["step"] = step.into();
+        }
+        body
     }
 
     /// The same for a lock whose minimum hold the nodes keep, unless it is zero.
@@ -337,7 +361,7 @@ impl Lock {
     /// The lock for the library.
     fn held(&self) -> Result<LockRef, Error> {
         let name = |key: &String| Resource::new(key.as_str()).map_err(Error::from);
-        let mut held = LockRef::from((&name(&self.key)?, &self.uuid));
+        let mut held = LockRef::from((&name(&self.key)?, &self.owner.uuid));
         if let Some(permits) = self.permits {
             held = held.permits(permits);
         }

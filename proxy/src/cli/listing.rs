@@ -9,7 +9,7 @@ use clap::{ArgMatches, Args, value_parser};
 use everlock::{Acquisition, OwnerId};
 use serde_json::json;
 
-use super::client::{ClientArgs, KeyArgs, ListClient};
+use super::client::{ClientArgs, KeyArgs, ListClient, Owner};
 use super::output::{JsonArg, Result, is_json, print, print_stderr, show_result};
 use crate::api::{ListedHolder, ListedLock, keep_first};
 use crate::config::shown;
@@ -181,8 +181,8 @@ pub(super) struct RevokeArgs {
 
 impl RevokeArgs {
     pub(super) async fn run(self, matches: &ArgMatches) -> Result<ExitCode> {
-        let (keys, uuid) = (KeyArgs::new(self.key), OwnerId::fresh());
-        let client = self.client.open(matches, &keys, uuid, PATIENCE).await?;
+        let (keys, owner) = (KeyArgs::new(self.key), Owner::own(OwnerId::fresh()));
+        let client = self.client.open(matches, &keys, owner, PATIENCE).await?;
         let revoked = client.revoke(self.acquisition).await?;
         let lines: Vec<_> = revoked.holders.iter().map(describe).collect();
         Ok(show_result(&json!(revoked), &lines.join("\n")))

@@ -28,7 +28,7 @@ use self::processes::Program;
 pub(super) use self::signals::{Signals, end_by, wait_for};
 use self::supervise::{HeldLock, supervise};
 pub(super) use self::warden::{STAGE, WARDEN, run as warden, stage};
-use super::client::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, Options, RetryArgs, note};
+use super::client::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, Options, Owner, RetryArgs, note};
 use super::output::{Result, print_stderr};
 use crate::config::{duration, shown};
 
@@ -114,7 +114,8 @@ impl LockArgs {
             wait: self.wait.or(no_wait).unwrap_or(Duration::MAX),
             retry: self.retry,
         };
-        let opening = self.client.open_to_acquire(matches, &self.keys, uuid, &mut options);
+        let opening =
+            self.client.open_to_acquire(matches, &self.keys, Owner::own(uuid), &mut options);
         let client = opening.await?;
         let mut signals = Signals::listen()?;
         signals.add(&signals::OF_USERS)?;
@@ -133,7 +134,7 @@ impl LockArgs {
         let kill_after = kill_after.min(acquired.lease / 2);
         let mut variables = vec![
             ("EVERLOCK_KEY", self.keys.key),
-            ("EVERLOCK_UUID", client.lock.uuid.as_str().to_owned()),
+            ("EVERLOCK_UUID", client.lock.owner.uuid.as_str().to_owned()),
             (nesting::VARIABLE, nesting::with(&client.lock)),
         ];
         for (variable, field) in VARIABLES {

@@ -12,7 +12,7 @@ use everlock::config::MIN_LEASE;
 use everlock::{Error, OwnerId};
 use serde_json::json;
 
-use super::client::{Acquired, ClientArgs, KeyArgs, LockClient, Options, RetryArgs, note};
+use super::client::{Acquired, ClientArgs, KeyArgs, LockClient, Options, Owner, RetryArgs, note};
 use super::lock::{Signals, end_by, wait_for};
 use super::output::{
     FAILED, Failure, JsonArg, Result, is_json, print_exact, print_stderr, show_result,
@@ -78,11 +78,13 @@ impl AcquireArgs {
         ];
         options.retry.conversion =
             fields.into_iter().find_map(|(is_set, field)| is_set.then_some(field));
+        let is_own = self.uuid.is_none();
         let mut uuid = self.uuid.unwrap_or_else(OwnerId::fresh);
         if let Some(note) = &self.note {
             uuid = uuid.with_note(note).map_err(Error::from)?;
         }
-        let opening = self.client.open_to_acquire(matches, &self.keys, uuid, &mut options);
+        let owner = if is_own { Owner::own(uuid) } else { Owner::given(uuid, None) };
+        let opening = self.client.open_to_acquire(matches, &self.keys, owner, &mut options);
         let client = opening.await?;
         let mut signals = Signals::listen()?;
         match wait_for(&client, &options, &mut signals).await {
@@ -98,9 +100,9 @@ impl AcquireArgs {
     }
 }
 
-/// Prints the lock. If this fails, releases the lock, since the user does not know its uuid.
+/// Prints the lock. If this fails, releases the lock, unless the user knows its uuid.
 async fn print_or_release(client: &LockClient, key: &str, acquired: Acquired) -> ExitCode {
-    let uuid = client.lock.uuid.as_str();
+    let uuid = client.lock.owner.uuid.as_str();
     let validity = left(acquired.valid_until);
     let mut answer = acquired.answer;
     let text = if is_json() {
@@ -116,9 +118,13 @@ async fn print_or_release(client: &LockClient, key: &str, acquired: Acquired) ->
     let Err(error) = print_exact(&text) else {
         return ExitCode::SUCCESS;
     };
-    let outcome = match client.release().await {
-        Ok(()) => "was released".to_owned(),
-        Err(failure) => format!("stays until its lease ends: {failure}"),
+    let outcome = if client.lock.owner.is_own {
+        match client.release().await {
+            Ok(()) => "was released".to_owned(),
+            Err(failure) => format!("stays until its lease ends: {failure}"),
+        }
+    } else {
+        "stays until it is released or its lease ends".to_owned()
     };
     print_stderr(&format!("standard output can't be written ({error}): the lock {outcome}"));
     ExitCode::from(FAILED)
@@ -156,11 +162,12 @@ pub(super) struct ExtendArgs {
 impl ExtendArgs {
     pub(super) async fn extend(self, matches: &ArgMatches) -> Result<ExitCode> {
         let client = self.held.open(matches).await?;
-        let validity = left(match (self.lease, self.by) {
+        let extended = match (self.lease, self.by) {
             (Some(lease), _) => client.extend(lease, EXTEND_WITHIN).await?,
             (None, Some(by)) => client.extend_by(by, EXTEND_WITHIN).await?,
             (None, None) => unreachable!("clap requires one of them"),
-        });
+        };
+        let validity = left(extended.valid_until);
         let object = json!({"extended": true, "message": null, "validity": validity});
         let text = format!("extended: valid for {validity} ms");
         Ok(show_result(&object, &text))
@@ -169,7 +176,8 @@ impl ExtendArgs {
 
 impl HeldArgs {
     async fn open(self, matches: &ArgMatches) -> Result<LockClient> {
-        let opening = self.client.open(matches, &self.keys, self.uuid, PATIENCE);
+        let opening =
+            self.client.open(matches, &self.keys, Owner::given(self.uuid, None), PATIENCE);
         opening.await
     }
 
@@ -192,8 +200,8 @@ pub(super) struct StatusArgs {
 
 impl StatusArgs {
     pub(super) async fn status(self, matches: &ArgMatches) -> Result<ExitCode> {
-        let (keys, uuid) = (KeyArgs::new(self.key), OwnerId::fresh());
-        let client = self.client.open(matches, &keys, uuid, PATIENCE).await?;
+        let (keys, owner) = (KeyArgs::new(self.key), Owner::own(OwnerId::fresh()));
+        let client = self.client.open(matches, &keys, owner, PATIENCE).await?;
         let status = client.status().await?;
         Ok(show_result(&json!(status), &describe(&status)))
     }

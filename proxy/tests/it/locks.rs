@@ -2,8 +2,10 @@
 //!
 //! The tests run `everlock lock`, `acquire`, `extend` and `release` with a proxy and without one.
 
+mod clean_ups;
 mod contended;
 mod descendants;
+mod earlier;
 mod endings;
 mod gateway;
 mod jobs;
@@ -11,6 +13,7 @@ mod losses;
 mod names;
 mod nested;
 mod outages;
+mod relay;
 mod renewals;
 mod steps;
 mod stuck;

@@ -66,12 +66,12 @@ test("the release of a lost lock does not end a later one with its uuid", async 
   await next.release();
 });
 
-test("a lock is renewed while its routine blocks the event loop for a fifth of the lease at a time", async () => {
+test("a lock is renewed while its routine blocks the event loop for seconds at a time", async () => {
   const cell = new Int32Array(new SharedArrayBuffer(4));
   const work = async (turns: number): Promise<void> => {
-    Atomics.wait(cell, 0, 0, 2_000);
+    Atomics.wait(cell, 0, 0, 2_200);
     await nextTurn();
     return turns > 1 ? work(turns - 1) : undefined;
   };
-  await new Everlock({ endpoint: server.url }).withLock({ key: "blocked", lease: 10_000 }, () => work(10));
+  await new Everlock({ endpoint: server.url }).withLock({ key: "blocked", lease: 10_000 }, () => work(8));
 });

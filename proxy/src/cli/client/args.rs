@@ -8,10 +8,10 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, value_parser};
 use everlock::config::MAX_PERMITS;
-use everlock::{ConfigError, MAX_OWNER_BYTES, OwnerId, Redlock};
+use everlock::{ConfigError, MAX_OWNER_BYTES, Redlock};
 use tokio::time::Instant;
 
-use super::{Failure, ListClient, Lock, LockClient, Options, Proxy, Result, Server};
+use super::{Failure, ListClient, Lock, LockClient, Options, Owner, Proxy, Result, Server};
 use crate::api::MAX_KEY_BYTES;
 use crate::cli::http::{client, read_file, with_token};
 use crate::cli::output::print_stderr;
@@ -127,10 +127,10 @@ impl ClientArgs {
         self,
         matches: &ArgMatches,
         keys: &KeyArgs,
-        uuid: OwnerId,
+        owner: Owner,
         patience: Duration,
     ) -> Result<LockClient> {
-        self.open_within(matches, keys, uuid, patience, &mut Duration::default()).await
+        self.open_within(matches, keys, owner, patience, &mut Duration::default()).await
     }
 
     /// Like [`ClientArgs::open`], before an acquire. An unreachable Redis Cluster is an outage like any other, so
@@ -139,21 +139,21 @@ impl ClientArgs {
         self,
         matches: &ArgMatches,
         keys: &KeyArgs,
-        uuid: OwnerId,
+        owner: Owner,
         options: &mut Options,
     ) -> Result<LockClient> {
         let patience = options.retry.patience();
         if options.retry.patience.is_some() {
-            return self.open(matches, keys, uuid, patience).await;
+            return self.open(matches, keys, owner, patience).await;
         }
-        self.open_within(matches, keys, uuid, patience, &mut options.wait).await
+        self.open_within(matches, keys, owner, patience, &mut options.wait).await
     }
 
     async fn open_within(
         self,
         matches: &ArgMatches,
         keys: &KeyArgs,
-        uuid: OwnerId,
+        owner: Owner,
         patience: Duration,
         wait: &mut Duration,
     ) -> Result<LockClient> {
@@ -169,7 +169,7 @@ impl ClientArgs {
             also: keys.also.iter().map(name).collect::<Result<_, _>>()?,
             permits: keys.permits.or(keys.shared.then_some(MAX_PERMITS)),
             prefix: prefix.len(),
-            uuid,
+            owner,
         };
         Ok(LockClient { lock, server: self.server(matches, patience, wait).await? })
     }

@@ -3,7 +3,7 @@
 //! Invariant: only the API's own response shows the result of a request. Error pages of load balancers
 //! and cached responses to other clients don't count. Without a response, the request may have been
 //! executed. It is sent again with the same uuid. If that fails, too, a lock that may have been acquired
-//! is released.
+//! is released, unless the user has given its uuid.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::{Acquired, Failure, Lock, Options, Place, Result};
+use super::owner::step_of;
+use super::{Acquired, Extended, Failure, Lock, Options, Place, Result, support};
 use crate::api::StatusResponse;
 use crate::cli::http::refusal;
 use crate::http_client::{HttpClient, HttpResponse};
@@ -36,6 +37,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The longest pause while no quorum votes. A rebuild or an operator may end a long wait at any time.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
+/// How often a release is repeated with the step of its response.
+const MAX_LATER_STEPS: usize = 4;
 
 pub(in crate::cli) struct Proxy(pub(super) HttpClient);
 
@@ -44,6 +47,20 @@ struct Refused {
     /// The pause before a retry. `None` if a retry can't succeed. Otherwise the request may already have
     /// been executed.
     retry_after: Option<Duration>,
+}
+
+/// The response to a request that succeeded.
+struct Done {
+    /// Without `config`.
+    answer: Value,
+    config: Value,
+    valid_until: Moment,
+}
+
+impl From<Done> for Extended {
+    fn from(done: Done) -> Self {
+        Self { valid_until: done.valid_until, step: step_of(&done.answer) }
+    }
 }
 
 impl Proxy {
@@ -71,7 +88,11 @@ impl Proxy {
             }
             let mut refused = tokio::select! {
                 acquired = self.send(Operation::Acquire, &body, wait + RESPONSE_WITHIN) => match acquired {
-                    Ok(acquired) => return self.cover_minimum(lock, options, acquired).await,
+                    Ok(done) => {
+                        *is_unclear = true;
+                        support::check(&body, &done.config)?;
+                        return self.cover_minimum(lock, options, done).await;
+                    }
                     Err(refused) => refused,
                 },
                 failure = self.until_unresponsive(retry.patience(), &is_served) => {
@@ -102,22 +123,20 @@ impl Proxy {
     }
 
     /// Makes the lease cover the minimum hold, if a proxy of an earlier release has ignored that.
-    async fn cover_minimum(
-        &self,
-        lock: &Lock,
-        options: &Options,
-        acquired: Acquired,
-    ) -> Result<Acquired> {
-        if acquired.min_hold.max(acquired.lease) >= options.min_hold {
-            return Ok(acquired);
-        }
-        match self.extend(lock, options.min_hold, Duration::ZERO, None, RELEASE_WITHIN).await {
-            Ok(valid_until) => Ok(Acquired { valid_until, ..acquired }),
-            Err(failure) => {
-                self.abandon(lock).await;
-                Err(failure)
+    async fn cover_minimum(&self, lock: &Lock, options: &Options, done: Done) -> Result<Acquired> {
+        let Done { mut answer, config, mut valid_until } = done;
+        let time = |field: &str| Duration::from_millis(config[field].as_u64().unwrap_or_default());
+        let (lease, min_hold) = (time("lease"), time("minHold"));
+        if min_hold.max(lease) < options.min_hold {
+            let extending =
+                self.extend(lock, options.min_hold, Duration::ZERO, None, RELEASE_WITHIN);
+            let extended = extending.await?;
+            valid_until = extended.valid_until;
+            if let Some(step) = extended.step {
+                answer["step"] = step.into();
             }
         }
+        Ok(Acquired { answer, lease, min_hold, valid_until })
     }
 
     /// Completes with an error when the proxy has not responded to health checks for this time. Sets `is_served`
@@ -150,13 +169,14 @@ impl Proxy {
         min_hold: Duration,
         valid_until: Option<Moment>,
         within: Duration,
-    ) -> Result<Moment> {
+    ) -> Result<Extended> {
         let mut body = lock.request_with(min_hold);
         body["lease"] = json!(millis(lease));
         if let Some(end) = valid_until {
             body["validFor"] = json!(millis(end.saturating_since(SystemClock.now())));
         }
-        self.repeat(Operation::Extend, &body, within).await
+        let until = SystemClock.now() + within;
+        self.repeat(Operation::Extend, &body, until, &mut false).await.map(Extended::from)
     }
 
     /// Sends one request, since a second one could add the time twice.
@@ -165,17 +185,45 @@ impl Proxy {
         lock: &Lock,
         by: Duration,
         within: Duration,
-    ) -> Result<Moment> {
+    ) -> Result<Extended> {
         let mut body = lock.request();
         body["extendBy"] = json!(millis(by));
         let extended = self.send(Operation::Extend, &body, within).await;
-        extended.map(|done| done.valid_until).map_err(|refused| refused.failure)
+        extended.map(Extended::from).map_err(|refused| refused.failure)
     }
 
     pub(super) async fn release(&self, lock: &Lock, min_hold: Duration) -> Result<()> {
-        let body = lock.request_with(min_hold);
-        let released = self.repeat(Operation::Release, &body, RELEASE_WITHIN);
-        released.await.map(drop)
+        self.release_within(lock, min_hold, RELEASE_WITHIN).await
+    }
+
+    /// Repeats a release while its response has a step. If the user has given the uuid, it does so only once the
+    /// lock is free: a later step may be that of a repetition.
+    async fn release_within(
+        &self,
+        lock: &Lock,
+        min_hold: Duration,
+        within: Duration,
+    ) -> Result<()> {
+        let (mut body, until) = (lock.request_with(min_hold), SystemClock.now() + within);
+        let (mut outcome, mut may_be_released) = (None, false);
+        for _ in 0..=MAX_LATER_STEPS {
+            let released = self.repeat(Operation::Release, &body, until, &mut may_be_released);
+            let (result, step) = match released.await {
+                Ok(done) => (Ok(()), step_of(&done.answer)),
+                // An earlier request released the lock.
+                Err(failure) if may_be_released && failure.is_not_held() => (Ok(()), None),
+                Err(failure) => {
+                    let follows = lock.owner.is_own && failure.code() == "step_outdated";
+                    let step = step_of(&failure.0).filter(|_| follows);
+                    (Err(failure), step)
+                }
+            };
+            outcome = outcome.filter(Result::is_ok).or(Some(result));
+            let Some(step) = step else { break };
+            body["step"] = step.into();
+            may_be_released = true;
+        }
+        outcome.expect("a request was sent")
     }
 
     pub(super) async fn status(&self, lock: &Lock) -> Result<StatusResponse> {
@@ -196,30 +244,29 @@ impl Proxy {
 
     /// Releases a lock that may have been acquired. Errors are ignored, since it may not have been.
     pub(super) async fn abandon(&self, lock: &Lock) {
-        let body = lock.request();
-        let released = self.repeat(Operation::Release, &body, ABANDON_WITHIN);
-        let _ = released.await;
+        let _ = self.release_within(lock, Duration::ZERO, ABANDON_WITHIN).await;
     }
 
-    /// Retries until the outcome is known, and returns the end of the validity. Extensions to a lease and
-    /// releases can be repeated.
-    async fn repeat(&self, operation: Operation, body: &Value, within: Duration) -> Result<Moment> {
-        let until = SystemClock.now() + within;
+    /// Retries until the outcome is known, and sets `is_repeated` if it does. Extensions to a lease and releases
+    /// can be repeated.
+    async fn repeat(
+        &self,
+        operation: Operation,
+        body: &Value,
+        until: Moment,
+        is_repeated: &mut bool,
+    ) -> Result<Done> {
         let left = || until.saturating_since(SystemClock.now());
-        let mut is_repeated = false;
         loop {
             let refused = match self.send(operation, body, left()).await {
-                Ok(done) => return Ok(done.valid_until),
+                Ok(done) => return Ok(done),
                 Err(refused) => refused,
             };
-            let is_released = operation == Operation::Release && refused.failure.is_not_held();
             match refused.retry_after {
                 Some(pause) if pause < left() => tokio::time::sleep(pause).await,
-                // An earlier request released the lock, and its response was lost.
-                None if is_repeated && is_released => return Ok(SystemClock.now()),
                 _ => return Err(refused.failure),
             }
-            is_repeated = true;
+            *is_repeated = true;
         }
     }
 
@@ -228,7 +275,7 @@ impl Proxy {
         operation: Operation,
         body: &Value,
         within: Duration,
-    ) -> Result<Acquired, Refused> {
+    ) -> Result<Done, Refused> {
         let name: &str = operation.into();
         let path = format!("/lock/{name}");
         let sent = SystemClock.now();
@@ -239,6 +286,7 @@ impl Proxy {
         let mut answer = response.json();
         let config = answer.as_object_mut().and_then(|answer| answer.remove("config"));
         let config = config.unwrap_or_default();
+        remove_own_warnings(&mut answer);
         // A cache may repeat a response to another client.
         let is_ours = operation != Operation::Acquire || config["uuid"] == body["uuid"];
         let is_done = match operation.outcome_field() {
@@ -246,12 +294,7 @@ impl Proxy {
             None => answer.is_object(),
         };
         if response.status == StatusCode::OK && is_done && is_ours {
-            return Ok(Acquired {
-                valid_until: valid_until(sent, &response, &answer),
-                lease: Duration::from_millis(config["lease"].as_u64().unwrap_or_default()),
-                min_hold: Duration::from_millis(config["minHold"].as_u64().unwrap_or_default()),
-                answer,
-            });
+            return Ok(Done { valid_until: valid_until(sent, &response, &answer), answer, config });
         }
         let failure = refusal(&self.0, &response, answer);
         let is_temporary = response.status.is_server_error()
@@ -263,6 +306,17 @@ impl Proxy {
         let most = if failure.code() == "unavailable" { OUTAGE_PAUSE } else { MAX_RETRY_AFTER };
         let pause = pause.clamp(RETRY_AFTER, most);
         Err(Refused { failure, retry_after: is_temporary.then_some(pause) })
+    }
+}
+
+/// Proxies of earlier releases warn of the field `step`.
+fn remove_own_warnings(answer: &mut Value) {
+    let Some(answer) = answer.as_object_mut() else { return };
+    if let Some(Value::Array(warnings)) = answer.get_mut("warnings") {
+        warnings.retain(|warning| !warning.as_str().is_some_and(|it| it.starts_with("'step' ")));
+        if warnings.is_empty() {
+            answer.remove("warnings");
+        }
     }
 }
 

@@ -4,8 +4,11 @@
 //! remaining validity is `kill_after`, and SIGKILL when the validity ends. After a signal, the lock is kept
 //! until all of them have ended.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::process::ExitStatus;
+use std::task::Poll;
 use std::time::Duration;
 
 use everlock::LossReason;
@@ -28,6 +31,8 @@ const SUSPENDED: Duration = Duration::from_secs(1);
 /// The longest timeout of a renewal, which is also at most half of the remaining validity. The next
 /// renewal may reach another proxy behind the load balancer.
 const LONGEST_RENEWAL: Duration = Duration::from_secs(3);
+/// How long the release waits for a renewal in progress.
+const FINISH_RENEWAL_WITHIN: Duration = Duration::from_millis(500);
 
 /// A lock that is renewed while its command runs. Its validity follows from the last successful renewal. A
 /// failed renewal does not end it, and a renewal that succeeds after its end does not restore it.
@@ -40,6 +45,7 @@ pub(super) struct HeldLock<'a> {
     renewal: Renewal,
     /// The failure of the last renewal.
     failure: RefCell<Option<Failure>>,
+    is_renewing: Cell<bool>,
 }
 
 impl<'a> HeldLock<'a> {
@@ -56,6 +62,7 @@ impl<'a> HeldLock<'a> {
             max_hold,
             renewal: Renewal::new(acquired.valid_until).not_after(max_hold.map(|(_, end)| end)),
             failure: RefCell::default(),
+            is_renewing: Cell::new(false),
         }
     }
 
@@ -76,14 +83,27 @@ impl<'a> HeldLock<'a> {
     async fn renew(&self) -> Renewed {
         let end = self.valid_until();
         let within = LONGEST_RENEWAL.min(end.saturating_since(SystemClock.now()) / 2);
+        self.is_renewing.set(true);
         let extended = self.client.renew(self.lease, self.min_hold, Some(end), within).await;
+        self.is_renewing.set(false);
         let renewed = match &extended {
-            Ok(valid_until) => Renewed::Until(*valid_until),
+            Ok(extended) => Renewed::Until(extended.valid_until),
             Err(failure) if failure.is_not_held() => Renewed::Gone,
             Err(_) => Renewed::Unknown,
         };
         self.failure.replace(extended.err());
         renewed
+    }
+
+    /// Gives a renewal in progress a moment to end, so that the release follows it and names its step.
+    async fn finish_renewal(&self, mut renewing: Pin<&mut impl Future<Output = LossReason>>) {
+        let finished = poll_fn(|context| {
+            let waits = self.is_renewing.get()
+                && renewing.as_mut().poll(context).is_pending()
+                && self.is_renewing.get();
+            if waits { Poll::Pending } else { Poll::Ready(()) }
+        });
+        let _ = tokio::time::timeout(FINISH_RENEWAL_WITHIN, finished).await;
     }
 
     /// The reason to end the command now, if there is one. Ending it takes up to `kill_after`.
@@ -159,6 +179,9 @@ pub(super) async fn supervise(
             if job.processes.is_empty || !(was_signalled || is_by_signal(status)) {
                 job.give_back_terminal();
                 job.processes.leave().await;
+                if lost.is_none() {
+                    held.finish_renewal(renewing).await;
+                }
                 return Ok(status);
             }
             let grace = (!was_terminated).then_some(grace);

@@ -1,0 +1,43 @@
+//! The owner of a lock, and the step of its acquisition that requests name.
+//!
+//! Invariant: a command ends more than the user has named only if it has generated the uuid. With a uuid of the
+//! user, an acquire may be a repetition or a conversion, or be followed by one.
+
+use std::cell::RefCell;
+
+use everlock::OwnerId;
+use serde_json::Value;
+
+#[derive(Debug)]
+pub(in crate::cli) struct Owner {
+    pub(in crate::cli) uuid: OwnerId,
+    /// Whether this process has generated the uuid, for one acquisition.
+    pub(in crate::cli) is_own: bool,
+    /// The step that the user or the latest response has given.
+    step: RefCell<Option<String>>,
+}
+
+impl Owner {
+    /// An owner with a uuid that this process has generated.
+    pub(in crate::cli) const fn own(uuid: OwnerId) -> Self {
+        Self { uuid, is_own: true, step: RefCell::new(None) }
+    }
+
+    /// An owner that the user has named.
+    pub(in crate::cli) const fn given(uuid: OwnerId, step: Option<String>) -> Self {
+        Self { uuid, is_own: false, step: RefCell::new(step) }
+    }
+
+    pub(in crate::cli) fn step(&self) -> Option<String> {
+        self.step.borrow().clone()
+    }
+
+    pub(super) fn set_step(&self, step: Option<String>) {
+        self.step.replace(step);
+    }
+}
+
+/// The step of a response. Proxies of earlier releases send none.
+pub(super) fn step_of(answer: &Value) -> Option<String> {
+    answer["step"].as_str().map(str::to_owned)
+}
