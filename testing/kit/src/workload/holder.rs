@@ -9,7 +9,7 @@ use crate::Dice;
 use crate::history::{Event, Held, Kind};
 
 /// How often a request is sent at most. A release is sent more often.
-const TRIES: u64 = 4;
+const TRIES: u64 = 6;
 const RELEASE_TRIES: u64 = 12;
 /// In milliseconds.
 const MAX_LEASE: u64 = 3_600_000;
@@ -106,7 +106,7 @@ impl<P: Proxies> Holder<'_, P> {
                 }
                 None => {
                     may_hold = true;
-                    if dice.one_in(12) {
+                    if dice.one_in(25) {
                         break;
                     }
                     sleep(dice.below(2) * RETRY).await;

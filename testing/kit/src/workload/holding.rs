@@ -57,7 +57,8 @@ impl Holding {
             serde_json::from_value(numbers).expect("permits are numbers")
         });
         if let Kind::Permits { take, .. } = self.kind {
-            assert_eq!(permits.len(), take as usize, "{body}");
+            // A uuid that is used again may still have more.
+            assert!(permits.len() >= take as usize, "{body}");
         }
         caller.record(|key, owner| {
             let token = body.get("fencingTokens").map_or(&body["fencingToken"], |all| &all[&key]);

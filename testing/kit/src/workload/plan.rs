@@ -114,12 +114,23 @@ impl Mix {
         use Role::{Alone, Job, Operator, Permits, Reader, Several, Upgrader, Writer};
 
         let mut roles = vec![Writer];
-        for role in [Several, Reader, Upgrader, Permits, Job, Alone, Operator] {
-            let most = if matches!(role, Job | Operator) { 1 } else { 4 };
-            roles.extend(std::iter::repeat_n(role, pick(dice, &[0, 0, 0, 1, most])));
+        roles.extend(
+            [pick(dice, &[Writer, Several, Several, Reader, Upgrader, Upgrader, Permits, Alone]);
+                3],
+        );
+        if roles.contains(&Several) {
+            // Writers of one key let those of several wait in vain.
+            roles.extend([Writer; 5]);
         }
+        let others = [Writer, Several, Reader, Upgrader, Permits, Job, Alone, Operator];
+        roles.extend(others.into_iter().filter(|_| dice.one_in(4)));
         let keys = if roles.contains(&Several) { 2 + dice.index(2) } else { 1 + dice.index(3) };
-        Self { roles, keys, aborts: pick(dice, &[0, 3, 10, 30]), work: pick(dice, &[4, 30, 200]) }
+        Self {
+            roles,
+            keys,
+            aborts: pick(dice, &[0, 3, 10, 30]),
+            work: pick(dice, &[4, 20, 40, 150]),
+        }
     }
 }
 
@@ -165,7 +176,7 @@ impl Planner {
             actions: wish
                 .iter()
                 .filter(|_| !is_alone)
-                .flat_map(|it| actions(it, mix, dice))
+                .flat_map(|it| actions(it, count > 1, mix, dice))
                 .collect(),
             wish,
             aborts: mix.aborts,
@@ -188,16 +199,16 @@ fn wish(role: Role, dice: &Dice) -> Wish {
     Wish {
         kind,
         lease: lease(dice),
-        wait: pick(dice, &[0, 200, 1_000, 3_000, 3_000]),
+        wait: pick(dice, &[0, 200, 1_000, 3_000, 3_000, 3_000]),
         fifo: role != Role::Several && dice.one_in(5),
         min_hold: if is_job { pick(dice, &[100, 300, 1_500]) } else { 0 },
     }
 }
 
-fn actions(wish: &Wish, mix: &Mix, dice: &Dice) -> Vec<Action> {
+fn actions(wish: &Wish, has_several: bool, mix: &Mix, dice: &Dice) -> Vec<Action> {
     let mut verbs = Vec::new();
     let mut between = |last: Option<Verb>| {
-        for _ in 0..dice.below(3) {
+        for _ in 0..pick(dice, &[0, 0, 1, 2]) {
             // Some work outlasts a short lease.
             let work = Verb::Work(if dice.one_in(40) { 1_200 } else { 1 + dice.below(mix.work) });
             verbs.push(pick(dice, &[work, work, work, Verb::Extend, Verb::Extend, Verb::Repeat]));
@@ -208,10 +219,13 @@ fn actions(wish: &Wish, mix: &Mix, dice: &Dice) -> Vec<Action> {
     if upgrades {
         between(Some(Verb::Upgrade));
     }
-    if dice.one_in(if upgrades { 2 } else { 6 }) {
+    let downgrades = dice.below(6) < if upgrades { 4 } else { 1 };
+    if downgrades {
         between(Some(Verb::Downgrade));
     }
-    between((!dice.one_in(4)).then(|| Verb::Work(1 + dice.below(mix.work))));
+    // After a long operation, the holder stays until its late commands may have arrived.
+    let work = if downgrades || has_several { mix.work + 100 } else { mix.work };
+    between((!dice.one_in(4)).then(|| Verb::Work(1 + dice.below(work))));
     if wish.lease == LEASES[0] && dice.one_in(8) {
         verbs.push(Verb::Abandon);
     }

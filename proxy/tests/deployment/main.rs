@@ -1,0 +1,135 @@
+//! Simulates a deployment: the workload of the test kit goes through the handlers of several proxies, and the
+//! specification checks what its clients see.
+//!
+//! - `EVERLOCK_OPERATIONS` is the least number of requests. `EVERLOCK_FIRST_SEED` is the first seed.
+//! - `EVERLOCK_SEED` runs one seed, and prints a short history for each kind of finding.
+//! - `EVERLOCK_TRACE=1` adds the commands to the nodes to these histories.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic if something that it needs is missing")]
+
+mod connection;
+mod notes;
+mod plan;
+mod process;
+mod run;
+mod servers;
+mod shrink;
+mod wire;
+mod world;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use everlock_testkit::history::{Event, Rule};
+use everlock_testkit::schedules::{number_in, search};
+
+use plan::Plan;
+use run::run;
+use shrink::{describe, shrink};
+
+const OPERATIONS: u64 = 20_000;
+/// The number of seeds between two looks at the number of operations.
+const BATCH: u64 = 32;
+
+/// Each of these must succeed.
+const SUCCESSES: &str = "acquire to write, acquire to read, acquire to upgrade, acquire a permit, \
+    acquire permits, acquire several, acquire in a queue, acquire with a minimum, repeat, upgrade, \
+    downgrade, extend, renew, release, status, list, revoke";
+/// Each of these must happen.
+const EVENTS: &str = "stall after a command, stall after a response, late disconnect, handler dropped, \
+    message delayed, message lost, restart, error: no response, error: contended, error: revoked, \
+    grant after a wait, grant of several after a wait, free after a restart";
+
+/// The number of events of each kind, and the rules that were broken.
+fn summary(seed: u64) -> (BTreeMap<String, u64>, Vec<Rule>) {
+    let plan = Plan::draw(seed);
+    let outcome = std::panic::catch_unwind(|| run(&plan, false));
+    let outcome = outcome.unwrap_or_else(|_| panic!("seed {seed} has panicked"));
+    let faults = outcome.faults.iter().map(|(name, times)| ((*name).to_owned(), *times));
+    let mut counts: BTreeMap<_, _> = faults.collect();
+    let mut count = |name: &str| *counts.entry(name.to_owned()).or_default() += 1;
+    for event in &outcome.events {
+        match event {
+            Event::Call { what, request, response, sent, ended, .. } => {
+                count("operations");
+                let Some(response) = response else {
+                    count("error: no response");
+                    continue;
+                };
+                count(&response.code().map_or(what.clone(), |code| format!("error: {code}")));
+                let has_waited = response.body["lockAcquisitionAttempts"].as_u64() > Some(2);
+                if response.is_success() && has_waited && ended > sent {
+                    let is_one = request["also"].is_null();
+                    count(if is_one {
+                        "grant after a wait"
+                    } else {
+                        "grant of several after a wait"
+                    });
+                }
+            }
+            Event::Probed { free: true, restarted: true, .. } => count("free after a restart"),
+            Event::Unanswered { .. } => count("unanswered without a step"),
+            _ => {}
+        }
+    }
+    (counts, outcome.findings.iter().map(|finding| finding.rule).collect())
+}
+
+fn short_history(seed: u64, rule: Rule) -> String {
+    let history = describe(&shrink(&Plan::draw(seed), rule), number_in("EVERLOCK_TRACE").is_some());
+    format!("{rule:?} with {history}")
+}
+
+#[test]
+fn clients_of_several_proxies_see_what_is_promised() {
+    let only = number_in("EVERLOCK_SEED");
+    let least = number_in("EVERLOCK_OPERATIONS").unwrap_or(OPERATIONS);
+    let first = only.or(number_in("EVERLOCK_FIRST_SEED")).unwrap_or(0);
+    let (least, batch) = if only.is_some() { (1, 1) } else { (least, BATCH) };
+    let mut counts: BTreeMap<String, u64> = BTreeMap::new();
+    let mut found: BTreeMap<Rule, (u64, BTreeSet<u64>)> = BTreeMap::new();
+    let mut next = first;
+    while counts.get("operations").is_none_or(|made| *made < least) {
+        let none = BTreeMap::<&str, _>::new;
+        for (index, (of_seed, rules)) in
+            search(batch, false, |index| (Some(summary(next + index)), none())).0
+        {
+            for (name, times) in of_seed {
+                *counts.entry(name).or_default() += times;
+            }
+            for rule in rules {
+                let (times, seeds) = found.entry(rule).or_default();
+                *times += 1;
+                seeds.insert(next + index);
+            }
+        }
+        next += batch;
+    }
+    for (name, times) in &counts {
+        println!("{name}: {times}");
+    }
+    println!("{} operations, with the seeds {first} to {}", counts["operations"], next - 1);
+    for (rule, (times, seeds)) in &found {
+        let some: Vec<_> = seeds.iter().take(30).collect();
+        println!("{rule:?}: {times} times, with {} seeds, such as {some:?}", seeds.len());
+    }
+    let fails = found.keys().any(|rule| rule.fails());
+    for (rule, (_, seeds)) in &found {
+        if rule.fails() || only.is_some() && !fails {
+            println!("{}", short_history(*seeds.first().unwrap(), *rule));
+        }
+    }
+    assert!(!fails, "the specification is broken: see the histories above");
+    if only.is_none() {
+        for name in SUCCESSES.split(", ").chain(EVENTS.split(", ")) {
+            assert!(counts.get(name).is_some_and(|times| *times >= 10), "too few of: {name}");
+        }
+    }
+}
+
+#[test]
+fn a_seed_always_has_the_same_history() {
+    for seed in 0..6 {
+        let plan = Plan::draw(seed);
+        assert!(run(&plan, true) == run(&plan, true), "seed {seed}");
+    }
+}

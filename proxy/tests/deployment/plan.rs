@@ -1,0 +1,190 @@
+//! All that a run depends on. A seed determines it, and parts can be removed from it.
+//!
+//! Times are in milliseconds.
+
+use everlock::entropy::Entropy as _;
+use everlock_testkit::Dice;
+use everlock_testkit::workload::{Mix, Planner, Turn};
+
+/// The proxies have connected by then. The times of turns and faults count from it.
+pub(crate) const START: u64 = 1_000;
+/// Turns and faults begin within this time.
+pub(crate) const LENGTH: u64 = 4_000;
+const CLIENTS: [&str; 7] = ["p", "q", "r", "s", "t", "v", "w"];
+const MOST_TURNS: usize = 30;
+
+/// The link from a client to a proxy, or from a proxy to a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Link {
+    Client { client: usize, proxy: usize },
+    Node { proxy: usize, node: usize },
+}
+
+/// The kinds of messages that a proxy sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Message {
+    Response,
+    Acquire,
+    Extend,
+    Release,
+    Other,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stall {
+    /// It begins right after the next message of this kind.
+    pub(crate) after: Message,
+    /// The path of the request whose handler sends that message. `None` for the background.
+    pub(crate) during: Option<&'static str>,
+    /// Whether that request loses its connection, as after a timeout of a load balancer.
+    pub(crate) closes: bool,
+    /// Whether it begins anyway if no such message comes at once.
+    pub(crate) is_due: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Harm {
+    /// The proxy stops for a while.
+    Stall { proxy: usize, stall: Stall },
+    /// The proxy learns of disconnects only at the end.
+    LateDisconnects { proxy: usize },
+    /// The messages on the link arrive only at the end.
+    Delay(Link),
+    /// The link loses its messages, and refuses new ones.
+    Cut(Link),
+    /// The node is down, and then empty. That begins only when all nodes vote.
+    Restart { node: usize },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Fault {
+    pub(crate) at: u64,
+    pub(crate) length: u64,
+    pub(crate) harm: Harm,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Planned {
+    pub(crate) client: usize,
+    /// It begins then, or after the previous turn of its client.
+    pub(crate) at: u64,
+    pub(crate) turn: Turn,
+}
+
+impl Planned {
+    /// The keys change each second, since a lease of an hour may block one.
+    pub(crate) fn keys(&self) -> Vec<String> {
+        self.turn.keys.iter().map(|key| format!("{key}.{}", self.at / 1_000)).collect()
+    }
+}
+
+/// The error of a clock.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Skew {
+    /// In microseconds.
+    pub(crate) ahead: i64,
+    /// In parts per million.
+    pub(crate) fast: i64,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    pub(crate) seed: u64,
+    pub(crate) nodes: Vec<Skew>,
+    pub(crate) proxies: Vec<Skew>,
+    /// The delay of each link, one way.
+    pub(crate) delays: Vec<(Link, u64)>,
+    pub(crate) turns: Vec<Planned>,
+    pub(crate) faults: Vec<Fault>,
+    /// Whether released locks are checked at the end.
+    pub(crate) looks_for_leftovers: bool,
+}
+
+fn pick<T: Copy>(dice: &Dice, all: &[T]) -> T {
+    all[dice.index(all.len())]
+}
+
+impl Plan {
+    pub(crate) fn draw(seed: u64) -> Self {
+        let dice = &Dice::new(seed);
+        let (nodes, proxies) = (pick(dice, &[3, 3, 3, 5]), pick(dice, &[2, 3]));
+        let clients = 3 + dice.index(CLIENTS.len() - 2);
+        let skews = |count, ahead, fast| -> Vec<_> {
+            let skew = |_| Skew { ahead: dice.either_way(ahead), fast: dice.either_way(fast) };
+            (0..count).map(skew).collect()
+        };
+        let (far, near) = (pick(dice, &[0, 2, 3, 6, 12]), pick(dice, &[0, 0, 1, 4]));
+        let mut delays = Vec::new();
+        for proxy in 0..proxies {
+            // A proxy that is far from the nodes has a token clock that is behind.
+            let distance = far * ((proxy as u64 + seed) % 2);
+            let to_node = |node| (Link::Node { proxy, node }, distance + dice.below(far / 2 + 2));
+            delays.extend((0..nodes).map(to_node));
+            let from_client = |client| (Link::Client { client, proxy }, dice.below(near + 1));
+            delays.extend((0..clients).map(from_client));
+        }
+        // Clients that hardly pause wait for each other.
+        let pause = pick(dice, &[0, 20, LENGTH / MOST_TURNS as u64]);
+        let (mix, keys, mut turns) =
+            (Mix::draw(dice), ["a", "b", "c"].map(String::from), Vec::new());
+        for (client, name) in CLIENTS[..clients].iter().enumerate() {
+            let (mut planner, mut at) = (Planner::new(name, dice.bits()), 0);
+            for _ in 0..MOST_TURNS {
+                at += dice.below(pause + 1);
+                turns.push(Planned { client, at, turn: planner.turn(&mix, &keys) });
+            }
+        }
+        let mut plan = Self {
+            seed,
+            nodes: skews(nodes, pick(dice, &[200, 2_000, 30_000, 300_000]), 200),
+            proxies: skews(proxies, 1_000_000, 4_000),
+            delays,
+            turns,
+            faults: Vec::new(),
+            looks_for_leftovers: true,
+        };
+        if !dice.one_in(5) {
+            plan.faults = plan.draw_faults(dice);
+        }
+        plan
+    }
+
+    /// Most plans lack some kinds of faults.
+    fn draw_faults(&self, dice: &Dice) -> Vec<Fault> {
+        use Message::{Acquire, Extend, Other, Release, Response};
+
+        let proxy = || dice.index(self.proxies.len());
+        let node = || dice.index(self.nodes.len());
+        let link = || match pick(dice, &self.delays).0 {
+            _ if dice.one_in(2) => Link::Node { proxy: proxy(), node: node() },
+            link => link,
+        };
+        // Each point of the code is equally likely, so a proxy mostly stalls at those that it seldom reaches.
+        let point = || {
+            let paths = [None, Some("/lock/acquire"), Some("/lock/extend"), Some("/lock/release")];
+            (pick(dice, &[Response, Acquire, Extend, Release, Other]), pick(dice, &paths))
+        };
+        let (usual, closes) =
+            (pick(dice, &[None, Some((Response, Some("/lock/acquire")))]), dice.below(4));
+        let stall = || {
+            let (after, during) = usual.filter(|_| dice.one_in(2)).unwrap_or_else(point);
+            let closes = Some((after, during)) != usual && dice.below(3) < closes;
+            Harm::Stall { proxy: proxy(), stall: Stall { after, during, closes, is_due: false } }
+        };
+        let mut faults = Vec::new();
+        let mut add = |counts: &[u64], longest: u64, harm: &dyn Fn() -> Harm| {
+            for _ in 0..pick(dice, counts) {
+                let length = u64::try_from(dice.mostly_short(5, longest).as_millis()).unwrap();
+                faults.push(Fault { at: dice.below(LENGTH), length, harm: harm() });
+            }
+        };
+        add(&[0, 60, 200, 200], 40, &stall);
+        add(&[0, 0, 3, 10], 2_560, &stall);
+        add(&[0, 0, 3, 10], 2_000, &|| Harm::LateDisconnects { proxy: proxy() });
+        add(&[0, 0, 3, 20], 1_280, &|| Harm::Delay(link()));
+        add(&[0, 0, 3, 10], 2_560, &|| Harm::Cut(link()));
+        add(&[0, 0, 1, 4], 320, &|| Harm::Restart { node: node() });
+        faults.sort_by_key(|fault| fault.at);
+        faults
+    }
+}

@@ -1,0 +1,99 @@
+//! Runs one plan. Time is tokio's, and paused.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use everlock::Resource;
+use everlock_testkit::history::{Event, Finding, check};
+use everlock_testkit::workload::{Client, keys_of, probe};
+use tokio::runtime::Builder;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::plan::{Fault, LENGTH, Plan, Planned, START};
+use crate::world::{PREFIX, View, World};
+
+/// After the last fault, proxies have this time for their clean-ups.
+const CLEAN_UP: Duration = Duration::from_secs(15);
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Outcome {
+    pub(crate) events: Vec<Event>,
+    pub(crate) findings: Vec<Finding>,
+    /// The faults that had an effect.
+    pub(crate) faults: BTreeMap<&'static str, u64>,
+    /// The stalls that have begun.
+    pub(crate) stalls: Vec<Fault>,
+    /// Lines for people, each with its time.
+    pub(crate) lines: Vec<(u64, String)>,
+    /// When each turn that was taken began, by its index in the plan.
+    pub(crate) began: BTreeMap<usize, u64>,
+}
+
+/// With `is_traced`, the lines include the commands to the nodes.
+pub(crate) fn run(plan: &Plan, is_traced: bool) -> Outcome {
+    let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.unwrap().block_on(play(plan, is_traced))
+}
+
+async fn play(plan: &Plan, is_traced: bool) -> Outcome {
+    let world = World::open(plan, is_traced).await;
+    let (mut clients, mut weather) = (JoinSet::new(), JoinSet::new());
+    for client in plan.turns.iter().map(|planned| planned.client).collect::<BTreeSet<_>>() {
+        let turns = plan.turns.iter().cloned().enumerate();
+        let turns = turns.filter(|(_, planned)| planned.client == client).collect();
+        clients.spawn(take_turns(View { world: Arc::clone(&world), client }, turns));
+    }
+    for &fault in &plan.faults {
+        let world = Arc::clone(&world);
+        weather.spawn(async move {
+            world.notes.wait_until(|| (START + fault.at) * 1_000).await;
+            world.suffer(fault).await;
+        });
+    }
+    let began = clients.join_all().await.into_iter().flatten().collect();
+    weather.join_all().await;
+    world.end_stalls();
+    if plan.looks_for_leftovers {
+        sleep(CLEAN_UP).await;
+        look_for_leftovers(&world, plan).await;
+    }
+    let notes = &world.notes;
+    let events = std::mem::take(&mut *notes.events.lock());
+    let (faults, lines) = (notes.faults.lock().clone(), notes.lines.lock().clone());
+    let stalls = notes.stalls.lock().clone();
+    Outcome { findings: check(&events), events, faults, stalls, lines, began }
+}
+
+async fn take_turns(view: View, turns: Vec<(usize, Planned)>) -> Vec<(usize, u64)> {
+    let (notes, mut client, mut began) = (&view.world.notes, Client::default(), Vec::new());
+    for (index, mut planned) in turns {
+        notes.wait_until(|| (START + planned.at) * 1_000).await;
+        planned.at = notes.now() / 1_000 - START;
+        if planned.at >= LENGTH {
+            break;
+        }
+        began.push((index, planned.at));
+        planned.turn.keys = planned.keys();
+        client.take(&view, &planned.turn).await;
+    }
+    began
+}
+
+async fn look_for_leftovers(world: &Arc<World>, plan: &Plan) {
+    let (notes, view) = (&world.notes, View { world: Arc::clone(world), client: 0 });
+    let keys = keys_of(&notes.events.lock());
+    for key in &keys {
+        let name = Resource::new(format!("{PREFIX}:anonymous:{key}")).unwrap();
+        let mut nodes = world.servers.memory.iter();
+        if nodes.any(|node| node.read(|data, now| data.holder(&name, now).is_some())) {
+            notes.record(Event::KeyLeft { key: key.clone(), at: notes.now() });
+        }
+    }
+    probe(&view, &keys, false).await;
+    world.restart(usize::try_from(plan.seed).unwrap() % plan.nodes.len(), 10).await;
+    // A rebuilt node accepts tokens a moment later.
+    sleep(Duration::from_secs(2)).await;
+    probe(&view, &keys, true).await;
+}
