@@ -114,6 +114,7 @@ fn of_fixed_servers() -> Vec<Named> {
         named::<refills::Config>("refills-without-validity", SHORT, |_| ()),
         named::<settings::lost::Config>("lost-settings", SHORT, |_| ()),
         named::<crate::pauses::Config>("pauses", SHORT, |_| ()),
+        named::<crate::steps::Config>("steps", SHORT, |_| ()),
         named::<stale::Config>("stale-keys", SHORT, |_| ()),
         named::<stale::Config>("overtaken-keys", SHORT, |config| config.by_token = true),
         named::<stale::entries::Config>("stale-entries", SHORT, |_| ()),

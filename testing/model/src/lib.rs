@@ -15,6 +15,7 @@
 //! [`revocations`] explores how an operator ends a stuck lock.
 //! [`refills`] explores extensions by name that fill free nodes, and [`strays`] the slots of failed attempts.
 //! [`stale`] explores how a holder deletes the keys of dead rivals, and [`pauses`] replies that are read late.
+//! [`steps`] explores one owner whose requests pass through clients with different clocks.
 
 /// Defines the rules of a model.
 macro_rules! rules {
@@ -54,6 +55,7 @@ pub mod settings;
 pub mod share_tokens;
 pub mod shares;
 pub mod stale;
+pub mod steps;
 pub mod strays;
 pub mod tickets;
 pub mod tokens;

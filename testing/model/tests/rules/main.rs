@@ -19,6 +19,7 @@ mod revocations;
 mod settings;
 mod shares;
 mod stale;
+mod steps;
 mod strays;
 mod tickets;
 mod tokens;
