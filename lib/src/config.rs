@@ -155,6 +155,12 @@ pub struct AcquireOptions {
     pub(crate) upgradable: bool,
     #[setters(skip)]
     pub(crate) conversion: Option<Conversion>,
+    /// The number of the step that the conversion follows.
+    #[setters(skip)]
+    pub(crate) follows: Option<u64>,
+    /// The id of an earlier request whose lock this one replaces, unless another request has adopted it.
+    #[setters(skip)]
+    pub(crate) renews: Option<u64>,
     /// The entry to ask for, once the nodes are known to have format 3.
     #[setters(skip)]
     pub(crate) access: Option<Access>,
@@ -191,6 +197,8 @@ impl Default for AcquireOptions {
             exclusive: false,
             upgradable: false,
             conversion: None,
+            follows: None,
+            renews: None,
             access: None,
             counter: None,
             place: None,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::core::names::{InvalidName, NodeId};
 use crate::core::share::SHARED_SINCE;
+use crate::core::step::Step;
 use crate::core::vote::{Fault, FaultKind, Report, Vote};
 
 /// Why an operation failed.
@@ -80,6 +81,14 @@ pub enum Error {
     /// The lock was held, and its validity has ended.
     #[error("the lock was lost: its validity ended")]
     Lost,
+    /// The owner has the lock with a later step than the request has named. This is for the proxy, and not part of the
+    /// stable interface.
+    #[doc(hidden)]
+    #[error("the lock was extended or acquired again after this step")]
+    StepOutdated {
+        /// The present step.
+        step: Step,
+    },
     /// An option is out of its bounds, or the nodes don't support it.
     #[error(transparent)]
     Config(#[from] ConfigError),
@@ -136,6 +145,7 @@ impl Error {
             Self::HeldByAnother { .. } => "held_by_another",
             Self::Revoked { .. } => "revoked",
             Self::Lost => "lost",
+            Self::StepOutdated { .. } => "step_outdated",
             Self::Config(error) => error.code(),
         }
     }
@@ -150,7 +160,7 @@ impl Error {
             | Self::NotHeld { report }
             | Self::Revoked { report }
             | Self::HeldByAnother { report, .. } => Some(report),
-            Self::Lost | Self::Config(_) => None,
+            Self::Lost | Self::StepOutdated { .. } | Self::Config(_) => None,
         }
     }
 

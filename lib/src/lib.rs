@@ -27,6 +27,8 @@ pub use crate::core::marker::Cause;
 pub use crate::core::names::{
     InvalidName, MAX_OWNER_BYTES, MAX_RESOURCE_BYTES, NodeId, OwnerId, Resource,
 };
+#[doc(hidden)]
+pub use crate::core::step::Step;
 pub use crate::core::survey::{Acquisition, ListedKind};
 pub use crate::core::token::FencingToken;
 pub use crate::core::validity::LossReason;
@@ -34,6 +36,8 @@ pub use crate::core::vote::{Fault, FaultKind, Reply, Report, Vote, majority};
 #[allow(deprecated, reason = "old names")]
 pub use crate::deprecated::Holding;
 pub use crate::error::{ConfigError, Error};
+#[doc(hidden)]
+pub use crate::redlock::Tentative;
 pub use crate::redlock::{
     Extension, Grant, Guard, Held, Holder, LockRef, LockStatus, Outcome, Readiness, Redlock,
     RedlockBuilder, Released,

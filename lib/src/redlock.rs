@@ -25,7 +25,9 @@ mod several;
 mod shared_validity;
 mod shares;
 mod status;
+mod step;
 mod survey;
+mod tentative;
 mod ticket;
 mod under_token;
 mod upkeep;
@@ -50,6 +52,7 @@ pub use release::Released;
 pub use revoke::Revocation;
 pub use status::{Holder, LockStatus};
 pub use survey::ListedHolder;
+pub use tentative::Tentative;
 pub use with_lock::Outcome;
 
 use crate::clock::{Clock, Moment, WallTime};

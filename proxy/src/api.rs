@@ -3,21 +3,23 @@
 //! Invariant: after `check`, all fields of a request are within their bounds. Times are milliseconds in
 //! JSON, and `Duration` in the rest of the proxy.
 
+mod acquired;
 mod held;
 mod listing;
 mod locks;
 
+pub(crate) use self::acquired::AcquireResponse;
 pub(crate) use self::held::{ExtendRequest, ExtendResponse, Held, ReleaseRequest, ReleaseResponse};
 pub(crate) use self::listing::{
     ListRequest, ListResponse, ListedHolder, ListedLock, RevokeRequest, RevokeResponse,
     check_acquisition, keep_first,
 };
-pub(crate) use self::locks::{AcquireRequest, AcquireResponse, Config};
+pub(crate) use self::locks::{AcquireRequest, Config};
 
 use std::ops::RangeInclusive;
 
-use everlock::LockStatus;
 use everlock::config::{MAX_PERMITS, MAX_TOGETHER};
+use everlock::{LockStatus, Step};
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
@@ -28,6 +30,13 @@ use crate::problem::Problem;
 
 /// The longest key, in bytes.
 pub(crate) const MAX_KEY_BYTES: usize = 512;
+
+/// Reads the `step` of a request.
+fn check_step(text: Option<&str>) -> Result<Option<Step>, Problem> {
+    let invalid =
+        || Problem::invalid("step is not valid: it takes the step of an earlier response");
+    text.map(|text| Step::parse(text).ok_or_else(invalid)).transpose()
+}
 
 /// Returns an error if a string is empty or has more than `most` bytes.
 pub(crate) fn check_length(field: &str, text: &str, most: usize) -> Result<(), Problem> {

@@ -35,11 +35,13 @@ pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -
         }
         Err(_) => {}
     }
-    let extension = extended.map_err(|error| failure(app, "extend", &error, held.soft_fail))?;
+    let (extension, step) =
+        extended.map_err(|error| failure(app, "extend", &error, held.soft_fail))?;
     let valid_from = SystemClock.now();
     let body = ExtendResponse {
         extended: true,
         validity: Some(millis(extension.remaining())),
+        step: Some(step.to_string()),
         ..ExtendResponse::default()
     };
     let mut answer = Answer::json(StatusCode::OK, &body);
@@ -53,14 +55,15 @@ pub(crate) async fn release(app: &App, caller: &Caller, request: ReleaseRequest)
     let released = linked::release(app, caller, &held).await;
     let (identity, owner) = (caller.identity.as_str(), held.owner.as_str());
     match &released {
-        Ok(released) => app.insights.released(identity, &held.key, owner, released.held_for),
+        Ok((released, _)) => app.insights.released(identity, &held.key, owner, released.held_for),
         Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => {
             app.insights.late_release(identity, &held.key, owner);
         }
         Err(_) => {}
     }
-    released.map_err(|error| failure(app, "release", &error, held.soft_fail))?;
-    let body = ReleaseResponse { released: true, ..ReleaseResponse::default() };
+    let (_, rest) = released.map_err(|error| failure(app, "release", &error, held.soft_fail))?;
+    let step = rest.map(|step| step.to_string());
+    let body = ReleaseResponse { released: true, step, ..ReleaseResponse::default() };
     Ok(Answer::json(StatusCode::OK, &body))
 }
 
@@ -118,6 +121,12 @@ pub(crate) fn failure(
         ),
         Error::Revoked { .. } => {
             (Code::Revoked, "the lock was revoked: end the work, and then release it")
+        }
+        Error::StepOutdated { step } => {
+            let message = "the lock was extended or acquired again after this step: repeat the request with \
+                           the step of this response, unless the uuid was used for another acquisition";
+            let step = Some(step.to_string().into());
+            return Problem { step, soft_fail, ..Problem::new(Code::StepOutdated, message) };
         }
         Error::NotALock { .. } => {
             (Code::NotALock, "the key on the nodes holds something other than a lock")
@@ -201,12 +210,12 @@ pub(crate) async fn acquire(
         };
     }
     match acquired {
-        Ok(grant) => {
+        Ok((grant, step)) => {
             let valid_from = SystemClock.now();
             let prefix = || grant.resource().as_str().len() - key.len();
             let prefix = (!config.also.is_empty()).then(prefix);
             let mut body = AcquireResponse::granted(&grant, prefix);
-            body.config = Some(config);
+            (body.config, body.step) = (Some(config), Some(step.to_string()));
             let mut answer = Answer::json(StatusCode::OK, &body);
             answer.valid_from = Some(valid_from);
             Ok(answer)
@@ -248,6 +257,7 @@ fn failed(config: Config, attempts: u32, problem: &Problem, position: Option<u32
         code: Some(problem.code),
         message: Some(problem.message.clone()),
         retry_after: problem.free_in,
+        step: problem.step.as_deref().map(str::to_owned),
         position,
         ..AcquireResponse::default()
     };

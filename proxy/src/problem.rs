@@ -34,6 +34,8 @@ pub(crate) enum Code {
     NotHeld,
     /// An operator has revoked the lock. It is valid as before: end the work, and then release it.
     Revoked,
+    /// The uuid has the lock with a later `step`, which the response has. Repeat the request with it, unless you have acquired the lock again.
+    StepOutdated,
     /// Too many requests with `fifo` wait for the lock.
     QueueFull,
     /// The key on the nodes holds something other than a lock. Retries don't help.
@@ -93,6 +95,7 @@ impl Code {
             Self::Contended
             | Self::HeldByAnother
             | Self::Revoked
+            | Self::StepOutdated
             | Self::QueueFull
             | Self::NotALock => StatusCode::CONFLICT,
             Self::NotHeld | Self::NotFound | Self::ApiKeyNotFound => StatusCode::NOT_FOUND,
@@ -164,6 +167,9 @@ pub(crate) struct Problem {
     /// Milliseconds until the lease of the lock's holder ends, if that is known.
     #[schema(ignore)]
     pub(crate) free_in: Option<u64>,
+    /// The present step of the lock, if the request has named an earlier one.
+    #[schema(ignore)]
+    pub(crate) step: Option<Box<str>>,
     /// An additional header, or another value of `Retry-After` than that of the code.
     #[schema(ignore)]
     pub(crate) header: Option<(HeaderName, HeaderValue)>,
@@ -174,7 +180,14 @@ pub(crate) struct Problem {
 
 impl Problem {
     pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { code, message: message.into(), free_in: None, header: None, soft_fail: false }
+        Self {
+            code,
+            message: message.into(),
+            free_in: None,
+            step: None,
+            header: None,
+            soft_fail: false,
+        }
     }
 
     pub(crate) fn invalid(message: impl Into<Cow<'static, str>>) -> Self {
@@ -203,6 +216,9 @@ impl Problem {
         }
         if let Some(millis) = self.free_in {
             body["retryAfter"] = millis.into();
+        }
+        if let Some(step) = &self.step {
+            body["step"] = (**step).into();
         }
         self.with_body(&body)
     }

@@ -174,7 +174,7 @@ pub(crate) static ROUTES: [Route; 13] = [
         request: Some(schema::<AcquireRequest>),
         success: "The lock is acquired. With `softFail`, also the errors 409 and 503 of the lock itself.",
         response: Some(schema::<AcquireResponse>),
-        errors: &[ANY, BODY, KEY, LICENCE, LOCK, WAIT, &[Code::Revoked]],
+        errors: &[ANY, BODY, KEY, LICENCE, LOCK, WAIT, &[Code::Revoked, Code::StepOutdated]],
     },
     Route {
         operation: Operation::Extend,
@@ -192,7 +192,7 @@ pub(crate) static ROUTES: [Route; 13] = [
         request: Some(schema::<ReleaseRequest>),
         success: "The lock is released. With `softFail`, also the errors 404, 409 and 503 of the lock itself.",
         response: Some(schema::<ReleaseResponse>),
-        errors: &[ANY, BODY, KEY, LICENCE, LOCK, HELD],
+        errors: &[ANY, BODY, KEY, LICENCE, LOCK, HELD, &[Code::StepOutdated]],
     },
     Route {
         operation: Operation::Status,

@@ -8,6 +8,7 @@
 mod witness;
 
 use std::collections::{BTreeMap, HashSet};
+use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use crate::core::clocks::Agreement;
 use crate::core::marker::change::{CLAIM_LIFE, Change};
 use crate::core::marker::stored::{Marked, StoredMarker};
 use crate::core::names::Resource;
+use crate::core::rebuild::conversions::has_converted;
 use crate::core::rebuild::{Candidate, StoredLock, copy, remaining, shares};
 use crate::core::recovery::Markers;
 use crate::core::token::FencingToken;
@@ -200,16 +202,9 @@ impl Rebuild<'_> {
                     continue;
                 }
                 let mut locks = Vec::new();
-                for (name, Witness { owners, shares }) in
-                    names.iter().zip(self.witness(&names).await?)
-                {
-                    if let Some(mut lock) = copy(&owners) {
-                        lock.shares = lock.may_have_shares().then_some(shares);
+                for (name, witness) in names.iter().zip(self.witness(&names).await?) {
+                    if let Some(lock) = self.begin_anew(name, witness) {
                         locks.push((name.clone(), Some(lock)));
-                    }
-                    self.conflicts.remove(name);
-                    if owners.len() > 1 && self.conflicts.len() < MAX_CONFLICTS {
-                        self.conflicts.insert(name.clone(), owners);
                     }
                     if memory < NAMES_MEMORY {
                         memory += name.as_str().len() + NAME_OVERHEAD;
@@ -221,6 +216,16 @@ impl Rebuild<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The value for a lock by this witness alone. Notes whether its owners conflict.
+    fn begin_anew(&mut self, name: &Resource, witness: Witness) -> Option<StoredLock> {
+        let lock = witness.copy();
+        self.conflicts.remove(name);
+        if witness.owners.len() > 1 && self.conflicts.len() < MAX_CONFLICTS {
+            self.conflicts.insert(name.clone(), witness.owners);
+        }
+        lock
     }
 
     /// The second pass: deletes the locks on the node that the peers don't have any more. Their releases and undos
@@ -236,20 +241,28 @@ impl Rebuild<'_> {
                 self.client(self.target).read(&names).await.map_err(self.failed(self.target))?;
             let (mut changes, mut ended) = (Vec::new(), Vec::new());
             for ((name, own), witness) in names.iter().zip(own).zip(self.witness(&names).await?) {
-                let (Some(own), Witness { owners, shares }) = (own, witness) else { continue };
-                let gone = shares::ended(own.shares.as_deref().unwrap_or_default(), &shares);
+                let Some(lock) = own else { continue };
+                let (own, entries) =
+                    (Candidate::of(&lock), lock.shares.as_deref().unwrap_or_default());
+                if has_converted(entries, &witness.shares)
+                    || witness.shows_downgrade_of(from_ref(&own))
+                {
+                    changes.push((name.clone(), self.begin_anew(name, witness)));
+                    continue;
+                }
+                let gone = shares::ended(entries, &witness.shares);
                 ended.extend((!gone.is_empty()).then(|| (name.clone(), gone)));
-                let own = Candidate::of(&own);
                 if own.is_foreign() || self.conflicts.contains_key(name) {
                     continue;
                 }
                 if own.is_placeholder() {
-                    changes.push((name.clone(), copy(&owners)));
+                    changes.push((name.clone(), witness.copy()));
+                    let owners = witness.owners;
                     if !owners.is_empty() && unsettled.len() + self.conflicts.len() < MAX_CONFLICTS
                     {
                         unsettled.push((name.clone(), owners));
                     }
-                } else if remaining(&[own], owners).is_empty() {
+                } else if remaining(&[own], witness.owners).is_empty() {
                     changes.push((name.clone(), None));
                 }
             }
@@ -278,9 +291,13 @@ impl Rebuild<'_> {
             }
             let names: Arc<[_]> = self.conflicts.keys().cloned().collect();
             let mut changes = Vec::new();
-            for (name, Witness { owners, .. }) in names.iter().zip(self.witness(&names).await?) {
+            for (name, witness) in names.iter().zip(self.witness(&names).await?) {
                 let earlier = self.conflicts.remove(name).unwrap_or_default();
-                let owners = remaining(&earlier, owners);
+                if witness.shows_downgrade_of(&earlier) {
+                    changes.push((name.clone(), self.begin_anew(name, witness)));
+                    continue;
+                }
+                let owners = remaining(&earlier, witness.owners);
                 let has_changed = owners.len() < earlier.len();
                 if has_changed {
                     changes.push((name.clone(), copy(&owners)));

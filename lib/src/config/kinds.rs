@@ -2,6 +2,7 @@
 
 use super::{AcquireOptions, MAX_PERMITS};
 use crate::core::share::{Access, MOST_OLD_PERMITS};
+use crate::core::step::Step;
 use crate::error::ConfigError;
 
 /// A change of a lock that the owner holds.
@@ -43,6 +44,14 @@ impl AcquireOptions {
     #[must_use]
     pub fn downgrade(self) -> Self {
         Self { conversion: Some(Conversion::Downgrade), ..self.shared() }
+    }
+
+    /// Names the step that an upgrade or a downgrade follows. This is for the proxy, and not part of the stable
+    /// interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after(self, step: &Step) -> Self {
+        Self { follows: Some(step.only_number()), ..self }
     }
 
     /// The entry that the options ask for; `None` for the whole lock. They must have been checked.

@@ -141,6 +141,16 @@ pub struct Turn {
 }
 
 impl Command {
+    /// The inspection that shows whether this owner has the lock, or the entry that `key` is about.
+    pub(crate) fn inspect(key: &Resource, owner: &OwnerId) -> Self {
+        let find = |part: &Part| Part::Find {
+            owner: owner.as_str().into(),
+            is_exclusive: part.is_exclusive(),
+        };
+        let entry = key.part().map(|part| key.with_part(find(part)));
+        Self::Inspect { resource: entry.unwrap_or_else(|| key.clone()) }
+    }
+
     /// The command's name in logs and metrics.
     pub fn name(&self) -> &'static str {
         self.into()

@@ -11,6 +11,7 @@
 //! - **Call**: one round of requests of an acquire. The value of a lock's key names it, see [`entry`].
 //! - **Token clock**: numbers calls, extensions and releases, so that nodes can order them. Tokens are made
 //!   from these numbers, see [`token`].
+//! - **Step**: an acquire, a conversion or an extension that has succeeded. Later requests name it, see [`step`].
 //! - **Fenced**: a node has fenced a token if it recorded it as the highest one of the lock. From then on it
 //!   accepts only higher tokens.
 //! - **Floor**: a node refuses this token and all lower ones.
@@ -43,6 +44,7 @@ pub(crate) mod progress;
 pub(crate) mod rebuild;
 pub(crate) mod recovery;
 pub(crate) mod refill;
+pub(crate) mod release;
 pub(crate) mod release_quorum;
 pub(crate) mod replies;
 pub(crate) mod revocation;
@@ -52,6 +54,7 @@ pub(crate) mod settings;
 pub(crate) mod share;
 pub(crate) mod share_state;
 pub(crate) mod stale;
+pub(crate) mod step;
 pub(crate) mod stragglers;
 pub(crate) mod survey;
 pub(crate) mod ticket_queue;

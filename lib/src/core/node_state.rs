@@ -308,6 +308,7 @@ impl NodeState {
                 let max_lease = reading.marker.map(StoredMarker::max_lease);
                 let remaining = lease.apply_to(remaining, max_lease.unwrap_or_default());
                 self.set(resource, entry.held_at(number), owner, now.plus(remaining));
+                self.tokens.raise(resource, FencingToken::new(number));
                 Vote::Extended { remaining, since: Some(entry.since()) }
             }
         };

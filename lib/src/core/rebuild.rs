@@ -5,6 +5,7 @@
 //!
 //! Invariant: the node keeps each lock that was in all witnesses, for at least the rest of its lease.
 
+pub(crate) mod conversions;
 pub(crate) mod shares;
 
 use std::time::Duration;
@@ -87,6 +88,10 @@ impl Candidate {
     /// Whether another Redlock client wrote the value.
     pub(crate) const fn is_foreign(&self) -> bool {
         self.numbers.is_none()
+    }
+
+    fn is_of(&self, owner: &str) -> bool {
+        self.owner == owner.as_bytes() && !self.is_foreign()
     }
 
     /// A job stays the same owner when it finishes.

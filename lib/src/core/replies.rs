@@ -30,6 +30,8 @@ pub(crate) struct Details {
     pub(crate) generations: Option<Arc<Generations>>,
     /// The slots of the owner's entry, after an acquire or an extension.
     pub(crate) slots: Option<Arc<Slots>>,
+    /// The number of the value that an extension or an inspection has found.
+    pub(crate) number: Option<u64>,
 }
 
 /// The replies to one command so far, by node.
@@ -42,6 +44,8 @@ pub struct Replies {
     generations: SmallVec<[(usize, Arc<Generations>); 3]>,
     /// The same for slots.
     slots: Vec<(usize, Arc<Slots>)>,
+    /// The same for the numbers of values.
+    numbers: Vec<(usize, u64)>,
     wanted: Wanted,
     /// The slots that the votes count for.
     agreed: Option<Arc<Slots>>,
@@ -51,8 +55,8 @@ impl Replies {
     /// No replies yet from this number of nodes. The command was sent at `sent` or later.
     pub fn new(nodes: usize, sent: Moment) -> Self {
         let all = std::iter::repeat_with(|| None).take(nodes).collect();
-        let (generations, slots) = (SmallVec::new(), Vec::new());
-        Self { sent, all, generations, slots, wanted: Wanted::Most, agreed: None }
+        let (generations, slots, numbers) = (SmallVec::new(), Vec::new(), Vec::new());
+        Self { sent, all, generations, slots, numbers, wanted: Wanted::Most, agreed: None }
     }
 
     /// Adds a node's reply, which was received at `now`. Only the first reply of each node counts.
@@ -65,7 +69,7 @@ impl Replies {
         &mut self,
         node: usize,
         mut reply: Reply,
-        Details { generations, slots }: Details,
+        Details { generations, slots, number }: Details,
         now: Moment,
     ) {
         let Some(slot @ None) = self.all.get_mut(node) else { return };
@@ -77,6 +81,7 @@ impl Replies {
         }
         let shift = reply.shift(self.sent, now);
         *slot = Some((reply, shift));
+        self.numbers.extend(number.map(|number| (node, number)));
         if let Some(generations) = generations {
             self.generations.push((node, generations));
         }
@@ -127,10 +132,9 @@ impl Replies {
         self.all.get(node)?.as_ref().map(|(reply, _)| reply)
     }
 
-    /// Removes a node's reply, since the node is asked again.
-    pub(crate) fn forget(&mut self, node: usize) {
-        self.all[node] = None;
-        self.generations.retain(|(of, _)| *of != node);
+    /// The number of the value that an extension or an inspection has found on a node.
+    pub(crate) fn number_of(&self, node: usize) -> Option<u64> {
+        self.numbers.iter().find(|(of, _)| *of == node).map(|(_, number)| *number)
     }
 
     /// Whether the markers must be compared soon, since a vote did not count.

@@ -211,6 +211,8 @@ pub(crate) struct Take {
     pub(crate) priority: u64,
     /// Whether the entry replaces the owner's exclusive lock. Nodes that have neither refuse it.
     pub(crate) is_downgrade: bool,
+    /// The [step](super::step) that an upgrade or a downgrade follows. The node converts no later lock of the owner.
+    pub(crate) follows: Option<u64>,
     /// Whether the node looks for permits of format 2. Otherwise it refuses the round if there may be any.
     pub(crate) counts_old_permits: bool,
 }
@@ -265,6 +267,7 @@ mod tests {
                 taken,
                 priority: 0,
                 is_downgrade: false,
+                follows: None,
                 counts_old_permits: false,
             };
             assert_eq!(take.token(number, floor.map(FencingToken::new)).as_u64(), token);

@@ -215,7 +215,8 @@ impl VoteCount {
     fn why_failed(&self, granted: usize, now: Moment) -> Failure {
         let (quorum, pending) = (majority(self.terms.nodes), self.replies.pending());
         let count = |wanted: fn(&Vote) -> bool| self.votes().filter(|vote| wanted(vote)).count();
-        let again = count(|vote| matches!(vote, Vote::Unfenced { .. } | Vote::Exists));
+        let again =
+            count(|vote| matches!(vote, Vote::Unfenced { .. } | Vote::Exists | Vote::Newer { .. }));
         if again > 0 && granted + pending + again >= quorum {
             return Failure::AskAgain { floor: self.highest_floor(now) };
         }
@@ -265,6 +266,8 @@ impl VoteCount {
                 Vote::Unfenced { floor } => {
                     Some(floor.unwrap_or(FencingToken::new(ahead.as_micros())))
                 }
+                // A downgrade needs a higher number than the writer has.
+                Vote::Newer { number } => Some(FencingToken::new(*number)),
                 _ => None,
             })
             .filter(|floor| reach.is_none_or(|reach| floor.as_u64() <= reach.as_micros()))

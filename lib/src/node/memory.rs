@@ -55,6 +55,7 @@ impl State {
         Details {
             generations: marker.and_then(|stored| stored.generations().cloned()),
             slots: self.node.slots_of(command).map(Arc::new),
+            number: self.node.number_of(command),
         }
     }
 

@@ -16,7 +16,7 @@ use super::request::Request;
 use super::round::Round;
 use super::ticket::Ticket;
 use super::waiting::wait;
-use super::{Grant, Inner, Redlock};
+use super::{Grant, Inner, Redlock, Tentative};
 use crate::clock::Moment;
 use crate::config::{AcquireOptions, AttemptCounter};
 use crate::core::names::Resource;
@@ -52,11 +52,29 @@ impl Redlock {
         let key = self.inner.namespace.key(&name)?;
         let reported = Reported::begin(&self.inner, &mut options);
         let result = if options.permits.is_some() || options.exclusive {
-            Box::pin(self.acquire_shared((name, key), options)).await
+            Box::pin(self.acquire_shared((name, key), options)).await.map(Tentative::take)
         } else {
             self.acquire_key((name, key), options, is_section).await.map(Acquired::take)
         };
         reported.end(result)
+    }
+
+    /// Like [`Redlock::acquire`], but the caller decides afterwards whether it takes the lock. This is for the proxy,
+    /// and not part of the stable interface.
+    #[doc(hidden)]
+    pub async fn acquire_tentatively(
+        &self,
+        name: Resource,
+        options: AcquireOptions,
+    ) -> Result<Tentative, Error> {
+        let mut options = options.checked(self.inner.max_lease())?;
+        let key = self.inner.namespace.key(&name)?;
+        let reported = Reported::begin(&self.inner, &mut options);
+        reported.end(if options.permits.is_some() || options.exclusive {
+            self.acquire_shared((name, key), options).await
+        } else {
+            self.acquire_key((name, key), options, false).await.map(Tentative::from)
+        })
     }
 
     /// Acquires a lock by its name and its key on the nodes. The options must have been checked.

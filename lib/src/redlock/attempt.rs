@@ -119,6 +119,7 @@ impl Request {
             key: entry.unwrap_or_else(|| self.key.clone()),
             owner: self.owner.clone(),
             token: won.token,
+            number: undo.call.number(),
             validity: Validity::new(won.valid_until, undo.call.number()),
             attempts: self.attempts(),
             clock: Arc::clone(&self.inner.clock),
@@ -169,6 +170,17 @@ impl Acquired {
             has_old_permits: false,
             source,
         }
+    }
+
+    /// The grant that [`Self::take`] returns.
+    pub(super) const fn grant(&self) -> &Grant {
+        &self.grant
+    }
+
+    /// The id of the request that acquired the lock on the nodes.
+    pub(super) fn request(&self) -> Option<u64> {
+        let Some(Source::Round(undo)) = &self.source else { return None };
+        Some(undo.call.request())
     }
 
     /// Takes the lock, which the caller must release.

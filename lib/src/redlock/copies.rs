@@ -74,12 +74,7 @@ impl HeldLock {
 
     /// The command that shows whether a node has the lock.
     fn inspect(&self) -> Command {
-        let find = |part: &Part| Part::Find {
-            owner: self.owner.as_str().into(),
-            is_exclusive: part.is_exclusive(),
-        };
-        let entry = self.key.part().map(|part| self.key.with_part(find(part)));
-        Command::Inspect { resource: entry.unwrap_or_else(|| self.key.clone()) }
+        Command::inspect(&self.key, &self.owner)
     }
 
     /// The command that stores a copy. `None` if the validity has ended.
@@ -145,9 +140,12 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    /// Ends the copying of a lock, since it is released.
-    pub(super) fn cancel(&self, key: &Resource, owner: &OwnerId) {
-        self.table.lock().remove(key, owner);
+    /// Ends the copying of a lock, since it is released. If the release names a `step`, a later one is still copied.
+    pub(super) fn cancel(&self, key: &Resource, owner: &OwnerId, step: Option<u64>) {
+        let mut table = self.table.lock();
+        if step.is_none_or(|step| table.number(key, owner) <= Some(step)) {
+            table.remove(key, owner);
+        }
     }
 
     /// Whether any lock is in its first tries.

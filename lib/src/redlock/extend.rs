@@ -1,12 +1,15 @@
 //! Extends a lease. A quorum of the configured nodes must confirm it.
 
+mod round;
+
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
-use super::copies::{Gap, HeldLock};
+use self::round::{Copier, ExtendRound};
 use super::quorum::Driver;
+use super::shared_validity::Validity;
 use super::{Inner, LockRef, Redlock};
 use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
@@ -14,9 +17,9 @@ use crate::core::command::{Command, NewLease};
 use crate::core::hold_outcome::{Counts, HoldOutcome, confirmed_for, unless_not_a_lock};
 use crate::core::refill::{Refill, to_fill};
 use crate::core::replies::{Confirmed, Replies};
-use crate::core::share::{Part, Slots};
+use crate::core::share::Part;
+use crate::core::step::Step;
 use crate::core::token::FencingToken;
-use crate::core::vote::Vote;
 use crate::error::{ConfigError, Error};
 use crate::observer::{Event, Trace};
 
@@ -25,10 +28,17 @@ use crate::observer::{Event, Trace};
 pub struct Extension {
     valid_until: Moment,
     token: Option<FencingToken>,
+    step: Step,
     clock: Arc<dyn Clock>,
 }
 
 impl Extension {
+    /// The step of this extension. This is for the proxy, and not part of the stable interface.
+    #[doc(hidden)]
+    pub const fn step(&self) -> &Step {
+        &self.step
+    }
+
     /// The fencing token, which an extension does not change. `None` if the lock was given only by its name
     /// and owner: the nodes don't report tokens.
     pub const fn token(&self) -> Option<FencingToken> {
@@ -122,7 +132,9 @@ impl Redlock {
         let all = parts.map(|part| Box::pin(self.extend_to(part, lease)));
         let extensions = try_join_all(all).await?;
         let ends = extensions.iter().map(Extension::valid_until);
-        self.inner.extended(held, ends.min().unwrap_or_default())
+        let own = held.parts.iter().zip(&extensions).filter(|(part, _)| !part.stays);
+        let step = Step::of_all(own.map(|(part, it)| (&part.held.resource, it.step.only_number())));
+        self.inner.extended(held, ends.min().unwrap_or_default(), step)
     }
 }
 
@@ -133,16 +145,25 @@ impl Inner {
         lease: NewLease,
     ) -> Result<Extension, Error> {
         let (started, trace) = (self.clock.now(), self.follow());
-        let mut round = self.ask_to_extend(held, lease, None, trace.as_ref()).await;
+        if let Some(step) = held.follows {
+            Box::pin(self.check_step(held, step, started)).await?;
+        }
+        let least = held.validity.as_ref().map_or(0, Validity::number);
+        let mut round = self.ask_to_extend(held, (lease, least), None, trace.as_ref()).await;
         if round.was_cut_off() {
             self.pass_cutoffs(&round.replies, started);
         }
         if let Some(lease) = self.restore(held, &round) {
             let refill =
                 Refill::after(&round.replies, self.clock.now(), self.settings.node_timeout);
-            round = Box::pin(self.ask_again(held, lease, refill, trace.as_ref())).await;
-        } else if let Some(lease) = round.after_cutoff(lease) {
-            round = self.ask_to_extend(held, lease, None, trace.as_ref()).await;
+            let asked = (lease, round.highest_number());
+            round = Box::pin(self.ask_again(held, asked, refill, trace.as_ref())).await;
+        } else if let Some(lease) = round.after_cutoff(lease).or_else(|| round.if_behind(lease)) {
+            let asked = (lease, round.highest_number());
+            round = Box::pin(self.ask_to_extend(held, asked, None, trace.as_ref())).await;
+        }
+        if held.follows.is_some_and(|step| round.began_after(step) >= self.quorum()) {
+            round.outcome = HoldOutcome::NotHeld;
         }
         let ExtendRound { outcome, replies, copier, .. } = &round;
         let (outcome, took) = (*outcome, self.clock.now().saturating_since(started));
@@ -160,7 +181,7 @@ impl Inner {
             confirmed = confirmed.min(lease);
         }
         let valid_until = self.settings.drift.valid_until(round.started, confirmed);
-        let extension = self.extended(held, valid_until)?;
+        let extension = self.extended(held, valid_until, Step::one(copier.number))?;
         if let Some(lock) = round.lock(held, valid_until) {
             let _ = copier.lock.set((lock, Confirmed::by(replies)));
             for (node, vote) in replies.votes_by_slots().enumerate() {
@@ -176,12 +197,12 @@ impl Inner {
     async fn ask_again(
         self: &Arc<Self>,
         held: &LockRef,
-        mut lease: NewLease,
+        (mut lease, least): (NewLease, u64),
         mut refill: Refill,
         trace: Option<&Arc<dyn Trace>>,
     ) -> ExtendRound {
         loop {
-            let round = self.ask_to_extend(held, lease, Some(&mut refill), trace).await;
+            let round = self.ask_to_extend(held, (lease, least), Some(&mut refill), trace).await;
             if !round.ended_early || held.has_expired(self.clock.now()) {
                 return round;
             }
@@ -189,14 +210,15 @@ impl Inner {
         }
     }
 
+    /// One round, whose number is at `least` this.
     async fn ask_to_extend(
         self: &Arc<Self>,
         held: &LockRef,
-        lease: NewLease,
+        (lease, least): (NewLease, u64),
         refill: Option<&mut Refill>,
         trace: Option<&Arc<dyn Trace>>,
     ) -> ExtendRound {
-        let (started, number) = (self.clock.now(), self.number());
+        let (started, number) = (self.clock.now(), self.number().max(least));
         held.record_extension(number);
         let copier = Arc::new(Copier { inner: Arc::clone(self), number, lock: OnceLock::new() });
         let late = Arc::clone(&copier);
@@ -263,7 +285,12 @@ impl Inner {
     }
 
     /// Extends the validity, unless the lock was lost, released or passed on meanwhile.
-    fn extended(&self, held: &LockRef, valid_until: Moment) -> Result<Extension, Error> {
+    fn extended(
+        &self,
+        held: &LockRef,
+        valid_until: Moment,
+        step: Step,
+    ) -> Result<Extension, Error> {
         let clock = Arc::clone(&self.clock);
         let now = clock.now();
         if let Some(validity) = &held.validity {
@@ -272,92 +299,6 @@ impl Inner {
         if valid_until <= now || held.has_expired(now) {
             return Err(Error::Lost);
         }
-        Ok(Extension { valid_until, token: held.token, clock })
-    }
-}
-
-/// One round of requests to extend a lock.
-struct ExtendRound {
-    started: Moment,
-    outcome: HoldOutcome,
-    /// Whether it has not waited for silent nodes, so that the free ones are filled again.
-    ended_early: bool,
-    replies: Replies,
-    copier: Arc<Copier>,
-    /// Keeps further replies until the copier knows the lock.
-    _driver: Driver,
-}
-
-impl ExtendRound {
-    /// The remaining lease and the `since` of the extensions that count. If none does, those with other slots.
-    fn extensions(&self) -> impl Iterator<Item = (Duration, Option<u64>)> {
-        let has_none = Counts::of(self.replies.counted()).done == 0;
-        let votes = self.replies.votes().zip(self.replies.counted());
-        votes.filter_map(move |(vote, counted)| match (vote?, counted?) {
-            (Vote::Extended { remaining, since }, Vote::Extended { .. }) => {
-                Some((*remaining, *since))
-            }
-            (Vote::Extended { remaining, since }, Vote::Unfenced { .. }) if has_none => {
-                Some((*remaining, *since))
-            }
-            _ => None,
-        })
-    }
-
-    /// Whether it has failed, and a node has had a [cutoff](crate::core::stale) for it.
-    fn was_cut_off(&self) -> bool {
-        let cut_off = Vote::Guarded { remaining: Some(Duration::ZERO), taken: false };
-        self.outcome == HoldOutcome::Unavailable
-            && self.replies.votes().any(|vote| vote == Some(&cut_off))
-    }
-
-    /// The lease for another round, if this one was cut off.
-    fn after_cutoff(&self, asked: NewLease) -> Option<NewLease> {
-        let longest = self.was_cut_off().then(|| self.extensions().map(|(left, _)| left).max())?;
-        Some(longest.map_or(asked, NewLease::AtLeast))
-    }
-
-    /// The lock, for copies. `None` if no node has it, or if another Redlock library wrote its key.
-    fn lock(&self, held: &LockRef, valid_until: Moment) -> Option<HeldLock> {
-        let agreed = self.replies.agreed_slots();
-        let entry = agreed.map(|slots| held.resource.with_part(Part::Entry((**slots).clone())));
-        Some(HeldLock {
-            key: entry.unwrap_or_else(|| held.resource.clone()),
-            owner: held.owner.clone(),
-            since: self.extensions().filter_map(|(_, since)| since).min()?,
-            number: self.copier.number,
-            valid_until,
-            validity: held.validity.clone(),
-            has_all_slots: self.replies.rules_out_other_slots(),
-            token: None,
-        })
-    }
-}
-
-/// Copies the lock to the nodes that lack it, once a quorum has confirmed an extension.
-struct Copier {
-    inner: Arc<Inner>,
-    /// The extension's number.
-    number: u64,
-    /// Set when the extension is confirmed.
-    lock: OnceLock<(HeldLock, Confirmed)>,
-}
-
-impl Copier {
-    /// Handles a node's response to the extension, which may arrive after the outcome is known.
-    fn replied(&self, node: usize, vote: &Vote, slots: Option<&Slots>) {
-        let Some((lock, confirmed)) = self.lock.get() else { return };
-        match vote {
-            Vote::Extended { .. } if !confirmed.has_strays(slots) => return,
-            Vote::Guarded { remaining: None, .. } => self.inner.maintenance_due.notify_one(),
-            _ => {}
-        }
-        self.inner.copy_later(lock.clone(), Gap::after(node, vote));
-        if matches!(
-            vote,
-            Vote::Absent | Vote::Held { .. } | Vote::Extended { .. } | Vote::Unfenced { .. }
-        ) {
-            self.inner.send_copy(lock, node, self.number);
-        }
+        Ok(Extension { valid_until, token: held.token, step, clock })
     }
 }

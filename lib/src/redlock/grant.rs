@@ -27,6 +27,8 @@ pub struct Grant {
     pub(super) key: Resource,
     pub(super) owner: OwnerId,
     pub(super) token: FencingToken,
+    /// The number of the call that acquired it.
+    pub(super) number: u64,
     pub(super) validity: Validity,
     pub(super) attempts: u32,
     pub(super) clock: Arc<dyn Clock>,
@@ -47,7 +49,7 @@ impl Grant {
         let grants = || std::iter::once(&self).chain(others);
         let ends = grants().map(Self::valid_until);
         let until = ends.chain(limit.as_ref().map(|(_, until)| *until)).min();
-        let locks = grants().map(|grant| Part::new(LockRef::from(grant)));
+        let locks = grants().map(|grant| Part::granted(grant.into(), grant.number));
         let limit = limit.map(|(held, _)| Part::kept(held));
         let parts = locks.chain(limit).collect();
         let tokens = grants().map(|grant| (grant.resource.clone(), grant.token));
@@ -156,6 +158,7 @@ impl From<&Grant> for LockRef {
             owner: grant.owner.clone().with_minimum(Duration::ZERO),
             validity: Some(grant.validity.clone()),
             stated_end: None,
+            follows: None,
             token: Some(grant.token),
             permits: None,
             parts: Arc::clone(&grant.parts),

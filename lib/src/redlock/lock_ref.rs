@@ -7,6 +7,7 @@ use super::shared_validity::Validity;
 use crate::clock::Moment;
 use crate::config::Namespace;
 use crate::core::names::{InvalidName, OwnerId, Resource};
+use crate::core::release::Bounds;
 use crate::core::share::{self, Access, Slots};
 use crate::core::token::FencingToken;
 
@@ -21,6 +22,8 @@ pub struct LockRef {
     pub(super) validity: Option<Validity>,
     /// The end of the validity, as a caller without the grant states it. Only extensions read it.
     pub(super) stated_end: Option<Moment>,
+    /// The number of the step that the request follows, if the caller has named one.
+    pub(super) follows: Option<u64>,
     /// The grant's token, if it is known.
     pub(super) token: Option<FencingToken>,
     /// The number of permits, if one of them is to be found first.
@@ -33,18 +36,25 @@ pub struct LockRef {
 #[derive(Clone)]
 pub(super) struct Part {
     pub(super) held: LockRef,
+    /// The number of the call that acquired it; zero without a grant.
+    pub(super) number: u64,
     /// Whether it stays when the others are released.
-    stays: bool,
+    pub(super) stays: bool,
 }
 
 impl Part {
     pub(super) const fn new(held: LockRef) -> Self {
-        Self { held, stays: false }
+        Self { held, number: 0, stays: false }
+    }
+
+    /// A lock that a call with this number has acquired.
+    pub(super) const fn granted(held: LockRef, number: u64) -> Self {
+        Self { held, number, stays: false }
     }
 
     /// A lock that is only extended with the others.
     pub(super) const fn kept(held: LockRef) -> Self {
-        Self { held, stays: true }
+        Self { held, number: 0, stays: true }
     }
 }
 
@@ -57,6 +67,7 @@ impl LockRef {
             owner,
             validity: None,
             stated_end: None,
+            follows: None,
             token: None,
             permits: None,
             parts: Arc::default(),
@@ -136,18 +147,19 @@ impl LockRef {
         Ok(Self { resource, named: false, ..self })
     }
 
-    /// The number of a release at `now`, when the token clock reads `present`.
-    pub(super) fn release_number(&self, now: Moment, present: u64) -> u64 {
-        let Some(validity) = &self.validity else {
-            return present;
-        };
-        let number = validity.number();
-        if validity.until() <= now {
-            // The owner may have acquired the lock again since.
-            number
-        } else {
-            // The client that acquired or extended it may have another token clock.
-            number.max(present)
+    /// The numbers of a release at `now`, when the token clock reads `present`.
+    pub(super) fn bounds(&self, now: Moment, present: u64) -> Bounds {
+        match (&self.validity, self.follows) {
+            (None, None) => Bounds::by_owner(present),
+            (None, Some(step)) => Bounds::of_step(step, present),
+            (Some(validity), _) if validity.until() <= now => {
+                Bounds::of_expired_grant(validity.number())
+            }
+            (Some(validity), _) if self.owner.minimum().is_zero() => {
+                Bounds::of_grant(validity.number(), present)
+            }
+            // The nodes compute the rest of the minimum from the number.
+            (Some(validity), _) => Bounds::of_grant(validity.number().max(present), present),
         }
     }
 

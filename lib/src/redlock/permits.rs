@@ -18,9 +18,8 @@ use std::time::Duration;
 
 use futures_util::future::{select_ok, try_join_all};
 
-use self::lookup::may_hold;
 use super::attempt::Acquired;
-use super::{Grant, LockRef, Redlock};
+use super::{Grant, LockRef, Redlock, Tentative};
 use crate::clock::Moment;
 use crate::config::{AcquireOptions, DEFAULT_LEASE, MAX_DELAY};
 use crate::core::lock_state::LockState;
@@ -42,21 +41,20 @@ pub(super) struct Permits<'a> {
     pub(super) count: u32,
 }
 
-/// The gate while this request holds it. When it is dropped, the gate is released.
+/// The gate while this request holds it. When it is dropped, the gate is given back.
 struct Gate<'a> {
     redlock: &'a Redlock,
-    grant: Grant,
-    /// Whether the owner keeps the lock: it held the lock before this request, or is exclusive now.
-    stays: bool,
+    /// `None` once an exclusive owner has got it.
+    lock: Option<Acquired>,
+    /// Whether no other request has its owner id.
+    is_own: bool,
 }
 
 impl Drop for Gate<'_> {
     fn drop(&mut self) {
-        if !self.stays {
-            // Then the release has the number of the last renewal. If the owner has acquired the lock through
-            // another client since, it keeps the lock.
-            self.grant.expire();
-            self.redlock.release_in_background(&self.grant);
+        // Otherwise it is only undone. After a renewal, the nodes don't show whether another request relies on it.
+        if let Some(lock) = self.lock.take().filter(|_| self.is_own) {
+            self.redlock.release_in_background(&lock.take());
         }
     }
 }
@@ -78,7 +76,10 @@ impl Permits<'_> {
 
     /// Acquires a permit, or the lock for an exclusive owner. `None` if the nodes have format 3 by now, and a permit
     /// must be an entry.
-    pub(super) async fn acquire(&self, options: &AcquireOptions) -> Result<Option<Grant>, Error> {
+    pub(super) async fn acquire(
+        &self,
+        options: &AcquireOptions,
+    ) -> Result<Option<Tentative>, Error> {
         let inner = &self.redlock.inner;
         let deadline = inner.clock.now() + options.longest_wait();
         loop {
@@ -86,15 +87,15 @@ impl Permits<'_> {
             if !options.exclusive && self.redlock.group(&self.key).knows_format_3() {
                 return Ok(None);
             }
-            let mut gate = match self.gate(&left()).await {
+            let (mut gate, grant) = match self.gate(&left()).await {
                 // Entries of format 3 keep the lock's key.
                 Err(error) if !options.exclusive && error.shows_shared_lock() => return Ok(None),
                 gate => gate?,
             };
-            let grant = &gate.grant;
+            let grant = &grant;
             let acquiring = async {
                 if options.exclusive {
-                    self.wait_for_all(grant, &left()).await.map(Some)
+                    self.wait_for_all(grant, &left()).await.map(|()| None)
                 } else {
                     self.acquire_permit(grant, &left().fifo(false)).await
                 }
@@ -110,32 +111,27 @@ impl Permits<'_> {
                 Err(Error::Lost | Error::Unavailable { .. })
                     if !inner.remaining(deadline).is_zero() => {}
                 Err(Error::Lost) => return Err(Error::lost_early()),
-                acquired => {
-                    gate.stays |= options.exclusive && acquired.is_ok();
-                    return acquired;
-                }
+                Ok(_) if options.exclusive => return Ok(gate.lock.take().map(Tentative::from)),
+                acquired => return acquired,
             }
         }
     }
 
-    async fn gate(&self, options: &AcquireOptions) -> Result<Gate<'_>, Error> {
+    async fn gate(&self, options: &AcquireOptions) -> Result<(Gate<'_>, Grant), Error> {
         let wait = options.longest_wait().max(GATE_WAIT);
         let mut at_gate = options.clone().lease(gate_lease(options)).only_wait(wait);
-        let mut stays = false;
-        if !options.exclusive {
-            at_gate.owner = None;
-        } else if let Some(owner) = &options.owner {
-            stays = may_hold(&self.votes(self.key.clone()).await, owner);
-        }
-        let grant = self.acquire_key(self.key.clone(), at_gate).await?.take();
-        Ok(Gate { redlock: self.redlock, grant, stays })
+        at_gate.owner = at_gate.owner.filter(|_| options.exclusive);
+        let is_own = at_gate.owner.is_none();
+        let lock = self.acquire_key(self.key.clone(), at_gate).await?;
+        let grant = lock.grant().clone();
+        Ok((Gate { redlock: self.redlock, lock: Some(lock), is_own }, grant))
     }
 
     async fn acquire_permit(
         &self,
         gate: &Grant,
         options: &AcquireOptions,
-    ) -> Result<Option<Grant>, Error> {
+    ) -> Result<Option<Tentative>, Error> {
         let (number, acquired) = self.acquire_any(options).await?;
         if acquired.has_format_3 {
             return Ok(None);
@@ -145,16 +141,17 @@ impl Permits<'_> {
         if !gate.is_valid() || !acquired.is_valid() {
             return Err(Error::Lost);
         }
-        Ok(Some(Grant {
+        let grant = Grant {
             token: gate.token(),
             permit: Some(number),
             tokens: [].into(),
-            ..acquired.take().of_all(&[], Some(limit))
-        }))
+            ..acquired.grant().clone().of_all(&[], Some(limit))
+        };
+        Ok(Some(Tentative::new(grant, vec![acquired])))
     }
 
     /// Waits until no permit is held. Then the gate has its full lease.
-    async fn wait_for_all(&self, gate: &Grant, options: &AcquireOptions) -> Result<Grant, Error> {
+    async fn wait_for_all(&self, gate: &Grant, options: &AcquireOptions) -> Result<(), Error> {
         let lease = gate_lease(options);
         // An inspection would not do: nodes that have lost their data find every lock free.
         let pass = async |key, wait| {
@@ -180,7 +177,7 @@ impl Permits<'_> {
                 error => error,
             })?;
         }
-        if gate.is_valid() { Ok(gate.clone()) } else { Err(Error::Lost) }
+        if gate.is_valid() { Ok(()) } else { Err(Error::Lost) }
     }
 
     /// Acquires any permit. If the owner may have one already, it gets the same one again.

@@ -6,7 +6,7 @@
 mod sharing;
 
 use std::iter::repeat;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -38,6 +38,8 @@ pub(super) struct Request {
     pub(super) options: AcquireOptions,
     /// A random number.
     pub(super) id: u64,
+    /// The number of its last round, if a node's highest token has put that ahead of the clock.
+    pub(super) last_number: AtomicU64,
     /// Whether the lock is for a section of `with_lock`, which can pass it on without the nodes.
     pub(super) is_section: bool,
     /// Traces the commands to the nodes, also those that the queue's task sends.
@@ -77,7 +79,8 @@ impl Request {
             name,
             key,
             owner: inner.owner_id(&options),
-            id: inner.entropy.bits(),
+            id: options.renews.unwrap_or_else(|| inner.entropy.bits()),
+            last_number: AtomicU64::new(0),
             // Sections share one owner id, and each ends when its work does.
             is_section: is_section
                 && options.owner.is_none()

@@ -25,7 +25,7 @@ use crate::core::names::Resource;
 use crate::core::replies::Confirmed;
 use crate::core::share::{Part, Slots};
 use crate::core::stragglers::Keep;
-use crate::core::token::{FencingToken, TokenClock};
+use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
 use crate::core::vote_count::{Failure, Terms, VoteCount, Won};
 use crate::node::LONGEST_DELAY;
@@ -91,24 +91,8 @@ impl Round {
         let turn = ticket.map(|ticket| ticket.propose(above));
         let proposed = next_sequence_number();
         let started = inner.clock.now();
-        let mut number = inner.number();
         let take = request.take(turn, slots);
-        let token = if let Some(take) = &take {
-            let token = take.token(number, above);
-            if token.as_u64() == number + 1 {
-                // The next round must get a higher token, and a release with this call's number must fence it.
-                number = inner.number();
-            }
-            token
-        } else {
-            let token = TokenClock::token(number, above);
-            if token.as_u64() > number && request.attempts() == 0 {
-                // The round can then use plain commands, unless the token is far ahead.
-                inner.tokens.lock().pass(started, token.as_u64());
-                number = inner.number();
-            }
-            token
-        };
+        let (number, token) = request.propose(take.as_ref(), above, started);
         let for_part = |part: Option<Part>| {
             part.map_or_else(|| request.key.clone(), |it| request.key.with_part(it))
         };
@@ -126,9 +110,9 @@ impl Round {
         });
         let not_after = (started + inner.settings.node_timeout).min(votes.valid_until());
         let call = Call::new(number, request.id);
-        let is_first = turn.is_none() && request.attempts() == 0;
-        // Plain commands read no cutoff. Only a token that is not ahead of its number shows that one is in the way.
-        let plain = is_first && take.is_none() && token.as_u64() <= number;
+        let is_first =
+            turn.is_none() && request.attempts() == 0 && request.options.renews.is_none();
+        let plain = is_first && take.is_none();
         let command = Command::Acquire {
             resource: for_part(take.map(Part::Take)),
             owner: request.owner.clone(),

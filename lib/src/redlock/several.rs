@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 
 use super::acquire::Reported;
 use super::attempt::Acquired;
-use super::{Grant, Guard, Redlock};
+use super::{Grant, Guard, Redlock, Tentative};
 use crate::clock::Moment;
 use crate::config::{AcquireOptions, MAX_TOGETHER};
 use crate::core::names::Resource;
@@ -27,25 +27,13 @@ const WAITS_IN_VAIN: u32 = 2;
 /// It keeps them for this long at most, and for half of the lease.
 const LONGEST_KEEP: Duration = Duration::from_secs(3);
 
-/// Releases locks that the caller does not get, since the future fails or is dropped.
-struct Untaken<'a>(&'a Redlock, Option<Grant>);
-
-impl Drop for Untaken<'_> {
-    fn drop(&mut self) {
-        if let Some(grant) = &self.1 {
-            self.0.release_in_background(grant);
-        }
-    }
-}
-
 /// One grant for all of these locks. `None` if any has too little validity.
-fn take_all(held: Vec<Option<Acquired>>) -> Option<Grant> {
-    if !held.iter().all(|lock| lock.as_ref().is_some_and(Acquired::is_valid)) {
-        return None;
-    }
-    let mut grants = held.into_iter().flatten().map(Acquired::take);
+fn join(held: Vec<Option<Acquired>>) -> Option<Tentative> {
+    let held = held.into_iter().map(|lock| lock.filter(Acquired::is_valid));
+    let held: Vec<_> = held.collect::<Option<_>>()?;
+    let mut grants = held.iter().map(|lock| lock.grant().clone());
     let (first, others): (_, Vec<_>) = (grants.next()?, grants.collect());
-    Some(if others.is_empty() { first } else { first.of_all(&others, None) })
+    Some(Tentative::new(if others.is_empty() { first } else { first.of_all(&others, None) }, held))
 }
 
 impl Redlock {
@@ -95,6 +83,20 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
+        self.acquire_all_tentatively(resources, options).await.map(Tentative::take)
+    }
+
+    /// Like [`Redlock::acquire_all`], but the caller decides afterwards whether it takes the locks. This is for the
+    /// proxy, and not part of the stable interface.
+    #[doc(hidden)]
+    pub async fn acquire_all_tentatively<R>(
+        &self,
+        resources: impl IntoIterator<Item = R>,
+        options: AcquireOptions,
+    ) -> Result<Tentative, Error>
+    where
+        R: TryInto<Resource, Error: Into<Error>>,
+    {
         let mut options = options.checked(self.inner.max_lease())?;
         let mut locks = Vec::new();
         for resource in resources {
@@ -120,7 +122,7 @@ impl Redlock {
         &self,
         locks: &[(Resource, Resource)],
         options: &AcquireOptions,
-    ) -> Result<Grant, Error> {
+    ) -> Result<Tentative, Error> {
         let clock = &self.inner.clock;
         let deadline = clock.now() + options.longest_wait();
         let options = options.clone().owner(self.inner.owner_id(options));
@@ -144,7 +146,7 @@ impl Redlock {
             let mut tries = join_all(tries).await.into_iter().enumerate();
             let refused = tries.find_map(|(index, tried)| Some((index, tried.err()?)));
             let Some((index, error)) = refused else {
-                if let Some(grant) = take_all(held) {
+                if let Some(grant) = join(held) {
                     return Ok(grant);
                 }
                 if self.inner.remaining(deadline).is_zero() {
@@ -183,7 +185,7 @@ impl Redlock {
         locks: &[(Resource, Resource)],
         options: &AcquireOptions,
         mut deadline: Moment,
-    ) -> Option<Grant> {
+    ) -> Option<Tentative> {
         let mut held: Vec<_> = locks.iter().map(|_| None).collect();
         let mut order: Vec<_> = locks.iter().zip(&mut held).collect();
         order.sort_by(|((_, one), _), ((_, other), _)| one.cmp(other));
@@ -193,9 +195,12 @@ impl Redlock {
             deadline =
                 deadline.min(self.inner.clock.now() + LONGEST_KEEP.min(options.lease_time() / 2));
         }
-        // The first locks have used up a part of their lease.
-        let mut untaken = Untaken(self, take_all(held));
-        self.extend(untaken.1.as_ref()?.with_minimum(), options.lease_time()).await.ok()?;
-        untaken.1.take()
+        // The first locks have used up a part of their lease. After an extension, no undo would delete them.
+        let again = locks.iter().zip(&held).map(async |(names, lock)| {
+            let renews = lock.as_ref()?.request();
+            let options = AcquireOptions { renews, ..options.clone().retries(0) };
+            self.acquire_key(names.clone(), options, false).await.ok()
+        });
+        join(join_all(again).await)
     }
 }

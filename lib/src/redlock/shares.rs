@@ -6,16 +6,20 @@
 //! Invariant: a command for an entry is sent only after a node has shown format 3. Other implementations of `Node`
 //! would take it for a command about the whole lock.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::attempt::Acquired;
+use super::cleanup::RETRY_FOR;
 use super::permits::Permits;
-use super::{Grant, Inner, LockRef, Redlock};
+use super::{Grant, Inner, LockRef, Redlock, Tentative};
 use crate::config::{AcquireOptions, Conversion, MAX_PERMITS, MIN_LEASE};
 use crate::core::command::{Command, NewLease};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::replies::Replies;
 use crate::core::share::{Access, MOST_OLD_PERMITS, Part};
+use crate::core::step::{Sighting, UNKNOWN};
 use crate::core::vote::Vote;
 use crate::error::{ConfigError, Error};
 
@@ -33,7 +37,7 @@ impl Redlock {
         &self,
         names: Names,
         mut options: AcquireOptions,
-    ) -> Result<Grant, Error> {
+    ) -> Result<Tentative, Error> {
         let Some(access) = options.requested_access() else {
             return self.acquire_exclusive(names, options).await;
         };
@@ -51,25 +55,29 @@ impl Redlock {
                 None => group.require_format_3().await?,
             }
         }
-        let (key, conversion) = (names.1.clone(), options.conversion);
+        let (key, conversion, follows) = (names.1.clone(), options.conversion, options.follows);
+        let owner = options.owner.clone().filter(|_| conversion == Some(Conversion::Downgrade));
         options.access = Some(access);
-        let acquired = self.acquire_key(names, options, false).await?;
-        let (has_old_permits, grant) = (acquired.has_old_permits, acquired.take());
-        // If the owner has repeated a request from before the upgrade, the entry has the slot of its old permit.
-        let slots = grant.key.part().and_then(Part::slots).filter(|_| has_old_permits);
-        let old =
-            slots.iter().flat_map(|slots| &slots.numbers).filter(|slot| **slot <= MOST_OLD_PERMITS);
-        for permit in old.filter_map(|slot| key.old_permit(Some(*slot)).ok()) {
-            group.release_in_background(LockRef::by_key(permit, grant.owner.clone()));
-        }
-        match conversion {
-            Some(Conversion::Upgrade) => {
-                group.release_in_background(LockRef::of_entry(&key, &grant.owner, Access::Read));
+        let acquired = match (self.acquire_key(names, options, false).await, owner.zip(follows)) {
+            (Err(error @ Error::NotHeld { .. }), Some((owner, step))) => {
+                return Err(group.error_of_downgrade((&key, &owner), step, error).await);
             }
-            Some(Conversion::Downgrade) => group.release_exclusive(&key, &grant.owner),
-            Some(Conversion::UpgradeOfGuard) | None => {}
-        }
-        Ok(grant)
+            (acquired, _) => acquired?,
+        };
+        let (group, has_old_permits) = (Arc::clone(group), acquired.has_old_permits);
+        Ok(Tentative::from(acquired).then(move |grant| {
+            if has_old_permits {
+                group.release_old_permits(grant);
+            }
+            match conversion {
+                Some(Conversion::Upgrade) => group.replace_reader(grant),
+                Some(Conversion::Downgrade) => {
+                    let up_to = follows.map_or(grant.number, |step| step.min(grant.number));
+                    group.release_exclusive(&key, &grant.owner, Some(up_to));
+                }
+                Some(Conversion::UpgradeOfGuard) | None => {}
+            }
+        }))
     }
 
     fn old_permits(&self, (name, key): &Names, count: u32) -> Permits<'_> {
@@ -81,7 +89,7 @@ impl Redlock {
         &self,
         names: Names,
         options: AcquireOptions,
-    ) -> Result<Grant, Error> {
+    ) -> Result<Tentative, Error> {
         let (group, permits) =
             (self.group(&names.1), self.old_permits(&names, MOST_OLD_PERMITS.into()));
         let deadline = group.clock.now() + options.longest_wait();
@@ -94,7 +102,7 @@ impl Redlock {
             if let Ok(((), acquired)) = tokio::try_join!(biased; lacks_old, acquiring) {
                 let acquired = Some(acquired?).filter(Acquired::is_valid);
                 if let Some(acquired) = acquired {
-                    return Ok(acquired.take());
+                    return Ok(acquired.into());
                 }
             }
         }
@@ -104,23 +112,22 @@ impl Redlock {
 
     /// Finds the keys of a lock on the nodes.
     pub(super) async fn find(&self, held: LockRef, is_release: bool) -> Result<LockRef, Error> {
-        let token = held.token.filter(|_| held.named);
-        let held = held.with_key(&self.inner.namespace)?;
+        let (token, follows) = (held.token.filter(|_| held.named), held.follows);
+        let mut held = held.with_key(&self.inner.namespace)?;
         let group = self.group(&held.resource);
-        match (held.permits, token) {
-            (None, Some(token)) if held.parts.is_empty() => {
-                Box::pin(group.check_token(held, token, is_release)).await
-            }
-            (None, _) => Ok(held),
-            (Some(count), _) => {
-                let options = AcquireOptions::new().permits(count).checked(MIN_LEASE)?;
-                if let Some(count) = options.old_permits().filter(|_| !group.knows_format_3()) {
-                    return self.find_old_permit(held, count, is_release).await;
-                }
+        if let Some(count) = held.permits {
+            let options = AcquireOptions::new().permits(count).checked(MIN_LEASE)?;
+            held = if let Some(count) = options.old_permits().filter(|_| !group.knows_format_3()) {
+                self.find_old_permit(held, count, is_release).await?
+            } else {
                 group.require_format_3().await?;
-                Ok(LockRef::of_entry(&held.resource, &held.owner, Access::Read))
-            }
+                LockRef::of_entry(&held.resource, &held.owner, Access::Read)
+            };
         }
+        if let Some(token) = token.filter(|_| !is_release) {
+            Box::pin(self.check_token(&held, token, false)).await?;
+        }
+        Ok(held.following(follows))
     }
 
     async fn find_old_permit(
@@ -141,22 +148,35 @@ impl Redlock {
         error: &Error,
         is_release: bool,
     ) -> Option<LockRef> {
+        let (token, follows) = (named.token, named.follows);
+        let held = named.with_key(&self.inner.namespace).ok()?;
+        let (key, owner) = (&held.resource, &held.owner);
+        let (group, writer) = (self.group(key), LockRef::of_entry(key, owner, Access::Upgrade));
+        let may_be_upgraded = held.permits == Some(MAX_PERMITS) && tried.resource.part().is_some();
+        if !is_release
+            && may_be_upgraded
+            && token.is_none()
+            && group.has_upgraded(&writer, error).await
+        {
+            // The response to the upgrade may have been lost. The write lock began after the reader's step.
+            return Some(writer);
+        }
         if !matches!(error, Error::NotHeld { .. } | Error::HeldByAnother { .. }) {
             return None;
         }
-        let held = named.with_key(&self.inner.namespace).ok()?;
-        let (key, owner) = (&held.resource, &held.owner);
-        if held.permits.is_none() {
-            return error
-                .shows_shared_lock()
-                .then(|| LockRef::of_entry(key, owner, Access::Upgrade));
+        let other = if held.permits.is_none() {
+            error.shows_shared_lock().then_some(writer)?
+        } else if tried.resource.part().is_none() {
+            group.require_format_3().await.ok()?;
+            LockRef::of_entry(key, owner, Access::Read)
+        } else {
+            let count = self.old_permits(&(key.clone(), key.clone()), 0).total().await?;
+            self.find_old_permit(held, count, is_release).await.ok()?
+        };
+        if let Some(token) = token {
+            self.check_token(&other, token, is_release).await.ok()?;
         }
-        if tried.resource.part().is_none() {
-            self.group(key).require_format_3().await.ok()?;
-            return Some(LockRef::of_entry(key, owner, Access::Read));
-        }
-        let count = self.old_permits(&(key.clone(), key.clone()), 0).total().await?;
-        self.find_old_permit(held, count, is_release).await.ok()
+        Some(other.following(follows))
     }
 }
 
@@ -206,9 +226,44 @@ impl Inner {
         replies.of_format_3().filter(|vote| **vote == Vote::Absent).count() >= self.quorum()
     }
 
-    /// Releases the exclusive lock of an owner, also if that is an upgrade.
-    pub(super) fn release_exclusive(&self, key: &Resource, owner: &OwnerId) {
-        self.release_in_background(LockRef::by_key(key.whole(), owner.clone()));
-        self.release_in_background(LockRef::of_entry(key, owner, Access::Upgrade));
+    /// Whether the extension of a reader has failed with this error because its owner has the entry of a `writer`.
+    async fn has_upgraded(&self, writer: &LockRef, error: &Error) -> bool {
+        let mut votes = error.report().into_iter().flat_map(|report| &report.nodes);
+        // Nodes have no read entry after an upgrade, or don't extend it.
+        let lacks_it =
+            |vote: &Vote| matches!(vote, Vote::Absent | Vote::Guarded { remaining: Some(_), .. });
+        if !votes.any(|(_, vote)| vote.as_ref().is_some_and(lacks_it)) {
+            return false;
+        }
+        let enough = |seen: &Sighting| seen.is_held().is_some();
+        let (seen, _) = self.look((&writer.resource, &writer.owner), UNKNOWN, enough).await;
+        // On fewer nodes, it may be an attempt that fails. An extension would keep that from being undone.
+        seen.is_held() == Some(true) || seen.same > 0 && matches!(error, Error::NotHeld { .. })
+    }
+
+    /// Lets the entry of an upgrade take over the owner's read lock. Each extension does that.
+    fn replace_reader(&self, writer: &Grant) {
+        let (resource, owner) = (writer.key.clone(), writer.owner.clone());
+        let lease = NewLease::AtLeast(Duration::ZERO);
+        let extend = Command::Extend { resource, owner, number: writer.number, lease };
+        for node in 0..self.nodes.len() {
+            self.cleanup.send(node, extend.clone(), RETRY_FOR, None);
+        }
+    }
+
+    /// If the owner has repeated a request from before the upgrade of the nodes, its entry has the slot of its old
+    /// permit.
+    fn release_old_permits(&self, grant: &Grant) {
+        let slots = grant.key.part().and_then(Part::slots).into_iter().flat_map(|it| &it.numbers);
+        let old = slots.filter(|slot| **slot <= MOST_OLD_PERMITS);
+        for permit in old.filter_map(|slot| grant.key.whole().old_permit(Some(*slot)).ok()) {
+            self.release_in_background(LockRef::by_key(permit, grant.owner.clone()));
+        }
+    }
+
+    /// Releases the exclusive lock of an owner up to this number, also if that is an upgrade.
+    pub(super) fn release_exclusive(&self, key: &Resource, owner: &OwnerId, up_to: Option<u64>) {
+        self.release_in_background(LockRef::by_key(key.whole(), owner.clone()).following(up_to));
+        self.release_in_background(LockRef::of_entry(key, owner, Access::Upgrade).following(up_to));
     }
 }

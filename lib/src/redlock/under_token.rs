@@ -3,13 +3,18 @@
 //! The nodes don't report tokens, but they report when the owner acquired the lock. A token is at least that
 //! number, rounded down to a multiple of 64. So a number beyond the token's range belongs to a later grant.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::lock_ref::Part;
+use super::release::Ended;
 use super::shared_validity::Validity;
-use super::{Inner, LockRef, quorum};
+use super::{LockRef, Redlock, quorum};
 use crate::clock::Moment;
 use crate::core::command::Command;
 use crate::core::lock_state::LockState;
 use crate::core::names::{OwnerId, Resource};
-use crate::core::token::{FencingToken, TOKENS_PER_GRANT};
+use crate::core::token::FencingToken;
 use crate::error::Error;
 
 impl LockRef {
@@ -18,34 +23,94 @@ impl LockRef {
     ///
     /// Prefer the [`Grant`](crate::Grant) itself: this compares the token with the time of the later acquire.
     /// So it can't distinguish grants that follow each other within the error of the clocks, or while tokens
-    /// are ahead of the clocks.
+    /// are ahead of the clocks. It ignores the token of a permit on nodes of format 2.
     pub fn under(resource: &Resource, owner: &OwnerId, token: FencingToken) -> Self {
         Self { token: Some(token), ..Self::from((resource, owner)) }
     }
+
+    /// Whether it is one lock with a token, and without a grant.
+    pub(super) fn is_under_token(&self) -> bool {
+        self.named && self.token.is_some() && self.parts.is_empty()
+    }
+
+    /// Like the release of an expired grant, this leaves a lock that is acquired after this number.
+    fn up_to(self, number: u64) -> Self {
+        let part = |part: &Part| Part { held: part.held.clone().up_to(number), ..*part };
+        let parts = self.parts.iter().map(part).collect();
+        Self { validity: Some(Validity::new(Moment::default(), number)), parts, ..self }
+    }
 }
 
-impl Inner {
-    /// Fails if the lock's owner holds a grant after that with this token. `held` has the key on the nodes.
+/// A release that continues in the background if this is dropped.
+struct Unsent<'a>(&'a Redlock, Option<(LockRef, u64)>);
+
+impl Drop for Unsent<'_> {
+    fn drop(&mut self) {
+        let Some((held, number)) = self.1.take() else { return };
+        let task = Arc::new((self.0.clone(), held));
+        self.0.inner.background.spawn(move || {
+            let task = Arc::clone(&task);
+            async move {
+                let (redlock, held) = &*task;
+                drop(redlock.check_and_release(held.clone(), number, None).await);
+            }
+        });
+    }
+}
+
+impl Redlock {
+    /// Releases a lock that was given by its token.
+    pub(super) async fn release_under_token(
+        &self,
+        held: LockRef,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        let number =
+            self.inner.number().max(held.token.unwrap_or_default().last_of_grant().as_u64());
+        let mut unsent = Unsent(self, Some((held.clone(), number)));
+        let released = self.check_and_release(held, number, age).await;
+        unsent.1 = None;
+        released
+    }
+
+    async fn check_and_release(
+        &self,
+        named: LockRef,
+        number: u64,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        let found = self.find(named.clone(), true).await?;
+        self.check_token(&found, named.token.unwrap_or_default(), true).await?;
+        let released = self.release_found(found.clone().up_to(number), age).await;
+        if let Err(error) = &released
+            && let Some(other) = self.find_elsewhere((named, &found), error, true).await
+            && let ended @ Ok(_) = self.release_found(other.up_to(number), age).await
+        {
+            return ended;
+        }
+        released
+    }
+
+    /// Fails if the lock's owner holds a grant after that with this token. `held` has the keys on the nodes.
     pub(super) async fn check_token(
         &self,
-        mut held: LockRef,
+        held: &LockRef,
         token: FencingToken,
         is_release: bool,
-    ) -> Result<LockRef, Error> {
-        let step = u64::from(TOKENS_PER_GRANT);
-        let latest = token.as_u64() / step * step + (step - 1);
-        if is_release {
-            // Like the release of an expired grant, this leaves a lock that is acquired from now on.
-            let number = self.number().max(latest);
-            held.validity = Some(Validity::new(Moment::default(), number));
+    ) -> Result<(), Error> {
+        // A permit of format 2 is taken some time after its token, so its number shows nothing.
+        if !held.parts.is_empty() {
+            return Ok(());
         }
-        let replies = self.ask(&Command::Inspect { resource: held.resource.clone() }).await;
+        let group = self.group(&held.resource);
+        let replies = group.ask(&Command::inspect(&held.resource, &held.owner)).await;
         let votes = || replies.iter().map(|reply| &reply.vote);
-        let report = quorum::report(&self.nodes, votes().map(Some));
+        let report = quorum::report(&group.nodes, votes().map(Some));
         match LockState::of(votes()) {
             LockState::Unknown => Err(Error::unavailable(report)),
             LockState::Held { owner, since, remaining }
-                if *owner == *held.owner.as_str() && since > Some(latest) =>
+                if *owner == *held.owner.as_str()
+                    && since > Some(token.last_of_grant().as_u64()) =>
             {
                 Err(if is_release {
                     Error::NotHeld { report }
@@ -53,7 +118,7 @@ impl Inner {
                     Error::HeldByAnother { retry_after: remaining, report }
                 })
             }
-            _ => Ok(held),
+            _ => Ok(()),
         }
     }
 }

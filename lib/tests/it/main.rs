@@ -55,6 +55,7 @@ mod names;
 mod nodes_failing;
 mod nodes_refusing;
 mod observed;
+mod one_owner;
 mod one_server;
 mod operator;
 mod other_clients;

@@ -364,19 +364,11 @@ async fn rounds_up_to_the_cutoff_do_not_count() {
         cluster[0].command(&["ZADD", "everlock~tokens", &soon(60), cutoff]);
         assert_unavailable(&client.extend(&grant, MINUTE).await);
         client.release(&grant).await.unwrap();
-        // A request then proposes a token above this one, which is ahead of its number.
+        // A cutoff ahead of the client's clock, as a holder sets it. The next round that counts has a higher number.
         let ahead = soon(1);
-        cluster[0].command(&["ZADD", "everlock~tokens", &ahead, name]);
-        if let Ok(grant) = client.acquire(name, kind.clone()).await {
-            assert!(soon(0) > ahead, "{name} was granted before the numbers had passed that token");
-            client.release(&grant).await.unwrap();
-        }
-        let record = format!("everlock~released:everlock~ahead:{name}");
-        let is_recorded =
-            cluster[0].command(&["ZSCORE", "everlock~tokens", &record]).parse::<u64>().is_ok();
-        assert!(is_recorded || name == "reader");
-        cluster[0].command(&["ZREM", "everlock~tokens", cutoff]);
+        cluster[0].command(&["ZADD", "everlock~tokens", &ahead, cutoff, &ahead, name]);
         let grant = client.acquire(name, kind).await.unwrap();
+        assert!(grant.step().to_string() > ahead, "{name}");
         client.extend(&grant, MINUTE).await.unwrap();
     }
 }

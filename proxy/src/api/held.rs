@@ -6,12 +6,14 @@ use std::time::Duration;
 use everlock::clock::Moment;
 use everlock::config::{MAX_MIN_HOLD, MIN_LEASE};
 use everlock::protocol::NewLease;
-use everlock::{LockRef, MAX_OWNER_BYTES, OwnerId, Resource};
+use everlock::{LockRef, MAX_OWNER_BYTES, OwnerId, Resource, Step};
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
 
-use super::{MAX_KEY_BYTES, check_also, check_length, check_permits, integer, lease_time};
+use super::{
+    MAX_KEY_BYTES, check_also, check_length, check_permits, check_step, integer, lease_time,
+};
 use crate::millis::millis;
 use crate::problem::{Code, Problem};
 
@@ -56,6 +58,9 @@ pub(crate) struct ExtendRequest {
     /// `config.minHold` in the response to the acquire. With it, the validity is at most `lease`.
     #[schema(value_type = Option<u64>, minimum = 0, maximum = 2_678_400_000_u64, default = 0)]
     min_hold: Option<Number>,
+    /// `step` in the last response to an acquire or an extension. A later acquisition of the uuid is not extended.
+    #[schema(pattern = r"^[0-9]{1,16}(\.[0-9]{1,16})*$")]
+    step: Option<String>,
 }
 
 /// A request to release a lock.
@@ -87,6 +92,10 @@ pub(crate) struct ReleaseRequest {
     /// it, the lock is free at once.
     #[schema(value_type = Option<u64>, minimum = 0, maximum = 2_678_400_000_u64, default = 0)]
     min_hold: Option<Number>,
+    /// `step` in the last response to an acquire or an extension. With it, a late release can't end a later
+    /// acquisition of the uuid.
+    #[schema(pattern = r"^[0-9]{1,16}(\.[0-9]{1,16})*$")]
+    step: Option<String>,
 }
 
 /// The lock to extend or release. Its fields are within their bounds.
@@ -99,6 +108,8 @@ pub(crate) struct Held {
     min_hold: Duration,
     /// The end of the validity, if the client has stated it.
     valid_until: Option<Moment>,
+    /// The step that the request follows, if the client has named it.
+    pub(crate) step: Option<Step>,
     pub(crate) soft_fail: bool,
 }
 
@@ -127,6 +138,7 @@ impl ExtendRequest {
             permits: self.permits,
             shared: self.shared,
             min_hold: self.min_hold.filter(|_| !has_permits),
+            step: self.step,
         };
         let valid_for = integer("validFor", self.valid_for, 0..=millis(MAX_MIN_HOLD))?;
         let valid_until = valid_for.map(|left| now + Duration::from_millis(left));
@@ -153,6 +165,7 @@ impl ReleaseRequest {
         Ok(Held {
             min_hold: Duration::from_millis(min_hold),
             valid_until: None,
+            step: check_step(self.step.as_deref())?,
             key: self.key,
             also,
             permits,
@@ -194,6 +207,10 @@ pub(crate) struct ExtendResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) validity: Option<u64>,
+    /// On success: send it with the next request for this lock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) step: Option<String>,
     /// With `held_by_another`: milliseconds until that lease ends unless it is renewed, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -212,6 +229,11 @@ pub(crate) struct ReleaseResponse {
     /// The reason as a sentence; null on success.
     #[schema(required)]
     pub(crate) message: Option<Cow<'static, str>>,
+    /// If nodes have a later step of the lock than the request named: repeat the release with this one, unless you
+    /// have acquired the lock again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) step: Option<String>,
     /// With `held_by_another`: milliseconds until that lease ends unless it is renewed, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

@@ -1,24 +1,24 @@
-//! The request and the response of `/lock/acquire`.
+//! The request of `/lock/acquire`.
 //!
 //! Invariant: only [`AcquireRequest::check`] creates a [`Config`], so its options are valid for the library.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use everlock::config::{
     DEFAULT_LEASE, MAX_DELAY, MAX_MIN_HOLD, MAX_PERMITS, MAX_RETRIES, MIN_LEASE, QueuePlace,
 };
 use everlock::protocol::SHORTEST_DELAY;
-use everlock::{AcquireOptions, Grant, MAX_OWNER_BYTES, OwnerId, Redlock, Resource};
+use everlock::{AcquireOptions, MAX_OWNER_BYTES, OwnerId, Redlock, Step};
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
 
-use super::{MAX_KEY_BYTES, check_also, check_length, check_permits, integer, lease_time};
+use super::{
+    MAX_KEY_BYTES, check_also, check_length, check_permits, check_step, integer, lease_time,
+};
 use crate::advisor::Setting;
 use crate::millis::millis;
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 
 /// Time for the attempts themselves, in addition to the delays between them.
 const ATTEMPTS_TIME: Duration = Duration::from_secs(5);
@@ -101,6 +101,10 @@ pub(crate) struct AcquireRequest {
     /// With `fifo`: wait in this `place` of an earlier response for the same key.
     #[schema(min_length = 32, max_length = 32)]
     place: Option<String>,
+    /// With `upgrade` or `downgrade`: `step` in the last response to an acquire or an extension. With it, a late
+    /// request can't convert a later acquisition of the uuid.
+    #[schema(pattern = r"^[0-9]{1,16}(\.[0-9]{1,16})*$")]
+    step: Option<String>,
     /// Whether the nodes keep no minimum holds.
     #[serde(skip)]
     #[schema(ignore)]
@@ -150,6 +154,7 @@ impl AcquireRequest {
         let place = check_place(self.fifo, self.keep_place, self.place.as_deref())?;
         let mut config = Config {
             min_hold: None,
+            step: check_step(self.step.as_deref())?.filter(|_| upgrade || downgrade),
             place: place.clone(),
             take: take.and_then(|take| take.try_into().ok()),
             is_reader,
@@ -273,6 +278,10 @@ pub(crate) struct Config {
     #[serde(skip)]
     #[schema(ignore)]
     pub(crate) place: Option<QueuePlace>,
+    /// Programs send the `config` to other routes, and must not name a step without knowing it.
+    #[serde(skip)]
+    #[schema(ignore)]
+    pub(crate) step: Option<Step>,
     #[serde(skip)]
     #[schema(ignore)]
     pub(crate) soft_fail: bool,
@@ -335,90 +344,5 @@ impl Config {
             "retryAttempts × (retryDelay + retryJitter) is {wait} ms, counting at least 1 ms each: \
              the whole wait takes up to {most} ms"
         )))
-    }
-}
-
-/// The response to an acquire; `acquired` says whether the lock is acquired.
-#[derive(Debug, Default, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(example = json!({
-    "acquired": true, "lockAcquisitionAttempts": 1, "message": null,
-    "fencingToken": 1_795_304_121_971_545_u64, "validity": 29_694,
-    "config": {
-        "key": "orders:42", "lease": 30_000, "retryAttempts": 10, "retryDelay": 500,
-        "uuid": "0192f0c1-7a52-7cc4-9d0e-3f5a2b1c4d5e", "retryJitter": 0, "fifo": false,
-    },
-}))]
-pub(crate) struct AcquireResponse {
-    pub(crate) acquired: bool,
-    /// 1 + the retries that were made. Absent if the request was refused before the first attempt.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, nullable = false)]
-    pub(crate) lock_acquisition_attempts: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub(crate) config: Option<Config>,
-    /// Why the lock was not acquired.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub(crate) code: Option<Code>,
-    /// The reason as a sentence; null on success.
-    #[schema(required)]
-    pub(crate) message: Option<Cow<'static, str>>,
-    /// On success: a number that rises with each acquisition of the key, also if the owner repeats
-    /// its request. Send it to your storage, which must refuse lower ones.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 9_007_199_254_740_991_u64, nullable = false)]
-    pub(crate) fencing_token: Option<u64>,
-    /// On success with `also`: the fencing token of each key.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub(crate) fencing_tokens: Option<BTreeMap<String, u64>>,
-    /// On success with `permits` or `shared`: the number of the permit, from 1 on. No other owner has the same one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 10_001, nullable = false)]
-    pub(crate) permit: Option<u32>,
-    /// On success with a `take` above 1: the numbers of all permits.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub(crate) permit_numbers: Option<Vec<u32>>,
-    /// On success: milliseconds for which the lock is valid, counted from the response.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub(crate) validity: Option<u64>,
-    /// With `contended`: milliseconds until the holder's lease ends unless it is renewed, if that is known.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub(crate) retry_after: Option<u64>,
-    /// With `contended` and `fifo`: how many requests were before this one in the queue.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub(crate) position: Option<u32>,
-    /// With `keepPlace`, if the request had a place in the queue: send it with the next request.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub(crate) place: Option<String>,
-}
-
-impl AcquireResponse {
-    /// The response for a lock that is acquired. If it has several keys, `prefix` is the number of bytes before
-    /// each key in its name on the nodes.
-    pub(crate) fn granted(grant: &Grant, prefix: Option<usize>) -> Self {
-        let tokens = prefix.map(|prefix| {
-            let tokens = grant.tokens().into_iter();
-            let key = |name: &Resource| Some(name.as_str().get(prefix..)?.to_owned());
-            let tokens = tokens.filter_map(|(name, token)| Some((key(&name)?, token.as_u64())));
-            tokens.collect()
-        });
-        Self {
-            acquired: true,
-            lock_acquisition_attempts: Some(grant.attempts()),
-            fencing_token: Some(grant.token().as_u64()),
-            fencing_tokens: tokens,
-            permit: grant.permit(),
-            permit_numbers: Some(grant.permits()).filter(|numbers| numbers.len() > 1),
-            validity: Some(millis(grant.remaining())),
-            ..Self::default()
-        }
     }
 }

@@ -7,17 +7,20 @@
 //! has lost its data reports a free lock, but does not vote.
 //!
 //! Invariant: a client holds a lock under its own identity, so proxies of earlier releases can extend and
-//! release it. If a future is dropped or the nodes fail between the two names, the first stays locked until its
-//! lease ends.
+//! release it. A request that gets only one name undoes its own call there, and releases nothing: the owner may hold
+//! the lock by another request.
 
 use std::cmp::min_by_key;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::config::MIN_LEASE;
 use everlock::protocol::NewLease;
-use everlock::{AcquireOptions, Error, Extension, Grant, LockStatus, Released};
-use futures_util::future::Either;
+use everlock::{
+    AcquireOptions, Error, Extension, Grant, LockRef, LockStatus, Released, Step, Tentative,
+};
+use futures_util::future::{Either, TryFutureExt as _};
 
 use crate::api::{Config, Held};
 use crate::app::App;
@@ -49,6 +52,11 @@ impl<'a> Names<'a> {
         keys.map(|key| self.app.resource(self.identity, key)).collect()
     }
 
+    /// The number of different keys.
+    fn count(self) -> usize {
+        self.also.iter().map(String::as_str).chain([self.key]).collect::<BTreeSet<_>>().len()
+    }
+
     fn acquire(self, options: AcquireOptions) -> impl Future<Output = Result<Grant, Error>> {
         let redlock = &self.app.redlock;
         if self.also.is_empty() {
@@ -58,16 +66,57 @@ impl<'a> Names<'a> {
         }
     }
 
-    async fn extend(self, held: &Held, lease: NewLease) -> Result<Extension, Error> {
+    async fn acquire_tentatively(
+        self,
+        options: AcquireOptions,
+        step: Option<&Step>,
+    ) -> Result<Tentative, Error> {
+        let (redlock, options) = (&self.app.redlock, after(options, step));
+        if self.also.is_empty() {
+            redlock.acquire_tentatively(self.app.resource(self.identity, self.key), options).await
+        } else {
+            redlock.acquire_all_tentatively(self.resources(), options).await
+        }
+    }
+
+    fn lock(self, held: &Held, step: Option<&Step>) -> LockRef {
         let lock = held.holding(|key| self.app.resource(self.identity, key));
+        match step {
+            Some(step) => lock.after(step),
+            None => lock,
+        }
+    }
+
+    async fn extend(
+        self,
+        held: &Held,
+        step: Option<&Step>,
+        lease: NewLease,
+    ) -> Result<Extension, Error> {
+        let lock = self.lock(held, step);
         match lease {
             NewLease::AtLeast(lease) => self.app.redlock.extend(lock, lease).await,
             NewLease::LongerBy(by) => self.app.redlock.extend_by(lock, by).await,
         }
     }
 
-    async fn release(self, held: &Held) -> Result<Released, Error> {
-        self.app.redlock.release(held.holding(|key| self.app.resource(self.identity, key))).await
+    async fn release(self, held: &Held, step: Option<&Step>) -> Result<Ended, Error> {
+        self.app.redlock.release_step(self.lock(held, step)).await
+    }
+
+    /// The parts of a step for the customer's name and the user's name.
+    fn split(self, step: Option<&Step>) -> [Option<Step>; 2] {
+        step.map_or([None, None], |step| step.split(self.count()).map(Some))
+    }
+}
+
+/// A release that has succeeded, and the step of what a minority of nodes has kept.
+type Ended = (Released, Option<Step>);
+
+fn after(options: AcquireOptions, step: Option<&Step>) -> AcquireOptions {
+    match step {
+        Some(step) => options.after(step),
+        None => options,
     }
 }
 
@@ -75,27 +124,29 @@ const fn is_free(status: &LockStatus) -> bool {
     status.holder.is_none() && status.permits_held == 0
 }
 
-/// Acquires a lock. If it has two names, the grant is that of the customer's name.
+/// Acquires a lock. If it has two names, the grant is that of the customer's name, and the step that of both.
 pub(super) fn acquire<'a>(
     app: &'a App,
     caller: &'a Caller,
     namespaces: &'a Namespaces,
     config: &'a Config,
     options: AcquireOptions,
-) -> impl Future<Output = Result<Grant, Error>> {
+) -> impl Future<Output = Result<(Grant, Step), Error>> {
     let own = Names { app, identity: &caller.identity, key: &config.key, also: &config.also };
     // The boxes keep the future of other clients small.
     match namespaces {
-        Namespaces::One => Either::Left(own.acquire(options)),
-        Namespaces::Two { customer, user } => {
-            let wait = config.longest_wait();
-            Either::Right(Box::pin(acquire_both(
-                own.under(customer),
-                own.under(user),
-                options,
-                wait,
-            )))
+        Namespaces::One => {
+            Either::Left(own.acquire(after(options, config.step.as_ref())).map_ok(|grant| {
+                let step = grant.step();
+                (grant, step)
+            }))
         }
+        Namespaces::Two { customer, user } => Either::Right(Box::pin(acquire_both(
+            own.under(customer),
+            own.under(user),
+            options,
+            config,
+        ))),
     }
 }
 
@@ -104,31 +155,41 @@ async fn acquire_both(
     customer: Names<'_>,
     user: Names<'_>,
     mut options: AcquireOptions,
-    wait: Duration,
-) -> Result<Grant, Error> {
-    let redlock = &customer.app.redlock;
-    let deadline = SystemClock.now() + wait;
+    config: &Config,
+) -> Result<(Grant, Step), Error> {
+    let deadline = SystemClock.now() + config.longest_wait();
     let left = || deadline.saturating_since(SystemClock.now());
+    let (steps, count) = (customer.split(config.step.as_ref()), customer.count());
+    let acquire = async |half: usize, options| {
+        let acquired =
+            [customer, user][half].acquire_tentatively(options, steps[half].as_ref()).await;
+        acquired.map_err(|error| match (error, &steps) {
+            (Error::StepOutdated { step }, [Some(first), Some(second)]) => {
+                let halves = if half == 0 { [&step, second] } else { [first, &step] };
+                Error::StepOutdated { step: Step::join(halves, count) }
+            }
+            (error, _) => error,
+        })
+    };
+    let take = |first: Tentative, second: Tentative| {
+        let (first, second) = (first.take(), second.take());
+        let step = Step::join([&first.step(), &second.step()], count);
+        (first, step)
+    };
     loop {
-        let first = customer.acquire(options.clone()).await?;
-        let error = match user.acquire(options.clone().wait(left().min(TURN))).await {
-            Ok(second) if second.attempts() == 1 && first.is_valid() => return Ok(first),
+        let first = acquire(0, options.clone()).await?;
+        let error = match acquire(1, options.clone().wait(left().min(TURN))).await {
+            Ok(second) if second.grant().attempts() == 1 && first.grant().is_valid() => {
+                return Ok(take(first, second));
+            }
             // The wait has used a part of the first lease, or all of it.
-            Ok(second) => match customer.acquire(options.clone().wait(Duration::ZERO)).await {
-                Ok(renewed) => return Ok(renewed),
-                Err(error @ Error::Contended { .. }) => {
-                    let _ = redlock.release(&second).await;
-                    error
-                }
-                Err(error) => return Err(error),
+            Ok(second) => match acquire(0, options.clone().wait(Duration::ZERO)).await {
+                Ok(renewed) => return Ok(take(renewed, second)),
+                Err(error) => error,
             },
-            Err(error @ Error::Contended { .. }) => error,
-            // The owner may hold the lock from an earlier request, so it is not released.
-            Err(error) => return Err(error),
+            Err(error) => error,
         };
-        // If this fails, the lease ends the lock.
-        let _ = redlock.release(&first).await;
-        if left().is_zero() {
+        if left().is_zero() || !matches!(error, Error::Contended { .. }) {
             return Err(error);
         }
         options = options.wait(left());
@@ -142,10 +203,14 @@ pub(super) async fn extend(
     namespaces: Namespaces,
     held: &Held,
     lease: NewLease,
-) -> Result<Extension, Error> {
+) -> Result<(Extension, Step), Error> {
     let own = Names::of_held(app, &caller.identity, held);
     match namespaces {
-        Namespaces::One => own.extend(held, lease).await,
+        Namespaces::One => {
+            let extension = own.extend(held, held.step.as_ref(), lease).await?;
+            let step = extension.step().clone();
+            Ok((extension, step))
+        }
         Namespaces::Two { customer, user } => {
             Box::pin(extend_both(own.under(&customer), own.under(&user), held, lease)).await
         }
@@ -158,8 +223,16 @@ async fn extend_both(
     user: Names<'_>,
     held: &Held,
     lease: NewLease,
-) -> Result<Extension, Error> {
-    match tokio::join!(user.extend(held, lease), customer.extend(held, lease)) {
+) -> Result<(Extension, Step), Error> {
+    let [first, second] = customer.split(held.step.as_ref());
+    let (of_user, of_customer) = tokio::join!(
+        user.extend(held, second.as_ref(), lease),
+        customer.extend(held, first.as_ref(), lease)
+    );
+    let step =
+        |of: &Result<Extension, _>| of.as_ref().map_or(Step::unknown(), |it| it.step().clone());
+    let (mut first, second) = (step(&of_customer), step(&of_user));
+    let extension = match (of_user, of_customer) {
         (Ok(extension), Err(Error::NotHeld { .. })) => {
             let once = AcquireOptions::new().wait(Duration::ZERO).owner(held.owner.clone());
             let mut options = once.lease(extension.remaining().max(MIN_LEASE));
@@ -167,7 +240,7 @@ async fn extend_both(
                 options = options.permits(permits);
             }
             // If this fails, the user's name still keeps others out, and the next extension tries again.
-            let _ = customer.acquire(options).await;
+            first = customer.acquire(options).await.map_or(first, |grant| grant.step());
             Ok(extension)
         }
         // A rival that does not know the user's name relies on the customer's name.
@@ -175,20 +248,39 @@ async fn extend_both(
         (Ok(_), Err(error @ Error::Unavailable { .. }))
         | (_, Err(error @ Error::Revoked { .. })) => Err(error),
         (of_user, of_customer) => either(of_user, of_customer),
-    }
+    };
+    Ok((extension?, Step::join([&first, &second], customer.count())))
 }
 
 /// Releases a lock under each name that it has.
-pub(super) async fn release(app: &App, caller: &Caller, held: &Held) -> Result<Released, Error> {
+pub(super) async fn release(app: &App, caller: &Caller, held: &Held) -> Result<Ended, Error> {
     let own = Names::of_held(app, &caller.identity, held);
-    let Namespaces::Two { customer, user } = app.authenticator.namespaces(caller).await else {
-        return own.release(held).await;
+    match app.authenticator.namespaces(caller).await {
+        Namespaces::One => own.release(held, held.step.as_ref()).await,
+        Namespaces::Two { customer, user } => {
+            Box::pin(release_both(own.under(&customer), own.under(&user), held)).await
+        }
+    }
+}
+
+async fn release_both(customer: Names<'_>, user: Names<'_>, held: &Held) -> Result<Ended, Error> {
+    let [first, second] = customer.split(held.step.as_ref());
+    let (of_user, of_customer) =
+        tokio::join!(user.release(held, second.as_ref()), customer.release(held, first.as_ref()));
+    let next = |of: &Result<Ended, Error>, named: Option<Step>| match of {
+        Ok((_, Some(step))) | Err(Error::StepOutdated { step }) => step.clone(),
+        Ok(_) => Step::released(),
+        Err(_) => named.unwrap_or_else(Step::unknown),
     };
-    let (customer, user) = (own.under(&customer), own.under(&user));
-    let both = Box::pin(async { tokio::join!(user.release(held), customer.release(held)) });
-    let (of_user, of_customer) = both.await;
+    let step = Step::join([&next(&of_customer, first), &next(&of_user, second)], customer.count());
+    let both = [&of_user, &of_customer];
+    if both.iter().any(|of| matches!(of, Err(Error::StepOutdated { .. }))) {
+        return Err(Error::StepOutdated { step });
+    }
+    let rest = both.iter().any(|of| matches!(of, Ok((_, Some(_))))).then_some(step);
     // A waiter may have the customer's name of a lock that an earlier release has granted.
-    of_user.or_else(|error| either(of_customer, Err(error)))
+    let (released, _) = of_user.or_else(|error| either(of_customer, Err(error)))?;
+    Ok((released, rest))
 }
 
 /// The state of a lock: that of the customer's name, unless only the user's name is held.

@@ -210,6 +210,12 @@ fn probes(field: &str, schema: &Value, required: bool) -> Vec<(Value, bool)> {
         probes.extend(
             [31, 32, 33].map(|length| (json!(format!("{:0<length$}", "0001")), length == 32)),
         );
+    } else if field == "step" {
+        assert!(schema["pattern"].is_string(), "{schema}");
+        probes.extend(
+            [("0", true), ("7.8", true), ("", false), ("7.", false)]
+                .map(|(text, fits)| (json!(text), fits)),
+        );
     } else if of_type("string") {
         let bound = |name: &str| usize::try_from(schema[name].as_u64().unwrap()).unwrap();
         assert_eq!(bound("minLength"), 1);

@@ -7,8 +7,9 @@ use futures_util::future::try_join_all;
 use super::{Rebuild, Stop};
 use crate::core::entry::Entry;
 use crate::core::names::Resource;
+use crate::core::rebuild::conversions::{add_converting, has_downgraded};
 use crate::core::rebuild::shares::{self, StoredShare};
-use crate::core::rebuild::{Candidate, StoredLock, candidates};
+use crate::core::rebuild::{Candidate, StoredLock, candidates, copy};
 use crate::core::tombstone::{Holder, doubted, without_released};
 
 /// The most tombstones that are looked up for one page of locks, so that other commands don't wait long.
@@ -32,7 +33,20 @@ impl Witness {
         }
         let entries = values.iter().map(|lock| lock.and_then(|it| it.shares.as_deref()));
         let entries: Vec<_> = entries.map(Option::unwrap_or_default).collect();
-        Self { owners: candidates(values, nodes), shares: shares::copies(&entries, nodes) }
+        let (mut owners, mut shares) = (candidates(values, nodes), shares::copies(&entries, nodes));
+        add_converting(values, nodes, (&mut owners, &mut shares));
+        Self { owners, shares }
+    }
+
+    /// The value for the rebuilt node, with its readers and permits.
+    pub(super) fn copy(&self) -> Option<StoredLock> {
+        let lock = copy(&self.owners)?;
+        Some(StoredLock { shares: lock.may_have_shares().then(|| self.shares.clone()), ..lock })
+    }
+
+    /// Whether one of these earlier owners has become a reader.
+    pub(super) fn shows_downgrade_of(&self, earlier: &[Candidate]) -> bool {
+        has_downgraded(earlier, (&self.owners, &self.shares))
     }
 }
 

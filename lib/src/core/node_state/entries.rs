@@ -1,6 +1,7 @@
 //! The rules of one node for the entry of a reader or a permit that has acquired its lock: the same as in `holder.lua`
 //! and `release_share.lua`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::holders::Holder;
@@ -36,10 +37,20 @@ impl NodeState {
         if self.stale.is_cut_off(lock, number) {
             return CUT_OFF;
         }
-        let remaining = holder.expires.saturating_since(now);
+        let mut remaining = holder.expires.saturating_since(now);
         if self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.slots)) {
             return Vote::Held { remaining: Some(remaining), since: Some(PLACEHOLDER_SINCE) };
         }
+        // An upgrade takes over the read lock. Its response may have been lost, so it keeps that lease.
+        let reader = (Arc::clone(&id.0), false);
+        let highest = holder.entry.number().max(number);
+        if let Some(read) =
+            self.entry_of(lock, &reader).filter(|it| id.1 && it.entry.number() < highest)
+        {
+            remaining = remaining.max(read.expires.saturating_since(now));
+            self.remove_entry(lock, &reader, now);
+        }
+        self.tokens.raise(lock, FencingToken::new(number));
         let (remaining, since) = (extend(remaining), Some(holder.entry.since()));
         (holder.entry, holder.expires) = (holder.entry.held_at(number), now.plus(remaining));
         self.put_entry(lock, id.clone(), holder);
@@ -95,8 +106,10 @@ impl NodeState {
         if let Some(number) = entry.map(Entry::number).filter(|number| *number > up_to) {
             return Vote::Newer { number };
         }
-        if !matches!(entry, Some(Entry::Call(_))) {
+        if !matches!(entry, Some(Entry::Call(call)) if call.number() == up_to) {
             self.tokens.raise(lock, FencingToken::new(up_to));
+        }
+        if !matches!(entry, Some(Entry::Call(_))) {
             self.releases.raise(&lock.of_holder(id), FencingToken::new(up_to));
         }
         let Some(entry) = entry else {

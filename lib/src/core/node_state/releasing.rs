@@ -29,8 +29,11 @@ impl NodeState {
                 (Vote::Released { since }, matches!(entry, Entry::Held { .. }))
             }
         };
-        if raises {
+        // The next acquire must get a higher number. That of a call is recorded already, by its token.
+        if raises || self.entry(resource, now).is_some_and(|entry| entry.number() < up_to) {
             self.tokens.raise(resource, FencingToken::new(up_to));
+        }
+        if raises {
             self.releases.raise(resource, FencingToken::new(up_to));
         }
         if let Vote::Released { .. } = vote

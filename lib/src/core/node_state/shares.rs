@@ -59,6 +59,23 @@ impl NodeState {
         Some(self.shares.get(resource)?.entries.get(&id)?.slots.clone())
     }
 
+    /// The number of the value that an extension or an inspection has just found.
+    pub(crate) fn number_of(&self, command: &Command) -> Option<u64> {
+        let entry = match (command, command.part()) {
+            (Command::Extend { resource, .. } | Command::Inspect { resource }, None) => {
+                self.locks.get(resource)?.entry
+            }
+            (Command::Extend { resource, owner, .. }, Some(part)) => {
+                self.entry_of(resource, &id_of(owner, part))?.entry
+            }
+            (Command::Inspect { resource }, Some(Part::Find { owner, is_exclusive })) => {
+                self.entry_of(resource, &(Arc::clone(owner), *is_exclusive))?.entry
+            }
+            _ => return None,
+        };
+        Some(entry.number())
+    }
+
     /// The vote on a command for a part of a lock.
     pub(super) fn vote_on_part(
         &mut self,
@@ -223,7 +240,10 @@ impl NodeState {
         let has_key = self.holder(lock, now).is_some_and(|owner| owner.as_str() == &*id.0);
         let converts = take.is_downgrade && (has_key || self.entry_of(lock, &writer).is_some());
         let own = self.entry_of(lock, id).filter(|_| !converts).cloned();
-        let may_upgrade = |it: &Holder| it.slots.numbers.contains(&UPGRADABLE_SLOT);
+        let may_upgrade = |it: &Holder| {
+            it.slots.numbers.contains(&UPGRADABLE_SLOT)
+                && take.follows.is_none_or(|step| it.entry.since() <= step)
+        };
         let lacks_lock = take.is_downgrade && !converts
             || take.access == Access::Upgrade
                 && !self.entry_of(lock, &reader).is_some_and(may_upgrade);
@@ -232,10 +252,14 @@ impl NodeState {
         }
         let of_key = self.lock(lock, now).filter(|_| has_key).map(|held| held.entry);
         let of_entries = [&reader, &writer].map(|id| Some(self.entry_of(lock, id)?.entry));
-        let mut converted = of_entries.into_iter().chain([of_key]).flatten();
-        if converts && converted.any(|entry| entry.number() > call.number()) {
+        let mut written = of_entries[1].into_iter().chain(of_key);
+        if converts && written.any(|entry| take.follows.is_some_and(|step| entry.number() > step)) {
+            return Err(Vote::Absent);
+        }
+        let highest = of_entries.into_iter().chain([of_key]).flatten().map(Entry::number).max();
+        if let Some(number) = highest.filter(|number| converts && *number > call.number()) {
             // The owner may have acquired the lock again. Otherwise the client's next round has a higher number.
-            return Err(Vote::Exists);
+            return Err(Vote::Newer { number });
         }
         if own.is_some() || take.is_downgrade || take.access == Access::Upgrade {
             self.refusal_of(lock, &id.0, now).map_or(Ok(()), Err)?;
@@ -256,6 +280,8 @@ impl NodeState {
             expires: asked.expires,
         };
         if converts {
+            // The response may be lost, and the owner may repeat the request for as long as it was the writer.
+            holder.expires = self.lock(lock, now).map_or(now, |it| it.expires).max(holder.expires);
             if let Some(holders) = self.shares.get_mut(lock) {
                 holders.entries.retain(|of, _| of.0 != id.0);
             }

@@ -183,7 +183,7 @@ mod tests {
     fn agreed(mut replies: Replies, shown: [(&str, u16); 2]) -> (Slots, usize) {
         for (node, (numbers, total)) in shown.into_iter().enumerate() {
             let details =
-                Details { slots: Slots::parse(numbers, total).map(Arc::new), generations: None };
+                Details { slots: Slots::parse(numbers, total).map(Arc::new), ..Details::default() };
             replies.record_with(
                 node,
                 Reply::without_clock(Vote::Granted),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use redis::Value;
 
 use super::shares;
-use super::values::{held, lock, number, queued, since, text};
+use super::values::{bytes, held, lock, number, queued, since, text};
 use crate::core::command::Command;
 use crate::core::entry::Entry;
 #[cfg(feature = "test-util")]
@@ -70,6 +70,18 @@ pub fn read_answer(
         highest_time,
     });
     reply(command, values, reading.as_ref())
+}
+
+/// The number of the value that an extension or an inspection has found.
+pub(super) fn number_of(command: &Command, values: &[Value]) -> Option<u64> {
+    let value = match (command, values) {
+        (Command::Extend { .. } | Command::Inspect { .. }, [Value::Array(answer)]) => {
+            answer.get(2)?
+        }
+        (Command::Inspect { .. }, [value, _]) => value,
+        _ => return None,
+    };
+    Entry::of_value(bytes(value)?).map(Entry::number)
 }
 
 /// `None` if the answer can't be read.

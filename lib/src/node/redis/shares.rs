@@ -172,7 +172,8 @@ fn is_usual(take: &Take, call: Call, token: FencingToken) -> bool {
 fn terms(take: &Take) -> String {
     let (count, (lowest, highest)) = (take.access.count(), take.access.range().into_inner());
     let taken = take.taken.as_ref().map(|it| format!("={}", Slots::text(it))).unwrap_or_default();
-    format!("{count} {lowest} {highest} {}{taken}", u8::from(take.is_downgrade))
+    let follows = take.follows.map(|step| format!("@{step:016}")).unwrap_or_default();
+    format!("{count} {lowest} {highest} {}{follows}{taken}", u8::from(take.is_downgrade))
 }
 
 fn waiter<'a>(write: &'a mut Pipeline, keys: &Keys, lock: &Resource) -> &'a mut Pipeline {
@@ -250,6 +251,9 @@ pub(super) fn read(
         (_, "held", [left, value]) => held(left, value)?,
         (_, "refused", [left, since]) => {
             Vote::Held { remaining: millis(left), since: Some(number(since)?) }
+        }
+        (Command::Acquire { .. }, "newer", [highest]) => {
+            Vote::Newer { number: text(highest)?.parse().ok()? }
         }
         (_, "old-permits" | "exists", []) => Vote::Exists,
         (_, "absent", []) => Vote::Absent,

@@ -30,6 +30,6 @@ left = math.max(left, math.min(asked, ARGV[4]))
 -- A full server only lets scripts write that have written before.
 redis.call('PEXPIRE', KEYS[1], left)
 if lock then redis.call('SET', KEYS[1], held_at(lock, ARGV[1]), 'PX', left) end
--- A rebuild finds locks by their names in this set.
-redis.call('ZADD', KEYS[2], 'GT', 1, KEYS[1])
+-- A later acquire must get a higher number. A rebuild finds locks by their names in this set.
+redis.call('ZADD', KEYS[2], 'GT', ARGV[1], KEYS[1])
 return {'extended', left, held}

@@ -26,14 +26,20 @@ if operation == 'extend' then
   if is_cut_off(TOKENS, LOCK, ARGV[3]) then return {'refused', 0, 0} end
   -- A rebuild has copied both entries. Either may be the one that is held.
   if conflicts(field, own.total, own.slots, own) then return {'refused', left, 0} end
-  left = math.max(left, math.min(ARGV[4] + (ARGV[6] == '1' and left or 0), ARGV[5]))
   -- A full server only lets scripts write that have written before.
   call('ZREM', INDEX, '')
   local before = last_expiry()
+  -- An upgrade takes over the read lock. Its response may have been lost, so it keeps that lease.
+  local reader = own.total == 0 and read('s' .. sub(field, 2))
+  if reader and (reader.number < own.number or reader.number < ARGV[3]) then
+    left = math.max(left, reader.expiry - now_ms)
+    remove('s' .. sub(field, 2), reader)
+  end
+  left = math.max(left, math.min(ARGV[4] + (ARGV[6] == '1' and left or 0), ARGV[5]))
   write(field, held_at(own, ARGV[3]), now_ms + left, own.total, own.slots, own)
   settle(math.max(now_ms + left, before), before)
-  -- A rebuild finds locks by their names in this set.
-  call('ZADD', TOKENS, 'GT', '1', LOCK)
+  -- A later acquire must get a higher number. A rebuild finds locks by their names in this set.
+  call('ZADD', TOKENS, 'GT', ARGV[3], LOCK)
   return {'extended', left, own.head, own.total, own.slots}
 end
 

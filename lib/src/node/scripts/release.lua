@@ -23,7 +23,8 @@ local function release(key, order)
   -- The value of another Redlock client is only the owner.
   if kind or held == owner then
     -- A value begins with its number. A lock that was taken or extended later stays.
-    if kind and sub(held, 1, 16) > number then return {'newer', held} end
+    local own = sub(held, 1, 16)
+    if kind and own > number then return {'newer', held} end
     call('DEL', key)
     -- Another process may extend the lock at the same time. Its client must not restore the key later.
     if kind == '+' then
@@ -32,6 +33,9 @@ local function release(key, order)
         local tokens, holder, value = KEYS[1], 'w' .. owner, held
         --include tombstone.lua
       end
+    elseif own ~= number then
+      -- The next acquire must get a higher number. That of a call is recorded already, by its token.
+      redis.pcall('ZADD', KEYS[1], 'GT', number, key)
     end
     -- Without the permission to publish, only the wake-up is lost.
     local subscribers = publish and redis.pcall('PUBLISH', 'CHANNEL' .. key, number) or 0

@@ -14,13 +14,14 @@ local has_entries = is_shared or value and match(value, '^%d+%+0000000000000000 
 local newest, is_undo = has_entries and call('HGET', KEYS[2], 'newest'), #number > 16
 
 -- The key lasts as long as the last entry. So that one has not expired, and its release needs no clock. The number of
--- the release is about the time, which shows whether the other entries may have ended.
+-- the release is not after the present time. If the other entries have ended since, the key expires at once.
 if newest then
   local rest, last, holder = match(newest, '^((%d+) %d+ %d+)(.*)', 48)
   -- A full server refuses this write.
   if holder == field and is_shared and not is_undo and last > number and sub(newest, 1, 16) <= number
     and redis.pcall('HSET', KEYS[2], 'newest', rest) == 0 then
     call('SET', lock, value, 'PXAT', last)
+    if sub(newest, 1, 16) ~= number then call('ZADD', KEYS[4], 'GT', number, lock) end
     local subscribers = publish and redis.pcall('PUBLISH', 'CHANNEL' .. lock, number)
     if subscribers == 0 then return newest end
     return {'released', newest, type(subscribers) == 'number' and subscribers or -1}
@@ -70,6 +71,9 @@ if not (own and string.byte(own, 17) == 58) then
     local tokens, key, holder, value = KEYS[4], lock, field, own
     --include tombstone.lua
   end
+elseif sub(own, 1, 16) ~= number then
+  -- The next acquire must get a higher number. That of a call is recorded already, by its token.
+  redis.pcall('ZADD', KEYS[4], 'GT', number, lock)
 end
 if not own and value and not is_shared then return {'held', call('PTTL', lock), value} end
 -- Without the permission to publish, only the wake-up is lost.

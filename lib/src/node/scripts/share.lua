@@ -6,9 +6,10 @@
 -- ARGV[5…8]  the total, the first slot to try, the priority, and the first of the low slots to try before, if any
 --          (see `Take` in core/share.rs)
 -- ARGV[9]  unless join.lua may take the request: the number of slots, the lowest and the highest one, 1 for a
---          downgrade, and `=` with the slots of an earlier round, if any   ARGV[10…12]  see tickets.lua
+--          downgrade, `@` with the step that a conversion follows, and `=` with the slots of an earlier round, if any
+-- ARGV[10…12]  see tickets.lua
 -- Replies  slot (granted by join.lua); or granted total slots | unfenced total slots floor | held ttl value |
---          refused ttl since | old-permits | exists | absent | not-a-lock | queued position length |
+--          refused ttl since | old-permits | newer number | absent | not-a-lock | queued position length |
 --          queue-full length, and last, whether a new ticket is higher than all before it
 
 --include join.lua
@@ -114,15 +115,20 @@ if has_entries then remove_expired() end
 local own = has_entries and read(field)
 
 local has_key, writer
+local step = ARGV[9] and string.match(ARGV[9], '@(%d+)')
 if downgrade == '1' then
   local lock = state == 'exclusive' and entry(value)
   has_key, writer = lock and lock.owner == sub(field, 2), has_entries and read('x' .. sub(field, 2))
   if not (has_key or writer or own) then return {'absent', accepted} end
+  if step and (has_key and lock or writer or {number = step}).number > step then return {'absent', accepted} end
   -- The owner may have acquired the lock again. Otherwise the client's next round has a higher number.
-  local function is_newer(held) return held and held.number > sub(head, 1, 16) end
-  if is_newer(has_key and lock) or is_newer(writer) or writer and is_newer(own) then return {'exists', accepted} end
+  local highest = has_key and lock.number or writer and writer.number
+  if writer and own and own.number > highest then highest = own.number end
+  if highest and highest > sub(head, 1, 16) then return {'newer', highest, accepted} end
 elseif total == 0 and not own then
   if not (has_entries and call('ZSCORE', INDEX, 'UPGRADABLE_SLOTs' .. sub(field, 2))) then return {'absent', accepted} end
+  local reader = step and read('s' .. sub(field, 2))
+  if reader and reader.since > step then return {'absent', accepted} end
 end
 -- A revoked owner can neither repeat its request, nor upgrade or downgrade.
 if own or downgrade == '1' or total == 0 then
@@ -142,6 +148,8 @@ end
 
 local expiry, slots = now_ms + ARGV[3], nil
 if has_key or writer then
+  -- The response may be lost, and the owner may repeat the request for as long as it was the writer.
+  expiry = math.max(expiry, now_ms + call('PTTL', LOCK))
   if writer then
     remove('x' .. sub(field, 2), writer)
     remove(field, own)

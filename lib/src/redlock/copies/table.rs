@@ -100,6 +100,11 @@ impl Table {
         self.locks.get_mut(&id(key, owner)).filter(|entry| entry.lock.owner == *owner)
     }
 
+    /// The number of the owner's lock, if it is in the table.
+    pub(super) fn number(&mut self, key: &Resource, owner: &OwnerId) -> Option<u64> {
+        self.entry(key, owner).map(|entry| entry.lock.number)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.locks.is_empty()
     }

@@ -19,7 +19,7 @@ impl Drop for Leftovers<'_> {
     fn drop(&mut self) {
         if let Some((key, owner)) = self.lock.take() {
             let group = self.redlock.group(&key);
-            group.release_exclusive(&key, &owner);
+            group.release_exclusive(&key, &owner, None);
             group.release_in_background(LockRef::of_entry(&key, &owner, Access::Read));
         }
     }
@@ -65,6 +65,9 @@ impl Guard {
         }
         let options = self.options_for(Conversion::Downgrade).shared();
         self.renewal = None;
+        let inner = &self.redlock.inner;
+        // The number of the lock may be ahead of the clock, which numbers the releases of the leftovers.
+        inner.tokens.lock().pass(inner.clock.now(), self.held.grant.validity.number());
         let valid_until = self.valid_until();
         let is_held = self.end() && self.is_valid();
         // Readers may get the lock as soon as the request is sent.

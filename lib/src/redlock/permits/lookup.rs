@@ -33,7 +33,7 @@ fn held_on(votes: &[Vote], owner: &OwnerId) -> usize {
 
 /// Whether the owner may hold the lock on a quorum. Nodes that did not answer count, so that a lock that is held is
 /// not released by mistake.
-pub(super) fn may_hold(votes: &[Vote], owner: &OwnerId) -> bool {
+fn may_hold(votes: &[Vote], owner: &OwnerId) -> bool {
     let failed = votes.iter().filter(|vote| matches!(vote, Vote::Failed(_)));
     2 * (held_on(votes, owner) + failed.count()) > votes.len()
 }

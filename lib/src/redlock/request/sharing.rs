@@ -12,6 +12,8 @@ use crate::core::progress::FailedAttempt;
 use crate::core::replies::Replies;
 use crate::core::schedule::collision_pause;
 use crate::core::share::{Access, MOST_OLD_PERMITS, SHARED_SINCE, Take};
+use crate::core::step::UNKNOWN;
+use crate::core::token::{FencingToken, TokenClock};
 use crate::core::vote::Vote;
 use crate::core::vote_count::Failure;
 
@@ -55,7 +57,50 @@ impl Request {
         let is_low = access == Access::Read
             && (is_downgrade || !self.had_other_slots.load(Ordering::Relaxed));
         let low_start = is_low.then_some((start - 1) % MOST_OLD_PERMITS + 1);
-        Some(Take { access, start, low_start, taken, priority, is_downgrade, counts_old_permits })
+        // An upgrade ends nothing, so it needs no step.
+        let is_upgrade = access == Access::Upgrade;
+        let follows =
+            self.options.follows.filter(|step| is_downgrade || is_upgrade && *step != UNKNOWN);
+        Some(Take {
+            access,
+            start,
+            low_start,
+            taken,
+            priority,
+            is_downgrade,
+            follows,
+            counts_old_permits,
+        })
+    }
+
+    /// The number and the token of a round that begins `now`. The token is higher than `above`.
+    ///
+    /// The number is never below the token. So the quorum that orders the tokens of a lock orders its numbers, too.
+    pub(in crate::redlock) fn propose(
+        &self,
+        take: Option<&Take>,
+        above: Option<FencingToken>,
+        now: Moment,
+    ) -> (u64, FencingToken) {
+        // The next plain request of this client then needs no second round, and a guard can release what its
+        // conversion has left.
+        let moves_clock =
+            take.is_none() && self.attempts() == 0 || self.options.conversion.is_some();
+        let mut clock = self.inner.tokens.lock();
+        let present = clock.number(now);
+        // No two rounds of a request have the same number.
+        let last = Some(self.last_number.load(Ordering::Relaxed)).filter(|last| *last >= present);
+        let above = above.max(last.map(FencingToken::new));
+        let token =
+            take.map_or_else(|| TokenClock::token(present, above), |it| it.token(present, above));
+        let number = present.max(token.as_u64());
+        if above.is_some() && number > present {
+            self.last_number.store(number, Ordering::Relaxed);
+        }
+        if number == present + 1 || moves_clock {
+            clock.pass(now, number);
+        }
+        (number, token)
     }
 
     /// Notes what a round that failed has shown of readers and permits.

@@ -130,7 +130,7 @@ async fn a_server_converts_no_lock_with_a_higher_number() {
 
     for (name, field) in [("upgrade", "xowner"), ("reader", "sowner")] {
         let _reader = client.acquire(name, as_owner().upgradable()).await.unwrap();
-        // The release of the reader's entry follows the upgrade, and leaves one with a higher number.
+        // The upgrade leaves a read entry with a higher number.
         let holders = &format!("{name}~holders");
         let read = || cluster[0].command(&["HGET", holders, field]);
         let raise = || cluster[0].command(&["HSET", holders, field, &format!("9{}", &read()[1..])]);
@@ -139,6 +139,7 @@ async fn a_server_converts_no_lock_with_a_higher_number() {
             raise();
         }
         let _writer = client.acquire(name, as_owner().upgrade()).await.unwrap();
+        assert!(client.drained(SETTLED).await);
         raise();
         let later = read();
         client.acquire(name, as_owner().downgrade()).await.unwrap_err();

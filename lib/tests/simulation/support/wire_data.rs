@@ -287,7 +287,7 @@ impl Data {
                 let left = left.max(asked.min(max_lease.parse().unwrap()));
                 let value = held.held_at(number.parse().unwrap());
                 self.set(key, value, now.plus(Duration::from_millis(left)));
-                self.raise(key, 1);
+                self.raise(key, number.parse().unwrap());
                 Answer::word("extended", [int(left), Answer::Text(held.value)])
             }
             ("repair", [value, lease]) => {
@@ -360,6 +360,8 @@ impl Data {
                         if was_extended && matches!(&order[16..17], "+" | "-") {
                             self.leave_tombstone(key, &held, now);
                         }
+                    } else if held.entry.number() < up_to {
+                        self.raise(key, up_to);
                     }
                     Answer::Text(held.value)
                 }

@@ -267,3 +267,40 @@ async fn a_new_key_is_refused_only_while_an_unknown_user_id_may_hold_locks() {
     assert_eq!(new.try_acquire("k", "rival").await.status, 409);
     assert_eq!(new.try_acquire("b", "rival").await.status, 200);
 }
+
+#[tokio::test]
+async fn a_refused_repetition_leaves_the_name_that_its_owner_holds() {
+    let deployment = Deployment::start().await;
+    let (customer, user) = (deployment.only(CUSTOMER).await, deployment.only(USER).await);
+    let once = json!({"lease": 60_000, "wait": 0});
+    assert_eq!(customer.post("/lock/acquire", &body("u", &once)).await.status, 200);
+    assert_eq!(user.post("/lock/acquire", &body("other", &once)).await.status, 200);
+    assert_eq!(deployment.old.post("/lock/acquire", &body("u", &once)).await.status, 409);
+    assert_eq!(customer.post("/lock/extend", &body("u", &once)).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_step_names_the_lock_under_both_names() {
+    let deployment = Deployment::start().await;
+    let Deployment { old, new, .. } = &deployment;
+    let request = body("u", &json!({"lease": 60_000, "wait": 5_000, "also": ["j"]}));
+    let after = |answer: &crate::support::Answer| {
+        body("u", &json!({"also": ["j"], "lease": 60_000, "step": answer.json["step"]}))
+    };
+    let acquired = old.post("/lock/acquire", &request).await;
+    assert_eq!(new.post("/lock/extend", &after(&acquired)).await.status, 200);
+    let outdated = old.post("/lock/release", &after(&acquired)).await;
+    assert_eq!(outdated.code(), "step_outdated");
+    assert_eq!(new.post("/lock/release", &after(&outdated)).await.status, 200);
+    let again = old.post("/lock/acquire", &request).await;
+    assert_ne!(new.post("/lock/release", &after(&outdated)).await.status, 200);
+    let extended = new.post("/lock/extend", &after(&again)).await;
+    assert_eq!(old.post("/lock/release", &after(&extended)).await.status, 200);
+    for identity in [CUSTOMER, USER] {
+        let rival = deployment.only(identity).await;
+        assert_eq!(
+            rival.post("/lock/acquire", &body("v", &json!({"wait": 5_000}))).await.status,
+            200
+        );
+    }
+}

@@ -1,4 +1,4 @@
-//! One file for each route, one for the kinds of locks, and one for warnings.
+//! One file for each route, one for the kinds of locks, one for steps, and one for warnings.
 
 mod acquire;
 mod extend;
@@ -7,4 +7,5 @@ mod jobs;
 mod kinds;
 mod release;
 mod status;
+mod steps;
 mod warnings;

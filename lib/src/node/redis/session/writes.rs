@@ -80,6 +80,7 @@ fn details(
     Details {
         generations: generations.filter(|_| command.needs_marker()).cloned(),
         slots: shares::slots(command, answers).map(Arc::new),
+        number: replies::number_of(command, answers),
     }
 }
 

@@ -1,0 +1,202 @@
+//! Hazard: an owner's requests pass through clients with different clocks, and the clean-up or the late command of one
+//! ends the lock of another.
+
+use everlock::protocol::NodeState;
+
+use crate::support::prelude::*;
+
+const CUT: Mishap = Mishap::Refused(FaultKind::Refused);
+
+fn owner() -> OwnerId {
+    OwnerId::new("owner").unwrap()
+}
+
+fn as_owner() -> AcquireOptions {
+    once().owner(owner())
+}
+
+fn by_name(name: &str) -> LockRef {
+    LockRef::from((&Resource::new(name).unwrap(), &owner()))
+}
+
+/// A client whose token clock is behind the nodes by `lag`, since their replies have been so late.
+async fn lagging(world: &World, seed: u64, lag: Duration) -> (Redlock, Vec<FaultyNode>) {
+    let (client, links) = world.client_with_links(seed).await;
+    links.iter().for_each(|link| link.always(Mishap::ReplyDelayed(lag)));
+    let grant = client.acquire("other", once()).await.unwrap();
+    client.release(&grant).await.unwrap();
+    links.iter().for_each(FaultyNode::heal);
+    (client, links)
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_follows_an_upgrade_leaves_the_reader_of_the_next_downgrade() {
+    let (world, rival, _) = pair_of_format(3, 3).await;
+    let ((a, links), (b, _)) = (world.client_with_links(3).await, lagging(&world, 4, ms(20)).await);
+    let _reader = a.acquire("r", as_owner().upgradable()).await.unwrap();
+    sleep(ms(100)).await;
+    for link in &links {
+        link.plan(only(|command| !is_acquire(command), Mishap::RequestDelayed(ms(50))));
+    }
+    let _writer = a.acquire("r", as_owner().upgrade()).await.unwrap();
+    sleep(ms(1)).await;
+    let reader = b.acquire("r", as_owner().downgrade()).await.unwrap();
+    sleep(SECOND).await;
+    assert_contended(&rival.acquire("r", once()).await);
+    b.release(&reader).await.unwrap();
+    world.is_clean(&a).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_has_returned_leaves_the_next_lock_of_its_owner() {
+    for permits in [None, Some(3)] {
+        let (world, rival, _) = pair_of_format(3, 3).await;
+        let (a, of_a) = world.client_with_links(3).await;
+        let (b, of_b) = lagging(&world, 4, ms(20)).await;
+        let options = || permits.map_or(as_owner(), |count| as_owner().permits(count));
+        let _first = a.acquire("r", options()).await.unwrap();
+        sleep(ms(100)).await;
+        of_a[2].always(Mishap::RequestDelayed(ms(50)));
+        a.release(permits.map_or(by_name("r"), |count| by_name("r").permits(count))).await.unwrap();
+        of_b[0].always(CUT);
+        let _second = b.acquire("r", options()).await.unwrap();
+        sleep(SECOND).await;
+        assert_contended(&rival.acquire("r", once()).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_counts_no_value_that_a_late_release_deletes() {
+    let (world, _, _) = pair_of_format(3, 3).await;
+    let (a, of_a) = world.client_with_links(3).await;
+    let (b, of_b) = lagging(&world, 4, ms(20)).await;
+    let _first = a.acquire("r", as_owner()).await.unwrap();
+    sleep(ms(100)).await;
+    of_a[2].always(Mishap::RequestDelayed(ms(50)));
+    a.release(by_name("r")).await.unwrap();
+    of_a[2].always(CUT);
+    let _second = a.acquire("r", as_owner().lease(SECOND)).await.unwrap();
+    of_b[0].always(CUT);
+    b.extend(by_name("r"), MINUTE).await.unwrap();
+    sleep(2 * SECOND).await;
+    assert_eq!(world.held_by("r", &owner()), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_another_client_releases_at_once_leaves_no_key() {
+    let (world, a, _) = pair_of_format(3, 3).await;
+    for lag in 1..30 {
+        let (b, _) = lagging(&world, 3, ms(lag)).await;
+        // The first grant shows the client which nodes to ask first.
+        let grant = a.acquire("other", once()).await.unwrap();
+        a.release(&grant).await.unwrap();
+        let name = format!("r{lag}");
+        let _grant = a.acquire(&*name, as_owner()).await.unwrap();
+        b.release(by_name(&name)).await.unwrap();
+        sleep(2 * SECOND).await;
+        assert_eq!(world.left(), 0, "with a lag of {lag} ms");
+    }
+}
+
+/// A request for two locks that has waited twice in vain, and whose last replies are late.
+async fn stalled_in_its_last_round(
+    world: &World,
+    rival: &Redlock,
+) -> JoinHandle<Result<Grant, Error>> {
+    let (client, links) = world.client_with_links(3).await;
+    let mut held = rival.acquire("a", once()).await.unwrap();
+    let options = as_owner().retries(1_000).wait(MINUTE);
+    let request = tokio::spawn(async move { client.acquire_all(["a", "b"], options).await });
+    for next in ["b", "a"] {
+        sleep(ms(200)).await;
+        let next = rival.acquire(next, once()).await.unwrap();
+        rival.release(&std::mem::replace(&mut held, next)).await.unwrap();
+    }
+    sleep(ms(200)).await;
+    for link in &links {
+        let mut has_both = false;
+        link.plan(move |command| {
+            let is_b = command.resource().is_some_and(|lock| lock.as_str() == "b");
+            let late = (has_both && !is_b).then_some(Mishap::ReplyDelayed(ms(200)));
+            has_both |= is_b && is_acquire(command);
+            late
+        });
+    }
+    rival.release(&held).await.unwrap();
+    sleep(ms(50)).await;
+    assert!(world.held_by("b", &owner()) >= 2 && !request.is_finished());
+    request
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_for_several_locks_that_is_dropped_leaves_those_of_its_repetition() {
+    let (world, rival, other) = pair_of_format(3, 3).await;
+    let request = stalled_in_its_last_round(&world, &rival).await;
+    let _grant = other.acquire_all(["a", "b"], as_owner()).await.unwrap();
+    sleep(ms(5)).await;
+    request.abort();
+    sleep(SECOND).await;
+    assert_contended(&rival.acquire("a", once()).await);
+    assert_contended(&rival.acquire("b", once()).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_for_several_locks_that_is_dropped_in_its_last_round_leaves_nothing() {
+    let (world, rival, _) = pair_of_format(3, 3).await;
+    stalled_in_its_last_round(&world, &rival).await.abort();
+    sleep(SECOND).await;
+    assert_eq!(world.left(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_does_not_learn_of_its_upgrade_keeps_writers_out() {
+    let (world, client, rival) = pair_of_format(3, 3).await;
+    let _reader = client.acquire("r", as_owner().upgradable()).await.unwrap();
+    let _lost = client.acquire("r", as_owner().upgrade().lease(SECOND)).await.unwrap();
+    for _ in 0..3 {
+        sleep(MINUTE / 2).await;
+        assert_contended(&rival.acquire("r", once()).await);
+        client.extend(by_name("r").permits(10_000), MINUTE).await.unwrap();
+    }
+    client.release(by_name("r")).await.unwrap();
+    world.is_clean(&client).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_downgrade_that_one_node_executes_keeps_the_lease_of_the_writer() {
+    let (world, rival, _) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    links[1].always(CUT);
+    let _writer = client.acquire("r", as_owner()).await.unwrap();
+    links[2].always(CUT);
+    assert_unavailable(&client.acquire("r", as_owner().downgrade().lease(SECOND)).await);
+    sleep(2 * SECOND).await;
+    assert_contended(&rival.acquire("r", once()).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_keeps_a_writer_that_downgrades_between_its_passes() {
+    for is_upgrade in [false, true] {
+        let (world, rival, _) = pair_of_format(3, 3).await;
+        let (client, links) = world.client_with_links(3).await;
+        links[1].always(CUT);
+        if is_upgrade {
+            let _reader = client.acquire("r", as_owner().upgradable()).await.unwrap();
+        }
+        let kind = if is_upgrade { as_owner().upgrade() } else { as_owner() };
+        let _writer = client.acquire("r", kind).await.unwrap();
+        sleep(SECOND).await;
+        links[2].always(CUT);
+        world.memory[2].restart(Some(NodeState::default()));
+        // This guards the node, as a connection to a real server does.
+        world.builder().cluster().unwrap().overview().await.unwrap();
+        rival.check_nodes_soon();
+        let has_copy = async || world.holders("r")[2].is_some();
+        assert!(eventually(SLOW_STEP, has_copy).await);
+        assert_unavailable(&client.acquire("r", as_owner().downgrade()).await);
+        assert!(all_vote(&rival, SLOW_STEP).await);
+        assert_contended(&rival.acquire("r", once()).await);
+        links[2].heal();
+        let _reader = client.acquire("r", as_owner().downgrade()).await.unwrap();
+    }
+}

@@ -1,0 +1,102 @@
+//! The response of `/lock/acquire`.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use everlock::{Grant, Resource};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::Config;
+use crate::millis::millis;
+use crate::problem::Code;
+
+/// The response to an acquire; `acquired` says whether the lock is acquired.
+#[derive(Debug, Default, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(example = json!({
+    "acquired": true, "lockAcquisitionAttempts": 1, "message": null,
+    "fencingToken": 1_795_304_121_971_545_u64, "validity": 29_694,
+    "config": {
+        "key": "orders:42", "lease": 30_000, "retryAttempts": 10, "retryDelay": 500,
+        "uuid": "0192f0c1-7a52-7cc4-9d0e-3f5a2b1c4d5e", "retryJitter": 0, "fifo": false,
+    },
+}))]
+pub(crate) struct AcquireResponse {
+    pub(crate) acquired: bool,
+    /// 1 + the retries that were made. Absent if the request was refused before the first attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, nullable = false)]
+    pub(crate) lock_acquisition_attempts: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) config: Option<Config>,
+    /// Why the lock was not acquired.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) code: Option<Code>,
+    /// The reason as a sentence; null on success.
+    #[schema(required)]
+    pub(crate) message: Option<Cow<'static, str>>,
+    /// On success: a number that rises with each acquisition of the key, also if the owner repeats
+    /// its request. Send it to your storage, which must refuse lower ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 9_007_199_254_740_991_u64, nullable = false)]
+    pub(crate) fencing_token: Option<u64>,
+    /// On success with `also`: the fencing token of each key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) fencing_tokens: Option<BTreeMap<String, u64>>,
+    /// On success with `permits` or `shared`: the number of the permit, from 1 on. No other owner has the same one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 10_001, nullable = false)]
+    pub(crate) permit: Option<u32>,
+    /// On success with a `take` above 1: the numbers of all permits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) permit_numbers: Option<Vec<u32>>,
+    /// On success: milliseconds for which the lock is valid, counted from the response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) validity: Option<u64>,
+    /// On success: send it with the next extension, release, upgrade or downgrade. With `step_outdated`: the present
+    /// step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) step: Option<String>,
+    /// With `contended`: milliseconds until the holder's lease ends unless it is renewed, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) retry_after: Option<u64>,
+    /// With `contended` and `fifo`: how many requests were before this one in the queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) position: Option<u32>,
+    /// With `keepPlace`, if the request had a place in the queue: send it with the next request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) place: Option<String>,
+}
+
+impl AcquireResponse {
+    /// The response for a lock that is acquired. If it has several keys, `prefix` is the number of bytes before
+    /// each key in its name on the nodes.
+    pub(crate) fn granted(grant: &Grant, prefix: Option<usize>) -> Self {
+        let tokens = prefix.map(|prefix| {
+            let tokens = grant.tokens().into_iter();
+            let key = |name: &Resource| Some(name.as_str().get(prefix..)?.to_owned());
+            let tokens = tokens.filter_map(|(name, token)| Some((key(&name)?, token.as_u64())));
+            tokens.collect()
+        });
+        Self {
+            acquired: true,
+            lock_acquisition_attempts: Some(grant.attempts()),
+            fencing_token: Some(grant.token().as_u64()),
+            fencing_tokens: tokens,
+            permit: grant.permit(),
+            permit_numbers: Some(grant.permits()).filter(|numbers| numbers.len() > 1),
+            validity: Some(millis(grant.remaining())),
+            ..Self::default()
+        }
+    }
+}
