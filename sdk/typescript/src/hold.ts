@@ -16,7 +16,7 @@ import { EverlockError, InvalidRequestError, LockLostError, NotHeldError } from 
 import type { Operations } from "./operations.js";
 import { Renewals } from "./renewals.js";
 import type { Reply } from "./transport.js";
-import type { Abortable, AcquireOptions, Acquired, Extended, HeldLock, Named } from "./types.js";
+import type { Abortable, AcquireOptions, Acquired, Extended, HeldLock } from "./types.js";
 import { type Validity, remaining, validityOf } from "./validity.js";
 
 /**
@@ -162,7 +162,7 @@ export class Hold {
     }
   }
 
-  #termOf(granted: Reply<Acquired & Named>): Term {
+  #termOf(granted: Reply<Acquired>): Term {
     const { key, uuid, also, permits, minHold, lease } = granted.body.config;
     const lock = { key, uuid, also, permits, minHold };
     const term: Term = {
@@ -267,20 +267,19 @@ export class Hold {
   async #sendExtension(term: Term, lease: number, signal: AbortSignal, slowMs?: number): Promise<Reply<Extended>> {
     const validFor = Math.ceil(remaining(term.validity));
     const once = slowMs === undefined ? undefined : { slowMs, timeoutMs: validFor };
-    const options = { lease, signal, step: term.step };
     try {
-      return await this.#operations.extend({ ...term.lock, ...options, validFor }, once);
+      return await this.#operations.extend({ ...term.lock, lease, signal, step: term.step, validFor }, once);
     } catch (error) {
       if (term.perhaps === undefined || term.over.signal.aborted || !isAbsent(error)) {
         throw error;
       }
-      // After an upgrade, servers of earlier releases extend only the write lock. It is not known to be valid,
-      // so there is no `validFor`.
-      return this.#operations.extend({ ...term.perhaps, ...options }, once);
+      // After an upgrade, servers of earlier releases extend only the write lock. Its step and its validity
+      // are unknown.
+      return this.#operations.extend({ ...term.perhaps, lease, signal }, once);
     }
   }
 
-  #extended(term: Term, reply: Reply<Extended & Named>, lease: number, longest?: number): void {
+  #extended(term: Term, reply: Reply<Extended>, lease: number, longest?: number): void {
     term.step = reply.body.step ?? term.step;
     // The lock may have expired here before the response arrived. It stays lost.
     if (this.remainingMs(term) > 0) {
@@ -313,7 +312,7 @@ export class Hold {
     // A revocation ends the minimum hold, also of the other keys.
     const minHold = this.#isRevoked ? undefined : lock.minHold;
     const mustStay = !this.#isRevoked && performance.now() < this.#staysUntil;
-    const send = (held: HeldLock & Named): Promise<unknown> =>
+    const send = (held: HeldLock): Promise<unknown> =>
       // Only its lease covers a minimum that the server does not keep.
       mustStay && held.minHold === undefined
         ? Promise.resolve(undefined)

@@ -22,7 +22,6 @@ import type {
   ExtendOptions,
   Extended,
   HeldLock,
-  Named,
   Released,
   ReleaseOptions,
   StatusOptions,
@@ -35,8 +34,11 @@ import { waitFor } from "./waiting.js";
  * response to the earlier ones: a delayed acquire may reach the server after the first of them.
  */
 const UNDO_DELAYS = [0, 250, 1_000];
-/** How often a release is repeated with the step of its response. */
+/** How often a release or a downgrade is repeated with the step of its response. */
 const MAX_LATER_STEPS = 4;
+
+/** The response to a release. It has a step if a minority of the nodes has kept the lock. */
+type Ended = Released & { readonly step?: string };
 
 /** The times of an extension that is not repeated, in milliseconds. */
 interface Once {
@@ -61,7 +63,7 @@ export class Operations {
   }
 
   /** Acquires a lock for this uuid, which is new unless the options have one. */
-  async acquire(options: AcquireOptions & Named, uuid: string): Promise<Reply<Acquired>> {
+  async acquire(options: AcquireOptions, uuid: string): Promise<Reply<Acquired>> {
     const { signal } = options;
     const lock = lockOf(options, uuid);
     const isOwn = !isGiven(options.uuid);
@@ -85,14 +87,24 @@ export class Operations {
     }
   }
 
-  /** Upgrades or downgrades a lock. Whatever the outcome, it releases nothing. */
+  /** Upgrades or downgrades a lock, also if the owner has a later step. Whatever the outcome, it releases nothing. */
   async convert(options: AcquireOptions & HeldLock, step: () => string | undefined): Promise<Reply<Acquired>> {
-    const granted = await this.#request(options, lockOf(options, options.uuid), step, () => {});
-    return this.#checked(options, granted, false);
+    let later: string | undefined;
+    for (let round = 0; ; round += 1) {
+      try {
+        const granted = await this.#request(options, lockOf(options, options.uuid), () => later ?? step(), () => {});
+        return await this.#checked(options, granted, false);
+      } catch (error) {
+        later = laterStep(error);
+        if (later === undefined || round === MAX_LATER_STEPS) {
+          throw error;
+        }
+      }
+    }
   }
 
   /** Extends a lock. */
-  async extend(options: ExtendOptions & Named, once?: Once): Promise<Reply<Extended>> {
+  async extend(options: ExtendOptions, once?: Once): Promise<Reply<Extended>> {
     const { lease, extendBy, validFor, signal } = options;
     const fields = { ...heldLock(options), validFor, ...(extendBy === undefined ? { lease } : { extendBy }) };
     if (once !== undefined) {
@@ -105,21 +117,21 @@ export class Operations {
   }
 
   /** Extends a lock that was just granted. Returns the grant as it is then. */
-  async prolong(granted: Reply<Acquired & Named>, lease: number, signal?: AbortSignal): Promise<Reply<Acquired>> {
+  async prolong(granted: Reply<Acquired>, lease: number, signal?: AbortSignal): Promise<Reply<Acquired>> {
     const { config, step } = granted.body;
-    const { body, ...reply }: Reply<Extended & Named> = await this.extend({ ...config, lease, step, signal });
+    const { body, ...reply } = await this.extend({ ...config, lease, step, signal });
     const later = { validity: body.validity, ...(body.step !== undefined && { step: body.step }) };
     return { ...reply, body: { ...granted.body, ...later, config: { ...config, lease } } };
   }
 
   /** Releases a lock. The signal ends only the caller's wait for the response. */
-  release(options: ReleaseOptions & Named): Promise<Released> {
+  release(options: ReleaseOptions): Promise<Released> {
     const lock = heldLock(options);
     return untilAborted(this.releases.track(lock, () => this.#release(lock, false)), options.signal);
   }
 
   /** Releases a lock, also if the owner has a later step. The caller must have it tracked in `releases`. */
-  releaseLatest(lock: HeldLock & Named): Promise<Released> {
+  releaseLatest(lock: HeldLock): Promise<Released> {
     return this.#release(heldLock(lock), true);
   }
 
@@ -213,13 +225,13 @@ export class Operations {
   }
 
   /** Repeats a release while its response has a step. Without `isLatest`, only once the lock is free. */
-  async #release(lock: HeldLock & Named, isLatest: boolean, stopped?: AbortSignal): Promise<Released> {
+  async #release(lock: HeldLock, isLatest: boolean, stopped?: AbortSignal): Promise<Released> {
     let { step } = lock;
-    let released: (Released & Named) | undefined;
+    let released: Ended | undefined;
     let mayBeReleased = false;
-    const send = async (): Promise<Released> => {
+    const send = async (): Promise<Ended> => {
       try {
-        return (await this.#post<Released>("release", { ...lock, step }, this.#timeoutMs)).body;
+        return (await this.#post<Ended>("release", { ...lock, step }, this.#timeoutMs)).body;
       } catch (error) {
         if (mayBeReleased && error instanceof NotHeldError) {
           // An earlier request released it, and its response was lost.
@@ -242,7 +254,7 @@ export class Operations {
         mayBeReleased = true;
       }
       if (released !== undefined && (step === undefined || round === MAX_LATER_STEPS || stopped?.aborted)) {
-        return released;
+        return { released: true, message: null };
       }
     }
   }
@@ -270,7 +282,7 @@ export class Operations {
 }
 
 /** Without the other options, which may contain the `config` of an acquire. */
-function heldLock({ key, uuid, also, permits, shared, minHold, step }: HeldLock & Named): HeldLock & Named {
+function heldLock({ key, uuid, also, permits, shared, minHold, step }: HeldLock): HeldLock {
   return { key, uuid, also, permits, shared, minHold, step };
 }
 

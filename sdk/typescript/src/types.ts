@@ -88,6 +88,8 @@ export interface AcquireOptions extends Abortable {
   readonly upgrade?: boolean | undefined;
   /** Makes `uuid`, which holds the lock alone, a reader. A `Lock` has `downgrade()`. */
   readonly downgrade?: boolean | undefined;
+  /** With `upgrade` or `downgrade`: see {@link HeldLock.step}. */
+  readonly step?: string | undefined;
   /**
    * Milliseconds for which the lock stays after it was acquired, at least, even if it is released
    * earlier or the process dies. Default 0, at most 31 days. With `permits`, `shared` and `exclusive`, and
@@ -116,10 +118,10 @@ export interface HeldLock {
   readonly shared?: boolean | undefined;
   /** `config.minHold` of the acquire. A release with it leaves the lock until that time is over. */
   readonly minHold?: number | undefined;
-}
-
-/** A request or a response that names a step of an acquisition. */
-export interface Named {
+  /**
+   * `step` of the last response to an acquire or an extension; the `config` does not have it. With it, a late
+   * request can't affect a later acquisition with the same uuid.
+   */
   readonly step?: string | undefined;
 }
 
@@ -206,6 +208,8 @@ export interface Acquired {
   permitNumbers?: number[];
   /** Milliseconds for which the lock is valid, counted from the response. */
   validity: number;
+  /** For the next extension, release, upgrade or downgrade. Servers of earlier releases send none. */
+  step?: string;
 }
 
 /** Why an operation failed, with `softFail`. */
@@ -216,6 +220,8 @@ export interface Failure {
   message: string;
   /** Milliseconds until the lease of the present owner ends, if that is known. */
   retryAfter?: number;
+  /** With `step_outdated`: the present step of the lock, which is still held. */
+  step?: string;
 }
 
 /** The lock was not acquired. */
@@ -240,6 +246,8 @@ export interface Extended {
   message: null;
   /** Milliseconds for which the lock is valid, counted from the response. */
   validity: number;
+  /** For the next request for this lock. Servers of earlier releases send none. */
+  step?: string;
 }
 
 /** The lock was not extended. */

@@ -17,12 +17,12 @@ export interface Validity {
  * response then took is unknown. So it is counted from when the request was sent, plus the time that
  * the server says it needed.
  *
- * @param longest - The most that counts of the server's validity.
+ * @param longest - The most that counts of it, from now.
  */
 export function validityOf(reply: Reply<{ validity?: number }>, lease: number, longest: number = Infinity): Validity {
   const { body, sentAt, handledMs } = reply;
-  const validity = Math.min(body.validity ?? lease * (1 - DRIFT), longest);
-  return { since: sentAt, millis: validity + Math.min(handledMs, elapsedSince(sentAt)) };
+  const [validity, elapsed] = [body.validity ?? lease * (1 - DRIFT), elapsedSince(sentAt)];
+  return { since: sentAt, millis: Math.min(validity + Math.min(handledMs, elapsed), elapsed + longest) };
 }
 
 /** The milliseconds until a validity ends. */

@@ -22,6 +22,7 @@ const RELEASE: Synonyms<ReleaseOptions> = {
   permits: "limit concurrency",
   shared: "read reader",
   minHold: "keep holdatleast",
+  step: "",
 };
 const LEASE = "ttl duration expire expires expiry expiration expiresin leasetime leaseduration lockduration timeout";
 const EXTEND: Synonyms<ExtendOptions> = { ...RELEASE, lease: LEASE, extendBy: "by extend extension", validFor: "" };

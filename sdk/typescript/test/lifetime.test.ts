@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
-import { Everlock, LockLostError } from "@everlock/client";
+import { Everlock, type Fetch, LockLostError } from "@everlock/client";
 import { type Server, devProxy, eventually, isFree } from "./servers.js";
 
 const LEASE = 3_000;
@@ -41,12 +41,18 @@ forEachKind("a revocation ends `minHold`", async (everlock, options) => {
   const lock = await everlock.lock({ ...options, lease: LEASE, minHold: LONG });
   await everlock.revoke({ key: options.key });
   await eventually(`${options.key} is lost`, () => lock.signal.aborted);
-  await assert.rejects(lock.release(), LockLostError);
+  await assert.rejects(lock.release(), /revoked/);
   await everlock.acquire({ ...options, permits: undefined, shared: undefined, wait: 5_000 });
 });
 
 forEachKind("without renewal, a lock is held for `minHold`", async (everlock, options) => {
   await everlock.withLock({ ...options, lease: LEASE / 2, minHold: LONG, renew: false }, () => sleep(LEASE * 0.6));
+});
+
+test("a slow response does not use up a lease that covers `minHold`", async () => {
+  const slow: Fetch = (url, init) => sleep(LEASE).then(() => fetch(url, init));
+  const options = { key: "slow", permits: 2, lease: LEASE, minHold: LONG, maxHold: 1 };
+  assert.ok((await new Everlock({ endpoint: server.url, fetch: slow }).lock(options)).isHeld);
 });
 
 test("without renewal, `minHold` can exceed the maximum lease", async () => {

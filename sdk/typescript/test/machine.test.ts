@@ -5,6 +5,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { Everlock, EverlockError, type Fetch, type Lock } from "@everlock/client";
+import { earlierRelease } from "./earlier.js";
 import { type Server, devProxy } from "./servers.js";
 
 const SEEDS = Number(process.env["EVERLOCK_SEEDS"] ?? 60);
@@ -34,6 +35,9 @@ class Run {
   readonly #delayed: (() => Promise<unknown>)[] = [];
   #state: number;
   #hasFaults = false;
+  // Whether some requests reach a proxy that knows no steps.
+  readonly #isMixed: boolean;
+  #nextFate: Fate | undefined;
   #call = new AbortController();
   #otherReader: Lock | undefined;
   conversions = 0;
@@ -41,11 +45,20 @@ class Run {
   constructor(seed: number) {
     this.#key = `run-${seed}`;
     this.#state = Math.imul(seed, 0x9e_37_79_b9) | 1;
+    this.#isMixed = seed % 3 === 0;
   }
 
   async run(): Promise<void> {
     const everlock = new Everlock({ endpoint: server.url, fetch: this.#fetch, retry: { attempts: 1, baseDelayMs: 0 } });
-    const options = { key: this.#key, lease: LEASE, upgradable: this.#pick([true, true, false]) };
+    // Late requests of the first acquisition meet the second, which needs steps.
+    await this.#hold(everlock, !this.#isMixed);
+    if (!this.#isMixed) {
+      await this.#hold(everlock, false);
+    }
+  }
+
+  async #hold(everlock: Everlock, hasSuccessor: boolean): Promise<void> {
+    const options = { key: this.#key, uuid: "owner", lease: LEASE, upgradable: this.#pick([true, true, false]) };
     let lock = await everlock.lock(options);
     const first = lock;
     this.#hasFaults = true;
@@ -57,16 +70,25 @@ class Run {
     const wasHeld = lock.isHeld;
     this.#hasFaults = false;
     await this.#otherReader?.release();
+    this.#otherReader = undefined;
+    if (hasSuccessor) {
+      // The first request of the release is late.
+      this.#nextFate = "delay";
+    }
     this.history.push("dispose");
     await first[Symbol.asyncDispose]();
     await everlock.settled();
     const length = this.history.length;
     assert.ok(!lock.isHeld);
-    await inTurn(this.#delayed, (deliver) => deliver());
+    this.#nextFate = undefined;
+    await inTurn(hasSuccessor ? [] : this.#delayed, (deliver) => deliver());
     if (wasHeld) {
       assert.equal(first.signal.aborted, false, "the lock was never lost");
-      assert.ok(await this.#isGranted(false), "the lock is free");
+    } else {
+      const kinds = [false, true].map((shared) => ({ key: this.#key, uuid: "owner", shared, softFail: true }));
+      await inTurn(kinds, (kind) => this.#rival.release(kind));
     }
+    assert.ok(await this.#isGranted(false), "the lock is free");
     assert.equal(this.history.length, length, "no request follows the release");
   }
 
@@ -118,14 +140,17 @@ class Run {
   }
 
   async #isGranted(shared: boolean): Promise<boolean> {
-    return (await this.#rival.acquire({ key: this.#key, shared, wait: 0, softFail: true })).acquired;
+    const response = await this.#rival.acquire({ key: this.#key, shared, wait: 0, softFail: true });
+    return response.acquired && (await this.#rival.release(response.config)).released;
   }
 
   readonly #fetch: Fetch = async (url, init) => {
-    const fate: Fate = this.#hasFaults ? this.#pick(FATES) : "pass";
-    this.history.push(`  ${fate}: ${url.slice(url.lastIndexOf("/"))} ${String(init.body)}`);
+    const fate: Fate = this.#nextFate ?? (this.#hasFaults ? this.#pick(FATES) : "pass");
+    const send = this.#isMixed && this.#pick([true, false]) ? earlierRelease("5d5406dc") : fetch;
+    this.#nextFate = undefined;
+    this.history.push(`  ${fate}${send === fetch ? "" : ", without steps"}: ${url.slice(url.lastIndexOf("/"))} ${String(init.body)}`);
     const deliver = async (): Promise<Response> => {
-      const response = await fetch(url, { ...init, signal: null });
+      const response = await send(url, { ...init, signal: null });
       const text = await response.text();
       return new Response(text, { status: response.status });
     };
