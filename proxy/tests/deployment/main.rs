@@ -33,7 +33,7 @@ const BATCH: u64 = 32;
 /// Each of these must succeed.
 const SUCCESSES: &str = "acquire to write, acquire to read, acquire to upgrade, acquire a permit, \
     acquire permits, acquire several, acquire in a queue, acquire with a minimum, repeat, upgrade, \
-    downgrade, extend, renew, release, status, list, revoke";
+    downgrade, extend, renew, release, release by step, status, list, revoke";
 /// Each of these must happen.
 const EVENTS: &str = "stall after a command, stall after a response, late disconnect, handler dropped, \
     message delayed, message lost, restart, error: no response, error: contended, error: revoked, \
@@ -132,4 +132,19 @@ fn a_seed_always_has_the_same_history() {
         let plan = Plan::draw(seed);
         assert!(run(&plan, true) == run(&plan, true), "seed {seed}");
     }
+}
+
+#[test]
+fn a_failing_plan_shrinks_to_a_short_history() {
+    // On such clocks, leases end long before their validity.
+    let wrong = |seed| {
+        let mut plan = Plan::draw(seed);
+        plan.nodes.iter_mut().for_each(|skew| skew.fast = 20_000_000);
+        Plan { faults: Vec::new(), looks_for_leftovers: false, ..plan }
+    };
+    let overlaps =
+        |plan: &Plan| run(plan, false).findings.iter().any(|it| it.rule == Rule::Exclusion);
+    let plan = shrink(&(0..50).map(wrong).find(overlaps).unwrap(), Rule::Exclusion);
+    let history = describe(&plan, false);
+    assert!(plan.turns.len() <= 4 && history.contains("FOUND: Exclusion"), "{history}");
 }

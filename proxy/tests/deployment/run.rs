@@ -39,6 +39,9 @@ pub(crate) fn run(plan: &Plan, is_traced: bool) -> Outcome {
 
 async fn play(plan: &Plan, is_traced: bool) -> Outcome {
     let world = World::open(plan, is_traced).await;
+    let errors = plan.nodes.iter().map(|skew| skew.ahead);
+    let spread = errors.clone().max().unwrap().abs_diff(errors.min().unwrap());
+    world.notes.record(Event::Clocks { spread });
     let (mut clients, mut weather) = (JoinSet::new(), JoinSet::new());
     for client in plan.turns.iter().map(|planned| planned.client).collect::<BTreeSet<_>>() {
         let turns = plan.turns.iter().cloned().enumerate();

@@ -97,9 +97,16 @@ fn an_unanswered_downgrade_excuses_a_reader_but_no_writer() {
 
 #[test]
 fn only_a_revocation_ends_a_minimum_early() {
-    let minimum = |until| Event::Minimum { key: "k".into(), owner: "job".into(), from: 100, until };
+    // It may be 250 ms short.
+    let minimum = |end: u64| Event::Minimum {
+        key: "k".into(),
+        owner: "job".into(),
+        from: 100,
+        until: end + 250_000,
+    };
     assert_eq!(with(&[minimum(200)]), []);
     assert_eq!(with(&[minimum(201)]), [Rule::MinimumHold]);
+    assert_eq!(with(&[minimum(201), Event::Clocks { spread: 1 }]), []);
     assert_eq!(with(&[minimum(201), revoked("job", 150, 160)]), []);
     assert_eq!(with(&[minimum(201), Event::Revoking { key: "k".into(), at: 150 }]), []);
     assert_eq!(with(&[minimum(201), revoked("one", 85, 86)]), [Rule::MinimumHold]);

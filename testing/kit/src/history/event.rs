@@ -104,6 +104,8 @@ pub enum Event {
     KeyLeft { key: String, at: u64 },
     /// A pause that was injected, or measured outside the product.
     Pause { from: u64, until: u64 },
+    /// The nodes' clocks differ by up to this time.
+    Clocks { spread: u64 },
     /// A fault was injected.
     Fault { at: u64 },
     /// A request and its response, for people and for counts. `what` is the name of the operation.
@@ -133,7 +135,9 @@ impl Event {
             | Self::MayStay { key, .. }
             | Self::Probed { key, .. }
             | Self::KeyLeft { key, .. } => Some(key),
-            Self::Pause { .. } | Self::Fault { .. } | Self::Call { .. } => None,
+            Self::Pause { .. } | Self::Clocks { .. } | Self::Fault { .. } | Self::Call { .. } => {
+                None
+            }
         }
     }
 }

@@ -7,15 +7,19 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::{Event, Finding, Held, Kind, Rule};
 
+/// A minimum hold may be short by this many microseconds, plus the spread of the nodes' clocks.
+const MINIMUM_TOLERANCE: u64 = 250_000;
+
 /// All breaches in a history, by their time. The order of the events does not matter.
 pub fn check(events: &[Event]) -> Vec<Finding> {
     let mut locks: BTreeMap<&str, Lock<'_>> = BTreeMap::new();
-    let mut faults = Vec::new();
+    let (mut faults, mut tolerance) = (Vec::new(), MINIMUM_TOLERANCE);
     for event in events {
         match (event, event.key()) {
             (Event::Held(held), Some(key)) => locks.entry(key).or_default().holds.push(held),
             (_, Some(key)) => locks.entry(key).or_default().events.push(event),
             (Event::Pause { .. } | Event::Fault { .. }, None) => faults.push(event),
+            (Event::Clocks { spread }, None) => tolerance = MINIMUM_TOLERANCE + spread,
             (_, None) => {}
         }
     }
@@ -27,7 +31,7 @@ pub fn check(events: &[Event]) -> Vec<Finding> {
         lock.exclusion(&mut report);
         lock.token_order(&mut report);
         for event in &lock.events {
-            if let Some((rule, at, text)) = lock.breach(event, &faults) {
+            if let Some((rule, at, text)) = lock.breach(event, &faults, tolerance) {
                 report(rule, at, text);
             }
         }
@@ -131,7 +135,12 @@ impl Lock<'_> {
     }
 
     /// The rules for minimum holds, revocations, losses and released locks.
-    fn breach(&self, event: &Event, faults: &[&Event]) -> Option<(Rule, u64, String)> {
+    fn breach(
+        &self,
+        event: &Event,
+        faults: &[&Event],
+        tolerance: u64,
+    ) -> Option<(Rule, u64, String)> {
         let is_exposed = |owner, at| [false, true].iter().any(|it| self.is_exposed(owner, at, *it));
         let may_be_revoked = |of: &str, time| {
             self.events.iter().any(|event| match event {
@@ -147,8 +156,10 @@ impl Lock<'_> {
         };
         match event {
             Event::Minimum { owner, from, until, .. } if !is_exposed(owner, *from) => {
-                let is_early =
-                    |it: &&&Held| it.owner != *owner && (*from..*until).contains(&it.from);
+                let is_early = |it: &&&Held| {
+                    it.owner != *owner
+                        && (*from..until.saturating_sub(tolerance)).contains(&it.from)
+                };
                 let early = self.holds.iter().find(|it| it.until > it.from && is_early(it))?;
                 let text = format!("{early}, within the minimum of {owner} until {until}");
                 (!may_be_revoked(owner, early.from)).then_some((

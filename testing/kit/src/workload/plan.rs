@@ -201,7 +201,7 @@ fn wish(role: Role, dice: &Dice) -> Wish {
         lease: lease(dice),
         wait: pick(dice, &[0, 200, 1_000, 3_000, 3_000, 3_000]),
         fifo: role != Role::Several && dice.one_in(5),
-        min_hold: if is_job { pick(dice, &[100, 300, 1_500]) } else { 0 },
+        min_hold: if is_job { pick(dice, &[100, 500, 900, 1_500]) } else { 0 },
     }
 }
 
