@@ -71,12 +71,12 @@ impl Deployment {
         let balancer = balancer.await.unwrap();
         let started =
             Self { servers, nodes, proxies, balancer, operator, probes, log: Mutex::default() };
-        started.until_ready().await;
+        assert!(started.becomes_ready().await, "a new proxy reaches no quorum");
         started
     }
 
-    /// Waits until each proxy reaches a quorum.
-    pub(super) async fn until_ready(&self) {
+    /// Waits until each proxy reaches a quorum. Returns whether all do in time.
+    pub(super) async fn becomes_ready(&self) -> bool {
         let client = Client::new();
         for proxy in &self.proxies {
             let (address, body) =
@@ -90,8 +90,11 @@ impl Deployment {
                     sleep(Duration::from_millis(50)).await;
                 }
             };
-            timeout(3 * START, ready).await.expect("a proxy without faults reaches a quorum");
+            if timeout(3 * START, ready).await.is_err() {
+                return false;
+            }
         }
+        true
     }
 
     /// Kills a proxy, and waits until another one listens in its place.

@@ -1,6 +1,7 @@
 //! Delays and cuts single links, stalls and kills proxies, and restarts nodes empty, one at a time.
 //!
-//! Each function undoes its fault before it returns.
+//! Rough periods take turns with periods of only short delays and stalls. In these, clients take many more turns, and
+//! requests often overtake each other. Each function undoes its fault before it returns.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +18,16 @@ use crate::servers::FEW_NODES;
 
 /// The longest stall of a proxy and the longest cut of a link, in milliseconds. It outlasts the short leases.
 const LONGEST: u64 = 3_000;
+/// The longest stall outside of the rough periods, in milliseconds. It is below the node timeout.
+const SHORT: u64 = 100;
+/// The length of a period, in microseconds.
+const PERIOD: u64 = 7_000_000;
 /// The run fails if a restarted node does not vote within this time.
 const BACK_WITHIN: Duration = Duration::from_mins(2);
+
+fn is_rough() -> bool {
+    (now() / PERIOD).is_multiple_of(2)
+}
 
 impl Run {
     /// Injects faults until the run is over. Afterwards, all have healed, and the links have no delay.
@@ -49,7 +58,7 @@ impl Run {
             if !self.rest(dice.millis(1_000, 9_000)).await {
                 return link.heal().await;
             }
-            if dice.one_in(2) {
+            if is_rough() && !dice.one_in(3) {
                 self.cut(link, &name, &dice).await;
             }
         }
@@ -87,16 +96,16 @@ impl Run {
 
     async fn disturb_proxy(&self, number: usize) {
         let (dice, name) = (self.dice(300 + number as u64), format!("proxy {number}"));
-        while self.rest(dice.millis(0, 3_000)).await {
+        while self.rest(dice.millis(0, if is_rough() { LONGEST } else { 3 * SHORT })).await {
             let from = now();
-            if dice.one_in(15) {
+            if is_rough() && dice.one_in(10) {
                 self.recorder.fault("proxy: SIGKILL", &name);
                 self.deployment.replace(number, &self.recorder).await;
             } else {
                 let mut process = self.deployment.proxies[number].process.lock().await;
                 self.recorder.fault("proxy: SIGSTOP", &name);
                 process.signal(Signal::STOP);
-                sleep(dice.mostly_short(5, LONGEST)).await;
+                sleep(dice.mostly_short(5, if is_rough() { LONGEST } else { SHORT })).await;
                 process.signal(Signal::CONT);
             }
             self.recorder.note(&format!("{name}: runs again"));

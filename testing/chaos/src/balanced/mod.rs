@@ -29,12 +29,15 @@ pub(crate) use self::sdk::built_sdk;
 use crate::options::RunOptions;
 use crate::{micros, now};
 
-/// The numbers of clients in each group of the workload, of `everlock lock` processes at a time, and of users of the SDK.
+/// The numbers of clients of the workload, of `everlock lock` processes at a time, and of users of the SDK.
 const CLIENTS: u64 = 6;
 const COMMANDS: u64 = 2;
 const SDK_WORKERS: u64 = 6;
 
-/// The time for which the second group keeps its habits.
+/// Further clients of the workload, in groups with keys of their own.
+const GROUPS: u64 = 4;
+const GROUP_SIZE: u64 = 4;
+/// The time for which a group keeps its habits.
 const MIX_FOR: Duration = Duration::from_secs(5);
 
 /// The time that the proxies get for their work in the background, before the keys are probed.
@@ -65,7 +68,7 @@ pub(crate) async fn run(options: RunOptions) -> ExitCode {
     let until = from + micros(Duration::from_secs(options.seconds));
     let run = Run { options, seed, until, deployment, recorder };
 
-    let clients = (0..2 * CLIENTS).map(|number| run.run_workload(number));
+    let clients = (0..CLIENTS + GROUPS * GROUP_SIZE).map(|number| run.run_workload(number));
     let commands = (0..COMMANDS).map(|number| run.run_commands(number));
     join4(run.inject_faults(), join_all(clients), join_all(commands), run.run_sdk(&folder)).await;
     run.probe_released_names().await;
@@ -95,19 +98,26 @@ impl Run {
         Dice::stream(self.seed, stream)
     }
 
-    /// The first group shares its keys with the other clients. These hold locks for seconds, so the second group has
-    /// keys of its own, on which it takes many more turns.
+    /// The first clients share their keys with the SDK and the commands, which hold locks for seconds. The groups take
+    /// many more turns.
     async fn run_workload(&self, number: u64) {
         let (name, seed) = (format!("http{number}-"), self.dice(100 + number).below(u64::MAX));
         if number < CLIENTS {
             return workload::work(&self.recorder, &name, seed, self.until).await;
         }
         let (mut planner, mut client) = (Planner::new(&name, seed), Client::default());
+        let group = number % GROUPS;
         while now() < self.until {
-            let mix = Mix::draw(&self.dice(now() / micros(MIX_FOR)));
-            let keys = workload::keys_at(now()).map(|key| format!("http-{key}"));
+            let mix = Mix::draw(&self.dice(now() / micros(MIX_FOR) * GROUPS + group));
+            let keys = workload::keys_at(now()).map(|key| format!("{key}-group{group}"));
             client.take(&self.recorder, &planner.turn(&mix, &keys)).await;
             sleep(Duration::from_millis(number)).await;
+        }
+    }
+
+    async fn until_ready(&self) {
+        if !self.deployment.becomes_ready().await {
+            self.recorder.fail("a proxy reaches no quorum after the faults have healed".to_owned());
         }
     }
 
@@ -120,14 +130,14 @@ impl Run {
         let probe = |restarted| {
             join_all(parts.iter().map(move |keys| workload::probe(&self.recorder, keys, restarted)))
         };
-        self.deployment.until_ready().await;
+        self.until_ready().await;
         sleep(SETTLE).await;
         for key in self.deployment.stored_locks() {
             self.recorder.record(Event::KeyLeft { key, at: now() });
         }
         probe(false).await;
         self.restart_node(self.dice(0).index(self.deployment.nodes.len())).await;
-        self.deployment.until_ready().await;
+        self.until_ready().await;
         probe(true).await;
     }
 }
