@@ -121,7 +121,8 @@ pub(crate) struct Sighting {
 impl Sighting {
     pub(crate) fn of(replies: &Replies, owner: &OwnerId, step: u64) -> Self {
         let mut seen = Self { quorum: majority(replies.votes().count()), ..Self::default() };
-        let is_own = |holder: &str| finished_owner(holder).unwrap_or(holder) == owner.as_str();
+        let is_own =
+            |holder: &str| [Some(holder), finished_owner(holder)].contains(&Some(owner.as_str()));
         for (node, vote) in replies.votes().enumerate() {
             match vote {
                 None => seen.pending += 1,

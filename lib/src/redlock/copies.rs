@@ -241,9 +241,20 @@ impl Inner {
 
     /// Deletes the copies of a lock that only they are left of. Repeats those that a failback has taken away.
     async fn check_copies(self: &Arc<Self>, lock: HeldLock, sent: &Sent) {
-        let replies = self.ask(&lock.inspect()).await;
-        let is_copy = |node| sent.nodes.contains(&node);
-        let left = stray_copies(replies.iter().map(|reply| &reply.vote), &lock.owner, is_copy);
+        let inspect = async || {
+            let replies = self.ask(&lock.inspect()).await;
+            let is_copy = |node| sent.nodes.contains(&node);
+            let left = stray_copies(replies.iter().map(|reply| &reply.vote), &lock.owner, is_copy);
+            (replies, left)
+        };
+        let (mut replies, mut left) = inspect().await;
+        if !left.is_empty() {
+            // A copy may have a number that no quorum knows. Once it is recorded, the owner's next acquire gets a
+            // higher one, or the second inspection shows it.
+            let is_recorded = self.record_step(&lock.key, sent.number).await.is_ok();
+            (replies, left) = inspect().await;
+            left.retain(|_| is_recorded);
+        }
         // After the validity, the original keys may have expired although an extension has counted a copy.
         if lock.remaining(self.clock.now()).is_zero() {
             return;

@@ -22,7 +22,9 @@ fn by_name(name: &str) -> LockRef {
 /// A client whose token clock is behind the nodes by `lag`, since their replies have been so late.
 async fn lagging(world: &World, seed: u64, lag: Duration) -> (Redlock, Vec<FaultyNode>) {
     let (client, links) = world.client_with_links(seed).await;
-    links.iter().for_each(|link| link.always(Mishap::ReplyDelayed(lag)));
+    for link in &links {
+        link.always(Mishap::ReplyDelayed(lag));
+    }
     let grant = client.acquire("other", once()).await.unwrap();
     client.release(&grant).await.unwrap();
     links.iter().for_each(FaultyNode::heal);
@@ -199,4 +201,21 @@ async fn a_rebuild_keeps_a_writer_that_downgrades_between_its_passes() {
         links[2].heal();
         let _reader = client.acquire("r", as_owner().downgrade()).await.unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_revocation_leaves_the_minimum_hold_of_the_next_job() {
+    let (world, client, rival) = pair_of_format(3, 3).await;
+    let (operator, links) = world.client_with_links(3).await;
+    let run = async || client.lock("r", as_owner().min_hold(MINUTE)).await.unwrap().release().await;
+    run().await.unwrap();
+    for link in &links {
+        link.plan(only(is_release, Mishap::RequestDelayed(ms(50))));
+    }
+    let revoking = tokio::spawn(async move { operator.revoke("r", None).await });
+    sleep(ms(10)).await;
+    client.release(by_name("r")).await.unwrap();
+    run().await.unwrap();
+    revoking.await.unwrap().unwrap();
+    assert_contended(&rival.acquire("r", once()).await);
 }

@@ -49,12 +49,22 @@ impl Reading<'_> {
         }
     }
 
-    /// A release under the owner of the finished entry can't delete the lock of a job that runs.
+    /// A release under the owner of the finished entry can't delete the lock of a job that runs. It names the
+    /// revoked acquisition, since the owner's next job may have finished by now.
     async fn delete_finished(&self, redlock: &Redlock, target: &Target<'_>) -> Result<(), Error> {
         let job = finished_owner(target.owner).unwrap_or(target.owner);
         let owner = OwnerId::unchecked(&format!("{FINISHED}{job}"));
-        match redlock.release(LockRef::by_key(self.key.clone(), owner)).await {
+        let finished = LockRef::by_key(self.key.clone(), owner);
+        let released =
+            match redlock.release_step(finished.clone().following(Some(target.number))).await {
+                Ok((_, Some(step))) | Err(Error::StepOutdated { step }) => {
+                    redlock.release_step(finished.after(&step)).await
+                }
+                released => released,
+            };
+        match released {
             Ok(_) | Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(()),
+            Err(Error::StepOutdated { .. }) => Err(Error::lost_early()),
             Err(error) => Err(error),
         }
     }
