@@ -172,7 +172,7 @@ pub(crate) struct Problem {
     pub(crate) step: Option<Box<str>>,
     /// An additional header, or another value of `Retry-After` than that of the code.
     #[schema(ignore)]
-    pub(crate) header: Option<(HeaderName, HeaderValue)>,
+    pub(crate) header: Option<Box<(HeaderName, HeaderValue)>>,
     /// Whether the response has status 200, as requested with `softFail`.
     #[schema(ignore)]
     pub(crate) soft_fail: bool,
@@ -202,7 +202,7 @@ impl Problem {
     pub(crate) fn method_not_allowed(path: &str, allow: &str) -> Self {
         let value = HeaderValue::from_str(allow).expect("methods are visible ASCII");
         Self {
-            header: Some((header::ALLOW, value)),
+            header: Some(Box::new((header::ALLOW, value))),
             ..Self::new(Code::MethodNotAllowed, format!("{path} takes {allow}"))
         }
     }
@@ -234,7 +234,7 @@ impl Problem {
             let bearer = HeaderValue::from_static("Bearer");
             answer.headers.insert(header::WWW_AUTHENTICATE, bearer);
         }
-        if let Some((name, value)) = self.header.clone() {
+        if let Some((name, value)) = self.header.as_deref().cloned() {
             answer.headers.insert(name, value);
         }
         if self.soft_fail {

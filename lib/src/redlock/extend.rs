@@ -148,8 +148,8 @@ impl Inner {
         if let Some(step) = held.follows {
             Box::pin(self.check_step(held, step, started)).await?;
         }
-        let least = held.validity.as_ref().map_or(0, Validity::number);
-        let mut round = self.ask_to_extend(held, (lease, least), None, trace.as_ref()).await;
+        let floor = held.validity.as_ref().map_or(0, Validity::number);
+        let mut round = self.ask_to_extend(held, (lease, floor), None, trace.as_ref()).await;
         if round.was_cut_off() {
             self.pass_cutoffs(&round.replies, started);
         }
@@ -197,12 +197,12 @@ impl Inner {
     async fn ask_again(
         self: &Arc<Self>,
         held: &LockRef,
-        (mut lease, least): (NewLease, u64),
+        (mut lease, floor): (NewLease, u64),
         mut refill: Refill,
         trace: Option<&Arc<dyn Trace>>,
     ) -> ExtendRound {
         loop {
-            let round = self.ask_to_extend(held, (lease, least), Some(&mut refill), trace).await;
+            let round = self.ask_to_extend(held, (lease, floor), Some(&mut refill), trace).await;
             if !round.ended_early || held.has_expired(self.clock.now()) {
                 return round;
             }
@@ -210,15 +210,15 @@ impl Inner {
         }
     }
 
-    /// One round, whose number is at `least` this.
+    /// One round, whose number is not below `floor`.
     async fn ask_to_extend(
         self: &Arc<Self>,
         held: &LockRef,
-        (lease, least): (NewLease, u64),
+        (lease, floor): (NewLease, u64),
         refill: Option<&mut Refill>,
         trace: Option<&Arc<dyn Trace>>,
     ) -> ExtendRound {
-        let (started, number) = (self.clock.now(), self.number().max(least));
+        let (started, number) = (self.clock.now(), self.number().max(floor));
         held.record_extension(number);
         let copier = Arc::new(Copier { inner: Arc::clone(self), number, lock: OnceLock::new() });
         let late = Arc::clone(&copier);

@@ -31,7 +31,7 @@ pub(super) fn problem(report: &Report) -> Problem {
          the wait"
     );
     let header = Some((RETRY_AFTER, seconds.into()));
-    Problem { header, ..Problem::new(Code::Unavailable, message) }
+    Problem { header: header.map(Box::new), ..Problem::new(Code::Unavailable, message) }
 }
 
 /// The same for the holder of a lock. Failed nodes may return at any time, so it must keep trying.

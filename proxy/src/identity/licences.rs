@@ -173,7 +173,7 @@ impl Licence {
             return Problem::new(Code::AllowanceUsed, format!("{USED_UP}, and is not renewed"));
         };
         Problem {
-            header: Some((RETRY_AFTER, (left.as_secs() + 1).into())),
+            header: Some(Box::new((RETRY_AFTER, (left.as_secs() + 1).into()))),
             ..Problem::new(Code::AllowanceUsed, format!("{USED_UP} for this month"))
         }
     }

@@ -63,7 +63,7 @@ impl IdentityLimits {
             let seconds = millis_up(wait).div_ceil(1_000).max(1);
             let message = "too many requests per second from this identity";
             Problem {
-                header: Some((RETRY_AFTER, seconds.into())),
+                header: Some(Box::new((RETRY_AFTER, seconds.into()))),
                 ..Problem::new(Code::TooManyRequests, message)
             }
         })

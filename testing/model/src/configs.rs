@@ -114,7 +114,6 @@ fn of_fixed_servers() -> Vec<Named> {
         named::<refills::Config>("refills-without-validity", SHORT, |_| ()),
         named::<settings::lost::Config>("lost-settings", SHORT, |_| ()),
         named::<crate::pauses::Config>("pauses", SHORT, |_| ()),
-        named::<crate::steps::Config>("steps", SHORT, |_| ()),
         named::<stale::Config>("stale-keys", SHORT, |_| ()),
         named::<stale::Config>("overtaken-keys", SHORT, |config| config.by_token = true),
         named::<stale::entries::Config>("stale-entries", SHORT, |_| ()),
@@ -162,6 +161,7 @@ fn of_shared_locks() -> Vec<Named> {
 
 fn of_copies() -> Vec<Named> {
     vec![
+        named::<crate::steps::Config>("steps", SHORT, |_| ()),
         named::<locks::Config>("copies", SHORT, |config| {
             copies(config);
             config.extends = [true, false, false];

@@ -142,12 +142,12 @@ impl State {
     }
 
     fn release(&mut self, on: u8, clock: u8, sees: usize, rules: Rules) {
-        let seen = self.each(on | 1 << sees).filter_map(|node| node.value).fold(clock, u8::max);
+        let found = self.each(on | 1 << sees).filter_map(|node| node.value).fold(clock, u8::max);
         for node in self.each(on) {
             let is_asked_again = rules.release_repeats_everywhere || node.value > Some(clock);
-            node.release(if is_asked_again { seen } else { clock }, rules);
+            node.release(if is_asked_again { found } else { clock }, rules);
         }
-        self.send_late(!on, seen);
+        self.send_late(!on, found);
         self.phase = Phase::Released;
     }
 }

@@ -34,11 +34,10 @@ pub(crate) fn add_converting(
         let leases = read.iter().chain(upgraded).map(|it| it.lease).chain(whole.map(|it| it.lease));
         let (lease, first) = (leases.max().unwrap_or_default(), read[0]);
         shares.push(StoredShare { lease, entry: first.entry.held_at(0), ..first.clone() });
-        let shared =
-            Candidate::of(&StoredLock { value: shared_value().into(), lease, shares: None });
-        match owners.iter_mut().find(|known| known.has_owner_of(&shared)) {
+        let key = Candidate::of(&StoredLock { value: shared_value().into(), lease, shares: None });
+        match owners.iter_mut().find(|known| known.has_owner_of(&key)) {
             Some(known) => known.lease = known.lease.max(lease),
-            None => owners.push(shared),
+            None => owners.push(key),
         }
     }
 }
