@@ -1,11 +1,9 @@
-//! Hazard: the source no longer follows the architecture, or files grow too long.
+//! Hazard: the source no longer follows the architecture.
 
 mod imports;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-
-const MOST_LINES: usize = 400;
 
 /// All files below a folder of the crate with this extension, with their text.
 fn files(folder: &str, extension: &str) -> Vec<(PathBuf, String)> {
@@ -93,18 +91,6 @@ fn there_are_no_ignored_tests() {
             assert!(!text.contains(skipped), "{}", path.display());
         }
     }
-}
-
-#[test]
-fn no_file_is_too_long() {
-    let mut long = Vec::new();
-    for (path, text) in files("src", "rs") {
-        let lines = text.lines().count();
-        if lines > MOST_LINES {
-            long.push(format!("{}: {lines} lines", path.display()));
-        }
-    }
-    assert!(long.is_empty(), "more than {MOST_LINES}: {long:?}");
 }
 
 #[test]

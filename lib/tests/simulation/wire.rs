@@ -22,7 +22,7 @@ use crate::schedules::hash;
 use crate::support::wire_data::Rule;
 use crate::support::wire_world::{HostFault, run};
 
-/// For a quick test. `scripts/test` runs 2,000.
+/// For a quick test. `scripts/test --all` runs 2,000.
 const SEEDS: u64 = 40;
 const SEED: &str = "EVERLOCK_WIRE_SEED";
 /// The rule that the servers of a child process break.
