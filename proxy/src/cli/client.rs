@@ -6,6 +6,7 @@
 
 mod args;
 mod listing;
+mod nodes;
 mod owner;
 mod place;
 mod proxy;
@@ -14,21 +15,19 @@ mod support;
 use std::time::Duration;
 
 use clap::Args;
+use everlock::Redlock;
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock::cluster::LONGEST_MAX_LEASE;
 use everlock::config::{MAX_DELAY, MAX_PERMITS};
 use everlock::protocol::SHORTEST_DELAY;
-use everlock::{Error, Extension, LockRef, Redlock, Report, Resource};
 use serde_json::{Value, json};
 
 pub(super) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
 pub(super) use self::listing::ListClient;
-pub(super) use self::owner::Owner;
+pub(super) use self::owner::{Owner, explain_step, step};
 use self::place::Place;
 use self::proxy::Proxy;
-use super::MAX_WAIT;
 use super::output::{Failure, Result, print_stderr};
-use crate::api::{AcquireRequest, AcquireResponse, StatusResponse};
+use crate::api::StatusResponse;
 use crate::config::duration;
 use crate::millis::{millis, millis_up};
 
@@ -38,9 +37,8 @@ const ATTEMPTS: &str = "lockAcquisitionAttempts";
 const DEFAULT_PATIENCE: Duration = Duration::from_secs(5);
 /// The highest `--patience`.
 const MAX_PATIENCE: Duration = Duration::from_hours(1);
-/// How long to wait for the other nodes after a quorum has responded. A node that does not respond must
-/// not delay the exit. A lock that remains there ends with its lease.
-const FINISH_WITHIN: Duration = Duration::from_millis(200);
+/// How often a release is repeated with the step of its response.
+const MAX_LATER_STEPS: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Lock {
@@ -142,12 +140,6 @@ pub(super) struct Extended {
     pub(super) step: Option<String>,
 }
 
-impl From<Extension> for Extended {
-    fn from(extension: Extension) -> Self {
-        Self { valid_until: extension.valid_until(), step: None }
-    }
-}
-
 /// The client for one lock.
 pub(super) struct LockClient {
     pub(super) lock: Lock,
@@ -172,7 +164,7 @@ impl LockClient {
         let mut place = Place::default();
         loop {
             let acquired = match &self.server {
-                Server::Nodes(redlock) => acquire(redlock, lock, options, left()).await,
+                Server::Nodes(redlock) => nodes::acquire(redlock, lock, options, left()).await,
                 Server::Proxy(proxy) => {
                     proxy.acquire(lock, options, left(), &mut place, &mut is_unclear).await
                 }
@@ -230,11 +222,7 @@ impl LockClient {
     ) -> Result<Extended> {
         let extended = match &self.server {
             Server::Nodes(redlock) => {
-                let mut held = self.lock.held()?.min_hold(min_hold);
-                if let Some(end) = valid_until {
-                    held = held.valid_until(end);
-                }
-                redlock.extend(held, lease).await?.into()
+                nodes::extend(redlock, &self.lock, lease, min_hold, valid_until).await?
             }
             Server::Proxy(proxy) => {
                 proxy.extend(&self.lock, lease, min_hold, valid_until, within).await?
@@ -248,7 +236,7 @@ impl LockClient {
     /// Adds time to the lease. A repetition adds the time again.
     pub(super) async fn extend_by(&self, by: Duration, within: Duration) -> Result<Extended> {
         match &self.server {
-            Server::Nodes(redlock) => Ok(redlock.extend_by(self.lock.held()?, by).await?.into()),
+            Server::Nodes(redlock) => nodes::extend_by(redlock, &self.lock, by).await,
             Server::Proxy(proxy) => proxy.extend_by(&self.lock, by, within).await,
         }
     }
@@ -267,11 +255,7 @@ impl LockClient {
     /// Releases the lock, which stays for the rest of the minimum hold in [`Acquired`].
     pub(super) async fn finish(&self, min_hold: Duration) -> Result<()> {
         match &self.server {
-            Server::Nodes(redlock) => {
-                let released = redlock.release(self.lock.held()?.min_hold(min_hold)).await;
-                redlock.drained(FINISH_WITHIN).await;
-                Ok(released.map(drop)?)
-            }
+            Server::Nodes(redlock) => nodes::release(redlock, &self.lock, min_hold).await,
             Server::Proxy(proxy) => proxy.release(&self.lock, min_hold).await,
         }
     }
@@ -279,45 +263,9 @@ impl LockClient {
     /// Releases a lock that may have been acquired by a future that was dropped, unless the user has given its uuid.
     pub(super) async fn abandon(&self) {
         match &self.server {
-            Server::Nodes(redlock) => {
-                redlock.drained(FINISH_WITHIN).await;
-            }
+            Server::Nodes(redlock) => nodes::finish(redlock).await,
             Server::Proxy(proxy) if self.lock.owner.is_own => proxy.abandon(&self.lock).await,
             Server::Proxy(_) => {}
-        }
-    }
-}
-
-/// Acquires the lock on the nodes.
-async fn acquire(
-    redlock: &Redlock,
-    lock: &Lock,
-    options: &Options,
-    wait: Duration,
-) -> Result<Acquired> {
-    let most = redlock.max_lease().unwrap_or(LONGEST_MAX_LEASE);
-    let lease = if options.is_default_lease { options.lease.min(most) } else { options.lease };
-    let request = options.request(lock, Some(lease), wait.min(MAX_WAIT));
-    let request: AcquireRequest = serde_json::from_value(request).expect("all fields have values");
-    let (config, request) = request.on(redlock).check(MAX_WAIT, most)?;
-    let acquired = if lock.also.is_empty() {
-        redlock.acquire(lock.key.as_str(), request).await
-    } else {
-        redlock.acquire_all(lock.keys(), request).await
-    };
-    match acquired {
-        Ok(grant) => {
-            let prefix = (!lock.also.is_empty()).then_some(0);
-            Ok(Acquired {
-                answer: json!(AcquireResponse::granted(&grant, prefix)),
-                lease: Duration::from_millis(config.lease),
-                min_hold: Duration::from_millis(config.min_hold.unwrap_or(0)),
-                valid_until: grant.valid_until(),
-            })
-        }
-        Err(error) => {
-            redlock.drained(FINISH_WITHIN).await;
-            Err(error.into())
         }
     }
 }
@@ -358,17 +306,6 @@ impl Lock {
         body
     }
 
-    /// The lock for the library.
-    fn held(&self) -> Result<LockRef, Error> {
-        let name = |key: &String| Resource::new(key.as_str()).map_err(Error::from);
-        let mut held = LockRef::from((&name(&self.key)?, &self.owner.uuid));
-        if let Some(permits) = self.permits {
-            held = held.permits(permits);
-        }
-        let also = self.also.iter().map(name);
-        Ok(held.also(also.collect::<Result<Vec<_>, _>>()?))
-    }
-
     /// Removes the client's prefix from the keys in a response.
     fn remove_prefix(&self, answer: &mut Value) {
         let tokens = answer.get_mut("fencingTokens");
@@ -377,19 +314,5 @@ impl Lock {
             let own = own.filter_map(|(key, token)| Some((key.get(self.prefix..)?.into(), token)));
             *tokens = own.collect();
         }
-    }
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        let mut failure = Self::new(error.code(), error.to_string());
-        failure = failure.with(ATTEMPTS, error.attempts());
-        if let Error::Contended { retry_after, .. } = &error {
-            failure = failure.with("retryAfter", retry_after.map(millis));
-        }
-        if let Some(position) = error.report().and_then(Report::position) {
-            failure = failure.with("position", position);
-        }
-        failure
     }
 }

@@ -5,14 +5,16 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{ArgMatches, Args};
+use clap::{ArgGroup, ArgMatches, Args};
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::cluster::LONGEST_MAX_LEASE;
 use everlock::config::MIN_LEASE;
 use everlock::{Error, OwnerId};
 use serde_json::json;
 
-use super::client::{Acquired, ClientArgs, KeyArgs, LockClient, Options, Owner, RetryArgs, note};
+use super::client::{
+    Acquired, ClientArgs, KeyArgs, LockClient, Options, Owner, RetryArgs, explain_step, note, step,
+};
 use super::lock::{Signals, end_by, wait_for};
 use super::output::{
     FAILED, Failure, JsonArg, Result, is_json, print_exact, print_stderr, show_result,
@@ -28,6 +30,7 @@ const EXTEND_WITHIN: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
+#[command(group = ArgGroup::new("conversion").args(["upgrade", "downgrade"]).multiple(true))]
 pub(super) struct AcquireArgs {
     #[command(flatten)]
     keys: KeyArgs,
@@ -54,6 +57,10 @@ pub(super) struct AcquireArgs {
     /// With --shared: make --uuid, which holds the lock alone, a reader
     #[arg(long, requires_all = ["uuid", "shared"], conflicts_with_all = ["upgradable", "fifo"])]
     downgrade: bool,
+    /// With --upgrade or --downgrade: the step in the last output with --json. A late request then
+    /// can't convert a later lock of the uuid
+    #[arg(long, value_name = "STEP", requires = "conversion", value_parser = step)]
+    step: Option<String>,
     #[command(flatten)]
     retry: RetryArgs,
     #[command(flatten)]
@@ -83,12 +90,15 @@ impl AcquireArgs {
         if let Some(note) = &self.note {
             uuid = uuid.with_note(note).map_err(Error::from)?;
         }
-        let owner = if is_own { Owner::own(uuid) } else { Owner::given(uuid, None) };
+        let owner = if is_own { Owner::own(uuid) } else { Owner::given(uuid, self.step) };
         let opening = self.client.open_to_acquire(matches, &self.keys, owner, &mut options);
         let client = opening.await?;
         let mut signals = Signals::listen()?;
         match wait_for(&client, &options, &mut signals).await {
-            Ok(acquired) => Ok(print_or_release(&client, &self.keys.key, acquired?).await),
+            Ok(acquired) => {
+                let acquired = acquired.map_err(explain_step)?;
+                Ok(print_or_release(&client, &self.keys.key, acquired).await)
+            }
             Err(signal) => {
                 if is_json() {
                     let failure = Failure::new("interrupted", "a signal ended the wait");
@@ -138,6 +148,10 @@ pub(super) struct HeldArgs {
     #[arg(long, value_name = "ID", env = "EVERLOCK_UUID")]
     #[arg(value_parser = |id: &str| OwnerId::new(id))]
     uuid: OwnerId,
+    /// The step in the last output of `acquire --json` or `extend --json`. A late request then can't
+    /// affect a later lock of the uuid
+    #[arg(long, value_name = "STEP", value_parser = step)]
+    step: Option<String>,
     #[command(flatten)]
     json: JsonArg,
     #[command(flatten)]
@@ -168,7 +182,10 @@ impl ExtendArgs {
             (None, None) => unreachable!("clap requires one of them"),
         };
         let validity = left(extended.valid_until);
-        let object = json!({"extended": true, "message": null, "validity": validity});
+        let mut object = json!({"extended": true, "message": null, "validity": validity});
+        if let Some(step) = extended.step {
+            object["step"] = step.into();
+        }
         let text = format!("extended: valid for {validity} ms");
         Ok(show_result(&object, &text))
     }
@@ -177,12 +194,12 @@ impl ExtendArgs {
 impl HeldArgs {
     async fn open(self, matches: &ArgMatches) -> Result<LockClient> {
         let opening =
-            self.client.open(matches, &self.keys, Owner::given(self.uuid, None), PATIENCE);
+            self.client.open(matches, &self.keys, Owner::given(self.uuid, self.step), PATIENCE);
         opening.await
     }
 
     pub(super) async fn release(self, matches: &ArgMatches) -> Result<ExitCode> {
-        self.open(matches).await?.release().await?;
+        self.open(matches).await?.release().await.map_err(explain_step)?;
         let object = json!({"released": true, "message": null});
         Ok(show_result(&object, "released"))
     }

@@ -9,6 +9,7 @@ mod earlier;
 mod endings;
 mod gateway;
 mod jobs;
+mod late;
 mod losses;
 mod names;
 mod nested;

@@ -3,7 +3,7 @@
 use everlock::{Acquisition, Error};
 use serde_json::json;
 
-use super::{FINISH_WITHIN, Failure, LockClient, Result, Server};
+use super::{Failure, LockClient, Result, Server, nodes};
 use crate::api::{ListResponse, RevokeResponse};
 use crate::handlers::listing::{HAS_ENDED, NOT_HELD};
 use crate::routes::Operation;
@@ -46,7 +46,7 @@ impl LockClient {
         match &self.server {
             Server::Nodes(redlock) => {
                 let revoked = redlock.revoke(key, acquisition).await;
-                redlock.drained(FINISH_WITHIN).await;
+                nodes::finish(redlock).await;
                 revoked.map(Into::into).map_err(|error| match error {
                     Error::NotHeld { .. } => Failure::new(error.code(), NOT_HELD),
                     Error::HeldByAnother { .. } => Failure::new(error.code(), HAS_ENDED),

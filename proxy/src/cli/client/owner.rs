@@ -5,8 +5,10 @@
 
 use std::cell::RefCell;
 
-use everlock::OwnerId;
+use everlock::{OwnerId, Step};
 use serde_json::Value;
+
+use super::Failure;
 
 #[derive(Debug)]
 pub(in crate::cli) struct Owner {
@@ -40,4 +42,22 @@ impl Owner {
 /// The step of a response. Proxies of earlier releases send none.
 pub(super) fn step_of(answer: &Value) -> Option<String> {
     answer["step"].as_str().map(str::to_owned)
+}
+
+/// Checks `--step`.
+pub(in crate::cli) fn step(text: &str) -> Result<String, &'static str> {
+    let problem = "it takes the step that `acquire --json` or `extend --json` has printed";
+    Step::parse(text).map(|_| text.to_owned()).ok_or(problem)
+}
+
+/// Names the remedy if `--step` is outdated.
+pub(in crate::cli) fn explain_step(failure: Failure) -> Failure {
+    let Some(step) = step_of(&failure.0).filter(|_| failure.code() == "step_outdated") else {
+        return failure;
+    };
+    let message = format!(
+        "the lock was extended or acquired again after --step, and is still held: unless another \
+         job uses it now, repeat the command with --step {step}"
+    );
+    failure.with("message", message)
 }

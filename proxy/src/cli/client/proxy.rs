@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::owner::step_of;
-use super::{Acquired, Extended, Failure, Lock, Options, Place, Result, support};
+use super::{Acquired, Extended, Failure, Lock, MAX_LATER_STEPS, Options, Place, Result, support};
 use crate::api::StatusResponse;
 use crate::cli::http::refusal;
 use crate::http_client::{HttpClient, HttpResponse};
@@ -37,8 +37,6 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The longest pause while no quorum votes. A rebuild or an operator may end a long wait at any time.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
-/// How often a release is repeated with the step of its response.
-const MAX_LATER_STEPS: usize = 4;
 
 pub(in crate::cli) struct Proxy(pub(super) HttpClient);
 

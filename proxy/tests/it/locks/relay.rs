@@ -29,6 +29,7 @@ pub(super) enum Fate {
 #[derive(Clone, Debug)]
 pub(super) struct Exchange {
     pub(super) operation: String,
+    pub(super) request: Value,
     pub(super) response: Value,
 }
 
@@ -61,7 +62,7 @@ impl Relay {
                 let request = without(serde_json::from_slice(&sent).unwrap(), unknown);
                 let answer = client.post(&path, request.to_string()).await;
                 let response = without(answer.json, unknown);
-                let exchange = Exchange { operation, response };
+                let exchange = Exchange { operation, request, response };
                 exchanges.lock().unwrap().push(exchange.clone());
                 Ok::<_, Infallible>(match fate(&exchange) {
                     Fate::Passed => respond(answer.status, exchange.response.to_string()),
