@@ -3,7 +3,8 @@
 //!
 //! - `EVERLOCK_OPERATIONS` is the least number of requests. `EVERLOCK_FIRST_SEED` is the first seed.
 //! - `EVERLOCK_SEED` runs one seed, and prints a short history for each kind of finding.
-//! - `EVERLOCK_TRACE=1` adds the commands to the nodes to these histories.
+//! - `EVERLOCK_TRACE=1` adds the commands to the nodes to these histories, and `EVERLOCK_WHOLE=1` does not
+//!   shrink them.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic if something that it needs is missing")]
 
@@ -75,7 +76,9 @@ fn summary(seed: u64) -> (BTreeMap<String, u64>, Vec<Rule>) {
 }
 
 fn short_history(seed: u64, rule: Rule) -> String {
-    let history = describe(&shrink(&Plan::draw(seed), rule), number_in("EVERLOCK_TRACE").is_some());
+    let plan = Plan::draw(seed);
+    let plan = if number_in("EVERLOCK_WHOLE").is_some() { plan } else { shrink(&plan, rule) };
+    let history = describe(&plan, number_in("EVERLOCK_TRACE").is_some());
     format!("{rule:?} with {history}")
 }
 
