@@ -5,8 +5,6 @@
 //!
 //! An admitted node may still not vote: [`marker`](super::marker) lists all reasons.
 
-use std::time::Duration;
-
 use super::marker::stored::Marked;
 use super::marker::{ClusterInfo, DataLoss, MarkerCommand, MarkerState, NotVoting};
 use super::time::WallTime;
@@ -193,15 +191,8 @@ pub(crate) fn admit_marked(
     let durable = facts.survives_restart()
         && (facts.replicas == 0 && !may_evict || state.recovery().is_none());
     let guard = |cluster: &ClusterInfo| {
-        // Both ends of the uptime are whole seconds, so it may be one too long.
-        let uptime = Duration::from_secs(facts.uptime_secs.saturating_sub(1));
-        let loss = DataLoss {
-            cluster: cluster.clone(),
-            // The data of a former replica may have been outdated at any time.
-            started: (!facts.promoted).then(|| state.time.minus(uptime)),
-            durable,
-            nodes_time,
-        };
+        // The server that it has its data from may have granted locks long after this one started.
+        let loss = DataLoss { cluster: cluster.clone(), started: None, durable, nodes_time };
         (Admission::Admitted(cluster.clone()), Some(loss))
     };
     let Some(marker) = state.marker() else {

@@ -205,20 +205,16 @@ impl<'a> Markers<'a> {
         let Generations { position, own, .. } = *recovery.generations;
         let all = self.answered().filter_map(|(_, marked)| marked.recovery());
         let informed = all.filter(|other| other.generations.highest(position) == own).count();
-        let Phase::Numbered { restarted } = recovery.phase else { return None };
-        // A server that was started from a copy of another one's data looks restarted, too. So the time since then
-        // counts only if all nodes have stopped.
-        let is_stopped = |node: usize| self.0[node].is_some() && !self.votes(node);
-        let restarted = restarted.filter(|_| (0..self.0.len()).all(is_stopped));
+        if recovery.phase != Phase::Numbered {
+            return None;
+        }
         // The node's own clock may have jumped ahead.
         let times = self.answered().map(|(_, marked)| marked.time);
-        let (lost_at, settings) =
-            (times.clone().chain(restarted).min()?, self.settings()?.max(remembered));
+        let (lost_at, settings) = (times.clone().min()?, self.settings()?.max(remembered));
         // The old server may count for the discovery time.
-        let last_vote = restarted.or(median(times.collect()))?.plus(settings.discovery_time());
+        let last_vote = median(times.collect())?.plus(settings.discovery_time());
         let floor_base = FencingToken::new(last_vote.plus(TOKEN_LEAD).as_micros());
-        let (generation, wait) = (own, settings.wait(lost_at));
-        let change = Change::Wait { generation, from: restarted, wait, floor_base };
+        let change = Change::Wait { generation: own, wait: settings.wait(lost_at), floor_base };
         (informed >= self.quorum()).then_some(change)
     }
 

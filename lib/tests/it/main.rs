@@ -77,6 +77,7 @@ mod schedule;
 mod sentinel;
 mod several;
 mod shares;
+mod spare_servers;
 mod stale;
 mod status;
 mod support;

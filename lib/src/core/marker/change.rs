@@ -38,8 +38,8 @@ pub(crate) enum Change {
     /// Adds the generations and settings that other nodes know. Unless a quorum of voting nodes has these
     /// settings, they `were_lost`, and a wait that has begun with older ones may be too short.
     Announce { known: Vec<u64>, settings: ClusterSettings, were_lost: bool },
-    /// Begins the wait, now or `from` an earlier time, after the generation was announced on a quorum.
-    Wait { generation: u64, from: Option<WallTime>, wait: Duration, floor_base: FencingToken },
+    /// Begins the wait, after the generation was announced on a quorum.
+    Wait { generation: u64, wait: Duration, floor_base: FencingToken },
     /// Begins a rebuild, unless another client is at work.
     Claim { generation: u64, id: u64 },
     /// Renews a claim.
@@ -103,13 +103,13 @@ impl Change {
                 let recovery = recovery.insert(Recovery::new(position, settings, run));
                 // The time of the change may be later than the node's clock, so a guard must have ended long ago.
                 if std::mem::take(&mut marker.voting_from).plus(CLAIM_LIFE) > now {
-                    recovery.lose(None, run);
+                    recovery.lose(run);
                 } else {
                     recovery.is_indexed = false;
                 }
             }
             (Self::Renew { generation: None, settings }, recovery @ None) => {
-                recovery.insert(Recovery::new(NO_POSITION, settings, run)).lose(None, run);
+                recovery.insert(Recovery::new(NO_POSITION, settings, run)).lose(run);
                 marker.voting_from = WallTime::default();
                 marker.floor_base = marker.floor_base.max(token_at(now.plus(TOKEN_LEAD)));
                 marker.cause = marker.cause.or(Some(Cause::Restarted));
@@ -117,7 +117,7 @@ impl Change {
             (Self::Renew { generation: seen @ Some(_), .. }, Some(recovery))
                 if seen == generation =>
             {
-                recovery.lose(None, run);
+                recovery.lose(run);
                 marker.floor_base = marker.floor_base.max(token_at(now.plus(lead)));
                 marker.cause = Some(Cause::Restarted);
             }
@@ -128,12 +128,11 @@ impl Change {
                 recovery.phase = Phase::VotesFrom { time: now, claim: None };
                 marker.floor_base = floor_base;
             }
-            (Self::Wait { generation: seen, from, wait, floor_base }, Some(recovery))
-                if Some(seen) == generation && matches!(recovery.phase, Phase::Numbered { .. }) =>
+            (Self::Wait { generation: seen, wait, floor_base }, Some(recovery))
+                if Some(seen) == generation && recovery.phase == Phase::Numbered =>
             {
                 // The node may have got newer settings since the client read it.
-                let from = from.unwrap_or(now);
-                let time = from.plus(wait.max(recovery.settings.wait(from))).max(now);
+                let time = now.plus(wait.max(recovery.settings.wait(now)));
                 recovery.phase = Phase::VotesFrom { time, claim: None };
                 marker.floor_base = marker.floor_base.max(floor_base);
             }
@@ -167,13 +166,8 @@ impl Recovery {
     }
 
     /// Records a loss of data.
-    fn lose(&mut self, restarted: Option<WallTime>, run: &ServerRun) {
-        // The wait for an earlier loss may not have begun.
-        let must_announce = matches!(
-            self.phase,
-            Phase::Lost { restarted: None } | Phase::Numbered { restarted: None }
-        );
-        self.phase = Phase::Lost { restarted: restarted.filter(|_| !must_announce) };
+    fn lose(&mut self, run: &ServerRun) {
+        self.phase = Phase::Lost;
         // After a rebuild or the wait, all locks that matter have their names in the index.
         self.is_indexed = true;
         self.promotion.clone_from(&run.promotion);
@@ -197,14 +191,14 @@ impl Recovery {
             (Change::Indexed(seen), _) if seen.id == run.id && seen.promotion == run.promotion => {
                 self.is_indexed = true;
             }
-            (Change::Number { position, generation }, Phase::Lost { restarted }) => {
+            (Change::Number { position, generation }, Phase::Lost) => {
                 let generations = Arc::make_mut(&mut self.generations);
                 if let Some(known) =
                     generations.known.get_mut(position).filter(|it| **it < generation)
                 {
                     *known = generation;
                     (generations.position, generations.own) = (position, generation);
-                    self.phase = Phase::Numbered { restarted };
+                    self.phase = Phase::Numbered;
                 }
             }
             (Change::Announce { known, settings, were_lost }, _) => {
@@ -264,7 +258,6 @@ fn apply_command(
     };
     // The command puts the floor base one maximum lease after the loss. Tokens from before an upgrade may be that
     // far ahead, but the floor base must be over when the wait is.
-    let mut ended = false;
     let mut cluster = marker.as_ref().filter(|_| !is_new).map(|marker| marker.cluster.clone());
     if let MarkerCommand::Guard(loss) = &mut command {
         cluster = cluster.or_else(|| Some(loss.cluster.clone()));
@@ -272,9 +265,9 @@ fn apply_command(
             && (recovery.is_promoted(run) || has_evicted)
         {
             marker.run_id.clear();
-            (loss.started, loss.durable) = (None, false);
+            loss.durable = false;
         }
-        ended = loss.started.is_some();
+        loss.started = None;
     }
     let first_lease = cluster.as_ref().map_or(settings.max_lease, |cluster| cluster.max_lease);
     let horizon = first_lease.min(settings.recovery_wait).max(TOKEN_LEAD);
@@ -287,12 +280,10 @@ fn apply_command(
     command.apply(&mut marker, &run.id, now);
     *stored = marker.map(|mut marker| {
         marker.cluster.max_lease = first_lease;
-        let guard = std::mem::take(&mut marker.voting_from);
-        if guard != WallTime::default() {
-            let restarted = ended && marker.cause == Some(Cause::Restarted);
+        if std::mem::take(&mut marker.voting_from) != WallTime::default() {
             let recovery =
                 recovery.get_or_insert_with(|| Recovery::new(NO_POSITION, settings, run));
-            recovery.lose(restarted.then(|| guard.minus(horizon)), run);
+            recovery.lose(run);
             if has_evicted {
                 // The public causes have none for this.
                 (marker.cause, recovery.evictions.is_cause) = (None, true);
@@ -323,9 +314,9 @@ mod tests {
             change.apply(&mut stored, &run, NOW);
         }
         let recovery = stored.as_mut().and_then(|it| it.recovery.as_mut()).unwrap();
-        recovery.phase = Phase::Numbered { restarted: None };
+        recovery.phase = Phase::Numbered;
         let (generation, floor_base) = (recovery.generations.own, FencingToken::ZERO);
-        let wait = Change::Wait { generation, from: None, wait: SHORT, floor_base };
+        let wait = Change::Wait { generation, wait: SHORT, floor_base };
         for change in [wait].into_iter().chain(later) {
             change.apply(&mut stored, &run, NOW);
         }

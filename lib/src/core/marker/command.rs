@@ -46,7 +46,8 @@ pub struct DataLoss {
     /// The cluster that the node belongs to.
     pub cluster: ClusterInfo,
     /// The latest time at which the server can have started, by its own clock. `None` if data may have been
-    /// lost after the start.
+    /// lost after the start. No answer of a server rules that out, so this library's clients always give `None`.
+    /// Nodes of format 3 ignore it.
     pub started: Option<WallTime>,
     /// Whether the server writes everything to disk before it answers.
     pub durable: bool,

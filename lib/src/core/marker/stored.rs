@@ -58,14 +58,13 @@ pub(crate) struct Recovery {
 /// The position of a server that does not know which node it is.
 pub(crate) const NO_POSITION: usize = usize::MAX;
 
-/// The steps from a loss of data to the next vote. `restarted` is the start of a server that has the data of
-/// an earlier run.
+/// The steps from a loss of data to the next vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The server needs a new generation.
-    Lost { restarted: Option<WallTime> },
+    Lost,
     /// It has one, which must be announced.
-    Numbered { restarted: Option<WallTime> },
+    Numbered,
     /// It votes from this time on. Until then, a client may rebuild it.
     VotesFrom { time: WallTime, claim: Option<Claim> },
 }
@@ -85,7 +84,7 @@ impl Recovery {
     pub(crate) fn wait_left(&self, now: WallTime) -> Duration {
         match self.phase {
             Phase::VotesFrom { time, .. } => time.saturating_since(now),
-            Phase::Lost { .. } | Phase::Numbered { .. } => self.settings.wait(now),
+            Phase::Lost | Phase::Numbered => self.settings.wait(now),
         }
     }
 
@@ -99,7 +98,7 @@ impl Recovery {
 
     /// The generations, unless the server needs a new one.
     pub(crate) fn numbered(&self) -> Option<&Arc<Generations>> {
-        (!matches!(self.phase, Phase::Lost { .. })).then_some(&self.generations)
+        (self.phase != Phase::Lost).then_some(&self.generations)
     }
 
     /// Whether the server was promoted since clients last noticed that.

@@ -24,12 +24,11 @@ impl fmt::Display for StoredMarker {
         else {
             return self.marker.fmt(f);
         };
-        let micros = |time: Option<WallTime>| time.unwrap_or_default().as_micros();
         let mut common = self.marker.clone();
         common.cluster.max_lease = self.token_lead();
         let phase = match *phase {
-            Phase::Lost { restarted } => format!("lost:{}", micros(restarted)),
-            Phase::Numbered { restarted } => format!("numbered:{}", micros(restarted)),
+            Phase::Lost => "lost:0".to_owned(),
+            Phase::Numbered => "numbered:0".to_owned(),
             Phase::VotesFrom { time, claim: None } => {
                 common.voting_from = time;
                 NONE.to_owned()
@@ -91,10 +90,10 @@ impl StoredMarker {
         let nodes = marker.cluster.nodes;
         let mut word = || words.next();
         marker.cluster.max_lease = millis(word()?)?;
-        let restarted = |word| time(word).map(|at| (at != WallTime::default()).then_some(at));
         let phase = match word()?.split(':').collect::<Vec<_>>()[..] {
-            ["lost", at] => Phase::Lost { restarted: restarted(at)? },
-            ["numbered", at] => Phase::Numbered { restarted: restarted(at)? },
+            // Release 5d5406dc stores the start of the server here. It does not show when the loss was.
+            ["lost", started] => time(started).and(Some(Phase::Lost))?,
+            ["numbered", started] => time(started).and(Some(Phase::Numbered))?,
             [NONE] => Phase::VotesFrom { time: from, claim: None },
             ["rebuilding", until, copied] => {
                 let (id, copied) = (claim?.parse().ok()?, copied.parse().ok()?);
@@ -108,7 +107,7 @@ impl StoredMarker {
         // Fields are evaluated in the order in which they are written here.
         let generations = Generations {
             position: match (word()?, phase) {
-                (NONE, Phase::Lost { .. }) => NO_POSITION,
+                (NONE, Phase::Lost) => NO_POSITION,
                 (position, _) => position.parse().ok().filter(|position| *position < nodes)?,
             },
             own: word()?.parse().ok()?,
@@ -145,13 +144,25 @@ mod tests {
         for (head, recovery) in [
             ("3 5 2002 4 9 -", "- 2 7 0,0,7 1 -"),
             ("3 5 2002 4 9 42", "rebuilding:8:1000 2 7 0,0,7 1 f00d"),
-            ("3 5 2002 4 0 -", "numbered:6 0 7 7,0,0 0 -"),
+            ("3 5 2002 4 0 -", "numbered:0 0 7 7,0,0 0 -"),
             ("3 5 2002 4 0 -", "lost:0 - 0 0,0,0 1 -"),
         ] {
             for evictions in ["", " 5:100:10:1:0:77"] {
                 let text = format!("{head} {COMMON} {recovery} {SETTINGS}{evictions}");
                 assert_eq!(StoredMarker::parse(&text).expect(&text).to_string(), text);
             }
+        }
+    }
+
+    #[test]
+    fn the_start_of_a_server_that_an_earlier_release_has_stored_is_ignored() {
+        for phase in ["lost", "numbered"] {
+            let parse = |started: u64| {
+                let text =
+                    format!("3 5 2002 4 0 - {COMMON} {phase}:{started} 0 7 7,0,0 0 - {SETTINGS}");
+                StoredMarker::parse(&text).expect(&text)
+            };
+            assert_eq!(parse(6), parse(0));
         }
     }
 

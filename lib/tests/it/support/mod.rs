@@ -3,6 +3,7 @@
 //! With a paused tokio clock (`start_paused`), tests take no real time.
 
 pub(crate) mod clocks;
+pub(crate) mod hosted;
 #[cfg(feature = "kubernetes")]
 pub(crate) mod kube_api;
 pub(crate) mod lease_world;
