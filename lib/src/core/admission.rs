@@ -109,8 +109,8 @@ impl Admission {
 /// Eviction matters even if the server has no memory limit now: one may be set at any time.
 pub(crate) fn unfit(facts: &ServerFacts, allow_eviction: bool) -> Option<String> {
     let problem = if facts.run_id.is_empty() {
-        "its INFO response has no run id, so a restart or a failover could not be noticed: use a \
-         server that reports one, such as Redis or Valkey"
+        "its INFO response has no run id, or a fixed one such as 0, so a restart or a failover could \
+         not be noticed: use a server that reports a random one, such as Redis or Valkey"
     } else if facts.replica {
         "it is a replica: a node must be an independent server"
     } else if facts.cluster_mode {
@@ -136,7 +136,7 @@ pub(crate) fn unfit_for_format_2(facts: &ServerFacts) -> Option<String> {
     })
 }
 
-/// Why a client that does not allow eviction can't use a server with a `volatile-` policy. `None` if it can.
+/// Why a client that does not allow eviction can't use a server that may evict locks. `None` if it can.
 /// `is_counted` says whether the server reports its evictions.
 pub(crate) fn unfit_by_eviction(
     facts: &ServerFacts,
@@ -144,6 +144,12 @@ pub(crate) fn unfit_by_eviction(
     joins_format_2: bool,
     is_counted: bool,
 ) -> Option<String> {
+    if facts.eviction.is_none() && !is_counted {
+        let problem = "its INFO response has neither its eviction policy nor its evictions, so an \
+                       evicted lock could not be noticed: use a server that reports them, or allow \
+                       eviction if you know that it never evicts";
+        return Some(problem.to_owned());
+    }
     let active = state.stored.as_ref().filter(|stored| stored.marker.nonce.is_none());
     if active.map_or(joins_format_2, |stored| stored.recovery.is_none()) {
         return unfit_for_format_2(facts);

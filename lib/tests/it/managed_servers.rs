@@ -1,5 +1,7 @@
-//! Hazard: a server lacks a command. It must be refused at the start if locks need the command, and work otherwise.
+//! Hazard: a server lacks a command, or hides facts. It must be refused at the start if locks need them, and work
+//! otherwise.
 
+use crate::support::hosted::{Fields, Hosted};
 use crate::support::prelude::*;
 
 fn renamed(nodes: usize, commands: &[&str]) -> RedisCluster {
@@ -42,6 +44,51 @@ async fn a_user_without_a_needed_command_is_refused() {
     for rule in ["-info", "-script", "-evalsha", "-zadd", "-time"] {
         let (_cluster, urls) = denied(1, rule);
         is_refused(&urls, "no permission").await;
+    }
+}
+
+#[tokio::test]
+async fn a_server_with_a_fixed_run_id_is_refused_even_if_eviction_is_allowed() {
+    let server = RedisServer::start();
+    let hidden: [Fields; 4] = [
+        &[("run_id", "run_id:0"), ("maxmemory_policy", ""), ("evicted_keys", "")],
+        &[("run_id", "run_id:0000000000000000000000000000000000000000")],
+        &[("run_id", "run_id:unknown")],
+        &[("run_id", "")],
+    ];
+    for fields in hidden {
+        let hosted = Hosted::start(server.addr(), fields).await;
+        is_refused(&[hosted.url()], "no run id").await;
+        let allowing = bare().node_urls([hosted.url()]).allow_eviction(true).initialise(None);
+        let error = allowing.connect().await.unwrap_err().to_string();
+        assert!(error.contains("a restart or a failover could not be noticed"), "{error}");
+        assert!(server.keys().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_hides_both_its_policy_and_its_evictions_needs_eviction_allowed() {
+    for format in [2, 3] {
+        let server = RedisServer::start();
+        let fields = &[("maxmemory_policy", ""), ("evicted_keys", "")];
+        let hosted = Hosted::start(server.addr(), fields).await;
+        let why = "neither its eviction policy nor its evictions";
+        is_refused(&[hosted.url()], why).await;
+        let allowing = bare().node_urls([hosted.url()]).allow_eviction(true);
+        let client = allowing.initialise_with(with_format(format, MAX_LEASE)).connect().await;
+        full_turn(&client.unwrap(), "r").await;
+        is_refused(&[hosted.url()], why).await;
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_shows_either_its_policy_or_its_evictions_works() {
+    let hidden: [Fields; 2] = [&[("maxmemory_policy", "")], &[("evicted_keys", "")]];
+    for fields in hidden {
+        let server = RedisServer::start();
+        let hosted = Hosted::start(server.addr(), fields).await;
+        let client = bare().node_urls([hosted.url()]).initialise(Some(MAX_LEASE)).connect().await;
+        full_turn(&client.unwrap(), "r").await;
     }
 }
 

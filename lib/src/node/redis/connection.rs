@@ -64,7 +64,7 @@ impl Connection {
             let problem = "it is a Sentinel: use redis+sentinel://host:port,…/NAME";
             return Err(Fault::unsent(FaultKind::Unsuitable, problem));
         }
-        let run_id = info.field("run_id").unwrap_or_default().into();
+        let run_id = info.run_id().into();
         Ok(Self {
             redis,
             listener,

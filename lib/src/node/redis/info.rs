@@ -9,6 +9,9 @@ use crate::core::admission::ServerFacts;
 /// The fields whose changes make a check due.
 const CHECKED_FIELDS: [&str; 4] = ["role", "connected_slaves", "maxmemory_policy", "aof_enabled"];
 
+/// Redis has 40 random digits. Some services report a fixed text instead, such as `0`.
+const SHORTEST_RUN_ID: usize = 16;
+
 /// The parts of `INFO` that follow the other commands of a write.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Sections {
@@ -158,6 +161,16 @@ impl<'a> Info<'a> {
         self.field(name).and_then(|value| value.parse().ok()).unwrap_or(0)
     }
 
+    /// The random id of this run of the server. It is empty if there is none, or if it can't be random.
+    pub(super) fn run_id(&self) -> &'a str {
+        let may_be_random = |id: &&str| {
+            let mut digits = id.bytes().filter(u8::is_ascii_alphanumeric);
+            let first = digits.next();
+            id.len() >= SHORTEST_RUN_ID && digits.any(|digit| Some(digit) != first)
+        };
+        self.field("run_id").filter(may_be_random).unwrap_or_default()
+    }
+
     /// The replication id that the server got when it was promoted from a replica. It remembers the one of its
     /// former primary then. The id also changes when the first replica attaches, which loses nothing.
     pub(super) fn promotion(&self) -> Option<&'a str> {
@@ -182,7 +195,7 @@ impl<'a> Info<'a> {
         let valkey = self.field("valkey_version");
         let version = valkey.or(self.field("redis_version"));
         ServerFacts {
-            run_id: self.field("run_id").unwrap_or_default().to_owned(),
+            run_id: self.run_id().to_owned(),
             version: version.unwrap_or("unknown").to_owned(),
             product: if valkey.is_some() { "valkey" } else { "redis" }.to_owned(),
             replica: self.field("role").is_some_and(|role| role != "master"),
@@ -202,12 +215,14 @@ mod tests {
 
     #[test]
     fn facts_are_read_from_info() {
-        let info = "# Server\r\nredis_version:7.0.15\r\nrun_id:abc\r\nuptime_in_seconds:17\r\n\
+        let info = "# Server\r\nredis_version:7.0.15\r\nrun_id:0123456789abcdef\r\n\
+                    uptime_in_seconds:17\r\n\
                     # Replication\r\nrole:slave\r\nconnected_slaves:2\r\n\
                     master_replid2:0000000000000000000000000000000000000000\r\n\
                     second_repl_offset:-1\r\ncluster_enabled:0\r\nmaxmemory_policy:allkeys-lru\r\n";
         let facts = Info::new(info).facts();
-        assert_eq!((facts.run_id.as_str(), facts.uptime_secs, facts.replicas), ("abc", 17, 2));
+        assert_eq!(facts.run_id, "0123456789abcdef");
+        assert_eq!((facts.uptime_secs, facts.replicas), (17, 2));
         assert!(facts.replica && !facts.cluster_mode && !facts.promoted);
         assert_eq!(facts.eviction.as_deref(), Some("allkeys-lru"));
     }

@@ -180,7 +180,7 @@ impl Server {
     fn info(&self, state: &State, now: WallTime) -> String {
         let uptime = now.saturating_since(state.started).as_secs();
         format!(
-            "redis_version:7.0.15\r\nrun_id:{}-{}\r\nuptime_in_seconds:{uptime}\r\nrole:master\r\n\
+            "redis_version:7.0.15\r\nrun_id:{}-{:016}\r\nuptime_in_seconds:{uptime}\r\nrole:master\r\n\
              connected_slaves:0\r\ncluster_enabled:0\r\nmaxmemory_policy:noeviction\r\n",
             self.name, state.run
         )
