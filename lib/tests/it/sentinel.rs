@@ -128,12 +128,60 @@ async fn a_sentinel_counts_only_while_it_hears_a_majority() {
     // The last Sentinel can't tell this from a partition, behind which the others have chosen another primary.
     node.sentinels()[1].kill();
     for url in [&only, &node.url()] {
-        let is_refused = async || {
-            let result = connect(url).await.acquire("r", once().lease(ms(100))).await;
-            result.is_err_and(|error| error.to_string().contains("hears only 1 of 3 Sentinels"))
-        };
-        assert!(eventually(SLOW_STEP, is_refused).await, "{url}");
+        is_refused(url, "hears only 1 of 3 Sentinels").await;
     }
+}
+
+/// Waits until new clients of this URL get no lock, for this reason.
+async fn is_refused(url: &str, why: &str) {
+    let attempt = async || {
+        let client = bare().node_urls([url]).connect().await.unwrap();
+        client.acquire("r", once().lease(ms(100))).await.map(drop).map_err(|it| it.to_string())
+    };
+    let is_refused = async || attempt().await.is_err_and(|error| error.contains(why));
+    assert!(eventually(SLOW_STEP, is_refused).await, "{url}: {:?}", attempt().await);
+}
+
+async fn is_usable(url: &str) {
+    let client = bare().node_urls([url]).connect().await.unwrap();
+    assert!(all_vote(&client, SLOW_STEP).await, "{url}");
+    client.release(&client.acquire("usable", once()).await.unwrap()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_sentinel_that_has_forgotten_the_others_is_no_majority() {
+    let node = Sentinels::builder().sentinels(3).replicas(0).start();
+    let [first, second, alone] = node.sentinels() else { panic!("there are three") };
+    let only = format!("redis+sentinel://{}/locks", alone.addr());
+    operator([node.url()]).init(Some(MAX_LEASE)).await.unwrap();
+    // The others are behind a partition, where they may have chosen another primary.
+    first.pause();
+    second.pause();
+    // It is left with its first configuration, as after a restart from a template.
+    let has_forgotten = async || {
+        alone.command(&["SENTINEL", "RESET", "locks"]);
+        !alone.command(&["SENTINEL", "SENTINELS", "locks"]).contains("runid")
+    };
+    assert!(eventually(SLOW_STEP, has_forgotten).await);
+    is_refused(&node.url(), "hears only 1 of 3 Sentinels").await;
+    // Its quorum shows that there is another one.
+    is_refused(&only, "hears only 1 of 2 Sentinels").await;
+    second.resume();
+    is_usable(&node.url()).await;
+    is_usable(&only).await;
+}
+
+#[tokio::test]
+async fn a_sentinel_with_two_addresses_counts_once() {
+    let node = Sentinels::builder().sentinels(3).replicas(0).start();
+    let [first, second, alone] = node.sentinels() else { panic!("there are three") };
+    let twin = FaultProxy::in_front_of(alone).await;
+    let url = format!("redis+sentinel://{},{},{}/locks", first.addr(), alone.addr(), twin.addr());
+    operator([&url]).init(Some(MAX_LEASE)).await.unwrap();
+    first.kill();
+    is_usable(&url).await;
+    second.kill();
+    is_refused(&url, "hears only 1 of 3 Sentinels").await;
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use futures_util::future::{Fuse, FusedFuture, FutureExt, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{sleep, timeout};
 
-use self::view::View;
+use self::view::{View, Views};
 use super::dialer::Dialer;
 use super::errors;
 use super::feed::Heard;
@@ -65,14 +65,14 @@ impl Sentinels {
         for sentinel in &self.all {
             answers.push(sentinel.view(&self.name).map(|answer| (&sentinel.address, answer)));
         }
-        let (mut views, mut faults) = (Vec::new(), Vec::new());
+        let (mut views, mut faults) = (Views::new(self.all.len()), Vec::new());
         let (mut timer, mut is_late) = (std::pin::pin!(Fuse::terminated()), false);
         while !answers.is_empty() {
             tokio::select! {
                 biased;
                 Some((address, answer)) = answers.next() => {
                     match answer {
-                        Ok(view) => views.push(view),
+                        Ok(view) => views.add(view),
                         Err(fault) => faults.push((address, fault)),
                     }
                     if timer.is_terminated() {
@@ -80,15 +80,14 @@ impl Sentinels {
                     }
                 }
                 () = &mut timer => {
-                    if std::mem::replace(&mut is_late, true) && !views.is_empty() {
+                    if std::mem::replace(&mut is_late, true) && views.fewest_heard().is_some() {
                         break;
                     }
                     timer.set(sleep(LAST_CHANCE).fuse());
                 }
             }
             let is_over = is_late || answers.is_empty();
-            let agreed = view::agreed(&views, self.all.len());
-            if let Some(primary) = agreed.or_else(|| view::latest(&views).filter(|_| is_over)) {
+            if let Some(primary) = views.agreed().or_else(|| views.latest().filter(|_| is_over)) {
                 return Ok(primary.clone());
             }
         }
@@ -102,12 +101,13 @@ impl Sentinels {
 }
 
 /// Why these answers name no primary.
-fn failure(views: &[View], faults: &[(&Address, Fault)]) -> Fault {
-    if let Some(view) = views.iter().min_by_key(|view| view.heard) {
-        let (heard, all) = (view.heard, view.sentinels);
+fn failure(views: &Views, faults: &[(&Address, Fault)]) -> Fault {
+    if let Some(heard) = views.fewest_heard() {
+        let all = views.all();
         let why = format!(
             "a Sentinel answers, but it hears only {heard} of {all} Sentinels, so it may have missed \
-             a failover: start the others, or remove them with SENTINEL RESET"
+             a failover: start the others; if they are gone for good, remove them from the URL and \
+             with SENTINEL RESET, and lower a quorum that needs them"
         );
         return Fault::unsent(FaultKind::Unreachable, why);
     }
@@ -130,10 +130,7 @@ fn failure(views: &[View], faults: &[(&Address, Fault)]) -> Fault {
 impl Sentinel {
     async fn view(&self, name: &str) -> Result<View, Fault> {
         let mut redis = self.dialer.resp2(&self.address, self.credentials.as_ref()).await?;
-        let mut commands = redis::pipe();
-        for subcommand in view::SUBCOMMANDS {
-            commands.cmd("SENTINEL").arg(subcommand).arg(name);
-        }
+        let commands = View::commands(name);
         let answers = redis.send_packed_commands(&commands, 0, commands.len()).await;
         answers.and_then(View::read).map_err(|error| {
             let fault = errors::of_command("SENTINEL", &error);

@@ -12,7 +12,7 @@ use crate::support::{Client, SOON};
 async fn locks_keys_and_usage_outlast_a_failover_that_loses_data() {
     let data = RedisServer::builder().password("s3cret").config("replica-read-only", "no");
     let sentinel = RedisServer::builder().password("s3cret2");
-    let servers = Sentinels::builder().server(data).sentinel(sentinel).start();
+    let servers = Sentinels::builder().sentinels(2).server(data).sentinel(sentinel).start();
     let absent = ReservedPort::take();
     let query = "?prefix=app[1]:&protocol=resp2&sentinel_password=s3cret2";
     let urls = [servers.url().replace("/locks", &format!(",{}/locks", absent.addr())) + query];

@@ -1,9 +1,10 @@
 //! Decides which Sentinels to believe.
 //!
 //! Invariant: an address counts only if a majority of all Sentinels names it, or one that has just heard from a majority.
-//! A failover needs a majority, too. So Sentinels that are cut off soon stop confirming the old primary.
+//! A failover needs a majority, too. So Sentinels that are cut off soon stop confirming the old primary. One of them may
+//! have forgotten the others, so *all* are those that the URL names or any of them knows.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use redis::{RedisResult, Value, from_redis_value};
 
@@ -11,7 +12,7 @@ use crate::core::vote::majority;
 use crate::node::redis::url::Address;
 
 /// The address is read last, so that it is at least as new as the rest. During a failover, `MASTER` has the old one.
-pub(super) const SUBCOMMANDS: [&str; 3] = ["SENTINELS", "MASTER", "GET-MASTER-ADDR-BY-NAME"];
+const SUBCOMMANDS: [&str; 3] = ["SENTINELS", "MASTER", "GET-MASTER-ADDR-BY-NAME"];
 /// Sentinels tell each other the primary's address every two seconds.
 const MAX_SILENCE_MILLIS: u64 = 5_000;
 
@@ -19,18 +20,33 @@ type Fields = HashMap<String, String>;
 
 /// The knowledge of one Sentinel.
 pub(super) struct View {
+    /// `None` if the user may not ask for it.
+    id: Option<String>,
     primary: Address,
     /// Each failover has a higher one.
     epoch: u64,
-    /// The number of Sentinels that it knows, including itself.
-    pub(super) sentinels: usize,
-    /// The number of those that it has just heard from.
-    pub(super) heard: usize,
+    /// The ids of the other Sentinels that it knows.
+    others: Vec<String>,
+    /// The number of Sentinels that must agree on a failure. It is configured, so it survives a restart.
+    quorum: usize,
+    /// The number of Sentinels that it has just heard from, including itself.
+    heard: usize,
 }
 
 impl View {
-    /// Reads the answers to [`SUBCOMMANDS`].
-    pub(super) fn read(answers: Vec<Value>) -> RedisResult<Self> {
+    /// The commands that ask for the view of the primary with this name.
+    pub(super) fn commands(name: &str) -> redis::Pipeline {
+        let mut commands = redis::pipe();
+        for subcommand in SUBCOMMANDS {
+            commands.cmd("SENTINEL").arg(subcommand).arg(name);
+        }
+        commands.cmd("SENTINEL").arg("MYID");
+        commands
+    }
+
+    /// Reads the answers to [`View::commands`].
+    pub(super) fn read(mut answers: Vec<Value>) -> RedisResult<Self> {
+        let id = answers.pop().and_then(|id| from_redis_value(id.extract_error().ok()?).ok());
         let answers = Value::Array(answers).extract_error()?;
         let (others, primary, (host, port)): (Vec<Fields>, Fields, (String, u16)) =
             from_redis_value(answers)?;
@@ -41,54 +57,123 @@ impl View {
                 && number(other, "last-hello-message").is_some_and(|it| it <= MAX_SILENCE_MILLIS)
         };
         Ok(Self {
+            id,
             primary: Address::Tcp(host, port),
             epoch: number(&primary, "config-epoch").unwrap_or(0),
-            sentinels: 1 + others.len(),
+            quorum: primary.get("quorum").and_then(|it| it.parse().ok()).unwrap_or(1),
             heard: 1 + others.iter().filter(is_heard).count(),
+            others: others
+                .into_iter()
+                .map(|mut it| it.remove("runid").unwrap_or_default())
+                .collect(),
         })
     }
 }
 
-/// The address that a majority names. `listed` is the number of Sentinels that the client was given.
-pub(super) fn agreed(views: &[View], listed: usize) -> Option<&Address> {
-    let needed = majority(views.iter().map(|view| view.sentinels).fold(listed, usize::max));
-    let primaries = views.iter().map(|view| &view.primary);
-    primaries.clone().find(|named| primaries.clone().filter(|it| it == named).count() >= needed)
+/// The views of the Sentinels that have answered so far.
+pub(super) struct Views {
+    /// The number of Sentinels that the client was given, without those that were seen at two addresses.
+    listed: usize,
+    answered: Vec<View>,
 }
 
-/// The newest address, if a Sentinel that names it has just heard from a majority.
-pub(super) fn latest(views: &[View]) -> Option<&Address> {
-    let epoch = views.iter().map(|view| view.epoch).max()?;
-    let counts = |view: &&View| view.epoch == epoch && view.heard >= majority(view.sentinels);
-    views.iter().find(counts).map(|view| &view.primary)
+impl Views {
+    pub(super) const fn new(listed: usize) -> Self {
+        Self { listed, answered: Vec::new() }
+    }
+
+    pub(super) fn add(&mut self, view: View) {
+        if view.id.is_some() && self.answered.iter().any(|other| other.id == view.id) {
+            self.listed -= 1;
+        } else {
+            self.answered.push(view);
+        }
+    }
+
+    /// The number of Sentinels that there are at least.
+    pub(super) fn all(&self) -> usize {
+        let views = self.answered.iter();
+        let known: HashSet<_> =
+            views.clone().flat_map(|it| it.id.iter().chain(&it.others)).collect();
+        let of_each = views.map(|view| view.quorum.max(1 + view.others.len()));
+        of_each.fold(self.listed.max(known.len()), usize::max)
+    }
+
+    /// The fewest Sentinels that one of them hears; `None` if none has answered.
+    pub(super) fn fewest_heard(&self) -> Option<usize> {
+        self.answered.iter().map(|view| view.heard).min()
+    }
+
+    /// The address that a majority names.
+    pub(super) fn agreed(&self) -> Option<&Address> {
+        let needed = majority(self.all());
+        let primaries = self.answered.iter().map(|view| &view.primary);
+        primaries.clone().find(|named| primaries.clone().filter(|it| it == named).count() >= needed)
+    }
+
+    /// The newest address, if a Sentinel that names it has just heard from a majority.
+    pub(super) fn latest(&self) -> Option<&Address> {
+        let epoch = self.answered.iter().map(|view| view.epoch).max()?;
+        let needed = majority(self.all());
+        let counts = |view: &&View| view.epoch == epoch && view.heard >= needed;
+        self.answered.iter().find(counts).map(|view| &view.primary)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The view of one of three Sentinels. Each epoch has its own primary.
-    fn view(epoch: u16, heard: usize) -> View {
-        View { primary: primary(epoch), epoch: epoch.into(), sentinels: 3, heard }
+    /// Each Sentinel is a letter, and the first one answers. Each epoch has its own primary.
+    fn view(sentinels: &str, epoch: u16, heard: usize) -> View {
+        let mut ids = sentinels.chars().map(String::from);
+        let (id, others) = (ids.next(), ids.collect());
+        View { id, primary: primary(epoch), epoch: epoch.into(), others, quorum: 1, heard }
     }
 
     fn primary(epoch: u16) -> Address {
         Address::Tcp("host".to_owned(), epoch)
     }
 
+    fn views(listed: usize, answers: impl IntoIterator<Item = View>) -> Views {
+        let mut views = Views::new(listed);
+        answers.into_iter().for_each(|view| views.add(view));
+        views
+    }
+
     #[test]
     fn a_majority_is_one_of_all_sentinels_and_not_of_the_listed_ones() {
-        assert_eq!(agreed(&[view(1, 3)], 1), None);
-        assert_eq!(agreed(&[view(1, 1), view(2, 2)], 3), None);
-        assert_eq!(agreed(&[view(1, 1), view(2, 2), view(2, 2)], 3), Some(&primary(2)));
-        assert_eq!(agreed(&[view(1, 3), view(1, 3)], 5), None);
+        assert_eq!(views(1, [view("abc", 1, 3)]).agreed(), None);
+        assert_eq!(views(3, [view("abc", 1, 1), view("bac", 2, 2)]).agreed(), None);
+        let two = views(3, [view("abc", 1, 1), view("bac", 2, 2), view("cab", 2, 2)]);
+        assert_eq!(two.agreed(), Some(&primary(2)));
+        assert_eq!(views(5, [view("abc", 1, 3), view("bac", 1, 3)]).agreed(), None);
     }
 
     #[test]
     fn a_sentinel_that_is_cut_off_or_behind_is_not_believed() {
-        assert_eq!(latest(&[view(1, 2)]), Some(&primary(1)));
-        assert_eq!(latest(&[view(1, 1)]), None);
-        assert_eq!(latest(&[view(1, 3), view(2, 2)]), Some(&primary(2)));
-        assert_eq!(latest(&[view(1, 3), view(2, 1)]), None);
+        assert_eq!(views(3, [view("abc", 1, 2)]).latest(), Some(&primary(1)));
+        assert_eq!(views(3, [view("abc", 1, 1)]).latest(), None);
+        assert_eq!(views(3, [view("abc", 1, 3), view("bac", 2, 2)]).latest(), Some(&primary(2)));
+        assert_eq!(views(3, [view("abc", 1, 3), view("bac", 2, 1)]).latest(), None);
+    }
+
+    #[test]
+    fn sentinels_that_one_has_forgotten_still_count() {
+        assert_eq!(views(1, [view("a", 1, 1)]).latest(), Some(&primary(1)));
+        for forgetful in [
+            views(3, [view("a", 1, 1)]),
+            views(1, [View { quorum: 2, ..view("a", 1, 1) }]),
+            views(2, [view("a", 1, 1), view("bcd", 1, 1)]),
+            views(2, [view("abc", 1, 2), view("bad", 1, 2)]),
+        ] {
+            assert_eq!(forgetful.agreed().or(forgetful.latest()), None);
+        }
+    }
+
+    #[test]
+    fn a_sentinel_with_two_addresses_counts_once() {
+        assert_eq!(views(3, [view("abc", 1, 1), view("abc", 1, 1)]).agreed(), None);
+        assert_eq!(views(2, [view("a", 1, 1), view("a", 1, 1)]).agreed(), Some(&primary(1)));
     }
 }
