@@ -110,7 +110,8 @@ impl RedisNode {
         let (checks, checks_asked) = watch::channel(0);
         let (status_sender, status) = watch::channel(Status::default());
         let (change_sender, changed) = mpsc::unbounded_channel();
-        let data = DataNode::new(Arc::clone(&connect), keys.clone());
+        let fails_over = watcher.is_some() || route.is_some();
+        let data = DataNode::new(Arc::clone(&connect), keys.clone(), fails_over);
         let connector =
             Connector::new(connect, context.environment.settings.node_timeout).through(route);
         let connector = connector.looking_up_with(look_up);

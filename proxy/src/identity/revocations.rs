@@ -31,7 +31,7 @@ use self::pace::{Found, Pace, READ_EVERY};
 use super::api_key::{KeyId, Owner};
 use super::notice::{Notice, Subject};
 use super::script::{Call, Script, script};
-use super::store::{Node, Store, Unavailable};
+use super::store::{Node, Store, Unavailable, Unconfirmed};
 use crate::millis::millis;
 use crate::problem::{Code, Problem};
 
@@ -202,7 +202,17 @@ impl Revocations {
             }
             state.add(id);
         }
-        self.store.write(set.adding(id)).await.map_err(|Unavailable| unknown())
+        self.store.write(set.adding(id)).await.map_err(unconfirmed)
+    }
+}
+
+fn unconfirmed(by: Unconfirmed) -> Problem {
+    let message = "a replica of the node has not confirmed the deletion: after a failover, the API key \
+                   may still be valid; repair the replica, and try again";
+    if by == Unconfirmed::ByNodes {
+        unknown()
+    } else {
+        Problem::new(Code::AuthUnavailable, message)
     }
 }
 

@@ -7,6 +7,8 @@
 //! at a time tries to connect, and all others get an error at once. So calls to a node that hangs don't
 //! pile up.
 
+mod replicas;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,14 +24,19 @@ use super::script::Call;
 
 /// The time to connect to a node and to get its response.
 const CALL_TIME: Duration = Duration::from_secs(1);
-/// The part of this time for which a write waits for a replica, in milliseconds.
-const REPLICA_MILLIS: u64 = 600;
 /// How long to wait for the other nodes after a majority has responded.
 const GRACE: Duration = Duration::from_millis(250);
 
 /// The node did not respond in time, or no majority did. The command may have been executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Unavailable;
+
+/// The servers that have not confirmed a write. It may have been executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unconfirmed {
+    ByNodes,
+    ByReplicas,
+}
 
 /// All nodes. Without nodes, nothing is stored. Clones share the connections.
 #[derive(Clone)]
@@ -83,11 +90,13 @@ impl Store {
     }
 
     /// Like [`Store::call`], for a write that a failover must not lose. No other node could restore the data of a
-    /// single one, so its replica must have the write, too.
-    pub(super) async fn write(&self, script: Call) -> Result<(), Unavailable> {
+    /// single one, so its replicas must have the write, too.
+    pub(super) async fn write(&self, script: Call) -> Result<(), Unconfirmed> {
         match &*self.nodes {
             [node] => node.write_replicated(&script).await,
-            _ => self.call::<u8>(script).await.map(drop),
+            _ => {
+                self.call::<u8>(script).await.map(drop).map_err(|Unavailable| Unconfirmed::ByNodes)
+            }
         }
     }
 
@@ -150,27 +159,15 @@ impl Node {
         history.map(|history| (response, history)).ok_or_else(|| self.fail())
     }
 
-    /// Runs a script, and waits for a replica if the server has any and allows `WAIT`.
-    async fn write_replicated(&self, script: &Call) -> Result<(), Unavailable> {
+    /// Runs a script, and waits for the replicas.
+    async fn write_replicated(&self, script: &Call) -> Result<(), Unconfirmed> {
         let script = &script.on(&self.data);
         let confirmed = self.run(|mut connection| async move {
             let () = script.invoke_async(&mut connection).await?;
-            let info: InfoDict =
-                redis::cmd("INFO").arg("replication").query_async(&mut connection).await?;
-            if info.get::<u64>("connected_slaves").unwrap_or(0) == 0 {
-                return Ok(true);
-            }
-            match redis::cmd("WAIT")
-                .arg(1)
-                .arg(REPLICA_MILLIS)
-                .query_async::<u64>(&mut connection)
-                .await
-            {
-                Err(refusal) if refusal.code().is_some() => Ok(true),
-                replicas => Ok(replicas? > 0),
-            }
+            replicas::have_all_writes(&self.data, &mut connection).await
         });
-        confirmed.await?.then_some(()).ok_or(Unavailable)
+        let confirmed = confirmed.await.map_err(|Unavailable| Unconfirmed::ByNodes)?;
+        confirmed.then_some(()).ok_or(Unconfirmed::ByReplicas)
     }
 
     async fn run<T, F: Future<Output = RedisResult<T>>>(

@@ -17,13 +17,19 @@ use crate::core::marker::Marker;
 pub struct DataNode {
     connect: Connect,
     keys: Keys,
+    fails_over: bool,
     sessions: Arc<AtomicU64>,
     epoch: Arc<AtomicU64>,
 }
 
 impl DataNode {
-    pub(super) fn new(connect: Connect, keys: Keys) -> Self {
-        Self { connect, keys, sessions: Arc::default(), epoch: Arc::default() }
+    pub(super) fn new(connect: Connect, keys: Keys, fails_over: bool) -> Self {
+        Self { connect, keys, fails_over, sessions: Arc::default(), epoch: Arc::default() }
+    }
+
+    /// Whether Sentinel or a Redis Cluster may put a replica in the place of its server.
+    pub const fn fails_over(&self) -> bool {
+        self.fails_over
     }
 
     pub(super) fn count_session(&self) {

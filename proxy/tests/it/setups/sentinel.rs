@@ -61,15 +61,85 @@ async fn locks_keys_and_usage_outlast_a_failover_that_loses_data() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_deletion_is_confirmed_only_when_a_replica_has_it() {
-    let servers = Sentinels::builder().down_after(SOON).start();
+/// Repeats the deletion, as its error advises.
+async fn stays_unconfirmed(urls: &[String], key: &str) {
+    for attempt in 1..=3 {
+        let (code, output) = revoke(urls, key).await;
+        assert!(code == Some(1) && output.contains("may still be valid"), "{attempt}: {output}");
+    }
+    let (_, output) = revoke(urls, key).await;
+    assert!(output.contains("replica"), "{output}");
+}
+
+async fn is_confirmed(urls: &[String], key: &str, replica: &RedisServer) {
+    assert!(eventually(SOON, || async { revoke(urls, key).await.0 == Some(0) }).await);
+    assert!(replica.keys().iter().any(|name| name.contains("~revoked:")));
+}
+
+/// Servers that were initialised, their URL, and an API key.
+async fn with_replicas(replicas: usize) -> (Sentinels, [String; 1], String) {
+    let servers = Sentinels::builder().replicas(replicas).down_after(10 * SOON).start();
     let urls = [servers.url()];
     operate("init", &urls, &[]).await;
-    let key = issue("acme", SECRET).await;
-    servers.servers()[1].pause();
-    let (code, output) = revoke(&urls, &key).await;
+    (servers, urls, issue("acme", SECRET).await)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_is_confirmed_only_when_a_replica_has_it() {
+    let (servers, urls, key) = with_replicas(1).await;
+    let replica = &servers.servers()[1];
+    replica.pause();
+    stays_unconfirmed(&urls, &key).await;
+    replica.resume();
+    is_confirmed(&urls, &key, replica).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_waits_for_each_replica_since_any_may_be_promoted() {
+    let (servers, urls, key) = with_replicas(2).await;
+    let replica = &servers.servers()[2];
+    replica.pause();
+    stays_unconfirmed(&urls, &key).await;
+    replica.resume();
+    is_confirmed(&urls, &key, replica).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_waits_for_a_replica_that_the_primary_has_disconnected() {
+    let (servers, urls, key) = with_replicas(1).await;
+    let replica = &servers.servers()[1];
+    replica.pause();
+    // The primary does that after `repl-timeout`.
+    assert_eq!(servers.servers()[0].command(&["CLIENT", "KILL", "TYPE", "replica"]), "1");
+    stays_unconfirmed(&urls, &key).await;
+    replica.resume();
+    is_confirmed(&urls, &key, replica).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_is_not_confirmed_if_the_primary_is_demoted_while_it_waits() {
+    let (servers, urls, key) = with_replicas(1).await;
+    let [primary, replica] = servers.servers() else { panic!("there are two") };
+    replica.pause();
+    let demote = async {
+        let waits = || async { primary.info("blocked_clients").as_deref() == Some("1") };
+        assert!(eventually(SOON, waits).await);
+        primary.command(&["REPLICAOF", "127.0.0.1", &replica.port().to_string()]);
+    };
+    let ((code, output), ()) = tokio::join!(revoke(&urls, &key), demote);
     assert!(code == Some(1) && output.contains("may still be valid"), "{output}");
-    servers.servers()[1].resume();
-    assert!(eventually(SOON, || async { revoke(&urls, &key).await.0 == Some(0) }).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_needs_no_replica_if_the_server_has_none_or_forbids_wait() {
+    let (servers, urls, key) = with_replicas(1).await;
+    let [primary, replica] = servers.servers() else { panic!("there are two") };
+    primary.command(&["ACL", "SETUSER", "default", "-wait"]);
+    replica.pause();
+    let (code, output) = revoke(&urls, &key).await;
+    assert_eq!(code, Some(0), "{output}");
+    replica.resume();
+    let promoted = &servers.servers()[servers.promote()];
+    primary.kill();
+    is_confirmed(&urls, &issue("later", SECRET).await, promoted).await;
 }
