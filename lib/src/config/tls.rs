@@ -1,5 +1,7 @@
 //! Certificates for nodes with TLS. They are checked before the client connects.
 
+mod hosts;
+
 use std::sync::{Arc, LazyLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -10,6 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
+use self::hosts::ForHosts;
 use crate::error::ConfigError;
 
 static DEFAULT_AUTHORITIES: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
@@ -84,26 +87,35 @@ impl NodeTls {
         Ok(())
     }
 
-    /// The settings for connections. With `is_insecure`, any certificate is accepted.
-    pub(crate) fn settings(&self, is_insecure: bool) -> Result<ClientConfig, rustls::Error> {
+    /// The settings for connections. With `is_insecure`, any certificate is accepted. A server at an IP address
+    /// may also have a certificate for one of these `hosts`.
+    pub(crate) fn settings(
+        &self,
+        is_insecure: bool,
+        hosts: &[&str],
+    ) -> Result<ClientConfig, rustls::Error> {
         let provider = crypto_provider();
         let algorithms = provider.signature_verification_algorithms;
-        let builder =
-            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_safe_default_protocol_versions()?;
         let builder = if is_insecure {
             let verifier = Arc::new(AnyCertificate(algorithms));
             builder.dangerous().with_custom_certificate_verifier(verifier)
-        } else if let Some(pem) = &self.ca {
-            let mut authorities = RootCertStore::empty();
-            authorities.add_parsable_certificates(certificates(pem).unwrap_or_default());
-            builder.with_root_certificates(authorities)
         } else {
-            builder.with_root_certificates(Arc::clone(&DEFAULT_AUTHORITIES))
+            let verifier = Arc::new(ForHosts::new(self.trusted(), provider, hosts)?);
+            builder.dangerous().with_custom_certificate_verifier(verifier)
         };
         let Some((chain, key)) = &self.identity else { return Ok(builder.with_no_client_auth()) };
         let key = PrivateKeyDer::from_pem_slice(key);
         let key = key.map_err(|error| rustls::Error::General(error.to_string()))?;
         builder.with_client_auth_cert(certificates(chain).unwrap_or_default(), key)
+    }
+
+    fn trusted(&self) -> Arc<RootCertStore> {
+        let Some(pem) = &self.ca else { return Arc::clone(&DEFAULT_AUTHORITIES) };
+        let mut authorities = RootCertStore::empty();
+        authorities.add_parsable_certificates(certificates(pem).unwrap_or_default());
+        Arc::new(authorities)
     }
 }
 

@@ -38,6 +38,15 @@ impl TlsFiles {
         files
     }
 
+    /// The same, but the certificate of the server is only for `localhost`.
+    pub fn without_address() -> Self {
+        let files = Self::authority();
+        files.request("server", "localhost");
+        let extensions = "basicConstraints=critical,CA:FALSE\nsubjectAltName=DNS:localhost\n";
+        files.sign("server", "ca", extensions, &DAYS);
+        files
+    }
+
     /// The same, but an intermediate authority signs the certificate of the server.
     /// [`TlsFiles::certificate`] contains both certificates.
     pub fn chained() -> Self {

@@ -47,10 +47,16 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    pub(super) fn new(access: &Access, tls: &NodeTls, login: Login) -> Result<Self, String> {
+    /// A server at an IP address may also have a certificate for one of these `hosts`.
+    pub(super) fn new(
+        access: &Access,
+        tls: &NodeTls,
+        hosts: &[&str],
+        login: Login,
+    ) -> Result<Self, String> {
         let settings = match access.encryption {
             Encryption::None => None,
-            encryption => Some(tls.settings(encryption == Encryption::Insecure)),
+            encryption => Some(tls.settings(encryption == Encryption::Insecure, hosts)),
         };
         let settings = settings.transpose().map_err(|error| format!("TLS: {error}"))?;
         Ok(Self {

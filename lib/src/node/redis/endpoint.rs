@@ -10,7 +10,7 @@ use super::link::Connect;
 use super::login::Login;
 use super::moves::Moves;
 use super::sentinel::Sentinels;
-use super::url::{Address, Servers, Target};
+use super::url::{Access, Address, Servers, Target};
 use crate::config::{NodeTls, Provider};
 use crate::core::names::NodeId;
 
@@ -72,7 +72,8 @@ impl Target {
     ) -> Result<Located, String> {
         let id = self.id();
         let Self { servers, access, prefix } = self;
-        let dialer = Dialer::new(&access, tls, Login::new(&access, provider, &id))?;
+        let login = Login::new(&access, provider, &id);
+        let dialer = Dialer::new(&access, tls, &announcers(&servers, &access), login)?;
         let endpoint = match servers {
             Servers::One(address) => {
                 let connect = move || {
@@ -90,6 +91,23 @@ impl Target {
         };
         Ok(Located::Node(Endpoint { prefix, ..endpoint }))
     }
+}
+
+/// The hosts of a URL that announce the addresses of servers, and prove their names.
+fn announcers<'a>(servers: &'a Servers, access: &Access) -> Vec<&'a str> {
+    let addresses: Vec<_> = match servers {
+        Servers::One(_) => Vec::new(),
+        Servers::Sentinel { sentinels, .. } => {
+            let verified = sentinels.iter().filter(|(_, own)| own.encryption == access.encryption);
+            verified.map(|(address, _)| address).collect()
+        }
+        Servers::Cluster(seeds) => seeds.iter().collect(),
+    };
+    let host = |address: &'a Address| match address {
+        Address::Tcp(host, _) => Some(host.as_str()),
+        Address::Unix(_) => None,
+    };
+    addresses.into_iter().filter_map(host).collect()
 }
 
 /// Each connection asks the Sentinels again, so that it confirms the server as a new connection to an address does.

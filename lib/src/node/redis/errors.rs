@@ -57,10 +57,7 @@ const REMEDIES: [(&str, &str); 12] = [
     ("permissions to access the '", KEYS),
     ("can't access at least one of the keys", KEYS),
     ("permissions to run", "give the user the documented rules"),
-    (
-        "certificate not valid for name",
-        "use a host name of the certificate; Sentinels must announce it, too",
-    ),
+    ("certificate not valid for name", "put a host name of the certificate into the URL"),
     (
         "invalid peer certificate",
         "give the authority that has signed it, also by SSL_CERT_FILE, or end the URL with #insecure \

@@ -53,7 +53,7 @@ impl Sentinels {
     ) -> Result<Self, String> {
         let sentinel = |(address, access): (Address, Access)| {
             let credentials = access.credentials();
-            let dialer = Dialer::new(&access, tls, Login::Fixed(credentials.clone()))?;
+            let dialer = Dialer::new(&access, tls, &[], Login::Fixed(credentials.clone()))?;
             Ok(Sentinel { address, dialer, credentials })
         };
         Ok(Self { all: sentinels.into_iter().map(sentinel).collect::<Result<_, String>>()?, name })

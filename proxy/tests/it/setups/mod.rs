@@ -1,5 +1,6 @@
 //! The program on the set-ups of docs/redis.md.
 
+mod certificates;
 mod passwords;
 mod redis_cluster;
 mod sentinel;
