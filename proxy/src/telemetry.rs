@@ -175,7 +175,7 @@ enum Logged {
 pub(crate) struct Events {
     metrics: Option<Arc<MetricsObserver>>,
     nodes: Mutex<HashMap<NodeId, Logged>>,
-    /// The warnings that were logged for slots.
+    /// The warnings that were logged, each with its node unless that is a slot.
     warned: Mutex<HashSet<String>>,
     cluster: ClusterMonitor,
     /// Whether the loss of the quorum was logged last.
@@ -223,12 +223,17 @@ impl Observer for Events {
         }
         spans::event(event);
         match event {
-            Event::NodeUp { node, version, warnings } if self.is_new(node, Logged::Up) => {
-                tracing::info!(%node, version, "node is up");
+            Event::NodeUp { node, version, warnings } => {
+                let is_back = self.is_new(node, Logged::Up);
+                if is_back {
+                    tracing::info!(%node, version, "node is up");
+                }
                 // The slots of a Redis Cluster share their servers, and so their warnings.
                 let is_slot = node.as_str().starts_with("slot ");
-                let is_new =
-                    |warning: &&String| !is_slot || self.warned.lock().insert((*warning).clone());
+                let subject = if is_slot { "" } else { node.as_str() };
+                let is_new = |warning: &&String| {
+                    self.warned.lock().insert(format!("{subject} {warning}")) || is_back && !is_slot
+                };
                 for warning in warnings.iter().filter(is_new) {
                     tracing::warn!(%node, "{warning}");
                 }

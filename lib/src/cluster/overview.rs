@@ -5,7 +5,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Admissions, Cluster};
-use crate::core::marker::evictions::EVICTED;
 use crate::core::marker::stored::{Marked, Phase};
 use crate::core::marker::{Cause, NotVoting};
 use crate::core::names::NodeId;
@@ -187,7 +186,10 @@ fn recovery(all: Markers<'_>, node: usize, marked: &Marked, failure: Option<&Fau
         "too few other nodes vote to rebuild it; if no lock is held, `everlock cluster resume` ends the wait"
             .to_owned()
     };
-    let reason = if marked.is_out_by_eviction() { format!("{EVICTED}; {reason}") } else { reason };
+    let reason = match marked.eviction_problem() {
+        Some(problem) => format!("{problem}; {reason}"),
+        None => reason,
+    };
     Recovery::Waiting { votes_in, cause: marked.marker().and_then(|marker| marker.cause), reason }
 }
 

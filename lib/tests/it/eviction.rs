@@ -99,7 +99,11 @@ async fn a_reset_of_the_statistics_hides_no_eviction() {
             evict(server);
         }
         assert_eq!(evicted(server), recorded);
-        is_refused(&client, "r").await;
+        if evicts_again {
+            is_refused(&client, "r").await;
+        } else {
+            assert_unavailable(&client.acquire("r", once()).await);
+        }
     }
 }
 

@@ -14,9 +14,11 @@ use crate::core::time::WallTime;
 const ALLOWED_FOR: Duration = Duration::from_mins(3);
 
 /// The reason why a node does not vote after an eviction.
-pub(crate) const EVICTED: &str = "it has evicted keys, or its statistics were reset, so it may have \
-     lost locks; it never votes while it keeps evicting: give it more memory, or set \
-     maxmemory-policy noeviction";
+pub(crate) const EVICTED: &str = "it has evicted keys, so it may have lost locks; it never votes \
+     while it keeps evicting: give it more memory, or set maxmemory-policy noeviction";
+/// The same if it counts no eviction.
+pub(crate) const RESET: &str = "its statistics were reset, which may hide an eviction of locks: \
+     don't run CONFIG RESETSTAT, or set maxmemory-policy noeviction, with which that is harmless";
 
 /// A server's totals since its start, or since the last reset of its statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::evictions::{EvictionRecord, Statistics};
+use super::evictions::{EVICTED, EvictionRecord, RESET, Statistics};
 use super::{Marker, MarkerState, NotVoting, not_voting};
 use crate::core::generation::Generations;
 use crate::core::settings::{ClusterSettings, TOKEN_LEAD, discovery_time};
@@ -136,9 +136,14 @@ impl StoredMarker {
             .is_some_and(|(record, seen)| !seen.is_allowed && record.shows_loss(seen.counters))
     }
 
-    /// Whether an eviction is the server's last loss of data.
-    pub(crate) fn lost_by_eviction(&self, run: &ServerRun) -> bool {
-        self.has_evicted(run) || self.recovery.as_ref().is_some_and(|it| it.evictions.is_cause)
+    /// The number of evictions that the server counts, if its statistics have shown its last loss of data. It is zero
+    /// if they were only reset.
+    pub(crate) fn evicted_keys(&self, run: &ServerRun) -> Option<u64> {
+        if self.has_evicted(run) {
+            return run.statistics.map(|seen| seen.counters.evicted_keys);
+        }
+        let record = &self.recovery.as_ref()?.evictions;
+        record.is_cause.then_some(record.counters.evicted_keys)
     }
 
     /// Whether the marker should be written soon, since the server's eviction policy has changed.
@@ -256,10 +261,10 @@ impl Marked {
         self.stored.as_ref()?.generations().map(|generations| &**generations)
     }
 
-    /// Whether the node does not vote because of an eviction.
-    pub(crate) fn is_out_by_eviction(&self) -> bool {
-        self.stored.as_ref().is_some_and(|stored| stored.lost_by_eviction(&self.run))
-            && self.not_voting().is_some()
+    /// The cause and the remedy, if the node does not vote because of its statistics.
+    pub(crate) fn eviction_problem(&self) -> Option<&'static str> {
+        let evicted = self.not_voting().and(self.stored.as_ref()?.evicted_keys(&self.run))?;
+        Some(if evicted == 0 { RESET } else { EVICTED })
     }
 
     /// Whether the node's clock has a baseline. Without one, its votes don't count.

@@ -105,7 +105,9 @@ impl Reading<'_> {
             }
             (Command::Acquire { .. } | Command::Ping, Vote::Guarded { remaining, taken })
                 if self.not_voting().is_some()
-                    && self.marker.is_some_and(|stored| stored.lost_by_eviction(self.run)) =>
+                    && self
+                        .marker
+                        .is_some_and(|stored| stored.evicted_keys(self.run) > Some(0)) =>
             {
                 let guarded = Vote::Guarded { remaining, taken };
                 let fault = Fault::unsent(FaultKind::OutOfMemory, format!("{guarded}: {EVICTED}"));

@@ -4,6 +4,7 @@ mod certificates;
 mod passwords;
 mod redis_cluster;
 mod sentinel;
+mod statistics;
 mod status;
 
 use std::time::Duration;

@@ -9,7 +9,6 @@ use super::Session;
 use crate::clock::Moment;
 use crate::core::command::Command;
 use crate::core::marker::NotVoting;
-use crate::core::marker::evictions::EVICTED;
 use crate::core::marker::stored::Marked;
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::Admission;
@@ -69,8 +68,7 @@ impl Session<'_> {
             environment.event(&Event::NodeDown { node, fault: &refused(problem) });
             self.reported = None;
         }
-        let evicted =
-            state.as_ref().filter(|it| it.is_out_by_eviction()).map(|_| EVICTED.to_owned());
+        let evicted = state.as_ref().and_then(Marked::eviction_problem).map(str::to_owned);
         let warnings: Vec<_> =
             facts.warnings().into_iter().chain(self.discovery.warning()).chain(evicted).collect();
         let (version, warnings) = (&*facts.version, &*warnings);
