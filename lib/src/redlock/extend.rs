@@ -158,7 +158,11 @@ impl Inner {
                 Refill::after(&round.replies, self.clock.now(), self.settings.node_timeout);
             let asked = (lease, round.highest_number());
             round = Box::pin(self.ask_again(held, asked, refill, trace.as_ref())).await;
-        } else if let Some(lease) = round.after_cutoff(lease).or_else(|| round.if_behind(lease)) {
+        } else if let Some(lease) = round.after_cutoff(lease) {
+            let asked = (lease, round.highest_number());
+            round = Box::pin(self.ask_to_extend(held, asked, None, trace.as_ref())).await;
+        }
+        if let Some(lease) = round.if_behind(lease) {
             let asked = (lease, round.highest_number());
             round = Box::pin(self.ask_to_extend(held, asked, None, trace.as_ref())).await;
         }
