@@ -4,7 +4,7 @@ import { acquireHold } from "./acquiring.js";
 import { Endpoints } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
-import { Lock, releaseAcquisition } from "./lock.js";
+import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { checkNames, describe, isGiven, isText } from "./names.js";
 import { Operations } from "./operations.js";
 import { retryPolicy } from "./retry.js";
@@ -249,7 +249,7 @@ export class Everlock {
     try {
       result = await routine(lock);
     } catch (error) {
-      await lock[Symbol.asyncDispose]();
+      await disposeAcquisition(lock);
       throw error;
     }
     try {

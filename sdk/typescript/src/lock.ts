@@ -7,7 +7,7 @@ import type { Abortable } from "./types.js";
 
 const holds = new WeakMap<Lock, Hold>();
 
-/** A held lock. `await using` releases it at the end of the block, also after an upgrade or a downgrade. */
+/** A held lock. `await using` releases it at the end of the block. */
 export class Lock implements AsyncDisposable {
   /** The key, without the client's prefix. */
   readonly key: string;
@@ -113,10 +113,18 @@ export class Lock implements AsyncDisposable {
     return this.#term === this.#hold.term ? this.#hold.release() : Promise.resolve();
   }
 
-  /** Releases the lock, or the one that has replaced it. Never rejects: see `onReleaseFailure` in the client's options. */
+  /** Like `release`, but never rejects: see `onReleaseFailure` in the client's options. */
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#hold.dispose();
+    // The result of a conversion may outlive the block of this lock.
+    if (this.#term === this.#hold.term) {
+      await this.#hold.dispose();
+    }
   }
+}
+
+/** Like {@link releaseAcquisition}, but never rejects. */
+export function disposeAcquisition(lock: Lock): Promise<void> {
+  return holds.get(lock)?.dispose() ?? lock[Symbol.asyncDispose]();
 }
 
 /** Releases a lock, or the one that has replaced it. */

@@ -118,13 +118,14 @@ test("a release ends an upgrade that waits", async () => {
   await eventually("the lock is free", () => isFree(server.url, "waiting"));
 });
 
-test("withLock and await using release the result of a conversion", async () => {
+test("withLock releases the result of a conversion", async () => {
   const writer = await everlock.withLock({ key: "with", upgradable: true, lease: LONG }, (lock) => lock.upgrade());
   assert.deepEqual([writer.isHeld, await isFree(server.url, "with")], [false, true]);
-  {
-    await using lock = await everlock.lock({ key: "with", lease: LONG });
+  const failing = everlock.withLock({ key: "with", lease: LONG }, async (lock) => {
     await lock.downgrade();
-  }
+    throw new RangeError();
+  });
+  await assert.rejects(failing, RangeError);
   assert.ok(await isFree(server.url, "with"));
 });
 
@@ -132,6 +133,7 @@ test("the release of a lock that was replaced does nothing", async () => {
   const reader = await everlock.lock({ key: "replaced", upgradable: true, lease: LONG });
   const writer = await reader.upgrade();
   await reader.release();
+  await reader[Symbol.asyncDispose]();
   await assert.rejects(reader.extend(LONG), NotHeldError);
   assert.deepEqual([writer.isHeld, await isFree(server.url, "replaced")], [true, false]);
   await writer.release();

@@ -76,7 +76,7 @@ class Run {
       this.#nextFate = "delay";
     }
     this.history.push("dispose");
-    await first[Symbol.asyncDispose]();
+    await lock[Symbol.asyncDispose]();
     await everlock.settled();
     const length = this.history.length;
     assert.ok(!lock.isHeld);
