@@ -25,6 +25,7 @@ use tokio::time::sleep;
 pub(crate) use self::command::be_command;
 use self::deployment::Deployment;
 use self::recorder::Recorder;
+use self::report::Verdict;
 pub(crate) use self::sdk::built_sdk;
 use crate::options::RunOptions;
 use crate::{micros, now};
@@ -74,15 +75,19 @@ pub(crate) async fn run(options: RunOptions) -> ExitCode {
     run.probe_released_names().await;
 
     let log = run.deployment.end(&run.recorder).await;
-    if report::pass(&run, from) {
+    let verdict = report::judge(&run, from);
+    if verdict == Verdict::Passed {
         fs::remove_dir_all(&folder).unwrap();
-        println!("chaos: passed, seed {seed}");
-        return ExitCode::SUCCESS;
+    } else {
+        fs::write(folder.join(crate::processes::LOG), log).unwrap();
+        println!("the history and the log of the proxies and servers are in {}", folder.display());
     }
-    fs::write(folder.join(crate::processes::LOG), log).unwrap();
-    println!("the history and the log of the proxies and servers are in {}", folder.display());
-    println!("chaos: FAILED, seed {seed}");
-    ExitCode::FAILURE
+    if verdict == Verdict::Failed {
+        println!("chaos: FAILED, seed {seed}");
+        return ExitCode::FAILURE;
+    }
+    println!("chaos: passed, seed {seed}");
+    ExitCode::SUCCESS
 }
 
 /// The keys of the SDK and of `everlock lock` at this time: those of the workload, and two on which they only meet each

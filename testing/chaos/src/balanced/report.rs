@@ -20,8 +20,15 @@ const LINES: usize = 60;
 /// A run of this many seconds must have seen the rare actions succeed, too.
 const LONG_RUN: u64 = 300;
 
-/// Returns whether all checks passed.
-pub(super) fn pass(run: &Run, from: u64) -> bool {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Passed,
+    /// With findings that are only counted.
+    PassedWithFindings,
+    Failed,
+}
+
+pub(super) fn judge(run: &Run, from: u64) -> Verdict {
     let (recorder, mut pauses) = (&run.recorder, run.deployment.probes.pauses());
     for Pause { time, .. } in &pauses {
         recorder.add(Event::Pause { from: time.start, until: time.end });
@@ -56,7 +63,11 @@ pub(super) fn pass(run: &Run, from: u64) -> bool {
     for failure in &failures {
         println!("FAILURE: {failure}");
     }
-    failures.is_empty()
+    match (failures.is_empty(), findings.is_empty()) {
+        (true, true) => Verdict::Passed,
+        (true, false) => Verdict::PassedWithFindings,
+        (false, _) => Verdict::Failed,
+    }
 }
 
 /// A run in which nothing succeeds breaks no rule. So this names the actions that should have succeeded, and never did.
@@ -129,7 +140,7 @@ fn events_before(breach: &Finding, history: impl Iterator<Item = String>) -> Vec
     let (key, time) = (format!("\"{}\"", breach.key), breach.at.saturating_sub(BEFORE)..=breach.at);
     let mut lines = Vec::new();
     for line in history.filter(|line| {
-        line.contains(&key) || line.contains("\"note\":") && !line.contains("\"keys\":")
+        line.contains(&key) || line.starts_with("{\"at\"") && !line.contains("\"keys\":")
     }) {
         if let Ok(Event::Call { proxy, path, request, response, sent, ended, .. }) =
             serde_json::from_str(&line)
