@@ -122,10 +122,11 @@ impl Round {
             plain,
             turn,
         };
-        // If the lock is contended, all nodes must have it soon.
+        // If the lock is contended, all nodes must have it soon. A release is dropped together with a deferred request,
+        // so the owner must have no other request or value for which that node needs the release.
         let may_defer = is_first
             && !is_contended
-            && request.options.conversion.is_none()
+            && request.options.owner.is_none()
             && not_after >= started + LONGEST_DELAY * 2;
         let undo = Arc::new(Undo {
             request: Arc::clone(request),

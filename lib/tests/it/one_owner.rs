@@ -219,3 +219,14 @@ async fn a_late_revocation_leaves_the_minimum_hold_of_the_next_job() {
     revoking.await.unwrap().unwrap();
     assert_contended(&rival.acquire("r", once()).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_release_right_after_a_repeated_request_reaches_all_nodes() {
+    let (world, client, _) = pair_of_format(3, 3).await;
+    for _ in 0..2 {
+        sleep(ms(50)).await;
+        let _reader = client.acquire("r", as_owner().shared()).await.unwrap();
+    }
+    client.release(by_name("r").permits(10_000)).await.unwrap();
+    world.is_clean(&client).await;
+}
