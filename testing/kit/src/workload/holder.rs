@@ -76,12 +76,12 @@ impl<P: Proxies> Holder<'_, P> {
         match wish.kind {
             Kind::Upgradable => body["upgradable"] = true.into(),
             Kind::Permits { of, take } => {
-                (body["permits"], body["take"]) = (of.into(), take.into())
+                (body["permits"], body["take"]) = (of.into(), take.into());
             }
             Kind::Read => body["shared"] = true.into(),
             Kind::Write if wish.min_hold > 0 => body["minHold"] = wish.min_hold.into(),
             Kind::Write if body["also"].is_null() && dice.one_in(5) => {
-                body["exclusive"] = true.into()
+                body["exclusive"] = true.into();
             }
             Kind::Write => {}
         }
@@ -125,7 +125,7 @@ impl<P: Proxies> Holder<'_, P> {
         let converts = caller.turn.keys.len() == 1 && wish.min_hold == 0;
         match verb {
             Verb::Work(millis) => {
-                holding.keep(caller, wish, dice, caller.now() + millis * 1_000).await
+                holding.keep(caller, wish, dice, caller.now() + millis * 1_000).await;
             }
             Verb::Extend => holding.extend(caller, wish, dice, None).await,
             Verb::Repeat if holding.kind == wish.kind && self.may_have.is_none() => {
@@ -136,7 +136,7 @@ impl<P: Proxies> Holder<'_, P> {
                 self.downgrade(holding, dice).await;
             }
             Verb::Abandon => {
-                sleep(holding.valid_until.saturating_sub(caller.now()).min(3_000_000)).await
+                sleep(holding.valid_until.saturating_sub(caller.now()).min(3_000_000)).await;
             }
             Verb::Repeat | Verb::Upgrade | Verb::Downgrade => {}
         }
@@ -220,7 +220,7 @@ impl<P: Proxies> Holder<'_, P> {
         let first = self.release(holding.kind, step.clone(), keeps_minimum, dice).await;
         match (self.may_have, first) {
             (Some(kind), _) => {
-                drop(self.release(kind, step.map(|_| "0".into()), false, dice).await)
+                drop(self.release(kind, step.map(|_| "0".into()), false, dice).await);
             }
             (None, Some(answer)) if !holding.must_end => holding.refused(&self.caller, &answer),
             (None, _) => {}
