@@ -34,11 +34,13 @@ async fn lagging(world: &World, seed: u64, lag: Duration) -> (Redlock, Vec<Fault
 #[tokio::test(start_paused = true)]
 async fn what_follows_an_upgrade_leaves_the_reader_of_the_next_downgrade() {
     let (world, rival, _) = pair_of_format(3, 3).await;
-    let ((a, links), (b, _)) = (world.client_with_links(3).await, lagging(&world, 4, ms(20)).await);
+    let ((a, links), (b, _)) = (world.client_with_links(3).await, lagging(&world, 4, ms(5)).await);
     let _reader = a.acquire("r", as_owner().upgradable()).await.unwrap();
     sleep(ms(100)).await;
     for link in &links {
-        link.plan(only(|command| !is_acquire(command), Mishap::RequestDelayed(ms(50))));
+        link.plan(|command| {
+            Some(Mishap::RequestDelayed(ms(if is_acquire(command) { 10 } else { 50 })))
+        });
     }
     let _writer = a.acquire("r", as_owner().upgrade()).await.unwrap();
     sleep(ms(1)).await;
