@@ -18,7 +18,10 @@ impl NodeState {
     ) -> Vote {
         // A call that arrives later must not be fenced, so that the client undoes it. Another process may extend the
         // lock at the same time. Its client must not restore it later.
-        let (vote, raises) = match self.lock(resource, now) {
+        let lock = self.lock(resource, now);
+        // The next acquire must get a higher number. That of a call is recorded already, by its token.
+        let is_beyond = lock.is_some_and(|lock| lock.entry.number() < up_to);
+        let (vote, raises) = match lock {
             None => (Vote::Absent, true),
             Some(lock) if !lock.belongs_to(owner) => (lock.held(now), true),
             Some(Lock { entry, .. }) if entry.number() > up_to => {
@@ -29,8 +32,7 @@ impl NodeState {
                 (Vote::Released { since }, matches!(entry, Entry::Held { .. }))
             }
         };
-        // The next acquire must get a higher number. That of a call is recorded already, by its token.
-        if raises || self.entry(resource, now).is_some_and(|entry| entry.number() < up_to) {
+        if raises || is_beyond {
             self.tokens.raise(resource, FencingToken::new(up_to));
         }
         if raises {
