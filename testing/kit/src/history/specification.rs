@@ -144,8 +144,8 @@ impl Lock<'_> {
         let is_exposed = |owner, at| [false, true].iter().any(|it| self.is_exposed(owner, at, *it));
         let may_be_revoked = |of: &str, time| {
             self.events.iter().any(|event| match event {
-                Event::Revoking { at, .. } => *at < time,
-                Event::Revoked { owner, asked, .. } => owner == of && *asked < time,
+                Event::Revoking { at, .. } => *at <= time,
+                Event::Revoked { owner, asked, .. } => owner == of && *asked <= time,
                 _ => false,
             })
         };
