@@ -94,7 +94,7 @@ impl Connection {
             self.there.send(self.process.sends(Message::Other), move |arrives| {
                 let result = arrives.then(|| request(&servers, node));
                 back.send(notes.now(), move |arrives| {
-                    drop(sender.send(result.filter(|_| arrives)))
+                    drop(sender.send(result.filter(|_| arrives)));
                 });
             });
             reply.await.ok().flatten().unwrap_or_else(|| Err(broken()))

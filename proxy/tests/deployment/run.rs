@@ -89,8 +89,8 @@ async fn look_for_leftovers(world: &Arc<World>, plan: &Plan) {
     let keys = keys_of(&notes.events.lock());
     for key in &keys {
         let name = Resource::new(format!("{PREFIX}:anonymous:{key}")).unwrap();
-        let mut nodes = world.servers.memory.iter();
-        if nodes.any(|node| node.read(|data, now| data.holder(&name, now).is_some())) {
+        let mut servers = world.servers.memory.iter();
+        if servers.any(|node| node.read(|data, now| data.holder(&name, now).is_some())) {
             notes.record(Event::KeyLeft { key: key.clone(), at: notes.now() });
         }
     }

@@ -218,6 +218,9 @@ impl Key {
                 // Another process may extend the lock at the same time, and must not repair it later.
                 if matches!(lock.entry, Entry::Held(_)) {
                     self.record_release(up_to);
+                } else if number < up_to {
+                    // The next acquire must get a higher number.
+                    self.floor.raise_if_greater(up_to);
                 }
                 self.lock = None;
                 Released::Deleted
@@ -248,6 +251,7 @@ impl Key {
                 };
                 lock.entry = Entry::Held(lock.entry.number().max(number));
                 lock.expires = wanted.min(now + marker.max_lease);
+                self.floor.raise_if_greater(number);
                 Extended::For(lock.expires - now)
             }
             lock => Extended::Nothing { held: lock.is_some() },
