@@ -295,12 +295,15 @@ mod tests {
         let used = async || counters.attempts(&licence()).await.unwrap();
         let ended = u64::try_from(ENDED).unwrap();
         assert_eq!(used().await, ended);
-        let before = sent_to(&nodes[0]);
-        for _ in 0..10 {
-            assert_eq!(used().await, ended);
-        }
-        let bytes = sent_to(&nodes[0]) - before;
-        assert!(bytes < 10_000, "{bytes} bytes for ten requests");
+        // At first, the lock client may still be loading its scripts.
+        let sends_little = eventually(SETTLED, async || {
+            let before = sent_to(&nodes[0]);
+            for _ in 0..10 {
+                assert_eq!(used().await, ended);
+            }
+            sent_to(&nodes[0]) - before < 10_000
+        });
+        assert!(sends_little.await, "ten requests always send more than 10,000 bytes");
 
         nodes.restart(1);
         let restored = eventually(SETTLED, async || {

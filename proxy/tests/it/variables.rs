@@ -12,10 +12,11 @@ use crate::support::{Proxy, run};
 const SOURCES: [&str; 6] =
     ["proxy/src", "sdk/typescript/src", "scripts", "deploy", "Dockerfile", "docker-compose.yml"];
 /// Variables that only scripts and tests for development use.
-const OF_DEVELOPMENT: [&str; 6] = [
+const OF_DEVELOPMENT: [&str; 7] = [
     "EVERLOCK_CLUSTER_PORT",
     "EVERLOCK_IMAGE_PORT",
     "EVERLOCK_IMAGE_TARGET",
+    "EVERLOCK_OPERATIONS",
     "EVERLOCK_REVISION",
     "EVERLOCK_SEEDS",
     "EVERLOCK_WIRE_SEEDS",

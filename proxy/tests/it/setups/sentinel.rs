@@ -72,7 +72,8 @@ async fn stays_unconfirmed(urls: &[String], key: &str) {
 }
 
 async fn is_confirmed(urls: &[String], key: &str, replica: &RedisServer) {
-    assert!(eventually(SOON, || async { revoke(urls, key).await.0 == Some(0) }).await);
+    let is_done = eventually(SOON, || async { revoke(urls, key).await.0 == Some(0) }).await;
+    assert!(is_done, "{}", revoke(urls, key).await.1);
     assert!(replica.keys().iter().any(|name| name.contains("~revoked:")));
 }
 
@@ -139,6 +140,8 @@ async fn a_deletion_needs_no_replica_if_the_server_has_none_or_forbids_wait() {
     let (code, output) = revoke(&urls, &key).await;
     assert_eq!(code, Some(0), "{output}");
     replica.resume();
+    let has_caught_up = || async { replica.keys().iter().any(|name| name.contains("~revoked:")) };
+    assert!(eventually(SOON, has_caught_up).await);
     let promoted = &servers.servers()[servers.promote()];
     primary.kill();
     is_confirmed(&urls, &issue("later", SECRET).await, promoted).await;
