@@ -30,8 +30,8 @@ pub use status::{NodeStatus, is_ready};
 pub use upgrade::{FORMAT, NodeUpgrade, Upgrade};
 
 use crate::clock::Clock;
-use crate::core::marker::stored::Marked;
-pub use crate::core::settings::LONGEST_MAX_LEASE;
+use crate::core::members::marker::stored::Marked;
+pub use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::core::vote::{Fault, FaultKind};
 use crate::entropy::Entropy;
 use crate::environment::Environment;

@@ -23,11 +23,11 @@ pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
 pub use self::place::QueuePlace;
 pub use self::tls::NodeTls;
 pub(crate) use self::tls::crypto_provider;
-pub use crate::core::minimum::MAX_MIN_HOLD;
 use crate::core::names::OwnerId;
-use crate::core::schedule::SHORTEST_DELAY;
-use crate::core::share::{Access, MOST_PERMITS};
+use crate::core::shared::{Access, MOST_PERMITS};
+pub use crate::core::stored::minimum::MAX_MIN_HOLD;
 use crate::core::validity::Drift;
+use crate::core::waiting::schedule::SHORTEST_DELAY;
 use crate::error::ConfigError;
 
 /// The default lease: long enough for most critical sections, short enough to recover from a crash.

@@ -7,9 +7,9 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::core::holding::step::Step;
 use crate::core::names::{InvalidName, NodeId};
-use crate::core::share::SHARED_SINCE;
-use crate::core::step::Step;
+use crate::core::shared::SHARED_SINCE;
 use crate::core::vote::{Fault, FaultKind, Report, Vote};
 
 /// Why an operation failed.

@@ -4,9 +4,9 @@ mod background;
 pub mod blocking;
 pub mod clock;
 pub mod cluster;
+mod compat;
 pub mod config;
 mod core;
-mod deprecated;
 pub mod entropy;
 mod environment;
 mod error;
@@ -22,19 +22,19 @@ pub mod sync;
 #[cfg(feature = "tracing")]
 pub mod tracing;
 
+#[allow(deprecated, reason = "old names")]
+pub use crate::compat::deprecated::Holding;
 pub use crate::config::{AcquireOptions, AttemptCounter, Credentials, NodeTls};
-pub use crate::core::marker::Cause;
+#[doc(hidden)]
+pub use crate::core::holding::step::Step;
+pub use crate::core::members::marker::Cause;
 pub use crate::core::names::{
     InvalidName, MAX_OWNER_BYTES, MAX_RESOURCE_BYTES, NodeId, OwnerId, Resource,
 };
-#[doc(hidden)]
-pub use crate::core::step::Step;
-pub use crate::core::survey::{Acquisition, ListedKind};
+pub use crate::core::operator::survey::{Acquisition, ListedKind};
 pub use crate::core::token::FencingToken;
 pub use crate::core::validity::LossReason;
 pub use crate::core::vote::{Fault, FaultKind, Reply, Report, Vote, majority};
-#[allow(deprecated, reason = "old names")]
-pub use crate::deprecated::Holding;
 pub use crate::error::{ConfigError, Error};
 #[doc(hidden)]
 pub use crate::redlock::Tentative;
@@ -49,34 +49,33 @@ pub use crate::redlock::{ListedHolder, ListedLock, LockPage, Revocation};
 /// They are for other implementations of [`Node`](node::Node), simulations and models. Applications use the API
 /// at the crate's root.
 pub mod protocol {
-    pub use crate::core::admission::{ServerFacts, admit};
-    pub use crate::core::clock_monitor::{ClockMonitor, ClockSample};
+    #[allow(deprecated, reason = "old names")]
+    pub use crate::compat::deprecated::protocol::{ExtendOutcome, Register, ReleaseOutcome};
+    #[allow(deprecated, reason = "old names")]
+    pub use crate::compat::deprecated::renewal::{RenewStep, Renewal, RenewalPlan, Renewed};
     pub use crate::core::clocks::{
         Agreement, Baseline, ClockRecord, ClockStep, ClockUpdate, NodeClock, SHIFT_ALLOWANCE, Span,
     };
     pub use crate::core::command::{Command, NewLease, Turn};
-    pub use crate::core::entry::{Call, Entry};
-    pub use crate::core::hold_outcome::{Counts, HoldOutcome};
-    pub use crate::core::lock_state::LockState;
-    pub use crate::core::marker::{
+    pub use crate::core::members::admission::{ServerFacts, admit};
+    pub use crate::core::members::clock_monitor::{ClockMonitor, ClockSample};
+    pub use crate::core::members::marker::{
         ClusterInfo, DEFAULT_MAX_LEASE, DataLoss, HEADROOM, MAX_MAX_LEASE, MIN_MAX_LEASE, Marker,
         MarkerCommand, MarkerState, NotVoting,
     };
     pub use crate::core::node_state::NodeState;
-    pub use crate::core::replies::Replies;
-    pub use crate::core::schedule::{Plan, SHORTEST_DELAY, Schedule};
-    pub use crate::core::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
+    pub use crate::core::node_state::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
+    pub use crate::core::operator::lock_state::LockState;
+    pub use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
+    pub use crate::core::quorum::replies::Replies;
+    pub use crate::core::quorum::vote_count::{Failure, Terms, VoteCount, Won};
+    pub use crate::core::stored::entry::{Call, Entry};
     pub use crate::core::time::{median, millis_ceil};
     pub use crate::core::token::TokenClock;
     pub use crate::core::validity::{
         DEFAULT_DRIFT_FACTOR, DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR,
     };
-    pub use crate::core::vote_count::{Failure, Terms, VoteCount, Won};
-    #[allow(deprecated, reason = "old names")]
-    pub use crate::deprecated::{
-        protocol::{ExtendOutcome, Register, ReleaseOutcome},
-        renewal::{RenewStep, Renewal, RenewalPlan, Renewed},
-    };
+    pub use crate::core::waiting::schedule::{Plan, SHORTEST_DELAY, Schedule};
 }
 
 /// Compiles the example of the repository's README.

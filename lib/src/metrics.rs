@@ -31,7 +31,7 @@ use strum::VariantArray;
 
 pub use self::names::{Kind, NAMES};
 use self::nodes::Nodes;
-use crate::core::hold_outcome::HoldOutcome;
+use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::vote::Vote;
 use crate::observer::{AcquireOutcome, AttemptOutcome, Event, Observer};
 

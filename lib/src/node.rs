@@ -11,9 +11,9 @@ pub mod redis;
 mod subscribers;
 mod unanswered;
 
-pub use crate::core::admission::Admission;
 #[allow(deprecated, reason = "old names")]
-pub use crate::deprecated::node::{Ballot, BallotReader, Listening, ReplySlot};
+pub use crate::compat::deprecated::node::{Ballot, BallotReader, Listening, ReplySlot};
+pub use crate::core::members::admission::Admission;
 pub use crate::subscription::Subscription;
 pub(crate) use client_node::{ClientNode, LONGEST_DELAY};
 pub use receiver::{ReplyReceiver, ReplySender};
@@ -24,7 +24,7 @@ pub use subscribers::OnRelease;
 /// A node with injected faults, as earlier releases had it.
 #[cfg(feature = "test-util")]
 pub mod faulty {
-    pub use crate::deprecated::faulty::{DEFAULT_SILENCE, FaultyNode, Mishap, Odds, Plan};
+    pub use crate::compat::deprecated::faulty::{DEFAULT_SILENCE, FaultyNode, Mishap, Odds, Plan};
 }
 
 use std::fmt;
@@ -32,9 +32,9 @@ use std::future::Future;
 use std::pin::Pin;
 
 use crate::clock::Moment;
-use crate::core::admission::ServerFacts;
 use crate::core::command::Command;
-use crate::core::marker::{MarkerCommand, MarkerState};
+use crate::core::members::admission::ServerFacts;
+use crate::core::members::marker::{MarkerCommand, MarkerState};
 use crate::core::names::{NodeId, Resource};
 use crate::core::vote::Fault;
 

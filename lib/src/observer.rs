@@ -8,16 +8,16 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::core::hold_outcome::HoldOutcome;
-use crate::core::marker::Cause;
+use crate::core::members::marker::Cause;
 use crate::core::names::NodeId;
-use crate::core::survey::Acquisition;
+use crate::core::operator::survey::Acquisition;
+use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::validity::LossReason;
 use crate::core::vote::{Fault, Vote};
 
 pub use self::health::{ClusterMonitor, NodeHealth};
 #[allow(deprecated, reason = "old names")]
-pub use crate::deprecated::events::{GuardEnd, NoObserver};
+pub use crate::compat::deprecated::events::{GuardEnd, NoObserver};
 
 /// An event of a client or of one of its nodes.
 #[derive(Debug)]

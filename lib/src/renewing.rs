@@ -9,9 +9,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::clock::{Clock, Moment};
-use crate::core::validity::{LossReason, RENEW_AT};
 #[allow(deprecated, reason = "old names")]
-pub use crate::deprecated::renewal::until_lost;
+pub use crate::compat::deprecated::renewal::until_lost;
+use crate::core::validity::{LossReason, RENEW_AT};
 
 /// Tokio's timers stop while the machine is suspended, and the validity does not. So the clock is
 /// read at least this often.

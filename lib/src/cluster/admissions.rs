@@ -12,8 +12,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use crate::clock::Clock;
-use crate::core::admission::mismatch;
-use crate::core::marker::ClusterInfo;
+use crate::core::members::admission::mismatch;
+use crate::core::members::marker::ClusterInfo;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;

@@ -5,11 +5,11 @@
 //! Invariant: without a quorum of members, a server joins only at an address that the cluster has recorded.
 
 use super::{Admissions, Cluster};
-use crate::core::marker::change::Change;
-use crate::core::marker::stored::Marked;
-use crate::core::marker::{ClusterInfo, DataLoss, MarkerCommand, NotVoting};
-use crate::core::recovery::Markers;
-use crate::core::settings::ClusterSettings;
+use crate::core::members::marker::change::Change;
+use crate::core::members::marker::stored::Marked;
+use crate::core::members::marker::{ClusterInfo, DataLoss, MarkerCommand, NotVoting};
+use crate::core::members::recovery::Markers;
+use crate::core::members::settings::ClusterSettings;
 use crate::core::time::median;
 use crate::error::ConfigError;
 

@@ -1,6 +1,6 @@
 //! One round of care for the nodes, which every client makes every few seconds.
 //!
-//! It reads all markers and clocks, lets `core/clock_monitor.rs` and `core/recovery.rs` decide, and writes their
+//! It reads all markers and clocks, lets `core/members/clock_monitor.rs` and `core/members/recovery.rs` decide, and writes their
 //! changes. Failures of a step are ignored: they show in the next round.
 //!
 //! Invariant: a round may be dropped at any await point, and several clients may make one at once.
@@ -14,15 +14,15 @@ use parking_lot::Mutex;
 
 use super::Admissions;
 use crate::clock::{Clock, Moment};
-use crate::core::clock_monitor::{ClockMonitor, ClockSample};
 use crate::core::clocks::{ClockStep, ClockUpdate};
-use crate::core::marker::change::Change;
-use crate::core::marker::stored::Marked;
-use crate::core::marker::{MarkerCommand, NotVoting};
+use crate::core::members::clock_monitor::{ClockMonitor, ClockSample};
+use crate::core::members::marker::change::Change;
+use crate::core::members::marker::stored::Marked;
+use crate::core::members::marker::{MarkerCommand, NotVoting};
+use crate::core::members::recovery::Markers;
+use crate::core::members::servers::Servers;
+use crate::core::members::settings::{ClusterSettings, TOKEN_LEAD, address_hash};
 use crate::core::names::NodeId;
-use crate::core::recovery::Markers;
-use crate::core::servers::Servers;
-use crate::core::settings::{ClusterSettings, TOKEN_LEAD, address_hash};
 use crate::core::time::{median, micros};
 use crate::core::vote::{Fault, majority};
 use crate::entropy::Entropy;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Admissions, Cluster, Limits, Overview, Recovery, STEP_TIMEOUT};
-use crate::core::marker::change::Change;
-use crate::core::marker::stored::Marked;
-use crate::core::recovery::Markers;
-use crate::core::settings::{ClusterSettings, TOKEN_LEAD};
+use crate::core::members::marker::change::Change;
+use crate::core::members::marker::stored::Marked;
+use crate::core::members::recovery::Markers;
+use crate::core::members::settings::{ClusterSettings, TOKEN_LEAD};
 use crate::core::vote::FaultKind;
 use crate::error::ConfigError;
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use derive_setters::Setters;
 
-use crate::core::layout::Shape;
-use crate::core::marker::{DEFAULT_MAX_LEASE, MAX_MAX_LEASE, MIN_MAX_LEASE};
-use crate::core::settings::LONGEST_MAX_LEASE;
+use crate::core::members::layout::Shape;
+use crate::core::members::marker::{DEFAULT_MAX_LEASE, MAX_MAX_LEASE, MIN_MAX_LEASE};
+use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::error::ConfigError;
 
 /// The limits of a cluster. Those that are not set keep their values, or get their defaults in a new cluster.

@@ -5,10 +5,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Admissions, Cluster};
-use crate::core::marker::stored::{Marked, Phase};
-use crate::core::marker::{Cause, NotVoting};
+use crate::core::members::marker::stored::{Marked, Phase};
+use crate::core::members::marker::{Cause, NotVoting};
+use crate::core::members::recovery::Markers;
 use crate::core::names::NodeId;
-use crate::core::recovery::Markers;
 use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;
 

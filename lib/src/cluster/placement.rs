@@ -1,8 +1,8 @@
 //! Where the nodes are in a Redis Cluster, and which slots should move.
 
 use super::Cluster;
-use crate::core::admission::ServerFacts;
-use crate::core::layout::{Move, Shape, Tag};
+use crate::core::members::admission::ServerFacts;
+use crate::core::members::layout::{Move, Shape, Tag};
 use crate::core::vote::Fault;
 use crate::error::ConfigError;
 

@@ -13,7 +13,7 @@ use tokio::sync::OnceCell;
 use super::opening::{Group, Opener};
 use super::{Admissions, Cluster, InitOptions, Initialised, NodeUpgrade, Upgrade};
 use crate::clock::Clock;
-use crate::core::layout::{Layout, MOST_GROUPS, Shape};
+use crate::core::members::layout::{Layout, MOST_GROUPS, Shape};
 use crate::core::vote::{Fault, FaultKind};
 use crate::error::ConfigError;
 use crate::node::redis::{Endpoint, RedisNode, Slots};

@@ -5,13 +5,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Admissions, Cluster, STEP_TIMEOUT, within};
-use crate::core::admission::ServerFacts;
-use crate::core::clock_monitor::{ClockMonitor, ClockSample};
 use crate::core::clocks::Span;
 use crate::core::command::Command;
-use crate::core::marker::MarkerCommand;
+use crate::core::members::admission::ServerFacts;
+use crate::core::members::clock_monitor::{ClockMonitor, ClockSample};
+use crate::core::members::marker::MarkerCommand;
+use crate::core::members::recovery::Markers;
 use crate::core::names::NodeId;
-use crate::core::recovery::Markers;
 use crate::core::time::Moment;
 use crate::core::vote::{Fault, Vote, majority};
 use crate::error::ConfigError;

@@ -12,9 +12,9 @@ mod plan;
 use futures_util::future::join_all;
 
 use super::{Cluster, STEP_TIMEOUT, within};
-use crate::core::admission::unfit;
-use crate::core::marker::ClusterInfo;
-use crate::core::marker::change::Change;
+use crate::core::members::admission::unfit;
+use crate::core::members::marker::ClusterInfo;
+use crate::core::members::marker::change::Change;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind};
 use crate::error::ConfigError;

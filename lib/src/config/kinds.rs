@@ -1,8 +1,8 @@
 //! The options for readers, writers and permits, and their valid combinations.
 
 use super::{AcquireOptions, MAX_PERMITS};
-use crate::core::share::{Access, MOST_OLD_PERMITS};
-use crate::core::step::Step;
+use crate::core::holding::step::Step;
+use crate::core::shared::{Access, MOST_OLD_PERMITS};
 use crate::error::ConfigError;
 
 /// A change of a lock that the owner holds.

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use super::entry::Call;
 use super::names::{OwnerId, Resource};
-use super::share::Part;
+use super::shared::Part;
+use super::stored::entry::Call;
 use super::token::FencingToken;
 
 /// A command to one node.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::time::millis_ceil;
 
-use super::share::Part;
+use super::shared::Part;
 
 /// The longest resource name in bytes. That leaves room for a prefix, an identity and a name of 512 bytes.
 pub const MAX_RESOURCE_BYTES: usize = 1024;

@@ -7,14 +7,15 @@
 
 pub(crate) mod conversions;
 pub(crate) mod shares;
+pub(crate) mod tombstone;
 
 use std::time::Duration;
 
 use self::shares::StoredShare;
-use super::entry::Entry;
-use super::heir::{Heir, PLACEHOLDER};
-use super::minimum::FINISHED;
-use super::share::{SHARED_OWNER, SHARED_SINCE};
+use super::shared::{SHARED_OWNER, SHARED_SINCE};
+use super::stored::entry::Entry;
+use super::stored::heir::{Heir, PLACEHOLDER};
+use super::stored::minimum::FINISHED;
 use super::vote::majority;
 
 /// The `since` of a placeholder, by which votes show it. No call has this number.
@@ -177,8 +178,8 @@ fn heir(candidates: &[Candidate]) -> Option<Heir<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::entry::Call;
     use crate::core::names::MAX_OWNER_BYTES;
+    use crate::core::stored::entry::Call;
 
     fn lock(entry: Entry, owner: &str, seconds: u64) -> StoredLock {
         let value = format!("{}{owner}", entry.head()).into_bytes();

@@ -21,9 +21,9 @@ use super::backend::{AcquireResult, Backend, Defaults, Won};
 use super::managed::ManagedLease;
 use super::options::LeaseOptions;
 use crate::clock::{Clock, Moment, SystemClock, WallTime};
-use crate::core::validity::Drift;
 #[allow(deprecated, reason = "old names")]
-pub use crate::deprecated::lease::KubernetesHold;
+pub use crate::compat::deprecated::lease::KubernetesHold;
+use crate::core::validity::Drift;
 use crate::error::ConfigError;
 
 /// A lease at an API server.

@@ -22,11 +22,11 @@ use super::{
     Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription, serves,
 };
 use crate::clock::Moment;
-use crate::core::admission::{Admission, ServerFacts};
 use crate::core::command::Command;
-use crate::core::marker::{MarkerCommand, MarkerState, NotVoting};
+use crate::core::members::admission::{Admission, ServerFacts};
+use crate::core::members::marker::{MarkerCommand, MarkerState, NotVoting};
 use crate::core::names::{NodeId, Resource};
-use crate::core::share::Part;
+use crate::core::shared::Part;
 use crate::core::vote::{Fault, Reply, Vote};
 use crate::environment::Environment;
 

@@ -22,15 +22,15 @@ use super::{
     Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription,
 };
 use crate::clock::{Clock, Moment, WallTime};
-use crate::core::admission::{Admission, ServerFacts, admit_marked};
 use crate::core::command::Command;
-use crate::core::marker::change::Change;
-use crate::core::marker::stored::{Marked, ServerRun};
-use crate::core::marker::{MarkerCommand, MarkerState};
+use crate::core::members::admission::{Admission, ServerFacts, admit_marked};
+use crate::core::members::marker::change::Change;
+use crate::core::members::marker::stored::{Marked, ServerRun};
+use crate::core::members::marker::{MarkerCommand, MarkerState};
 use crate::core::names::{NodeId, Resource};
 use crate::core::node_state::NodeState;
-use crate::core::replies::Details;
-use crate::core::survey::Seen;
+use crate::core::operator::survey::Seen;
+use crate::core::quorum::replies::Details;
 use crate::core::vote::{Reply, Vote};
 
 /// An in-memory node.

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
 use super::unanswered::Unanswered;
-use crate::core::replies::Details;
+use crate::core::quorum::replies::Details;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote};
 use crate::observer::Trace;
 

@@ -7,27 +7,27 @@ use std::time::Duration;
 
 use super::Node;
 use crate::clock::Moment;
-use crate::core::marker::MarkerCommand;
-use crate::core::marker::change::Change;
-use crate::core::marker::stored::Marked;
+use crate::core::members::marker::MarkerCommand;
+use crate::core::members::marker::change::Change;
+use crate::core::members::marker::stored::Marked;
 use crate::core::names::Resource;
+use crate::core::operator::survey::Seen;
 use crate::core::rebuild::StoredLock;
 use crate::core::rebuild::shares::Ended;
-use crate::core::survey::Seen;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind};
 
 /// A request for [`Node::recover`].
 #[derive(Clone, Debug)]
 pub struct RecoveryRequest {
-    pub(super) request: Request,
+    pub(crate) request: Request,
     /// The run of the server that it is for, if it must not reach another one.
     run_id: Option<Arc<str>>,
 }
 
 impl RecoveryRequest {
     /// The request, unless it is for another server than the one with this run id.
-    pub(super) fn for_server(self, run_id: &str) -> Result<Request, Fault> {
+    pub(crate) fn for_server(self, run_id: &str) -> Result<Request, Fault> {
         if self.run_id.is_some_and(|wanted| *wanted != *run_id) {
             return Err(Fault::unsent(FaultKind::Disconnected, "another server answers now"));
         }
@@ -37,10 +37,10 @@ impl RecoveryRequest {
 
 /// The reply of [`Node::recover`].
 #[derive(Debug)]
-pub struct RecoveryReply(pub(super) Response);
+pub struct RecoveryReply(pub(crate) Response);
 
 #[derive(Clone, Debug)]
-pub(super) enum Request {
+pub(crate) enum Request {
     Mark(Change),
     /// Lists the next held locks. The cursor is zero for the first ones.
     Scan(u64),
@@ -80,7 +80,7 @@ pub(super) enum Request {
 }
 
 #[derive(Debug)]
-pub(super) enum Response {
+pub(crate) enum Response {
     /// The node only knows format 2.
     Unsupported,
     Marked(Box<Marked>),

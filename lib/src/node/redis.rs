@@ -6,45 +6,20 @@
 //! Invariant: each new connection is checked before a command for a lock is sent on it. The redis crate never
 //! reconnects by itself.
 
-mod arguments;
-mod check;
 mod client_context;
-mod commands;
-mod connection;
-mod connector;
+mod codec;
+mod connect;
 mod data;
-mod dialer;
-mod discovery;
-mod endpoint;
-mod errors;
-mod facts;
-mod feed;
 pub(crate) mod format;
-mod hints;
-mod idle;
-mod info;
-mod keys;
-mod link;
-mod listener;
-mod listing;
-mod login;
-mod marker;
-mod moves;
-mod pools;
-mod rebuilding;
-mod reconnect;
-mod replies;
+mod inspect;
+mod locate;
+mod ops;
 mod scripts;
-mod sentinel;
 mod session;
-mod shares;
-mod slots;
-mod task;
 mod url;
-mod values;
 
 #[cfg(feature = "test-util")]
-pub use self::replies::read_answer;
+pub use self::ops::replies::read_answer;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -54,17 +29,17 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Mutex, mpsc, watch};
 
 pub(crate) use self::client_context::ClientContext;
-use self::connection::Connection;
-use self::connector::{Connector, LookUp};
+use self::codec::keys::Keys;
+use self::connect::connection::Connection;
+use self::connect::connector::{Connector, LookUp};
+pub(crate) use self::connect::link::from_function;
 #[doc(hidden)]
 pub use self::data::DataNode;
-pub(crate) use self::endpoint::{Endpoint, Located};
-use self::hints::Hints;
-use self::keys::Keys;
-pub(crate) use self::link::from_function;
-use self::reconnect::along_with;
-pub(crate) use self::slots::Slots;
-use self::task::{NodeTask, QueuedCommand, Status};
+pub(crate) use self::locate::endpoint::{Endpoint, Located};
+pub(crate) use self::locate::slots::Slots;
+use self::session::hints::Hints;
+use self::session::reconnect::{self, along_with};
+use self::session::task::{NodeTask, QueuedCommand, Status};
 pub(crate) use self::url::Target;
 use super::recovery::{Request, Response};
 use super::subscribers::Subscribers;
@@ -73,10 +48,10 @@ use super::{
     Subscription,
 };
 use crate::clock::Moment;
-use crate::core::admission::ServerFacts;
 use crate::core::command::Command;
-use crate::core::marker::change::Change;
-use crate::core::marker::{MarkerCommand, MarkerState};
+use crate::core::members::admission::ServerFacts;
+use crate::core::members::marker::change::Change;
+use crate::core::members::marker::{MarkerCommand, MarkerState};
 use crate::core::names::{NodeId, Resource};
 use crate::core::vote::{Fault, FaultKind};
 

@@ -8,13 +8,15 @@
 //! result, `Place` leaves the queue, `Acquired` undoes a lock that was not taken, and `Ticket` leaves the
 //! nodes' queues. An attempt that the queue has begun for the request ends first, and is undone if it was won.
 
+pub(crate) mod several;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::attempt::Acquired;
+use super::attempt::round::Round;
+use super::attempt::ticket::Ticket;
 use super::request::Request;
-use super::round::Round;
-use super::ticket::Ticket;
 use super::waiting::wait;
 use super::{Grant, Inner, Redlock, Tentative};
 use crate::clock::Moment;

@@ -1,21 +1,26 @@
 //! One attempt of a request: its rounds, and the lock that it has acquired.
 
+pub(crate) mod round;
+pub(crate) mod sequence;
+pub(crate) mod tentative;
+pub(crate) mod ticket;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::cleanup::RETRY_FOR;
+use self::round::{Round, Undo};
+use super::background::cleanup::RETRY_FOR;
+use super::grant::shared_validity::Validity;
 use super::request::{MAX_ROUNDS, Request};
-use super::round::{Round, Undo};
-use super::shared_validity::Validity;
 use super::{Grant, Inner, LockRef};
 use crate::core::command::Command;
-use crate::core::progress::FailedAttempt;
-use crate::core::revocation;
-use crate::core::share::Part;
-use crate::core::stragglers::Keep;
-use crate::core::token_range::TokenRange;
-use crate::core::vote_count::{Failure, Won};
+use crate::core::quorum::stragglers::Keep;
+use crate::core::quorum::vote_count::{Failure, Won};
+use crate::core::shared::Part;
+use crate::core::stored::revocation;
+use crate::core::waiting::progress::FailedAttempt;
+use crate::core::waiting::token_range::TokenRange;
 use crate::entropy::roll;
 
 impl Request {
@@ -141,7 +146,7 @@ impl Request {
 
 /// An acquired lock that the caller has not taken yet. If it is dropped, it is undone, or released if a section passed it
 /// on.
-pub(super) struct Acquired {
+pub(crate) struct Acquired {
     grant: Grant,
     min_validity: Duration,
     /// Whether any node that answered has format 3.

@@ -1,16 +1,19 @@
 //! A lock that was acquired, without automatic renewal and release.
 
+pub(crate) mod lock_ref;
+pub(crate) mod shared_validity;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::lock_ref::{LockRef, Part};
+use self::lock_ref::{LockRef, Part};
+use self::shared_validity::Validity;
 use super::request::Request;
-use super::shared_validity::Validity;
 use crate::clock::{Clock, Moment};
 use crate::core::names::{OwnerId, Resource};
-use crate::core::share;
+use crate::core::shared;
 use crate::core::token::FencingToken;
-use crate::core::token_range::TokenRange;
+use crate::core::waiting::token_range::TokenRange;
 
 /// An acquired lock: its name, owner id, fencing token and validity.
 ///
@@ -78,7 +81,7 @@ impl Grant {
 
     /// The numbers of all permits, if the request has [taken](crate::AcquireOptions::take) several.
     pub fn permits(&self) -> Vec<u32> {
-        match self.key.part().and_then(share::Part::slots) {
+        match self.key.part().and_then(shared::Part::slots) {
             Some(slots) => slots.numbers.iter().copied().map(u32::from).collect(),
             None => self.permit.into_iter().collect(),
         }

@@ -5,14 +5,16 @@
 //!
 //! Invariant: each reply is either counted or passed to that handler, also if the future is dropped.
 
+pub(crate) mod first_quorum;
+
 use std::sync::Arc;
 
-use super::first_quorum::NodeSet;
+use self::first_quorum::NodeSet;
 use crate::clock::{Clock, Moment};
 use crate::core::command::Command;
-use crate::core::replies::{Details, Replies};
+use crate::core::quorum::replies::{Details, Replies};
+use crate::core::quorum::vote_count::VoteCount;
 use crate::core::vote::{Reply, Report, Vote};
-use crate::core::vote_count::VoteCount;
 use crate::node::{Node, ReplyReceiver, ReplySender};
 use crate::observer::Trace;
 

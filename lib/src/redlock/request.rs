@@ -16,12 +16,12 @@ use super::{Inner, quorum};
 use crate::clock::Moment;
 use crate::config::AcquireOptions;
 use crate::core::names::{OwnerId, Resource};
-use crate::core::progress::{FailedAttempt, Progress};
-use crate::core::schedule::{Plan, Schedule};
-use crate::core::share::Access;
+use crate::core::quorum::vote_count::{Failure, VoteCount};
+use crate::core::shared::Access;
 use crate::core::vote::Vote;
-use crate::core::vote_count::{Failure, VoteCount};
-use crate::core::wait_queue::Demand;
+use crate::core::waiting::progress::{FailedAttempt, Progress};
+use crate::core::waiting::schedule::{Plan, Schedule};
+use crate::core::waiting::wait_queue::Demand;
 use crate::error::Error;
 use crate::observer::{Event, Trace};
 

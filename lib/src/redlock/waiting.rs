@@ -3,11 +3,11 @@
 //! Here, a *process* is one client: two clients in one process share a lock like two processes.
 //!
 //! A request joins the lock's queue if its first attempt failed, or if others wait already. From then on,
-//! `core/wait_queue.rs` decides when it tries, and one background task for each queue waits for the replies.
+//! `core/waiting/wait_queue.rs` decides when it tries, and one background task for each queue waits for the replies.
 //!
 //! Invariant: a waiter's future always uses a timeout when it waits for the task.
 //!
-//! An uncontended lock has no queue. With FIFO, each node has another queue of tickets (`core/ticket_queue.rs`),
+//! An uncontended lock has no queue. With FIFO, each node has another queue of tickets (`core/node_state/ticket_queue.rs`),
 //! which decides the order between processes. The queue here has the same order, and only decides which request of
 //! this process tries next.
 
@@ -26,10 +26,10 @@ pub(super) use self::queue::AfterRelease;
 use self::queue::{Action, Event, WaitQueue};
 use super::Inner;
 use super::attempt::Acquired;
+use super::attempt::ticket::Ticket;
 use super::request::{MAX_ROUNDS, Request};
-use super::ticket::Ticket;
 use crate::core::names::Resource;
-use crate::core::wait_queue::{CLAIM_TIMEOUT, Deadline, Exit, Position, RENEW_EVERY};
+use crate::core::waiting::wait_queue::{CLAIM_TIMEOUT, Deadline, Exit, Position, RENEW_EVERY};
 use crate::error::Error;
 
 /// All queues of one client.

@@ -1,5 +1,7 @@
 //! Hazard: a node that lost its data votes again without the locks that are held, or does not return for long.
 
+pub(crate) mod tombstones;
+
 use everlock::cluster::Recovery;
 use everlock::node::memory::MemoryNode;
 use everlock::protocol::NodeState;

@@ -1,6 +1,7 @@
 //! Hazard: the source no longer follows the architecture.
 
 mod imports;
+pub(crate) mod links;
 
 use std::fs;
 use std::path::{Path, PathBuf};

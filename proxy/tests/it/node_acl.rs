@@ -46,7 +46,7 @@ fn the_user_has_exactly_the_needed_permissions() {
     let mut needed: BTreeSet<_> = CONNECTION.map(str::to_owned).into();
     let mut texts =
         vec![std::fs::read_to_string(root.join("proxy/src/identity/usage/store.rs")).unwrap()];
-    for folder in ["lib/src/node/scripts", "proxy/src/identity/scripts"] {
+    for folder in ["lib/src/node/redis/scripts", "proxy/src/identity/scripts"] {
         for file in std::fs::read_dir(root.join(folder)).unwrap() {
             texts.push(std::fs::read_to_string(file.unwrap().path()).unwrap());
         }

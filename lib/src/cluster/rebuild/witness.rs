@@ -1,16 +1,16 @@
-//! Reads locks from the peers of a rebuild, without those that were released (`core/tombstone.rs`).
+//! Reads locks from the peers of a rebuild, without those that were released (`core/rebuild/tombstone.rs`).
 
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 
 use super::{Rebuild, Stop};
-use crate::core::entry::Entry;
 use crate::core::names::Resource;
 use crate::core::rebuild::conversions::{add_converting, has_downgraded};
 use crate::core::rebuild::shares::{self, StoredShare};
+use crate::core::rebuild::tombstone::{Holder, doubted, without_released};
 use crate::core::rebuild::{Candidate, StoredLock, candidates, copy};
-use crate::core::tombstone::{Holder, doubted, without_released};
+use crate::core::stored::entry::Entry;
 
 /// The most tombstones that are looked up for one page of locks, so that other commands don't wait long.
 const MAX_TOMBSTONES: usize = 1_000;

@@ -10,10 +10,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::cluster::Cluster;
-use crate::core::marker::change::Change;
-use crate::core::marker::stored::Marked;
-use crate::core::recovery::Markers;
-use crate::core::settings::{ClusterSettings, TOKEN_LEAD};
+use crate::core::members::marker::change::Change;
+use crate::core::members::marker::stored::Marked;
+use crate::core::members::recovery::Markers;
+use crate::core::members::settings::{ClusterSettings, TOKEN_LEAD};
 use crate::core::time::WallTime;
 use crate::core::vote::{Fault, FaultKind};
 

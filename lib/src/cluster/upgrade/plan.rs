@@ -3,8 +3,8 @@
 //! Invariant: an upgrade begins only if it can reach a quorum of one cluster, and no node has a newer format.
 //! Otherwise it would take nodes from the old clients without giving the new ones a quorum.
 
-use crate::core::admission::mismatch;
-use crate::core::marker::ClusterInfo;
+use crate::core::members::admission::mismatch;
+use crate::core::members::marker::ClusterInfo;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;
@@ -82,7 +82,7 @@ fn refusal(need: &'static str, nodes: &[Seen<'_>], faults: &[Option<Fault>]) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::marker::stored::StoredMarker;
+    use crate::core::members::marker::stored::StoredMarker;
 
     /// Decides for one node of each letter: `o`ld, `c`urrent, `n`ewer, `e`mpty, `d`own, of a `f`oreign cluster,
     /// `p`repared for a foreign cluster, or the `s`ame server as the first. Returns `x` for nodes that are left out.

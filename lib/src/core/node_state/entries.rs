@@ -8,14 +8,14 @@ use super::holders::Holder;
 use super::shares::Key;
 use super::stale::CUT_OFF;
 use super::{NodeState, Reading};
-use crate::core::entry::Entry;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::rebuild::PLACEHOLDER_SINCE;
 use crate::core::rebuild::shares::ShareId;
-use crate::core::share::Part;
+use crate::core::rebuild::tombstone;
+use crate::core::shared::Part;
+use crate::core::stored::entry::Entry;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
-use crate::core::tombstone;
 use crate::core::vote::Vote;
 
 impl NodeState {

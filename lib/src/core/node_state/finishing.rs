@@ -1,8 +1,8 @@
 //! The rules of one node for minimum holds: the same as in `finish.lua`.
 
 use super::{Lock, NodeState};
-use crate::core::minimum::{FINISHED, finished_owner, rest};
 use crate::core::names::{OwnerId, Resource};
+use crate::core::stored::minimum::{FINISHED, finished_owner, rest};
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 use crate::core::vote::Vote;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use crate::core::entry::Entry;
 use crate::core::rebuild::shares::ShareId;
-use crate::core::share::{Access, BEYOND_TOTAL, Slots, is_recorded};
+use crate::core::shared::{Access, BEYOND_TOTAL, Slots, is_recorded};
+use crate::core::stored::entry::Entry;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 

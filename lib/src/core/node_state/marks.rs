@@ -1,7 +1,7 @@
 //! The marks of waiters for a shared lock on one node: the same rules as in `waiter.lua`.
 
+use super::ticket_queue::{TICKET_LIFE, count};
 use crate::core::command::{Command, Turn};
-use crate::core::ticket_queue::{TICKET_LIFE, count};
 use crate::core::time::WallTime;
 use crate::core::vote::Vote;
 

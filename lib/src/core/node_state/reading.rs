@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use crate::core::clocks::NodeClock;
 use crate::core::command::Command;
-use crate::core::marker::NotVoting;
-use crate::core::marker::evictions::EVICTED;
-use crate::core::marker::stored::{Phase, ServerRun, StoredMarker};
+use crate::core::members::marker::NotVoting;
+use crate::core::members::marker::evictions::EVICTED;
+use crate::core::members::marker::stored::{Phase, ServerRun, StoredMarker};
 use crate::core::rebuild::PLACEHOLDER_SINCE;
-use crate::core::stale::lost_up_to;
+use crate::core::stored::stale::lost_up_to;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind, Vote};
@@ -133,7 +133,7 @@ impl Reading<'_> {
         }
     }
 
-    /// Whether the node may have lost a [cutoff](crate::core::stale) for a round with this number.
+    /// Whether the node may have lost a [cutoff](crate::core::stored::stale) for a round with this number.
     fn may_be_cut_off(&self, number: u64) -> bool {
         let Some(StoredMarker { marker, recovery: Some(recovery) }) = self.marker else {
             return false;

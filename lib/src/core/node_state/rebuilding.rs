@@ -2,12 +2,12 @@
 
 use super::holders::{Holder, Holders};
 use super::{Lock, NodeState};
-use crate::core::entry::Entry;
-use crate::core::heir::Heir;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::rebuild::StoredLock;
 use crate::core::rebuild::shares::{Ended, StoredShare};
-use crate::core::share::SHARED_OWNER;
+use crate::core::shared::SHARED_OWNER;
+use crate::core::stored::entry::Entry;
+use crate::core::stored::heir::Heir;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 

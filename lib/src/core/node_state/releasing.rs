@@ -1,11 +1,11 @@
 //! The rules of one node for the release of a whole lock: the same as in `release.lua`.
 
 use super::{Lock, NodeState};
-use crate::core::entry::Entry;
 use crate::core::names::{OwnerId, Resource};
+use crate::core::rebuild::tombstone::Holder;
+use crate::core::stored::entry::Entry;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
-use crate::core::tombstone::Holder;
 use crate::core::vote::Vote;
 
 impl NodeState {

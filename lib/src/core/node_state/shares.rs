@@ -10,15 +10,15 @@ use std::sync::Arc;
 use super::holders::{Holder, Holders};
 use super::{NodeState, Reading, marks};
 use crate::core::command::Command;
-use crate::core::entry::{Call, Entry};
-use crate::core::marker::stored::StoredMarker;
+use crate::core::members::marker::stored::StoredMarker;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::rebuild::PLACEHOLDER_SINCE;
 use crate::core::rebuild::shares::ShareId;
-use crate::core::share::{
+use crate::core::shared::{
     Access, BEHIND_WAITER, BEYOND_TOTAL, MOST_OLD_PERMITS, Part, SHARED_OWNER, SHARED_SINCE, Slots,
     Take, UPGRADABLE_SLOT,
 };
+use crate::core::stored::entry::{Call, Entry};
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind, Vote};

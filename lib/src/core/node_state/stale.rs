@@ -5,12 +5,12 @@ use std::time::Duration;
 use super::shares::Key;
 use super::tokens::Tokens;
 use super::{Lock, NodeState, Reading};
-use crate::core::entry::{Call, Entry};
+use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::rebuild::PLACEHOLDER_SINCE;
-use crate::core::settings::TOKEN_LEAD;
-use crate::core::share::Slots;
-use crate::core::stale::is_timely;
+use crate::core::shared::Slots;
+use crate::core::stored::entry::{Call, Entry};
+use crate::core::stored::stale::is_timely;
 use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
 

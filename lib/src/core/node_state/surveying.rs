@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::NodeState;
-use crate::core::entry::Entry;
+use super::ticket_queue::count;
 use crate::core::names::Resource;
-use crate::core::revocation::{self, REVOKED_SINCE};
-use crate::core::share::SHARED_OWNER;
-use crate::core::survey::{ListedKind, Seen, SeenHolder};
-use crate::core::ticket_queue::count;
+use crate::core::operator::survey::{ListedKind, Seen, SeenHolder};
+use crate::core::shared::SHARED_OWNER;
+use crate::core::stored::entry::Entry;
+use crate::core::stored::revocation;
+use crate::core::stored::revocation::REVOKED_SINCE;
 use crate::core::time::WallTime;
 use crate::core::vote::Vote;
 

@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-use crate::core::entry::Entry;
 use crate::core::names::Resource;
 use crate::core::rebuild::StoredLock;
+use crate::core::rebuild::tombstone::{Holder, LIFE};
+use crate::core::stored::entry::Entry;
 use crate::core::time::WallTime;
-use crate::core::tombstone::{Holder, LIFE};
 
 /// The entry and the expiry for each key.
 #[derive(Clone, Debug, Default)]

@@ -63,9 +63,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::core::entry::Entry;
     use crate::core::rebuild::{candidates, copy};
-    use crate::core::share::{Slots, UPGRADABLE_SLOT};
+    use crate::core::shared::{Slots, UPGRADABLE_SLOT};
+    use crate::core::stored::entry::Entry;
 
     const ENTRY: Entry = Entry::Held { number: 6, since: 5 };
 

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::core::entry::Entry;
-use crate::core::share::Slots;
+use crate::core::shared::Slots;
+use crate::core::stored::entry::Entry;
 use crate::core::vote::majority;
 
 /// Tells the entries of a lock apart: the owner id, and whether it is the entry of an upgrade.

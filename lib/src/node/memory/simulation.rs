@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use super::MemoryNode;
-use crate::core::marker::change::Change;
-use crate::core::marker::stored::StoredMarker;
-use crate::core::marker::{DataLoss, MarkerCommand};
+use crate::core::members::marker::change::Change;
+use crate::core::members::marker::stored::StoredMarker;
+use crate::core::members::marker::{DataLoss, MarkerCommand};
+use crate::core::members::recovery::Markers;
 use crate::core::names::Resource;
 use crate::core::node_state::NodeState;
-use crate::core::recovery::Markers;
 use crate::node::RecoveryRequest;
 use crate::node::recovery::Request;
 

@@ -8,9 +8,9 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use crate::clock::WallTime;
-use crate::core::marker::ClusterInfo;
-use crate::core::marker::stored::StoredMarker;
-use crate::core::settings::ClusterSettings;
+use crate::core::members::marker::ClusterInfo;
+use crate::core::members::marker::stored::StoredMarker;
+use crate::core::members::settings::ClusterSettings;
 use crate::core::token::TokenClock;
 use crate::core::vote::majority;
 use crate::environment::Environment;

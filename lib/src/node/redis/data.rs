@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
 
-use super::keys::Keys;
-use super::link::Connect;
-use crate::core::marker::Marker;
+use super::codec::keys::Keys;
+use super::connect::link::Connect;
+use crate::core::members::marker::Marker;
 
 /// A node, for data of its user. This is not part of the stable interface.
 #[derive(Clone, derive_more::Debug)]

@@ -14,10 +14,10 @@ use std::cmp::Ordering;
 
 use redis::Value;
 
-use super::connection::Connection;
-use super::values;
-use crate::core::marker::Marker;
-use crate::core::marker::stored::StoredMarker;
+use super::codec::values;
+use super::connect::connection::Connection;
+use crate::core::members::marker::Marker;
+use crate::core::members::marker::stored::StoredMarker;
 use crate::core::vote::{Fault, FaultKind};
 
 /// The format in which this version stores data.

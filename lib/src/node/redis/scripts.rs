@@ -6,14 +6,15 @@ use std::sync::LazyLock;
 
 use redis::{Cmd, Pipeline, Script};
 
-use super::keys::CHANNEL;
-use crate::core::minimum::FINISHED;
+use super::codec::keys::CHANNEL;
+use crate::core::members::settings::TOKEN_LEAD;
+use crate::core::node_state::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
 use crate::core::rebuild::shared_value;
-use crate::core::settings::TOKEN_LEAD;
-use crate::core::share::{BEHIND_WAITER, BEYOND_TOTAL, UPGRADABLE_SLOT};
-use crate::core::stale::{GREATEST_AGE, MOST_AHEAD};
-use crate::core::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
-use crate::core::{revocation, tombstone};
+use crate::core::rebuild::tombstone;
+use crate::core::shared::{BEHIND_WAITER, BEYOND_TOTAL, UPGRADABLE_SLOT};
+use crate::core::stored::minimum::FINISHED;
+use crate::core::stored::revocation;
+use crate::core::stored::stale::{GREATEST_AGE, MOST_AHEAD};
 
 /// The prefix of the members of `everlock~tokens` that have the number of a lock's last release.
 const RELEASED: &str = "everlock~released:";
@@ -27,30 +28,30 @@ const BASE_MEMBER: &str = "the base of the recent tokens, which is a member of m
 macro_rules! scripts {
     ($($name:ident = $file:literal;)+) => {
         $(pub(super) static $name: LazyLock<Script> =
-            LazyLock::new(|| Script::new(&code(include_str!(concat!("../scripts/", $file)))));)+
+            LazyLock::new(|| Script::new(&code(include_str!(concat!("scripts/", $file)))));)+
     };
 }
 
 fn code(text: &str) -> String {
     let text = text
-        .replace("--include holders.lua", include_str!("../scripts/holders.lua"))
-        .replace("--include keep_slots.lua", include_str!("../scripts/keep_slots.lua"))
-        .replace("--include tickets.lua", include_str!("../scripts/tickets.lua"));
+        .replace("--include holders.lua", include_str!("scripts/holders.lua"))
+        .replace("--include keep_slots.lua", include_str!("scripts/keep_slots.lua"))
+        .replace("--include tickets.lua", include_str!("scripts/tickets.lua"));
     let needs_entry = text.contains(" entry(");
-    let functions = if needs_entry { include_str!("../scripts/entry.lua") } else { "" };
+    let functions = if needs_entry { include_str!("scripts/entry.lua") } else { "" };
     let needs_check = text.contains(" is_revoked(");
-    let check = if needs_check { include_str!("../scripts/revoked.lua") } else { "" };
+    let check = if needs_check { include_str!("scripts/revoked.lua") } else { "" };
     let needs_cutoff = text.contains(" is_cut_off(");
-    let cutoff = if needs_cutoff { include_str!("../scripts/cutoff.lua") } else { "" };
+    let cutoff = if needs_cutoff { include_str!("scripts/cutoff.lua") } else { "" };
     // The script's description stays first.
     let (description, body) = text.split_once("\n\n").unwrap_or(("", &text));
     // Defining the functions costs time in each call. `join.lua` does not use them, so it runs first.
     let (first, body) = body
         .strip_prefix("--include join.lua")
-        .map_or(("", body), |rest| (include_str!("../scripts/join.lua"), rest));
+        .map_or(("", body), |rest| (include_str!("scripts/join.lua"), rest));
     format!("{description}\n{first}{functions}\n{check}\n{cutoff}\n{body}")
-        .replace("--include newest.lua", include_str!("../scripts/newest.lua"))
-        .replace("--include tombstone.lua", include_str!("../scripts/tombstone.lua"))
+        .replace("--include newest.lua", include_str!("scripts/newest.lua"))
+        .replace("--include tombstone.lua", include_str!("scripts/tombstone.lua"))
         .replace("TOMBSTONE_KEY", tombstone::KEY_PREFIX)
         .replace("TOMBSTONE_LIFE", &tombstone::LIFE.as_millis().to_string())
         .replace("BASE_MEMBER", BASE_MEMBER)
@@ -117,18 +118,18 @@ pub(super) static ALL: [&LazyLock<Script>; 14] = [
 /// The scripts that publish, each with its variant for a Redis Cluster.
 static SHARDED: LazyLock<[(&Script, Script); 6]> = LazyLock::new(|| {
     [
-        (&*RELEASE, with_shards(include_str!("../scripts/release.lua"))),
-        (&*FINISH, with_shards(include_str!("../scripts/finish.lua"))),
-        (&*UNDO, with_shards(include_str!("../scripts/undo.lua"))),
-        (&*LEAVE_QUEUE, with_shards(include_str!("../scripts/leave_queue.lua"))),
-        (&*RELEASE_SHARE, with_shards(include_str!("../scripts/release_share.lua"))),
-        (&*WAITER, with_shards(include_str!("../scripts/waiter.lua"))),
+        (&*RELEASE, with_shards(include_str!("scripts/release.lua"))),
+        (&*FINISH, with_shards(include_str!("scripts/finish.lua"))),
+        (&*UNDO, with_shards(include_str!("scripts/undo.lua"))),
+        (&*LEAVE_QUEUE, with_shards(include_str!("scripts/leave_queue.lua"))),
+        (&*RELEASE_SHARE, with_shards(include_str!("scripts/release_share.lua"))),
+        (&*WAITER, with_shards(include_str!("scripts/waiter.lua"))),
     ]
 });
 
 fn with_shards(text: &str) -> Script {
     let code = code(text).replace("redis.pcall('PUBLISH', ", "publish_in_shard(");
-    Script::new(&format!("{}{code}", include_str!("../scripts/sharded.lua")))
+    Script::new(&format!("{}{code}", include_str!("scripts/sharded.lua")))
 }
 
 /// The script that does the same for a server whose subscribers use sharded channels, if they do.

@@ -4,6 +4,11 @@
 
 mod batch;
 mod checks;
+pub(crate) mod discovery;
+pub(crate) mod hints;
+pub(crate) mod idle;
+pub(crate) mod reconnect;
+pub(crate) mod task;
 mod writes;
 
 use std::time::Duration;
@@ -12,17 +17,17 @@ use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use redis::Pipeline;
 
+use self::discovery::Discovery;
+use self::idle::{Activity, Unwritten, asks_for_vote};
+use self::task::{NodeTask, QueuedCommand};
 use self::writes::Answered;
-use super::check::Check;
-use super::connection::Connection;
-use super::discovery::Discovery;
-use super::idle::{Activity, Unwritten, asks_for_vote};
-use super::listener::Channels;
-use super::marker::CachedMarker;
-use super::task::{NodeTask, QueuedCommand};
+use super::connect::connection::Connection;
+use super::connect::listener::Channels;
+use super::inspect::check::Check;
+use super::inspect::marker::CachedMarker;
 use crate::clock::{Moment, WallTime};
 use crate::core::command::Command;
-use crate::core::marker::stored::{Marked, StoredMarker};
+use crate::core::members::marker::stored::{Marked, StoredMarker};
 use crate::core::names::Resource;
 use crate::core::vote::Fault;
 use crate::node::ReplyReceiver;

@@ -11,23 +11,24 @@ use crate::background::Background;
 use crate::cluster::{
     Admissions, Cluster, Group, InitOptions, Maintenance, Opener, SlotGroups, agree_on_lease,
 };
+use crate::compat::deprecated::events::with_old_events;
 use crate::config::{
     DEFAULT_NODE_TIMEOUT, MAX_NODE_TIMEOUT, MIN_LEASE, MIN_NODE_TIMEOUT, Namespace, Provider,
     Settings,
 };
-use crate::core::recovery::Markers;
+use crate::core::members::recovery::Markers;
 use crate::core::validity::{DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR};
-use crate::deprecated::events::with_old_events;
 use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::node::memory::MemoryNode;
 use crate::node::redis::{Located, RedisNode, Slots};
-use crate::redlock::cleanup::Cleanup;
-use crate::redlock::copies::Copies;
-use crate::redlock::first_quorum::FirstQuorum;
-use crate::redlock::freed_slots::FreedSlots;
+use crate::redlock::background::cleanup::Cleanup;
+use crate::redlock::background::copies::Copies;
+use crate::redlock::background::upkeep;
+use crate::redlock::quorum::first_quorum::FirstQuorum;
+use crate::redlock::shared::freed_slots::FreedSlots;
 use crate::redlock::waiting::Waiting;
-use crate::redlock::{Inner, Redlock, upkeep};
+use crate::redlock::{Inner, Redlock};
 
 /// `connect` waits for the nodes beyond a quorum for as long as the quorum took, plus this time.
 const EXTRA_TIME: Duration = Duration::from_millis(100);

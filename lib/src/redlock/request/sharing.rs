@@ -8,14 +8,14 @@ use super::Request;
 use crate::clock::Moment;
 use crate::config::Conversion;
 use crate::core::command::Turn;
-use crate::core::progress::FailedAttempt;
-use crate::core::replies::Replies;
-use crate::core::schedule::collision_pause;
-use crate::core::share::{Access, MOST_OLD_PERMITS, SHARED_SINCE, Take};
-use crate::core::step::UNKNOWN;
+use crate::core::holding::step::UNKNOWN;
+use crate::core::quorum::replies::Replies;
+use crate::core::quorum::vote_count::Failure;
+use crate::core::shared::{Access, MOST_OLD_PERMITS, SHARED_SINCE, Take};
 use crate::core::token::{FencingToken, TokenClock};
 use crate::core::vote::Vote;
-use crate::core::vote_count::Failure;
+use crate::core::waiting::progress::FailedAttempt;
+use crate::core::waiting::schedule::collision_pause;
 
 /// How often a request without retries tries again after it has collided with other attempts. Readers and permits
 /// try more often, since many of them must succeed at once. So do jobs with a minimum hold, or all machines could

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use crate::clock::Moment;
 use crate::core::command::{Command, Turn};
 use crate::core::names::Resource;
-use crate::core::share::Part;
+use crate::core::shared::Part;
 use crate::core::token::FencingToken;
-use crate::core::wait_queue::RENEW_EVERY;
-use crate::redlock::cleanup::RETRY_FOR;
+use crate::core::waiting::wait_queue::RENEW_EVERY;
+use crate::redlock::background::cleanup::RETRY_FOR;
 use crate::redlock::request::Request;
 
 /// When it is dropped, it is removed from all nodes.

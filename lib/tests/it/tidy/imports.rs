@@ -45,10 +45,10 @@ pub(super) fn circles(files: &[(PathBuf, String)]) -> Vec<String> {
 /// The two siblings that contain these modules. `None` if one module contains the other.
 fn siblings(one: &Path, other: &Path) -> Option<(Path, Path)> {
     let depth = one.iter().zip(other).position(|(one, other)| one != other)?;
-    // The files of `deprecated` have nothing in common: each belongs to another layer.
+    // The files of `compat` have nothing in common: each belongs to another layer.
     let sibling = |path: &Path| {
-        let is_apart = depth == 0 && path[0] == "deprecated";
-        path.iter().take(depth + 1 + usize::from(is_apart)).cloned().collect()
+        let is_apart = depth == 0 && path[0] == "compat";
+        path.iter().take(if is_apart { 3 } else { depth + 1 }).cloned().collect()
     };
     Some((sibling(one), sibling(other)))
 }

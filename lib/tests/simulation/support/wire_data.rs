@@ -38,7 +38,7 @@ const SCRIPTS: [&str; 18] = [
 /// The name of the script with this code. The client changes constants in it, but not the first line.
 pub(crate) fn script_name(code: &str) -> &'static str {
     let has_its_first_line = |name: &&str| {
-        let file = format!("{}/src/node/scripts/{name}.lua", env!("CARGO_MANIFEST_DIR"));
+        let file = format!("{}/src/node/redis/scripts/{name}.lua", env!("CARGO_MANIFEST_DIR"));
         std::fs::read_to_string(file).unwrap().lines().next() == code.lines().next()
     };
     SCRIPTS.into_iter().find(has_its_first_line).unwrap()

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use redis::{Pipeline, Value};
 
+use super::task::QueuedCommand;
 use crate::core::command::Command;
-use crate::node::redis::commands;
-use crate::node::redis::keys::Keys;
-use crate::node::redis::task::QueuedCommand;
+use crate::node::redis::codec::keys::Keys;
+use crate::node::redis::ops::commands;
 
 /// The parts of a write, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -141,8 +141,8 @@ impl Batch {
 mod tests {
     use super::*;
     use crate::clock::Moment;
-    use crate::core::entry::Call;
     use crate::core::names::{OwnerId, Resource};
+    use crate::core::stored::entry::Call;
     use crate::core::token::FencingToken;
     use crate::node::ReplyReceiver;
 

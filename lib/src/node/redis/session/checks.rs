@@ -6,18 +6,18 @@ use std::time::Duration;
 use futures_util::future::{FusedFuture, FutureExt};
 
 use super::Session;
+use super::task::QueuedCommand;
 use crate::clock::Moment;
 use crate::core::command::Command;
-use crate::core::marker::NotVoting;
-use crate::core::marker::stored::Marked;
+use crate::core::members::marker::NotVoting;
+use crate::core::members::marker::stored::Marked;
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::Admission;
-use crate::node::redis::check::{Check, Checker};
 use crate::node::redis::client_context::Named;
-use crate::node::redis::connector::LOOK_UP_AGE;
-use crate::node::redis::info::Facts;
-use crate::node::redis::marker::CachedMarker;
-use crate::node::redis::task::QueuedCommand;
+use crate::node::redis::connect::connector::LOOK_UP_AGE;
+use crate::node::redis::connect::info::Facts;
+use crate::node::redis::inspect::check::{Check, Checker};
+use crate::node::redis::inspect::marker::CachedMarker;
 use crate::observer::Event;
 
 /// The regular checks of the nodes on one server share its facts for this long.

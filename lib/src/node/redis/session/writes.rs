@@ -14,20 +14,21 @@ use redis::{Pipeline, RedisResult, Value};
 
 use super::Session;
 use super::batch::Batch;
+use super::idle::asks_for_vote;
+use super::task::QueuedCommand;
 use crate::clock::Moment;
 use crate::core::command::Command;
-use crate::core::generation::Generations;
-use crate::core::marker::MAX_MAX_LEASE;
-use crate::core::marker::stored::StoredMarker;
+use crate::core::members::generation::Generations;
+use crate::core::members::marker::MAX_MAX_LEASE;
+use crate::core::members::marker::stored::StoredMarker;
 use crate::core::node_state::Reading;
-use crate::core::replies::Details;
+use crate::core::quorum::replies::Details;
 use crate::core::time::WallTime;
 use crate::core::vote::{Fault, FaultKind, Vote};
-use crate::node::redis::idle::asks_for_vote;
-use crate::node::redis::info::Sections;
+use crate::node::redis::codec::errors;
+use crate::node::redis::connect::info::Sections;
+use crate::node::redis::ops::{commands, replies, shares};
 use crate::node::redis::scripts::begin;
-use crate::node::redis::task::QueuedCommand;
-use crate::node::redis::{commands, errors, replies, shares};
 
 /// A server is asked this often whether it has got a replica or another eviction policy. It can't fail over and back
 /// sooner.

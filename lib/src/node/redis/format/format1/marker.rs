@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use crate::core::clocks::{Baseline, ClockRecord};
-use crate::core::marker::{Cause, ClusterInfo, HEADROOM, Marker};
+use crate::core::members::marker::{Cause, ClusterInfo, HEADROOM, Marker};
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 
@@ -63,7 +63,7 @@ fn cause(text: &str) -> Option<Cause> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::marker::{NotVoting, not_voting};
+    use crate::core::members::marker::{NotVoting, not_voting};
 
     const FIELDS: [(&str, &str); 14] = [
         ("cluster", "0197c2f4"),

@@ -1,0 +1,3 @@
+//! The interfaces of earlier releases, as adapters around the present code.
+
+pub(crate) mod deprecated;

@@ -1,0 +1,114 @@
+//! Decides whether a lock may be copied to nodes that lack it.
+//!
+//! A lock on a bare quorum is lost with the first node that fails. So its holder stores it on the other nodes,
+//! too. The holder may not know that another process has released the lock, so it asks the nodes first.
+//!
+//! Invariant: a lock is copied only while a node has it, and a quorum may have it.
+
+use std::time::Duration;
+
+use crate::core::names::OwnerId;
+use crate::core::rebuild::PLACEHOLDER_SINCE;
+use crate::core::vote::{Vote, majority};
+
+/// The time before the first try. Most locks are released sooner, and need no copies.
+pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(5);
+
+/// The pause after this one. The first six tries take less than 100 ms, since a rival's attempt is soon undone.
+pub(crate) fn next_pause(pause: Duration) -> Duration {
+    pause + pause / 2
+}
+
+/// Whether a reply to an inspection shows this owner.
+pub(crate) fn is_own(vote: &Vote, owner: &OwnerId) -> bool {
+    matches!(vote, Vote::Holder { owner: holder, .. } if **holder == *owner.as_str())
+}
+
+/// Whether the owner may still hold the lock, by the replies to an inspection so far. `None` if that is not
+/// known yet.
+pub(crate) fn may_be_held<'a>(
+    votes: impl IntoIterator<Item = Option<&'a Vote>>,
+    owner: &OwnerId,
+) -> Option<bool> {
+    let (mut nodes, mut own, mut hidden, mut pending, mut failed) = (0, 0, 0, 0, 0);
+    for vote in votes {
+        nodes += 1;
+        match vote {
+            Some(vote) if is_own(vote, owner) => own += 1,
+            Some(Vote::Holder { since: Some(PLACEHOLDER_SINCE), .. }) => hidden += 1,
+            Some(Vote::Failed(_)) => failed += 1,
+            None => pending += 1,
+            Some(_) => {}
+        }
+    }
+    let quorum = majority(nodes);
+    if own + hidden + pending + failed < quorum {
+        // The caller must know whether any node has the lock: the others may have lost it.
+        return (own > 0 || pending == 0).then_some(false);
+    }
+    // A minority that hangs must not delay the copies.
+    (own > 0 && nodes - pending - failed >= quorum).then_some(true)
+}
+
+/// The nodes whose copies must be deleted, by the replies of all nodes to an inspection: none, unless a quorum does
+/// not have the owner's lock, and only nodes that got a copy have it.
+pub(crate) fn stray_copies<'a>(
+    votes: impl IntoIterator<Item = &'a Vote>,
+    owner: &OwnerId,
+    is_copy: impl Fn(usize) -> bool,
+) -> Vec<usize> {
+    let (mut nodes, mut without, mut left) = (0, 0, Vec::new());
+    for (node, vote) in votes.into_iter().enumerate() {
+        nodes += 1;
+        match vote {
+            vote if is_own(vote, owner) => {
+                if !is_copy(node) {
+                    return Vec::new();
+                }
+                left.push(node);
+            }
+            Vote::Failed(_) => left.extend(is_copy(node).then_some(node)),
+            Vote::Holder { since: Some(PLACEHOLDER_SINCE), .. } => {}
+            _ => without += 1,
+        }
+    }
+    if without >= majority(nodes) { left } else { Vec::new() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::vote::{Fault, FaultKind};
+
+    /// `o`: the owner has the lock, `r`: a rival has it, `-`: free, `x`: failed, `?`: no reply yet.
+    fn verdict(nodes: &str) -> Option<bool> {
+        let holder =
+            |owner: &str| Vote::Holder { owner: owner.into(), remaining: None, since: None };
+        let vote = |node| match node {
+            'o' => Some(holder("owner")),
+            'r' => Some(holder("rival")),
+            '-' => Some(Vote::Absent),
+            'x' => Some(Vote::Failed(Fault::unsent(FaultKind::Refused, ""))),
+            _ => None,
+        };
+        let votes: Vec<_> = nodes.chars().map(vote).collect();
+        may_be_held(votes.iter().map(Option::as_ref), &OwnerId::new("owner").unwrap())
+    }
+
+    #[test]
+    fn a_lock_is_copied_only_while_a_quorum_may_have_it() {
+        for (nodes, expected) in [
+            ("ooo-r", Some(true)),
+            ("xxo--", Some(true)),
+            ("??o-r", Some(true)),
+            ("???o-", None),
+            ("xxx--", None),
+            ("oo---", Some(false)),
+            ("??---", None),
+            ("x----", Some(false)),
+            ("xorr-", Some(false)),
+        ] {
+            assert_eq!(verdict(nodes), expected, "{nodes}");
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! Which servers are nodes, and whether their votes count.
+
+pub(crate) mod admission;
+pub(crate) mod clock_monitor;
+pub(crate) mod generation;
+pub(crate) mod groups;
+pub(crate) mod layout;
+pub(crate) mod marker;
+pub(crate) mod recovery;
+pub(crate) mod servers;
+pub(crate) mod settings;

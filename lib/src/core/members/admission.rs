@@ -1,0 +1,296 @@
+//! Whether a server may be a node of this cluster.
+//!
+//! Clients check that on each new connection, and every few seconds after that, from the server's own
+//! answers and its marker. An unsuitable server is refused. One that may have lost data is guarded.
+//!
+//! An admitted node may still not vote: [`marker`](super::marker) lists all reasons.
+
+use super::marker::stored::Marked;
+use super::marker::{ClusterInfo, DataLoss, MarkerCommand, MarkerState, NotVoting};
+use crate::core::time::WallTime;
+use crate::core::vote::Fault;
+
+/// A server's description of itself.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct ServerFacts {
+    /// The random id of this run of the server.
+    pub run_id: String,
+    /// The server's version.
+    pub version: String,
+    /// `redis`, `valkey` or the like.
+    pub product: String,
+    /// Whether it replicates another server.
+    pub replica: bool,
+    /// Whether it runs in cluster mode.
+    pub cluster_mode: bool,
+    /// How long it has run, in whole seconds, rounded down.
+    pub uptime_secs: u64,
+    /// The eviction policy; `None` if it can't be read.
+    pub eviction: Option<String>,
+    /// Whether it writes everything to disk before it answers; `None` if that can't be read.
+    pub durable: Option<bool>,
+    /// How many replicas it has.
+    pub replicas: u64,
+    /// Whether it was a replica once, in this run or an earlier one.
+    pub promoted: bool,
+}
+
+impl ServerFacts {
+    /// The facts as they count for one slot of the server. Its data may have come from another server at any time, like
+    /// those of a former replica.
+    pub(crate) fn of_slot(&self) -> Self {
+        Self { cluster_mode: false, promoted: true, ..self.clone() }
+    }
+
+    /// Whether all writes that this server has confirmed survive a restart.
+    pub fn survives_restart(&self) -> bool {
+        self.durable == Some(true) && !self.promoted
+    }
+
+    /// The eviction policy, if the server may evict locks when its memory is full. With each policy but
+    /// `noeviction` it may: locks have an expiry, so the `volatile-` policies evict them, too.
+    pub fn evicts(&self) -> Option<&str> {
+        self.eviction.as_deref().filter(|policy| *policy != "noeviction")
+    }
+
+    /// Problems that an operator should know of, but that don't stop the server from being a node.
+    pub fn warnings(&self) -> Vec<String> {
+        let eviction = match &self.eviction {
+            Some(_) => self.evicts().map(|policy| {
+                format!(
+                    "maxmemory-policy is {policy}: each eviction and each restart is a loss of data; \
+                     noeviction avoids that"
+                )
+            }),
+            None => Some("maxmemory-policy can't be read: it should be noeviction".to_owned()),
+        };
+        let persistence = match self.durable {
+            Some(true) => None,
+            Some(false) => Some(
+                "not every write is fsynced: after a restart this node votes only after a rebuild, or \
+                 after the cluster's recovery wait",
+            ),
+            None => Some("persistence can't be read: a restart counts as a loss of data"),
+        };
+        let replicas = (self.replicas > 0).then(|| {
+            let replicas = self.replicas;
+            format!("{replicas} replica(s) follow this node: a failover or a restart counts as a loss of data")
+        });
+        let all = [eviction, persistence.map(ToOwned::to_owned), replicas];
+        all.into_iter().flatten().collect()
+    }
+}
+
+/// Whether a server is used as a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// It is used. It may still be guarded, so that it does not vote yet.
+    Admitted(ClusterInfo),
+    /// It was not initialised, and no cluster is known that it could belong to.
+    Uninitialised,
+    /// It can't be a node of this cluster, for this reason.
+    Refused(String),
+    /// It did not answer.
+    Unreachable(Fault),
+}
+
+impl Admission {
+    /// The cluster of a server that is used.
+    pub(crate) const fn cluster(&self) -> Option<&ClusterInfo> {
+        match self {
+            Self::Admitted(cluster) => Some(cluster),
+            _ => None,
+        }
+    }
+}
+
+/// Why a server can't be a node, independent of its marker. `None` if it can.
+///
+/// Eviction matters even if the server has no memory limit now: one may be set at any time.
+pub(crate) fn unfit(facts: &ServerFacts, allow_eviction: bool) -> Option<String> {
+    let problem = if facts.run_id.is_empty() {
+        "its INFO response has no run id, or a fixed one such as 0, so a restart or a failover could \
+         not be noticed: use a server that reports a random one, such as Redis or Valkey"
+    } else if facts.replica {
+        "it is a replica: a node must be an independent server"
+    } else if facts.cluster_mode {
+        "it runs in cluster mode: give its Redis Cluster as the only node, with redis+cluster://"
+    } else {
+        // The other policies also evict markers, and the deleted API keys of a proxy.
+        let policy = facts.evicts().filter(|it| !allow_eviction && !it.starts_with("volatile-"))?;
+        return Some(format!(
+            "maxmemory-policy is {policy}, which may evict any key: set noeviction or volatile-lru, \
+             or allow eviction"
+        ));
+    };
+    Some(problem.to_owned())
+}
+
+/// Why a server can't be a node of format 2, which does not notice evictions. `None` if it can.
+pub(crate) fn unfit_for_format_2(facts: &ServerFacts) -> Option<String> {
+    facts.evicts().map(|policy| {
+        format!(
+            "maxmemory-policy is {policy}, which may evict locks: set noeviction, or allow eviction; \
+             only format 3 notices evictions"
+        )
+    })
+}
+
+/// Why a client that does not allow eviction can't use a server that may evict locks. `None` if it can.
+/// `is_counted` says whether the server reports its evictions.
+pub(crate) fn unfit_by_eviction(
+    facts: &ServerFacts,
+    state: &Marked,
+    joins_format_2: bool,
+    is_counted: bool,
+) -> Option<String> {
+    if facts.eviction.is_none() && !is_counted {
+        let problem = "its INFO response has neither its eviction policy nor its evictions, so an \
+                       evicted lock could not be noticed: use a server that reports them, or allow \
+                       eviction if you know that it never evicts";
+        return Some(problem.to_owned());
+    }
+    let active = state.stored.as_ref().filter(|stored| stored.marker.nonce.is_none());
+    if active.map_or(joins_format_2, |stored| stored.recovery.is_none()) {
+        return unfit_for_format_2(facts);
+    }
+    if let Some(policy) = facts.evicts().filter(|_| !is_counted) {
+        return Some(format!(
+            "maxmemory-policy is {policy}, and its INFO response does not count evictions: set \
+             noeviction, or allow eviction"
+        ));
+    }
+    let is_allowed = state.recovery()?.evictions.allowed_until > state.time;
+    let problem = "it has evicted keys, which other clients allow: allow eviction here too, or stop \
+                   those clients and wait for three minutes";
+    (is_allowed && active?.has_evicted(&state.run)).then(|| problem.to_owned())
+}
+
+/// Decides whether a server is used, by its marker. `known` is the client's cluster, if a quorum of nodes
+/// has named it, and `nodes` the number of nodes that the client was given.
+///
+/// If a command is returned, it must be executed before the server is used. It guards a node that may have
+/// lost data.
+pub fn admit(
+    facts: &ServerFacts,
+    state: &MarkerState,
+    known: Option<&ClusterInfo>,
+    nodes: usize,
+    nodes_time: Option<WallTime>,
+) -> (Admission, Option<MarkerCommand>) {
+    let (admission, loss) = admit_marked(facts, &state.clone().into(), known, nodes, nodes_time);
+    (admission, loss.map(MarkerCommand::Guard))
+}
+
+/// Like [`admit`], for a marker of either format.
+pub(crate) fn admit_marked(
+    facts: &ServerFacts,
+    state: &Marked,
+    known: Option<&ClusterInfo>,
+    nodes: usize,
+    nodes_time: Option<WallTime>,
+) -> (Admission, Option<DataLoss>) {
+    // A replica gets the marker. If it is restarted as the primary, it must not take that for a mere restart.
+    // A restart also resets the number of evictions.
+    let may_evict =
+        state.run.statistics.is_some_and(|it| !it.is_allowed && it.may_evict == Some(true));
+    let durable = facts.survives_restart()
+        && (facts.replicas == 0 && !may_evict || state.recovery().is_none());
+    let guard = |cluster: &ClusterInfo| {
+        // The server that it has its data from may have granted locks long after this one started.
+        let loss = DataLoss { cluster: cluster.clone(), started: None, durable, nodes_time };
+        (Admission::Admitted(cluster.clone()), Some(loss))
+    };
+    let Some(marker) = state.marker() else {
+        return known.map_or((Admission::Uninitialised, None), guard);
+    };
+    if let Some(problem) = mismatch(&marker.cluster, known, nodes) {
+        return (Admission::Refused(problem), None);
+    }
+    match state.not_voting() {
+        Some(NotVoting::Prepared) => (Admission::Uninitialised, None),
+        None | Some(NotVoting::Guarded(_)) if marker.durable == durable => {
+            (Admission::Admitted(marker.cluster.clone()), None)
+        }
+        _ => guard(&marker.cluster),
+    }
+}
+
+/// Why a node of `cluster` can't be a node of this client. `None` if it can.
+pub(crate) fn mismatch(
+    cluster: &ClusterInfo,
+    known: Option<&ClusterInfo>,
+    configured_nodes: usize,
+) -> Option<String> {
+    let ClusterInfo { id, nodes, max_lease } = cluster;
+    match known {
+        Some(known) if known.id != *id => {
+            Some(format!("it belongs to cluster {id}, the other nodes to {}", known.id))
+        }
+        Some(known) if known.max_lease != *max_lease => Some(format!(
+            "its maximum lease is {} ms, that of the other nodes {} ms",
+            max_lease.as_millis(),
+            known.max_lease.as_millis()
+        )),
+        _ if *nodes != configured_nodes => Some(format!(
+            "its cluster has {nodes} nodes, but {configured_nodes} are configured: every client must \
+             be given all nodes of the cluster"
+        )),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn facts(eviction: Option<&str>) -> ServerFacts {
+        ServerFacts {
+            run_id: "run".into(),
+            eviction: eviction.map(Into::into),
+            ..ServerFacts::default()
+        }
+    }
+
+    #[test]
+    fn volatile_policies_need_format_3_and_the_others_must_be_allowed() {
+        for policy in [
+            "allkeys-lru",
+            "allkeys-lfu",
+            "allkeys-random",
+            "allkeys-lrm",
+            "volatile-lru",
+            "volatile-lfu",
+            "volatile-random",
+            "volatile-ttl",
+        ] {
+            let facts = facts(Some(policy));
+            assert_eq!(unfit(&facts, false).is_none(), policy.starts_with("volatile"));
+            let problem = unfit(&facts, false).or_else(|| unfit_for_format_2(&facts)).unwrap();
+            assert!(problem.contains(policy) && problem.contains("noeviction"));
+            assert_eq!(unfit(&facts, true), None);
+            assert!(facts.warnings()[0].contains(policy), "allowed, with a warning");
+        }
+        assert_eq!(unfit(&facts(Some("noeviction")), false), None);
+        // If it can't be read, the operator gets a warning.
+        assert_eq!(unfit(&facts(None), false), None);
+        assert!(facts(None).warnings()[0].contains("noeviction"));
+    }
+
+    #[test]
+    fn a_server_that_hides_its_run_id_or_its_evictions_is_unfit() {
+        let volatile = facts(Some("volatile-lru"));
+        let empty = MarkerState { time: WallTime::default(), run_id: "run".into(), marker: None };
+        let problem =
+            |is_counted| unfit_by_eviction(&volatile, &empty.clone().into(), false, is_counted);
+        assert_eq!(problem(true), None);
+        assert!(problem(false).unwrap().contains("does not count evictions"));
+        assert!(unfit(&ServerFacts::default(), true).unwrap().contains("no run id"));
+    }
+
+    #[test]
+    fn replicas_are_unfit_even_if_eviction_is_allowed() {
+        let replica = ServerFacts { replica: true, ..facts(Some("allkeys-lru")) };
+        assert!(unfit(&replica, true).unwrap().contains("replica"));
+    }
+}

@@ -1,0 +1,341 @@
+//! The changes of a marker of either format. Each is a pure function, like those of `command.rs`.
+//!
+//! Invariant: a change that depends on an earlier reading names the generation or the claim that it has seen. So
+//! it has no effect after another loss of data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::evictions::EvictionRecord;
+use super::stored::{Claim, NO_POSITION, Phase, Recovery, ServerRun, StoredMarker};
+use super::{Cause, DataLoss, HEADROOM, MarkerCommand, NotVoting};
+use crate::core::members::generation::Generations;
+use crate::core::members::settings::{ClusterSettings, TOKEN_LEAD};
+use crate::core::time::WallTime;
+use crate::core::token::FencingToken;
+
+/// A client must renew its claim within this time. Otherwise another one takes over.
+pub(crate) const CLAIM_LIFE: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// A command that both formats have.
+    Command(MarkerCommand),
+    /// Guards the node, and gives it format 3 if it has lost data.
+    Guard(DataLoss, ClusterSettings),
+    /// Gives an emptied server its earlier marker, if [`StoredMarker::may_restore`] allows that.
+    Restore(Box<StoredMarker>),
+    /// Activates a prepared node with format 3.
+    Activate { nonce: String, position: usize, settings: ClusterSettings },
+    /// Brings an active node from format 2 to format 3.
+    Upgrade { position: usize, settings: ClusterSettings },
+    /// Records that the names of all held locks were added during this run of the server.
+    Indexed(ServerRun),
+    /// Treats a replaced server as one that has lost data. `generation` is `None` for format 2.
+    Renew { generation: Option<u64>, settings: ClusterSettings },
+    /// Gives a server that has lost data its new generation.
+    Number { position: usize, generation: u64 },
+    /// Adds the generations and settings that other nodes know. Unless a quorum of voting nodes has these
+    /// settings, they `were_lost`, and a wait that has begun with older ones may be too short.
+    Announce { known: Vec<u64>, settings: ClusterSettings, were_lost: bool },
+    /// Begins the wait, after the generation was announced on a quorum.
+    Wait { generation: u64, wait: Duration, floor_base: FencingToken },
+    /// Begins a rebuild, unless another client is at work.
+    Claim { generation: u64, id: u64 },
+    /// Renews a claim.
+    Progress { id: u64, copied: u64 },
+    /// Gives up a claim, so that another client can begin at once.
+    Abandon { id: u64 },
+    /// Ends a rebuild: the node votes.
+    Finish { id: u64, known: Vec<u64>, floor_base: FencingToken },
+    /// Ends the wait without a rebuild.
+    Resume { generation: u64 },
+}
+
+impl Change {
+    pub(crate) const READ: Self = Self::Command(MarkerCommand::Read);
+    pub(crate) const RAISE: Self = Self::Command(MarkerCommand::Raise);
+
+    /// Applies the change to the marker of a server. It is written by `now` at the latest.
+    pub(crate) fn apply(self, stored: &mut Option<StoredMarker>, run: &ServerRun, now: WallTime) {
+        match self {
+            Self::Command(command) => apply_command(command, stored, None, run, now),
+            Self::Guard(loss, settings) => {
+                apply_command(MarkerCommand::Guard(loss), stored, Some(settings), run, now);
+            }
+            Self::Restore(mut earlier) if stored.is_none() => {
+                // The server has forgotten its tokens, but none of them was further ahead.
+                let floor_base = token_at(now.plus(earlier.token_lead()));
+                earlier.marker.floor_base = earlier.marker.floor_base.max(floor_base);
+                earlier.marker.highest_time = now.plus(HEADROOM);
+                if let Some(recovery) = &mut earlier.recovery {
+                    recovery.evictions.begin(run.statistics);
+                }
+                *stored = Some(*earlier);
+            }
+            Self::Activate { nonce, position, settings } => {
+                let is_prepared = |it: &StoredMarker| it.marker.nonce.is_some();
+                let was_prepared = stored.as_ref().is_some_and(is_prepared);
+                apply_command(MarkerCommand::Activate { nonce }, stored, None, run, now);
+                if let Some(stored) = stored.as_mut().filter(|it| was_prepared && !is_prepared(it))
+                {
+                    stored.recovery = Some(Recovery::new(position, settings, run));
+                }
+            }
+            change => {
+                // A loss of data must be recorded first.
+                let is_current = |stored: &&mut StoredMarker| {
+                    matches!(stored.not_voting(run, now), None | Some(NotVoting::Guarded(_)))
+                };
+                if let Some(stored) = stored.as_mut().filter(is_current) {
+                    change.apply_to_current(stored, run, now);
+                }
+            }
+        }
+    }
+
+    fn apply_to_current(self, stored: &mut StoredMarker, run: &ServerRun, now: WallTime) {
+        let generation = stored.generations().map(|generations| generations.own);
+        let lead = stored.token_lead();
+        let StoredMarker { marker, recovery } = stored;
+        match (self, recovery) {
+            (Self::Upgrade { position, settings }, recovery @ None) => {
+                let recovery = recovery.insert(Recovery::new(position, settings, run));
+                // The time of the change may be later than the node's clock, so a guard must have ended long ago.
+                if std::mem::take(&mut marker.voting_from).plus(CLAIM_LIFE) > now {
+                    recovery.lose(run);
+                } else {
+                    recovery.is_indexed = false;
+                }
+            }
+            (Self::Renew { generation: None, settings }, recovery @ None) => {
+                recovery.insert(Recovery::new(NO_POSITION, settings, run)).lose(run);
+                marker.voting_from = WallTime::default();
+                marker.floor_base = marker.floor_base.max(token_at(now.plus(TOKEN_LEAD)));
+                marker.cause = marker.cause.or(Some(Cause::Restarted));
+            }
+            (Self::Renew { generation: seen @ Some(_), .. }, Some(recovery))
+                if seen == generation =>
+            {
+                recovery.lose(run);
+                marker.floor_base = marker.floor_base.max(token_at(now.plus(lead)));
+                marker.cause = Some(Cause::Restarted);
+            }
+            (Self::Finish { id, known, floor_base }, Some(recovery))
+                if recovery.is_claimed(id, now) =>
+            {
+                recovery.learn(&known);
+                recovery.phase = Phase::VotesFrom { time: now, claim: None };
+                marker.floor_base = floor_base;
+            }
+            (Self::Wait { generation: seen, wait, floor_base }, Some(recovery))
+                if Some(seen) == generation && recovery.phase == Phase::Numbered =>
+            {
+                // The node may have got newer settings since the client read it.
+                let time = now.plus(wait.max(recovery.settings.wait(now)));
+                recovery.phase = Phase::VotesFrom { time, claim: None };
+                marker.floor_base = marker.floor_base.max(floor_base);
+            }
+            (Self::Resume { generation: seen }, Some(recovery)) if Some(seen) == generation => {
+                // Tokens that the node has forgotten may be ahead of the clocks.
+                let soon = now.plus(TOKEN_LEAD);
+                if matches!(recovery.phase, Phase::VotesFrom { time, .. } if time > soon) {
+                    recovery.phase = Phase::VotesFrom { time: soon, claim: None };
+                    marker.floor_base = marker.floor_base.min(token_at(now.plus(lead)));
+                }
+            }
+            (change, Some(recovery)) => recovery.apply(change, run, now),
+            _ => {}
+        }
+    }
+}
+
+impl Recovery {
+    /// The state of a node that has lost nothing.
+    fn new(position: usize, settings: ClusterSettings, run: &ServerRun) -> Self {
+        let mut evictions = EvictionRecord::default();
+        evictions.begin(run.statistics);
+        Self {
+            generations: Arc::new(Generations::first(position, settings.addresses.len())),
+            phase: Phase::VotesFrom { time: WallTime::default(), claim: None },
+            settings,
+            is_indexed: true,
+            promotion: run.promotion.clone(),
+            evictions,
+        }
+    }
+
+    /// Records a loss of data.
+    fn lose(&mut self, run: &ServerRun) {
+        self.phase = Phase::Lost;
+        // After a rebuild or the wait, all locks that matter have their names in the index.
+        self.is_indexed = true;
+        self.promotion.clone_from(&run.promotion);
+        self.evictions.begin(run.statistics);
+    }
+
+    fn learn(&mut self, known: &[u64]) {
+        for (own, other) in Arc::make_mut(&mut self.generations).known.iter_mut().zip(known) {
+            *own = (*own).max(*other);
+        }
+    }
+
+    fn is_claimed(&self, id: u64, now: WallTime) -> bool {
+        self.claim(now).is_some_and(|claim| claim.id == id)
+    }
+
+    /// Applies a change that affects no other part of the marker.
+    fn apply(&mut self, change: Change, run: &ServerRun, now: WallTime) {
+        let (own, until) = (self.generations.own, now.plus(CLAIM_LIFE));
+        match (change, self.phase) {
+            (Change::Indexed(seen), _) if seen.id == run.id && seen.promotion == run.promotion => {
+                self.is_indexed = true;
+            }
+            (Change::Number { position, generation }, Phase::Lost) => {
+                let generations = Arc::make_mut(&mut self.generations);
+                if let Some(known) =
+                    generations.known.get_mut(position).filter(|it| **it < generation)
+                {
+                    *known = generation;
+                    (generations.position, generations.own) = (position, generation);
+                    self.phase = Phase::Numbered;
+                }
+            }
+            (Change::Announce { known, settings, were_lost }, _) => {
+                self.learn(&known);
+                if settings.version > self.settings.version {
+                    if let Phase::VotesFrom { time, .. } = &mut self.phase
+                        && were_lost
+                        && now < *time
+                        && settings.wait(now) > self.settings.wait(now)
+                    {
+                        *time = now.plus(settings.wait(now)).max(*time);
+                    }
+                    self.settings = settings;
+                }
+            }
+            (Change::Claim { generation, id }, Phase::VotesFrom { time, claim })
+                if generation == own && now < time && claim.is_none_or(|it| it.until <= now) =>
+            {
+                self.phase = Phase::VotesFrom { time, claim: Some(Claim { id, until, copied: 0 }) };
+            }
+            (Change::Progress { id, copied }, Phase::VotesFrom { time, .. })
+                if self.is_claimed(id, now) =>
+            {
+                self.phase = Phase::VotesFrom { time, claim: Some(Claim { id, until, copied }) };
+            }
+            (Change::Abandon { id }, Phase::VotesFrom { time, .. }) if self.is_claimed(id, now) => {
+                self.phase = Phase::VotesFrom { time, claim: None };
+            }
+            _ => {}
+        }
+    }
+}
+
+fn token_at(time: WallTime) -> FencingToken {
+    FencingToken::new(time.as_micros())
+}
+
+/// Applies a command of format 2. In format 3, a new guard becomes a loss of data. `settings` are for a node that
+/// has no marker of format 3 yet.
+fn apply_command(
+    mut command: MarkerCommand,
+    stored: &mut Option<StoredMarker>,
+    settings: Option<ClusterSettings>,
+    run: &ServerRun,
+    now: WallTime,
+) {
+    let has_evicted = matches!(command, MarkerCommand::Guard(_))
+        && stored.as_ref().is_some_and(|stored| stored.has_evicted(run));
+    let (mut marker, mut recovery) = stored.take().map(|it| (it.marker, it.recovery)).unzip();
+    let mut recovery = recovery.take().flatten();
+    let is_new = marker.as_ref().is_none_or(|marker| marker.nonce.is_some());
+    let settings = recovery.as_ref().map(|it| it.settings.clone()).or(settings.filter(|_| is_new));
+    let Some(settings) = settings else {
+        command.apply(&mut marker, &run.id, now);
+        *stored = marker.map(StoredMarker::from);
+        return;
+    };
+    // The command puts the floor base one maximum lease after the loss. Tokens from before an upgrade may be that
+    // far ahead, but the floor base must be over when the wait is.
+    let mut cluster = marker.as_ref().filter(|_| !is_new).map(|marker| marker.cluster.clone());
+    if let MarkerCommand::Guard(loss) = &mut command {
+        cluster = cluster.or_else(|| Some(loss.cluster.clone()));
+        if let (Some(marker), Some(recovery)) = (&mut marker, &recovery)
+            && (recovery.is_promoted(run) || has_evicted)
+        {
+            marker.run_id.clear();
+            loss.durable = false;
+        }
+        loss.started = None;
+    }
+    let first_lease = cluster.as_ref().map_or(settings.max_lease, |cluster| cluster.max_lease);
+    let horizon = first_lease.min(settings.recovery_wait).max(TOKEN_LEAD);
+    if let MarkerCommand::Guard(loss) = &mut command {
+        loss.cluster.max_lease = horizon;
+    }
+    if let Some(marker) = &mut marker {
+        marker.cluster.max_lease = horizon;
+    }
+    command.apply(&mut marker, &run.id, now);
+    *stored = marker.map(|mut marker| {
+        marker.cluster.max_lease = first_lease;
+        if std::mem::take(&mut marker.voting_from) != WallTime::default() {
+            let recovery =
+                recovery.get_or_insert_with(|| Recovery::new(NO_POSITION, settings, run));
+            recovery.lose(run);
+            if has_evicted {
+                // The public causes have none for this.
+                (marker.cause, recovery.evictions.is_cause) = (None, true);
+            }
+        }
+        StoredMarker { marker, recovery }
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::members::marker::ClusterInfo;
+
+    const NOW: WallTime = WallTime::from_micros(1 << 50);
+    const SHORT: Duration = Duration::from_mins(5);
+    const LONG: Duration = Duration::from_hours(24);
+
+    /// Whether a node with these settings waits long, after a short wait has arrived and then these changes.
+    fn waits_long(settings: ClusterSettings, later: Option<Change>) -> bool {
+        let (run, nonce) = (ServerRun::new("run"), "nonce".to_owned());
+        let cluster = ClusterInfo { id: "cluster".to_owned(), nodes: 1, max_lease: SHORT };
+        let mut stored = None;
+        for change in [
+            Change::Command(MarkerCommand::Prepare { cluster, nonce: nonce.clone(), over: None }),
+            Change::Activate { nonce, position: 0, settings },
+        ] {
+            change.apply(&mut stored, &run, NOW);
+        }
+        let recovery = stored.as_mut().and_then(|it| it.recovery.as_mut()).unwrap();
+        recovery.phase = Phase::Numbered;
+        let (generation, floor_base) = (recovery.generations.own, FencingToken::ZERO);
+        let wait = Change::Wait { generation, wait: SHORT, floor_base };
+        for change in [wait].into_iter().chain(later) {
+            change.apply(&mut stored, &run, NOW);
+        }
+        let phase = stored.unwrap().recovery.unwrap().phase;
+        matches!(phase, Phase::VotesFrom { time, .. } if time > NOW.plus(LONG))
+    }
+
+    #[test]
+    fn a_wait_that_was_computed_from_older_settings_lasts_for_those_of_the_node() {
+        assert!(waits_long(ClusterSettings::new(LONG, LONG, vec![0]), None));
+    }
+
+    #[test]
+    fn lost_limits_lengthen_a_wait_although_they_were_lowered_again() {
+        let first = ClusterSettings::new(SHORT, SHORT, vec![0]);
+        let lowered = first.with_limits(LONG, LONG, NOW).with_limits(SHORT, SHORT, NOW);
+        for were_lost in [false, true] {
+            let later = Change::Announce { known: vec![0], settings: lowered.clone(), were_lost };
+            assert_eq!(waits_long(first.clone(), Some(later)), were_lost);
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! The text of a marker of format 3: the words of format 2, and those of [`Recovery`] after them.
+//!
+//! Scripts read the first six words. Three of them differ from format 2: the third is the allowed lead of a token
+//! in milliseconds, the fifth the time from which the node votes, and the sixth the id of the claim.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::evictions::EvictionRecord;
+use super::stored::{Claim, NO_POSITION, Phase, Recovery, StoredMarker};
+use super::text::{self, NONE};
+use crate::core::members::generation::Generations;
+use crate::core::members::settings::ClusterSettings;
+use crate::core::time::{WallTime, millis_ceil};
+
+const VERSION: &str = "3";
+
+impl fmt::Display for StoredMarker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(Recovery { generations, phase, settings, is_indexed, promotion, evictions }) =
+            &self.recovery
+        else {
+            return self.marker.fmt(f);
+        };
+        let mut common = self.marker.clone();
+        common.cluster.max_lease = self.token_lead();
+        let phase = match *phase {
+            Phase::Lost => "lost:0".to_owned(),
+            Phase::Numbered => "numbered:0".to_owned(),
+            Phase::VotesFrom { time, claim: None } => {
+                common.voting_from = time;
+                NONE.to_owned()
+            }
+            Phase::VotesFrom { time, claim: Some(Claim { id, until, copied }) } => {
+                (common.voting_from, common.nonce) = (time, Some(id.to_string()));
+                format!("rebuilding:{}:{copied}", until.as_micros())
+            }
+        };
+        text::write(f, VERSION, &common)?;
+        let position = Some(generations.position).filter(|position| *position != NO_POSITION);
+        write!(
+            f,
+            " {} {phase} {} {} {} {} {} {} {} {} {} {} {}",
+            millis_ceil(self.marker.cluster.max_lease),
+            position.map_or_else(|| NONE.to_owned(), |position| position.to_string()),
+            generations.own,
+            joined(&generations.known),
+            u8::from(*is_indexed),
+            promotion.as_deref().unwrap_or(NONE),
+            settings.version,
+            millis_ceil(settings.max_lease),
+            millis_ceil(settings.recovery_wait),
+            settings.protected_until.as_micros(),
+            joined(&settings.addresses),
+            settings.nonce,
+        )?;
+        // The marker is read with each write, so it is shorter on servers that evict no keys.
+        if *evictions == EvictionRecord::default() { Ok(()) } else { write!(f, " {evictions}") }
+    }
+}
+
+fn joined(numbers: &[impl ToString]) -> String {
+    numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+fn numbers<T: FromStr>(word: &str, count: usize) -> Option<Vec<T>> {
+    let numbers: Vec<_> = word.split(',').map(|it| it.parse().ok()).collect::<Option<_>>()?;
+    (numbers.len() == count).then_some(numbers)
+}
+
+fn time(word: &str) -> Option<WallTime> {
+    word.parse().ok().map(WallTime::from_micros)
+}
+
+fn millis(word: &str) -> Option<Duration> {
+    word.parse().ok().map(Duration::from_millis)
+}
+
+impl StoredMarker {
+    /// Reads the value of `everlock~marker`. `None` unless it has format 2 or 3.
+    pub(crate) fn parse(value: &str) -> Option<Self> {
+        let mut words = value.split(' ');
+        if words.next()? != VERSION {
+            return text::parse(value).map(Self::from);
+        }
+        let mut marker = text::read(&mut words)?;
+        let (from, claim) = (std::mem::take(&mut marker.voting_from), marker.nonce.take());
+        let nodes = marker.cluster.nodes;
+        let mut word = || words.next();
+        marker.cluster.max_lease = millis(word()?)?;
+        let phase = match word()?.split(':').collect::<Vec<_>>()[..] {
+            // Release 5d5406dc stores the start of the server here. It does not show when the loss was.
+            ["lost", started] => time(started).and(Some(Phase::Lost))?,
+            ["numbered", started] => time(started).and(Some(Phase::Numbered))?,
+            [NONE] => Phase::VotesFrom { time: from, claim: None },
+            ["rebuilding", until, copied] => {
+                let (id, copied) = (claim?.parse().ok()?, copied.parse().ok()?);
+                Phase::VotesFrom {
+                    time: from,
+                    claim: Some(Claim { id, until: time(until)?, copied }),
+                }
+            }
+            _ => return None,
+        };
+        // Fields are evaluated in the order in which they are written here.
+        let generations = Generations {
+            position: match (word()?, phase) {
+                (NONE, Phase::Lost) => NO_POSITION,
+                (position, _) => position.parse().ok().filter(|position| *position < nodes)?,
+            },
+            own: word()?.parse().ok()?,
+            known: numbers(word()?, nodes)?,
+        };
+        let recovery = Recovery {
+            generations: Arc::new(generations),
+            phase,
+            is_indexed: word()? == "1",
+            promotion: Some(word()?).filter(|word| *word != NONE).map(Arc::from),
+            settings: ClusterSettings {
+                version: word()?.parse().ok()?,
+                max_lease: millis(word()?)?,
+                recovery_wait: millis(word()?)?,
+                protected_until: time(word()?)?,
+                addresses: numbers(word()?, nodes)?,
+                nonce: word()?.parse().ok()?,
+            },
+            evictions: word().map_or(Some(EvictionRecord::default()), EvictionRecord::parse)?,
+        };
+        Some(Self { marker, recovery: Some(recovery) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const COMMON: &str = "run 0 id 3 - -1500:12:99 lost 300000";
+    const SETTINGS: &str = "4 604800000 60000 77 11,12,13 99";
+
+    #[test]
+    fn markers_are_written_as_they_were_read() {
+        for (head, recovery) in [
+            ("3 5 2002 4 9 -", "- 2 7 0,0,7 1 -"),
+            ("3 5 2002 4 9 42", "rebuilding:8:1000 2 7 0,0,7 1 f00d"),
+            ("3 5 2002 4 0 -", "numbered:0 0 7 7,0,0 0 -"),
+            ("3 5 2002 4 0 -", "lost:0 - 0 0,0,0 1 -"),
+        ] {
+            for evictions in ["", " 5:100:10:1:0:77"] {
+                let text = format!("{head} {COMMON} {recovery} {SETTINGS}{evictions}");
+                assert_eq!(StoredMarker::parse(&text).expect(&text).to_string(), text);
+            }
+        }
+    }
+
+    #[test]
+    fn the_start_of_a_server_that_an_earlier_release_has_stored_is_ignored() {
+        for phase in ["lost", "numbered"] {
+            let parse = |started: u64| {
+                let text =
+                    format!("3 5 2002 4 0 - {COMMON} {phase}:{started} 0 7 7,0,0 0 - {SETTINGS}");
+                StoredMarker::parse(&text).expect(&text)
+            };
+            assert_eq!(parse(6), parse(0));
+        }
+    }
+
+    #[test]
+    fn a_marker_with_impossible_generations_is_refused() {
+        for recovery in
+            ["- 3 7 0,0,7 1 -", "- - 7 0,0,7 1 -", "- 2 7 0,7 1 -", "rebuilding:8:1 2 7 0,0,7 1 -"]
+        {
+            let text = format!("3 5 2002 4 9 - {COMMON} {recovery} {SETTINGS}");
+            assert_eq!(StoredMarker::parse(&text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! The settings of a cluster of format 3. Each marker has them, and the highest version is valid.
+//!
+//! Invariant: a lease that was granted under a recovery wait is protected by that wait until it ends, also if the
+//! wait is shortened meanwhile.
+
+use std::time::Duration;
+
+use crate::core::names::NodeId;
+use crate::core::time::{WallTime, millis_ceil};
+
+/// The longest maximum lease that a cluster of format 3 can have.
+pub const LONGEST_MAX_LEASE: Duration = Duration::from_hours(7 * 24);
+/// In format 3, a token may be this far ahead of the nodes' clocks.
+pub(crate) const TOKEN_LEAD: Duration = Duration::from_secs(2);
+/// The bounds of [`discovery_time`].
+const SHORTEST_DISCOVERY: Duration = Duration::from_secs(5);
+const LONGEST_DISCOVERY: Duration = Duration::from_secs(15);
+
+/// A client counts a server's votes for this long after it has last seen that the node's address leads to it.
+pub(crate) fn discovery_time(wait: Duration) -> Duration {
+    (wait / 4).clamp(SHORTEST_DISCOVERY, LONGEST_DISCOVERY)
+}
+
+/// A hash of a node's address. Markers store it, so it must never change (FNV-1a).
+pub(crate) fn address_hash(node: &NodeId) -> u32 {
+    let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    node.to_string().to_lowercase().bytes().fold(0x811c_9dc5, step)
+}
+
+/// One version of the settings. Operators who act at once may write the same version. A node keeps the first
+/// one, and clients choose the longer wait, by the order of the fields.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ClusterSettings {
+    pub(crate) version: u64,
+    /// How long a node waits after a loss of data if it can't be rebuilt.
+    pub(crate) recovery_wait: Duration,
+    pub(crate) max_lease: Duration,
+    /// Leases from before the wait was shortened may last until then.
+    pub(crate) protected_until: WallTime,
+    /// The [hash](address_hash) of each position's address, as the operator gave it.
+    pub(crate) addresses: Vec<u32>,
+    /// A random number of the change of the limits, so that it can tell its own version from another one's.
+    pub(crate) nonce: u32,
+}
+
+impl ClusterSettings {
+    /// The settings of a new cluster.
+    pub(crate) fn new(max_lease: Duration, recovery_wait: Duration, addresses: Vec<u32>) -> Self {
+        let (max_lease, recovery_wait) = (whole_millis(max_lease), whole_millis(recovery_wait));
+        Self {
+            version: 1,
+            recovery_wait,
+            max_lease,
+            protected_until: WallTime::default(),
+            addresses,
+            nonce: 0,
+        }
+    }
+
+    /// The time from a loss of data until the node votes without a rebuild. Other clients may count its old
+    /// server for the discovery time.
+    pub(crate) fn wait(&self, lost_at: WallTime) -> Duration {
+        let wait = self.recovery_wait.max(self.protected_until.saturating_since(lost_at));
+        wait + self.discovery_time()
+    }
+
+    pub(crate) fn discovery_time(&self) -> Duration {
+        discovery_time(self.recovery_wait)
+    }
+
+    /// The first step to new limits. All nodes must have it before the second one, so that no node grants a
+    /// longer lease while another one has the shorter wait.
+    pub(crate) fn before(&self, max_lease: Duration, recovery_wait: Duration, nonce: u32) -> Self {
+        Self {
+            version: self.version + 1,
+            nonce,
+            max_lease: self.max_lease.min(whole_millis(max_lease)),
+            recovery_wait: self.recovery_wait.max(whole_millis(recovery_wait)),
+            ..self.clone()
+        }
+    }
+
+    /// The second step, at `now` by the latest clock of all nodes.
+    pub(crate) fn with_limits(&self, max_lease: Duration, wait: Duration, now: WallTime) -> Self {
+        let mut protected_until = self.protected_until;
+        if wait < self.recovery_wait {
+            protected_until = protected_until.max(now.plus(self.recovery_wait));
+        }
+        let new = Self::new(max_lease, wait, self.addresses.clone());
+        Self { version: self.version + 1, protected_until, nonce: self.nonce, ..new }
+    }
+}
+
+fn whole_millis(time: Duration) -> Duration {
+    Duration::from_millis(millis_ceil(time))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_mins(1);
+    const NOW: WallTime = WallTime::from_micros(1_000_000_000_000);
+
+    #[test]
+    fn the_wait_grows_before_the_lease_and_shrinks_after_it() {
+        let old = ClusterSettings::new(5 * MINUTE, 5 * MINUTE, Vec::new());
+        let longer = old.before(60 * MINUTE, 60 * MINUTE, 7);
+        assert_eq!((longer.max_lease, longer.recovery_wait), (5 * MINUTE, 60 * MINUTE));
+        let shorter = old.before(MINUTE, MINUTE, 7);
+        assert_eq!((shorter.max_lease, shorter.recovery_wait), (MINUTE, 5 * MINUTE));
+    }
+
+    #[test]
+    fn a_shortened_wait_covers_the_old_leases_until_they_end() {
+        let old = ClusterSettings::new(5 * MINUTE, 5 * MINUTE, Vec::new());
+        let new = old.with_limits(MINUTE, MINUTE, NOW);
+        for (after, wait) in [(0, 5), (3, 2), (4, 1), (9, 1)] {
+            assert_eq!(new.wait(NOW.plus(after * MINUTE)), wait * MINUTE + LONGEST_DISCOVERY);
+        }
+    }
+
+    #[test]
+    fn stored_hashes_keep_their_meaning() {
+        assert_eq!(address_hash(&NodeId::new("A")), 0xe40c_292c);
+    }
+}

@@ -1,0 +1,194 @@
+//! Decides who holds a lock, from what the nodes have, for lists and revocations.
+//!
+//! Invariant: an owner is left out only if it can't have the lock on a quorum, also if all nodes that were not read
+//! have it.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::core::rebuild::PLACEHOLDER_SINCE;
+use crate::core::shared::UPGRADABLE_SLOT;
+use crate::core::stored::entry::Entry;
+use crate::core::stored::minimum::finished_owner;
+use crate::core::vote::majority;
+
+/// Identifies one acquisition of a lock, for [`Redlock::revoke`](crate::Redlock::revoke). It is no secret, and no
+/// fencing token. Its text can be parsed again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Acquisition(pub(crate) u64);
+
+impl fmt::Display for Acquisition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016}", self.0)
+    }
+}
+
+/// How a lock in a [list](crate::Redlock::list) is held. Its text is the name in lower case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
+#[non_exhaustive]
+pub enum ListedKind {
+    /// By one owner alone.
+    Exclusive,
+    /// By [readers](crate::AcquireOptions::shared).
+    Shared,
+    /// By owners of [permits](crate::AcquireOptions::permits).
+    Permits,
+    /// By a job that has ended. The lock stays for its [`min_hold`](crate::AcquireOptions::min_hold).
+    Finished,
+}
+
+impl ListedKind {
+    /// The kind of an entry with this owner and total, which is zero for an ordinary lock.
+    pub(crate) fn of(owner: &str, total: u16) -> Self {
+        match total {
+            0 if finished_owner(owner).is_some() => Self::Finished,
+            0 => Self::Exclusive,
+            UPGRADABLE_SLOT => Self::Shared,
+            _ => Self::Permits,
+        }
+    }
+}
+
+/// One lock on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Seen {
+    /// In the order of their ids, each once.
+    pub(crate) holders: Vec<SeenHolder>,
+    /// The length of its queue, or the number of clients that listen for its release if that is higher.
+    pub(crate) waiters: u32,
+}
+
+impl Seen {
+    /// An owner that has upgraded may have two entries. The later one stands for both.
+    pub(crate) fn new(mut holders: Vec<SeenHolder>, waiters: u32) -> Self {
+        holders.sort_unstable_by(|one, other| {
+            (&one.owner, other.since).cmp(&(&other.owner, one.since))
+        });
+        holders.dedup_by(|earlier, later| {
+            let is_same = earlier.owner == later.owner;
+            if is_same {
+                later.remaining = later.remaining.max(earlier.remaining);
+            }
+            is_same
+        });
+        Self { holders, waiters }
+    }
+}
+
+/// An owner on one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SeenHolder {
+    pub(crate) owner: String,
+    pub(crate) kind: ListedKind,
+    /// `None` if another Redlock client wrote the key.
+    pub(crate) since: Option<u64>,
+    /// `None` if the key never expires.
+    pub(crate) remaining: Option<Duration>,
+    pub(crate) is_revoked: bool,
+}
+
+impl SeenHolder {
+    /// Reads the value of a lock's key.
+    pub(crate) fn of(
+        value: &str,
+        remaining: Option<Duration>,
+        is_revoked: bool,
+        total: u16,
+    ) -> Self {
+        let entry = Entry::parse(value);
+        let owner = entry.map_or(value, |(_, owner)| owner).to_owned();
+        let kind = ListedKind::of(&owner, total);
+        Self { owner, kind, since: entry.map(|(entry, _)| entry.since()), remaining, is_revoked }
+    }
+}
+
+/// An owner, on each node that has it.
+#[derive(Clone, Debug)]
+pub(crate) struct Owner<'a> {
+    pub(crate) id: &'a str,
+    pub(crate) copies: Vec<&'a SeenHolder>,
+}
+
+impl Owner<'_> {
+    /// When it took the lock on each node. These differ if it has repeated its request.
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
+        self.copies.iter().filter_map(|copy| copy.since)
+    }
+
+    /// The longest of its leases; `None` if one never ends.
+    pub(crate) fn remaining(&self) -> Option<Duration> {
+        self.copies.iter().try_fold(Duration::ZERO, |most, copy| Some(most.max(copy.remaining?)))
+    }
+
+    pub(crate) fn is_revoked(&self) -> bool {
+        2 * self.copies.iter().filter(|copy| copy.is_revoked).count() > self.copies.len()
+    }
+}
+
+/// Whether these nodes have the same owners, so that other nodes can't change the result.
+pub(crate) fn is_unanimous(seen: &[&Seen]) -> bool {
+    let is_same = |one: &SeenHolder, other: &SeenHolder| {
+        one.owner == other.owner && one.is_revoked == other.is_revoked
+    };
+    seen.windows(2).all(|pair| {
+        let (one, other) = (&pair[0].holders, &pair[1].holders);
+        one.len() == other.len() && one.iter().zip(other).all(|(one, other)| is_same(one, other))
+    })
+}
+
+/// The owners that may hold the lock, by some of the cluster's `nodes`. The earliest is first.
+pub(crate) fn owners<'a>(seen: &[&'a Seen], nodes: usize) -> Vec<Owner<'a>> {
+    let mut all: Vec<_> = seen.iter().flat_map(|node| &node.holders).collect();
+    // A placeholder stands for any owner.
+    let placeholders = all.extract_if(.., |one| one.since == Some(PLACEHOLDER_SINCE)).count();
+    let unknown = nodes - seen.len() + placeholders;
+    all.sort_by_key(|one| &one.owner);
+    let same = all.chunk_by(|one, other| one.owner == other.owner);
+    let mut owners: Vec<_> = same
+        .filter(|copies| copies.len() + unknown >= majority(nodes))
+        .map(|copies| Owner { id: &copies[0].owner, copies: copies.to_vec() })
+        .collect();
+    owners.sort_by_key(|owner| owner.numbers().min());
+    owners
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each character is a node that was read: `-` is free, `?` has a placeholder, and a digit is an owner.
+    fn found(read: &str, nodes: usize) -> String {
+        let node = |char: char| {
+            let since = Some(char.to_digit(10).map_or(PLACEHOLDER_SINCE, |it| 10 + u64::from(it)));
+            let owner = char.to_string();
+            let holder = SeenHolder {
+                owner,
+                kind: ListedKind::Exclusive,
+                since,
+                remaining: None,
+                is_revoked: false,
+            };
+            Seen { holders: Vec::from_iter((char != '-').then_some(holder)), ..Seen::default() }
+        };
+        let seen: Vec<_> = read.chars().map(node).collect();
+        owners(&seen.iter().collect::<Vec<_>>(), nodes).iter().map(|owner| owner.id).collect()
+    }
+
+    #[test]
+    fn an_owner_counts_if_it_may_have_a_quorum() {
+        for (read, nodes, expected) in [
+            ("11-", 3, "1"),
+            ("1--", 3, ""),
+            ("1-", 3, "1"),
+            ("1?-", 3, "1"),
+            ("211", 3, "1"),
+            ("21", 3, "12"),
+            ("123", 3, ""),
+            ("1122", 5, "12"),
+            ("1---", 5, ""),
+        ] {
+            assert_eq!(found(read, nodes), expected, "{read} of {nodes}");
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Judges replies that arrive after a quorum has confirmed an acquire or an extension.
+//!
+//! They don't count, but they show which nodes need a copy.
+
+use std::sync::Arc;
+
+use super::{DOUBTED, Details, Replies, for_slots};
+use crate::core::members::generation::Generations;
+use crate::core::shared::Slots;
+use crate::core::vote::Vote;
+
+/// The slots and generations that the quorum has shown.
+pub(crate) struct Confirmed {
+    slots: Option<Arc<Slots>>,
+    /// Whether the owner was granted no other slots.
+    pub(crate) has_all_slots: bool,
+    /// Those that one of its nodes knows. A new generation is announced to all nodes that vote.
+    generations: Option<Arc<Generations>>,
+}
+
+impl Confirmed {
+    pub(crate) fn by(replies: &Replies) -> Self {
+        let confirms = |node| replies.of(node).is_some_and(|it| it.vote.is_confirmation());
+        let generations = replies.generations.iter().find(|(node, _)| confirms(*node));
+        Self {
+            slots: replies.agreed.clone(),
+            has_all_slots: replies.agreed.is_some() && replies.rules_out_other_slots(),
+            generations: generations.map(|(_, known)| Arc::clone(known)),
+        }
+    }
+
+    /// A late vote as it would have counted.
+    pub(crate) fn judge<'a>(&self, vote: &'a Vote, details: &Details) -> &'a Vote {
+        let outdates = |known: &Arc<Generations>| known.outdates(details.generations.as_deref());
+        if vote.is_confirmation() && self.generations.as_ref().is_some_and(outdates) {
+            return &DOUBTED;
+        }
+        for_slots(vote, details.slots.as_deref(), self.slots.as_deref())
+    }
+
+    /// Whether a node has shown slots that were not granted.
+    pub(crate) fn has_strays(&self, own: Option<&Slots>) -> bool {
+        self.has_all_slots
+            && self.slots.as_ref().zip(own).is_some_and(|(all, own)| !all.contains(own))
+    }
+}

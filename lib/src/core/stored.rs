@@ -1,0 +1,7 @@
+//! What a node stores for a lock, and for how long.
+
+pub(crate) mod entry;
+pub(crate) mod heir;
+pub(crate) mod minimum;
+pub(crate) mod revocation;
+pub(crate) mod stale;

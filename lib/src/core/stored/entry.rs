@@ -1,0 +1,176 @@
+//! The value of a lock's key: the lock's entry and its owner.
+//!
+//! The entry is the number and the request of the call that took the lock:
+//! `1797546840123456:00c0ffee00c0ffee 0197c2f4-…`. Once the lock was extended or the request repeated,
+//! it is *held*, and a `+` and the first call's number replace the request:
+//! `1797546850123456+1797546840123456 0197c2f4-…`. Numbers have 16 digits, so that their texts compare
+//! as the numbers do.
+//!
+//! Invariant: an undo deletes a lock only if its value is exactly that of the undone call.
+
+use crate::core::names::OwnerId;
+
+/// The length of an entry and the space after it.
+const HEAD_BYTES: usize = 34;
+
+/// A number with 16 digits of this base, or the highest such number.
+pub(crate) fn digits<const BASE: u64>(number: u64) -> [u8; 16] {
+    let mut rest = BASE.checked_pow(16).map_or(number, |limit| number.min(limit - 1));
+    let mut digits = [0; 16];
+    for digit in digits.iter_mut().rev() {
+        *digit = b"0123456789abcdef"[usize::from((rest % BASE).to_le_bytes()[0])];
+        rest /= BASE;
+    }
+    digits
+}
+
+/// Reads 16 digits at most.
+fn number_of<const BASE: u32>(digits: &[u8]) -> Option<u64> {
+    digits.iter().try_fold(0, |number, digit| {
+        Some(number * u64::from(BASE) + u64::from(char::from(*digit).to_digit(BASE)?))
+    })
+}
+
+/// Identifies one round of an attempt to acquire a lock. It is never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Call {
+    number: u64,
+    request: u64,
+}
+
+impl Call {
+    /// The highest number: 16 digits.
+    const MAX_NUMBER: u64 = 9_999_999_999_999_999;
+
+    /// A round of this request, at this reading of the token clock.
+    pub const fn new(number: u64, request: u64) -> Self {
+        let number = if number > Self::MAX_NUMBER { Self::MAX_NUMBER } else { number };
+        Self { number, request }
+    }
+
+    /// The token clock when the round began.
+    pub const fn number(self) -> u64 {
+        self.number
+    }
+
+    /// The acquire request, a random number.
+    pub const fn request(self) -> u64 {
+        self.request
+    }
+}
+
+/// How a lock was taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Entry {
+    /// Only this call has taken the lock.
+    Call(Call),
+    /// The request was repeated, or the lock extended. No undo deletes it.
+    Held {
+        /// The token clock when that was last done.
+        number: u64,
+        /// The number of the call that took it.
+        since: u64,
+    },
+}
+
+impl Entry {
+    /// The token clock when the lock was last taken or extended.
+    pub const fn number(self) -> u64 {
+        match self {
+            Self::Call(call) => call.number,
+            Self::Held { number, .. } => number,
+        }
+    }
+
+    /// The token clock when the lock was first taken.
+    pub const fn since(self) -> u64 {
+        match self {
+            Self::Call(call) => call.number,
+            Self::Held { since, .. } => since,
+        }
+    }
+
+    /// The entry after a repeated request or an extension with this number.
+    #[must_use]
+    pub fn held_at(self, number: u64) -> Self {
+        Self::Held { number: number.max(self.number()), since: self.since() }
+    }
+
+    /// The value of the lock's key.
+    pub fn value(self, owner: &OwnerId) -> String {
+        [&String::from_utf8_lossy(&self.head_bytes()), owner.as_str()].concat()
+    }
+
+    /// The part of the value before the owner.
+    pub(crate) fn head(self) -> String {
+        String::from_utf8_lossy(&self.head_bytes()).into_owned()
+    }
+
+    /// The same without an allocation.
+    pub(crate) fn head_bytes(self) -> [u8; HEAD_BYTES] {
+        let (kind, second) = match self {
+            Self::Call(call) => (b':', digits::<16>(call.request)),
+            Self::Held { since, .. } => (b'+', digits::<10>(since)),
+        };
+        let mut head = [b' '; HEAD_BYTES];
+        head[..16].copy_from_slice(&digits::<10>(self.number()));
+        head[16] = kind;
+        head[17..33].copy_from_slice(&second);
+        head
+    }
+
+    /// Reads the value of a lock's key. `None` if another client set it.
+    pub fn parse(value: &str) -> Option<(Self, &str)> {
+        Some((Self::of_value(value.as_bytes())?, value.get(HEAD_BYTES..)?))
+    }
+
+    /// The same for any bytes, without the owner.
+    pub(crate) fn of_value(value: &[u8]) -> Option<Self> {
+        let head = value.first_chunk::<HEAD_BYTES>().filter(|head| head.ends_with(b" "))?;
+        let (number, second) = (number_of::<10>(&head[..16])?, &head[17..33]);
+        match head[16] {
+            b':' => Some(Self::Call(Call::new(number, number_of::<16>(second)?))),
+            b'+' => Some(Self::Held { number, since: number_of::<10>(second)? }),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_read_as_they_were_written() {
+        let owner = OwnerId::new("an owner").unwrap();
+        let call = Entry::Call(Call::new(1_797_546_840_123_456, u64::MAX));
+        for entry in [call, call.held_at(1_797_546_850_123_456)] {
+            let value = entry.value(&owner);
+            assert_eq!(Entry::parse(&value), Some((entry, "an owner")), "{value}");
+        }
+        assert_eq!(call.held_at(5).number(), call.number(), "it never falls");
+    }
+
+    #[test]
+    fn numbers_have_16_digits() {
+        assert_eq!(
+            Entry::Call(Call::new(7, 0xc0_ffee)).head(),
+            "0000000000000007:0000000000c0ffee "
+        );
+        assert_eq!(&digits::<10>(u64::MAX), b"9999999999999999");
+        assert_eq!(&digits::<16>(u64::MAX), b"ffffffffffffffff");
+    }
+
+    #[test]
+    fn values_of_other_clients_are_none_of_ours() {
+        for value in [
+            "",
+            "0197c2f4-5b4e-7c3a-9d52-8f5a1c0b2d3e",
+            "1797546840123456 0123456789abcdef owner",
+            "ääääääääääääääääääääääää",
+            "00000000000000€00000000000000000 owner",
+        ] {
+            assert_eq!(Entry::parse(value), None, "{value}");
+        }
+    }
+}

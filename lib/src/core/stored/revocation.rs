@@ -1,0 +1,56 @@
+//! Revocations: an operator's order that one acquisition of a lock must not be extended.
+//!
+//! A revocation is stored like a lock, under a key of its own for each lock and owner. So it expires, and rebuilds copy
+//! it. Nodes refuse the owner's requests if the lock's `since` is not above the revocation's number.
+//!
+//! Invariant: a revocation ends no lock that its holder may rely on, so it can't cause a second holder.
+
+use std::time::Duration;
+
+use sha1_smol::Sha1;
+
+use crate::core::names::Resource;
+use crate::core::vote::Vote;
+
+/// The beginning of the keys of all revocations.
+pub(crate) const KEY_PREFIX: &str = "everlock~revoked:";
+/// The owner in the value of a revocation.
+pub(crate) const OWNER: &str = "revoked";
+/// The `since` by which a vote shows that the owner is revoked. No call has this number.
+pub(crate) const REVOKED_SINCE: u64 = 1_000_000_000;
+/// A revocation lasts this much longer than the lease, for the time that storing it takes.
+const MARGIN: Duration = Duration::from_secs(10);
+
+/// The key of the revocation for this lock and owner: the same as in `revoked.lua`.
+pub(crate) fn key(lock: &Resource, owner: &str) -> Resource {
+    let lock = lock.as_str();
+    let hash = Sha1::from(format!("{} {lock}{owner}", lock.len())).digest();
+    Resource::new(format!("{KEY_PREFIX}{hash}")).expect("its length is fixed")
+}
+
+/// How long a revocation is stored if this much is left of the lease.
+pub(crate) fn life(remaining: Duration) -> Duration {
+    remaining.saturating_add(MARGIN)
+}
+
+/// Whether more nodes have refused a request because its owner is revoked than because another owner has the lock.
+pub(crate) fn is_refused<'a>(votes: impl IntoIterator<Item = Option<&'a Vote>>) -> bool {
+    let weight = |vote| match vote {
+        Some(&Vote::Held { since: Some(REVOKED_SINCE), .. }) => 1,
+        Some(&Vote::Held { .. }) => -1,
+        _ => 0,
+    };
+    votes.into_iter().map(weight).sum::<i32>() > 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_lock_and_owner_have_a_key_of_their_own() {
+        let of = |lock: &str, owner| key(&Resource::new(lock).unwrap(), owner);
+        assert_ne!(of("ab", "c"), of("a", "bc"));
+        assert!(of(&"x".repeat(1_024), "owner").is_reserved());
+    }
+}

@@ -1,0 +1,8 @@
+//! Decisions about requests that wait: who tries next, and when.
+
+pub(crate) mod fairness;
+pub(crate) mod progress;
+pub(crate) mod release_quorum;
+pub(crate) mod schedule;
+pub(crate) mod token_range;
+pub(crate) mod wait_queue;

@@ -1,0 +1,298 @@
+//! Decides which of a process's waiters for one lock tries next, and when.
+//!
+//! It is a state machine: an [`Event`] and the time go in, and [`Action`]s come out. `redlock/waiting.rs` drives it.
+//!
+//! While others hold the lock, only the first waiter tries, and the rest learn of its result. It tries
+//!
+//! - when this process releases the lock, or a quorum of nodes has published another release (`releases.rs`);
+//! - when the holder's lease ends, and by the retry plans, after the shortest delay of all waiters (`attempts.rs`).
+//!
+//! When a reader or a permit has won, all waiters that fit beside it try at once.
+//!
+//! Invariants:
+//! - No waiter tries before one that is ahead of it.
+//! - Attempts are under way at the same time only for waiters that can hold the lock together.
+//! - Each lock that was won is taken by its waiter or undone, within [`CLAIM_TIMEOUT`]. So a future that is not polled
+//!   does not block others.
+
+mod attempts;
+mod events;
+mod releases;
+mod waiters;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub(crate) use self::events::{Action, Actions, Deadline, Demand, Event, Exit, Position, Profile};
+use self::waiters::{Phase, Waiter, Waiters};
+use super::fairness::Fairness;
+use super::progress::{FailedAttempt, Progress};
+use super::release_quorum::ReleaseQuorum;
+use crate::core::command::Command;
+use crate::core::time::Moment;
+
+/// A caller must take its lock within this time. Even on a busy machine, a future that is polled needs far
+/// less.
+pub(crate) const CLAIM_TIMEOUT: Duration = Duration::from_millis(250);
+/// Tickets are renewed this often. Then the first waiter also tries this often.
+pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(1);
+/// The shortest [`WaitQueue::pause`].
+const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
+
+/// The queue of one lock. `W` is the driver's handle of a waiter, and `L` an acquired lock.
+pub(crate) struct WaitQueue<W, L> {
+    waiters: Waiters<W, L>,
+    /// The attempts that are under way, also for waiters that have left.
+    attempts: BTreeMap<Position, Demand>,
+    /// The first waiter tries at this time, even if that is before the time of its retry plan.
+    try_at: Option<Moment>,
+    /// The last attempt that failed, or the last waiter that was given the lock.
+    last: Option<FailedAttempt>,
+    /// The number of requests with earlier tickets than that of the first waiter, as a quorum of nodes
+    /// reported it, less the releases since. After a release, the waiter tries at once if it is at most one:
+    /// that one request may have got the lock already. Zero if it is not known, or without a ticket.
+    ahead: u32,
+    /// The first waiter tries after this time even if no release wakes it, if it has a ticket. Requests with
+    /// earlier tickets can leave the queue without a release. The pause doubles with each attempt.
+    pause: Duration,
+    releases: ReleaseQuorum,
+    /// The last release, as a sequence number.
+    last_release: u64,
+    /// A release that was sent without `PUBLISH`, since an attempt was sent right behind it. If that fails, the
+    /// release is sent again, with `PUBLISH`.
+    withheld: Option<Command>,
+    fairness: Fairness,
+    /// Until then, new requests leave the lock to other processes.
+    paused_until: Moment,
+    /// When the last waiter left.
+    idle_since: Moment,
+}
+
+impl<W: Clone, L> WaitQueue<W, L> {
+    /// An empty queue, for nodes with this quorum.
+    pub(crate) fn new(quorum: usize, now: Moment) -> Self {
+        Self {
+            waiters: Waiters::new(),
+            attempts: BTreeMap::new(),
+            try_at: None,
+            last: None,
+            ahead: 0,
+            pause: Duration::ZERO,
+            releases: ReleaseQuorum::new(quorum),
+            last_release: 0,
+            withheld: None,
+            fairness: Fairness::default(),
+            paused_until: Moment::default(),
+            idle_since: now,
+        }
+    }
+
+    /// Changes the state for an event, and returns what to do.
+    pub(crate) fn handle(&mut self, event: Event<W, L>, now: Moment) -> Actions<W, L> {
+        let mut actions = Actions::new();
+        let out = &mut actions;
+        match event {
+            Event::Joined { position, waiter, profile, progress, ahead } => {
+                self.join(position, waiter, profile, progress, ahead);
+                out.push(Action::WakeTask);
+            }
+            Event::Polled { position, deadline } => self.poll(position, deadline, now, out),
+            Event::Left { position } => self.leave(position, now, out),
+            Event::TicketRenewed => self.try_by(Some(now + RENEW_EVERY)),
+            Event::Tick => self.tick(now, out),
+            Event::Won { position, lock, free, roll } => {
+                self.win(position, lock, free, roll, now, out);
+            }
+            Event::Failed { position, progress, ahead } => {
+                self.fail(position, progress, ahead, now, out);
+            }
+            Event::Abandoned { position, progress } => self.abandon(position, progress, now, out),
+            Event::TriedAlone { acquired } => self.fairness.tried(acquired),
+            Event::PassedOn { position, lock, roll } => {
+                self.fairness.kept(now, false);
+                self.try_at = None;
+                self.grant(position, lock, roll, now, out);
+            }
+            Event::Releasing { number, release, sequence } => {
+                self.release(number, release, sequence, now, out);
+            }
+            Event::Released { try_at } => self.wake_first(try_at, out),
+            Event::Published { node, release, sequence } => {
+                if self.releases.record(node, release) {
+                    let try_at = self.record_release(sequence, now);
+                    self.wake_first(try_at, out);
+                }
+            }
+            Event::PublishedTo { subscribers } => self.fairness.published_to(subscribers),
+        }
+        actions
+    }
+
+    /// Whether requests are waiting or trying.
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.waiters.len() > 0
+    }
+
+    /// Whether an attempt is under way for a waiter that has left.
+    pub(crate) fn is_cancelling(&self) -> bool {
+        self.attempts.keys().any(|position| self.waiters.get(*position).is_none())
+    }
+
+    /// Whether the queue has nothing left to do.
+    pub(crate) fn is_idle(&self) -> bool {
+        !self.has_waiters() && self.attempts.is_empty() && self.waiters.first_granted().is_none()
+    }
+
+    fn join(
+        &mut self,
+        position: Position,
+        handle: W,
+        profile: Profile,
+        mut progress: Progress,
+        ahead: u32,
+    ) {
+        let FailedAttempt { at, proposed, .. } = progress.last_failure;
+        if self.last.as_ref().is_none_or(|last| last.at < at) {
+            self.last = Some(progress.last_failure.clone());
+        }
+        if proposed == 0 {
+            progress.learn(self.last.as_ref(), profile.has_ticket);
+        }
+        self.try_by(progress.next_attempt());
+        self.waiters.insert(position, Waiter { handle, profile, phase: Phase::Waiting(progress) });
+        if self.waiters.first() == Some(position) {
+            self.ahead = ahead;
+            self.pause = self.pause_after_release();
+            // A release since its last attempt did not wake this request, so it tries now. So does a request that has
+            // not tried yet.
+            if self.last_release >= proposed {
+                self.try_at = Some(at);
+            }
+        }
+    }
+
+    fn poll(
+        &mut self,
+        position: Position,
+        deadline: Deadline,
+        now: Moment,
+        out: &mut Actions<W, L>,
+    ) {
+        let goes_on = match self.waiters.get(position).map(|waiter| &waiter.phase) {
+            _ if deadline == Deadline::Overdue => false,
+            // The first waiter makes the last attempt of its plan. Those behind it get the result of the last one.
+            Some(Phase::Waiting(_)) => {
+                deadline == Deadline::Ahead || self.waiters.first() == Some(position)
+            }
+            Some(Phase::Trying) => true,
+            Some(Phase::Granted { .. } | Phase::Dismissed(_)) | None => false,
+        };
+        if goes_on {
+            return;
+        }
+        let exit = match self.remove(position, now, out) {
+            Some(Phase::Waiting(progress)) => Exit::Refused(Some(progress)),
+            Some(Phase::Trying) => Exit::Refused(None),
+            Some(Phase::Granted { lock, .. }) => Exit::Acquired(lock),
+            Some(Phase::Dismissed(progress)) => Exit::Dismissed(progress),
+            None => Exit::Dismissed(None),
+        };
+        out.push(Action::Return(exit));
+    }
+
+    fn leave(&mut self, position: Position, now: Moment, out: &mut Actions<W, L>) {
+        if let Some(Phase::Granted { lock, .. }) = self.remove(position, now, out) {
+            self.undo(lock, now, out);
+            out.push(Action::WakeTask);
+        }
+    }
+
+    /// Removes a waiter, and returns its last phase.
+    fn remove(
+        &mut self,
+        position: Position,
+        now: Moment,
+        out: &mut Actions<W, L>,
+    ) -> Option<Phase<L>> {
+        let was_first = self.waiters.first() == Some(position);
+        let Waiter { mut phase, profile, .. } = self.waiters.remove(position)?;
+        if let Phase::Waiting(progress) = &mut phase {
+            progress.learn(self.last.as_ref(), profile.has_ticket);
+        }
+        if let Phase::Waiting(_) | Phase::Trying = phase {
+            self.advance(was_first, now);
+            out.push(Action::WakeTask);
+        }
+        Some(phase)
+    }
+
+    /// Ends the turn of a waiter that is waiting or trying, and wakes it in its new phase.
+    fn end_turn(
+        &mut self,
+        position: Position,
+        phase: Phase<L>,
+        now: Moment,
+        out: &mut Actions<W, L>,
+    ) {
+        let was_first = self.waiters.first() == Some(position);
+        self.waiters.set_phase(position, phase);
+        self.advance(was_first, now);
+        self.wake(position, out);
+    }
+
+    /// Lets the others move up after a waiter has given up its place.
+    fn advance(&mut self, was_first: bool, now: Moment) {
+        if was_first {
+            self.ahead = 0;
+        }
+        let Some(first) = self.waiters.first() else {
+            self.idle_since = now;
+            return;
+        };
+        if let Some(progress) = self.waiters.progress(first) {
+            progress.schedule.begin_turn();
+        }
+    }
+
+    /// Gives the lock to a waiter, or undoes it if the waiter has left.
+    fn grant(
+        &mut self,
+        position: Position,
+        lock: L,
+        roll: f64,
+        now: Moment,
+        out: &mut Actions<W, L>,
+    ) {
+        let Some(waiter) = self.waiters.get(position) else {
+            return self.undo(lock, now, out);
+        };
+        let behind = FailedAttempt::behind_others(Some(waiter.profile.lease), now);
+        self.last = Some(FailedAttempt { roll, ..behind });
+        self.end_turn(position, Phase::Granted { lock, until: now + CLAIM_TIMEOUT }, now, out);
+    }
+
+    /// Gives a lock back. The first waiter tries right after that.
+    fn undo(&mut self, lock: L, now: Moment, out: &mut Actions<W, L>) {
+        self.try_at = Some(now);
+        out.push(Action::Undo(lock));
+    }
+
+    fn wake(&self, position: Position, out: &mut Actions<W, L>) {
+        out.extend(self.waiters.get(position).map(|waiter| Action::Wake(waiter.handle.clone())));
+    }
+
+    /// Lets the first waiter try at this time, even if another attempt fails later, or its own delay is longer.
+    fn try_by(&mut self, at: Option<Moment>) {
+        self.try_at = self.try_at.into_iter().chain(at).min();
+    }
+
+    /// Up to five requests that are ahead double the pause, so that distant waiters rarely try.
+    fn pause_after_release(&self) -> Duration {
+        SHORTEST_PAUSE * (1 << self.ahead.min(5))
+    }
+}
+
+#[cfg(test)]
+mod table;
+#[cfg(test)]
+mod tests;

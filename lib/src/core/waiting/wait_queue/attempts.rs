@@ -1,0 +1,190 @@
+//! When the wait queue begins attempts, and what follows from their results.
+
+use std::time::Duration;
+
+use super::waiters::Phase;
+use super::{
+    Action, Actions, CLAIM_TIMEOUT, Demand, Position, Profile, RENEW_EVERY, SHORTEST_PAUSE,
+    WaitQueue,
+};
+use crate::core::quorum::vote_count::Failure;
+use crate::core::time::Moment;
+use crate::core::waiting::progress::Progress;
+
+/// A queue without waiters is kept for this long, with its subscriptions, in case a request waits again.
+const LINGER: Duration = Duration::from_secs(5);
+
+impl<W: Clone, L> WaitQueue<W, L> {
+    pub(super) fn tick(&mut self, now: Moment, out: &mut Actions<W, L>) {
+        while let Some((_, position)) = self.waiters.first_granted().filter(|it| it.0 <= now) {
+            let phase = self.waiters.set_phase(position, Phase::Dismissed(None));
+            if let Some(Phase::Granted { lock, .. }) = phase {
+                self.undo(lock, now, out);
+            }
+        }
+        let next = self.try_if_due(now, out);
+        if self.is_idle() && self.idle_since + LINGER <= now {
+            return out.push(Action::End);
+        }
+        // A lock that is passed on does not wake the task, which must undo it if it is not taken.
+        let claim = self.waiters.first_granted().map_or(now + CLAIM_TIMEOUT, |(until, _)| until);
+        out.push(Action::Sleep(next.map_or(claim, |next| next.min(claim))));
+    }
+
+    /// Begins the next attempt if it is due, and dismisses waiters whose plan is over. Otherwise returns when it is
+    /// due, if that is known.
+    fn try_if_due(&mut self, now: Moment, out: &mut Actions<W, L>) -> Option<Moment> {
+        while let Some((position, profile)) = self.next_to_try() {
+            if self.try_at.is_none_or(|at| at > now) {
+                if !self.attempts.is_empty() {
+                    // The retry plan needs their results.
+                    return self.try_at;
+                }
+                let progress = self.waiters.progress(position)?;
+                progress.learn(self.last.as_ref(), profile.has_ticket);
+                let Some(planned) = progress.next_attempt() else {
+                    let dismissed = Phase::Dismissed(Some(progress.clone()));
+                    self.end_turn(position, dismissed, now, out);
+                    continue;
+                };
+                let last = self.last.as_ref().filter(|_| profile.has_ticket);
+                let paused = last.map(|last| last.at + self.pause);
+                let next = self.try_at.into_iter().chain(paused).fold(planned, Ord::min);
+                if next > now {
+                    return Some(next);
+                }
+            }
+            self.begin_attempt(position, profile, out);
+            break;
+        }
+        None
+    }
+
+    /// The first waiter without an attempt, unless it must wait for the attempts that are under way.
+    pub(super) fn next_to_try(&self) -> Option<(Position, Profile)> {
+        let (position, waiter) = self.waiters.waiting().next()?;
+        let demand = waiter.profile.demand;
+        let fits = self.attempts.values().next().is_none_or(|other| other.shares_with(demand));
+        fits.then_some((position, waiter.profile))
+    }
+
+    /// Begins an attempt for the waiter that [`Self::next_to_try`] named.
+    pub(super) fn begin_attempt(
+        &mut self,
+        position: Position,
+        profile: Profile,
+        out: &mut Actions<W, L>,
+    ) {
+        let phase = self.waiters.set_phase(position, Phase::Trying);
+        if let (Some(Phase::Waiting(progress)), Some(waiter)) = (phase, self.waiters.get(position))
+        {
+            self.try_at = None;
+            self.attempts.insert(position, profile.demand);
+            out.push(Action::Attempt { position, waiter: waiter.handle.clone(), progress });
+        }
+    }
+
+    pub(super) fn win(
+        &mut self,
+        position: Position,
+        lock: L,
+        free: Option<u32>,
+        roll: f64,
+        now: Moment,
+        out: &mut Actions<W, L>,
+    ) {
+        let demand = self.attempts.remove(&position).unwrap_or(Demand::Exclusive);
+        self.fairness.tried(true);
+        self.withheld = None;
+        if demand.shares_with(demand) {
+            self.pause = SHORTEST_PAUSE;
+            self.grant(position, lock, roll, now, out);
+            self.try_beside(demand, free, now, out);
+        } else {
+            self.pause = RENEW_EVERY;
+            self.try_at = None;
+            self.grant(position, lock, roll, now, out);
+        }
+    }
+
+    /// Begins attempts for all waiters that fit beside a reader or a permit that has won.
+    fn try_beside(
+        &mut self,
+        winner: Demand,
+        free: Option<u32>,
+        now: Moment,
+        out: &mut Actions<W, L>,
+    ) {
+        if self.waiters.waiting().next().is_none() {
+            return;
+        }
+        let is_permit = winner != Demand::Shared;
+        if is_permit && now < self.paused_until {
+            return self.try_by(Some(self.paused_until));
+        }
+        // Attempts that are under way may take some of the free permits.
+        let asked = || self.attempts.values().map(|demand| demand.permits());
+        let unasked = |free: u32| asked().fold(free, u32::saturating_sub);
+        // Without that number, the attempts double with each round trip, until they fail.
+        let guess = winner.permits().saturating_mul(2);
+        let mut room = free.filter(|_| is_permit).map_or(guess, unasked);
+        while let Some((position, profile)) = self.next_to_try()
+            && winner.shares_with(profile.demand)
+            && let Some(rest) = room.checked_sub(profile.demand.permits())
+        {
+            room = rest;
+            self.begin_attempt(position, profile, out);
+        }
+        let Some((_, next)) = self.waiters.waiting().next() else { return };
+        // A writer must let the nodes know that it waits. More permits may be free than the guess says.
+        let is_other_kind = !winner.shares_with(next.profile.demand);
+        if is_other_kind || free.is_none() && self.attempts.is_empty() {
+            self.try_by(Some(now));
+        }
+    }
+
+    pub(super) fn fail(
+        &mut self,
+        position: Position,
+        mut progress: Progress,
+        ahead: u32,
+        now: Moment,
+        out: &mut Actions<W, L>,
+    ) {
+        self.attempts.remove(&position);
+        self.fairness.tried(false);
+        self.releases.count_own();
+        self.ahead = ahead;
+        self.pause = (self.pause * 2).min(RENEW_EVERY);
+        self.last = Some(progress.last_failure.clone());
+        // A lease that is too short for the distance to the nodes must not hold up the other waiters.
+        if progress.last_failure.reason == Failure::Late && self.waiters.len() > 1 {
+            self.end_turn(position, Phase::Dismissed(None), now, out);
+            self.try_by(Some(now));
+        } else {
+            self.try_by(progress.next_attempt());
+            self.waiters.set_phase(position, Phase::Waiting(progress));
+            // Its plan may be over, and it may not be the first waiter any more.
+            self.wake(position, out);
+        }
+        if self.attempts.is_empty() {
+            let delays = self.waiters.waiting().map(|(_, waiter)| waiter.profile.longest_delay);
+            self.try_by(delays.min().map(|delay| now + delay));
+        }
+        // Waiters of other processes may try now.
+        out.extend(self.withheld.take().map(Action::Publish));
+    }
+
+    pub(super) fn abandon(
+        &mut self,
+        position: Position,
+        progress: Progress,
+        now: Moment,
+        out: &mut Actions<W, L>,
+    ) {
+        self.attempts.remove(&position);
+        self.waiters.set_phase(position, Phase::Waiting(progress));
+        self.try_at = Some(now);
+        out.push(Action::WakeTask);
+    }
+}

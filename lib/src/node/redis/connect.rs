@@ -1,0 +1,10 @@
+//! Opens a connection to a server, logs in, and receives what the server publishes.
+
+pub(crate) mod connection;
+pub(crate) mod connector;
+pub(crate) mod dialer;
+pub(crate) mod feed;
+pub(crate) mod info;
+pub(crate) mod link;
+pub(crate) mod listener;
+pub(crate) mod login;

@@ -1,0 +1,126 @@
+//! One connection to one run of a server.
+//!
+//! A server that restarts has a new run id, and closes the connection. So the run id of a connection is valid
+//! for all of its replies.
+
+mod sections;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use redis::aio::MultiplexedConnection;
+use redis::{Pipeline, RedisResult, Script, Value};
+
+use super::info::{Info, Known, Sections, text};
+use super::link::{Connect, Link};
+use super::listener::Listener;
+use super::login::Renewal;
+use crate::clock::{Clock, Moment, SystemClock};
+use crate::core::vote::{Fault, FaultKind};
+use crate::environment::Environment;
+use crate::node::redis::codec::errors;
+use crate::node::redis::codec::keys::Keys;
+use crate::node::redis::scripts;
+
+#[derive(Clone)]
+pub(crate) struct Connection {
+    redis: MultiplexedConnection,
+    pub(crate) listener: Listener,
+    pub(crate) renewal: Option<Renewal>,
+    pub(crate) run_id: Arc<str>,
+    /// The keys of the node that uses this clone.
+    pub(crate) keys: Keys,
+    /// Whether the node that uses this clone is a slot of a Redis Cluster.
+    pub(crate) is_slot: bool,
+    /// Whether a write on any clone has got no answer.
+    has_failed: Arc<AtomicBool>,
+    pub(crate) known: Arc<Known>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) allows_eviction: bool,
+}
+
+async fn send(
+    redis: &mut MultiplexedConnection,
+    pipeline: &Pipeline,
+    has_failed: &AtomicBool,
+) -> RedisResult<Vec<Value>> {
+    let answers = redis.send_packed_commands(pipeline, 0, pipeline.len()).await;
+    answers.inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
+}
+
+impl Connection {
+    /// Connects, and asks for the server's run id.
+    pub(crate) async fn open(connect: Connect, response_timeout: Duration) -> Result<Self, Fault> {
+        let Link { mut redis, listener, renewal } = connect().await?;
+        redis.set_response_timeout(response_timeout);
+        // If the server refuses the connection, its first answer is the reason.
+        let info = redis.send_packed_command(&redis::cmd("INFO")).await.and_then(text);
+        let info =
+            info.map_err(|error| errors::lacks("INFO", errors::of_command("INFO", &error)))?;
+        let (info, known) = (Info::new(&info), Arc::<Known>::default());
+        known.note(&info, Sections::All { asked_at: Moment::default() });
+        if info.field("redis_mode").or(info.field("server_mode")) == Some("sentinel") {
+            let problem = "it is a Sentinel: use redis+sentinel://host:port,…/NAME";
+            return Err(Fault::unsent(FaultKind::Unsuitable, problem));
+        }
+        let run_id = info.run_id().into();
+        Ok(Self {
+            redis,
+            listener,
+            renewal,
+            run_id,
+            keys: Keys::default(),
+            is_slot: false,
+            has_failed: Arc::default(),
+            known,
+            clock: Arc::new(SystemClock),
+            allows_eviction: false,
+        })
+    }
+
+    /// The same connection, for the node with these keys.
+    pub(crate) fn with_keys(self, keys: &Keys) -> Self {
+        let mut keys = keys.clone();
+        keys.is_sharded = self.listener.is_sharded();
+        Self { keys, ..self }
+    }
+
+    /// The same connection, with the clock and the settings of a client.
+    pub(crate) fn for_client(self, environment: &Environment) -> Self {
+        let clock = Arc::clone(&environment.clock);
+        Self { clock, allows_eviction: environment.settings.allow_eviction, ..self }
+    }
+
+    /// Sends commands in one write. There is one value for each; errors of the server are values.
+    pub(crate) async fn send(&mut self, pipeline: &Pipeline) -> RedisResult<Vec<Value>> {
+        send(&mut self.redis, pipeline, &self.has_failed).await
+    }
+
+    /// Like [`Connection::send`], with a future that does not borrow the connection.
+    pub(crate) fn send_later(
+        &self,
+        pipeline: Pipeline,
+    ) -> impl Future<Output = RedisResult<Vec<Value>>> + use<> {
+        let (mut redis, has_failed) = (self.redis.clone(), Arc::clone(&self.has_failed));
+        async move { send(&mut redis, &pipeline, &has_failed).await }
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) async fn load(&mut self, script: &Script) -> RedisResult<()> {
+        script.load_async(&mut self.redis).await.map(drop)
+    }
+
+    /// Loads the scripts into the server.
+    pub(crate) async fn load_scripts(&mut self) -> RedisResult<()> {
+        let load = async |script: &Script| script.load_async(&mut self.redis.clone()).await;
+        let is_sharded = self.listener.is_sharded();
+        try_join_all(scripts::ALL.iter().map(|script| load(scripts::variant(script, is_sharded))))
+            .await?;
+        Ok(())
+    }
+}

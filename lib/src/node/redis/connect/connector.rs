@@ -1,0 +1,127 @@
+//! Opens connections to one server.
+//!
+//! Invariant: before a command is sent on a new connection, the server has closed the earlier one of this
+//! client. So it can't execute unanswered commands late.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use redis::Pipeline;
+
+use super::connection::Connection;
+use super::link::Connect;
+use crate::core::vote::{Fault, FaultKind};
+use crate::node::redis::codec::values;
+
+/// The shortest time for a connection, its TLS handshake and the first commands.
+const SHORTEST_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The shortest time after which a connection without an answer is closed.
+const SHORTEST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The nodes of a [`Route`] share a look-up that began up to this long ago. Their discovery time is shorter by as much.
+pub(crate) const LOOK_UP_AGE: Duration = Duration::from_secs(1);
+
+/// Finds the server of a node that shares its connection with other nodes.
+pub(crate) trait Route: Send + Sync {
+    /// The connection to the node's present server.
+    fn connect(&self) -> BoxFuture<'static, Result<Connection, Fault>>;
+
+    /// The run id of the node's present server.
+    fn run_id(&self) -> BoxFuture<'static, Result<Arc<str>, Fault>>;
+}
+
+pub(crate) struct Connector {
+    connect: Connect,
+    route: Option<Arc<dyn Route>>,
+    look_up: Connect,
+    connect_timeout: Duration,
+    /// How long the server may take to answer before the connection is closed.
+    response_timeout: Duration,
+    /// The run id and client id of a connection that the server may still read from.
+    earlier: Option<(Arc<str>, i64)>,
+}
+
+impl Connector {
+    pub(crate) fn new(connect: Connect, node_timeout: Duration) -> Self {
+        Self {
+            look_up: Arc::clone(&connect),
+            connect,
+            connect_timeout: SHORTEST_CONNECT_TIMEOUT.max(node_timeout * 4),
+            response_timeout: SHORTEST_RESPONSE_TIMEOUT.max(node_timeout * 4),
+            route: None,
+            earlier: None,
+        }
+    }
+
+    /// Leaves the connections and look-ups to the route, if there is one.
+    pub(crate) fn through(self, route: Option<Arc<dyn Route>>) -> Self {
+        Self { route, ..self }
+    }
+
+    pub(crate) fn looking_up_with(self, look_up: Option<Connect>) -> Self {
+        Self { look_up: look_up.unwrap_or(self.look_up), ..self }
+    }
+
+    /// Opens a connection, closes the earlier one, and loads the scripts.
+    pub(crate) async fn connect(&mut self) -> Result<Connection, Fault> {
+        if let Some(route) = &self.route {
+            return route.connect().await;
+        }
+        let connected = async {
+            let connect = Arc::clone(&self.connect);
+            let mut connection = Connection::open(connect, self.response_timeout).await?;
+            let mut commands = Pipeline::new();
+            // Client ids start again with each run of the server.
+            if let Some((run_id, id)) = &self.earlier
+                && *run_id == connection.run_id
+            {
+                commands.cmd("CLIENT").arg("KILL").arg("ID").arg(*id);
+            }
+            commands.cmd("CLIENT").arg("ID");
+            let answers = connection.send(&commands).await?;
+            // If the server does not permit CLIENT KILL, locks that it takes late stay until their leases end.
+            let id = answers.last().and_then(values::number);
+            self.earlier = id.map(|id| (Arc::clone(&connection.run_id), id));
+            connection.load_scripts().await.map_err(|error| {
+                crate::node::redis::codec::errors::lacks("scripts", error.into())
+            })?;
+            Ok(connection)
+        };
+        let timeout = |_| Err(too_slow());
+        tokio::time::timeout(self.connect_timeout, connected).await.unwrap_or_else(timeout)
+    }
+
+    pub(crate) fn look_up(&self) -> LookUp {
+        let (connect, route) = (Arc::clone(&self.look_up), self.route.clone());
+        LookUp { connect, route, timeout: self.connect_timeout }
+    }
+}
+
+/// Finds the server that a node's address leads to, with a new connection.
+#[derive(Clone)]
+pub(crate) struct LookUp {
+    connect: Connect,
+    route: Option<Arc<dyn Route>>,
+    timeout: Duration,
+}
+
+impl LookUp {
+    pub(crate) fn run_id(&self) -> BoxFuture<'static, Result<Arc<str>, Fault>> {
+        let look_up = self.clone();
+        let own = || -> BoxFuture<'static, _> {
+            Box::pin(async move { Ok(look_up.open().await?.run_id) })
+        };
+        self.route.as_ref().map_or_else(own, |route| route.run_id())
+    }
+
+    /// A new connection that is not meant for locks.
+    pub(crate) async fn open(&self) -> Result<Connection, Fault> {
+        let opened = Connection::open(Arc::clone(&self.connect), self.timeout);
+        tokio::time::timeout(self.timeout, opened).await.unwrap_or_else(|_| Err(too_slow()))
+    }
+}
+
+fn too_slow() -> Fault {
+    Fault::unsent(FaultKind::Timeout, "no connection in time")
+}

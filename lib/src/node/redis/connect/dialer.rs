@@ -1,0 +1,219 @@
+//! Opens connections that are logged in, to any address, with the encryption and the credentials of one URL.
+//!
+//! It has no timeouts: its callers have one for all their steps. TLS is not left to the redis crate, which would read and
+//! parse all of the system's certificates for each connection, and has no others if the system has none.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_util::future::{FutureExt, select_ok};
+use redis::aio::MultiplexedConnection;
+use redis::io::tcp::TcpSettings;
+use redis::{
+    AsyncConnectionConfig, Client, ConnectionAddr, ErrorKind, IntoConnectionInfo, ProtocolVersion,
+    RedisConnectionInfo, RedisError, RedisResult,
+};
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use super::feed::{Feed, Heard};
+use super::link::Link;
+use super::listener::Listener;
+use super::login::{Login, auth};
+use crate::config::{Credentials, NodeTls};
+use crate::core::vote::{Fault, FaultKind};
+use crate::node::redis::codec::errors;
+use crate::node::redis::url::{Access, Address, Encryption};
+
+/// The writes that a connection to a Redis Cluster can queue. It is enough for the sessions of all slots together, since
+/// a write that has to wait could be overtaken. The memory is only allocated when it is needed.
+const SHARED_QUEUE: usize = 1 << 16;
+
+trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+#[derive(Clone)]
+pub(crate) struct Dialer {
+    tls: Option<TlsConnector>,
+    login: Login,
+    db: i64,
+    /// Whether RESP2 was asked for, or a server has refused RESP3.
+    is_resp2: Arc<AtomicBool>,
+    is_cluster: bool,
+}
+
+impl Dialer {
+    /// A server at an IP address may also have a certificate for one of these `hosts`.
+    pub(crate) fn new(
+        access: &Access,
+        tls: &NodeTls,
+        hosts: &[&str],
+        login: Login,
+    ) -> Result<Self, String> {
+        let settings = match access.encryption {
+            Encryption::None => None,
+            encryption => Some(tls.settings(encryption == Encryption::Insecure, hosts)),
+        };
+        let settings = settings.transpose().map_err(|error| format!("TLS: {error}"))?;
+        Ok(Self {
+            tls: settings.map(|settings| Arc::new(settings).into()),
+            login,
+            db: access.db,
+            is_resp2: Arc::new(AtomicBool::new(access.is_resp2)),
+            is_cluster: false,
+        })
+    }
+
+    /// For the servers of a Redis Cluster, which have sharded channels.
+    pub(crate) fn for_cluster(self) -> Self {
+        Self { is_cluster: true, ..self }
+    }
+
+    pub(crate) async fn open(&self, address: &Address) -> Result<Link, Fault> {
+        let credentials = self.login.credentials().await?;
+        let (mut redis, listener) = match self.resp3(address, credentials.as_ref()).await? {
+            Some(opened) => opened,
+            None => (self.resp2(address, credentials.as_ref()).await?, self.listener(address)),
+        };
+        // Along with a login, the redis crate would hide the server's error.
+        if self.db != 0 {
+            let selected = redis::cmd("SELECT").arg(self.db).exec_async(&mut redis).await;
+            selected.map_err(|error| errors::of_command("SELECT", &error))?;
+        }
+        let renewal = self.login.renewal(&redis, credentials);
+        Ok(Link { redis, listener, renewal })
+    }
+
+    /// With RESP3, a connection can have subscriptions and send other commands. `None` if RESP2 must be used.
+    async fn resp3(
+        &self,
+        address: &Address,
+        credentials: Option<&Credentials>,
+    ) -> Result<Option<(MultiplexedConnection, Listener)>, Fault> {
+        if self.is_resp2.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let mut settings = RedisConnectionInfo::default().set_protocol(ProtocolVersion::RESP3);
+        if let Some(Credentials { user, password }) = credentials {
+            settings = settings.set_username(user.as_deref().unwrap_or("default"));
+            settings = settings.set_password(password);
+        }
+        let listener =
+            if self.is_cluster { self.listener(address) } else { Listener::same_connection() };
+        let mut config = AsyncConnectionConfig::new();
+        if !self.is_cluster {
+            let listener = listener.clone();
+            config = config.set_push_sender(move |push| {
+                listener.push(push);
+                Ok::<_, ()>(())
+            });
+        }
+        match self.connect(address, settings, config).await {
+            Ok(redis) => Ok(Some((redis, listener))),
+            Err(error) if lacks_resp3(&error, credentials.is_some()) => {
+                self.is_resp2.store(true, Ordering::Relaxed);
+                Ok(None)
+            }
+            Err(error) => Err(errors::of_command("HELLO", &error)),
+        }
+    }
+
+    pub(crate) async fn resp2(
+        &self,
+        address: &Address,
+        credentials: Option<&Credentials>,
+    ) -> Result<MultiplexedConnection, Fault> {
+        let (settings, config) = (RedisConnectionInfo::default(), AsyncConnectionConfig::new());
+        let connected = self.connect(address, settings, config).await;
+        let mut redis = connected.map_err(|error| errors::of_connect(&error))?;
+        if let Some(credentials) = credentials {
+            let answer = auth(credentials).exec_async(&mut redis).await;
+            answer.map_err(|error| errors::of_command("AUTH", &error))?;
+        }
+        Ok(redis)
+    }
+
+    fn listener(&self, address: &Address) -> Listener {
+        let (dialer, address) = (self.clone(), address.clone());
+        let open = move || {
+            let (dialer, address) = (dialer.clone(), address.clone());
+            async move { dialer.feed(&address).await }.boxed()
+        };
+        Listener::second_connection(Box::new(open), self.is_cluster)
+    }
+
+    /// Opens a connection for subscriptions. Problems are not reported, since the other connections have them, too.
+    pub(crate) async fn feed(&self, address: &Address) -> Option<Feed> {
+        let credentials = self.login.credentials().await.ok()?;
+        let mut feed = Feed::over(self.socket(address).await.ok()?);
+        if let Some(credentials) = credentials {
+            feed.send(auth(&credentials));
+            feed.next().await.filter(|heard| !matches!(heard, Heard::Error(_)))?;
+        }
+        Some(feed)
+    }
+
+    async fn connect(
+        &self,
+        address: &Address,
+        settings: RedisConnectionInfo,
+        config: AsyncConnectionConfig,
+    ) -> RedisResult<MultiplexedConnection> {
+        let settings = settings.set_skip_set_lib_name();
+        let config = config.set_connection_timeout(None).set_response_timeout(None);
+        let config =
+            if self.is_cluster { config.set_pipeline_buffer_size(SHARED_QUEUE) } else { config };
+        if self.tls.is_some() {
+            let socket = self.socket(address).await?;
+            let (redis, driver) =
+                MultiplexedConnection::new_with_config(&settings, socket, config).await?;
+            // It ends with the last clone of the connection.
+            tokio::spawn(driver);
+            return Ok(redis);
+        }
+        let address = match address.clone() {
+            Address::Tcp(host, port) => ConnectionAddr::Tcp(host, port),
+            Address::Unix(path) => ConnectionAddr::Unix(path),
+        };
+        let info = address.into_connection_info()?.set_redis_settings(settings);
+        let client = Client::open(info.set_tcp_settings(TcpSettings::default().set_nodelay(true)))?;
+        client.get_multiplexed_async_connection_with_config(&config).await
+    }
+
+    async fn socket(&self, address: &Address) -> io::Result<Box<dyn Socket>> {
+        let (host, port) = match address {
+            Address::Tcp(host, port) => (host.as_str(), *port),
+            #[cfg(unix)]
+            Address::Unix(path) => {
+                return Ok(Box::new(tokio::net::UnixStream::connect(path).await?));
+            }
+            #[cfg(not(unix))]
+            Address::Unix(_) => return Err(io::ErrorKind::Unsupported.into()),
+        };
+        // All at once, since some addresses of a name may not answer.
+        let found = tokio::net::lookup_host((host, port)).await?;
+        let attempts: Vec<_> = found.map(|address| TcpStream::connect(address).boxed()).collect();
+        if attempts.is_empty() {
+            return Err(io::Error::other("the host has no address"));
+        }
+        let (socket, _) = select_ok(attempts).await?;
+        socket.set_nodelay(true)?;
+        let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        Ok(Box::new(tls.connect(name, socket).await?))
+    }
+}
+
+/// Whether this answer to `HELLO` means that the server does not have the command or the protocol.
+fn lacks_resp3(error: &RedisError, has_login: bool) -> bool {
+    match error.code() {
+        Some("NOPROTO" | "NOPERM") => true,
+        Some("NOAUTH") => has_login,
+        Some("ERR") => errors::of_connect(error).kind == FaultKind::Unexpected,
+        _ => error.kind() == ErrorKind::RESP3NotSupported,
+    }
+}

@@ -1,0 +1,238 @@
+//! Reads a server's answers to `INFO`, and keeps the facts that all users of its connection need.
+
+use parking_lot::Mutex;
+use redis::{Pipeline, RedisResult, Value};
+
+use crate::clock::Moment;
+use crate::core::members::admission::ServerFacts;
+
+/// The fields whose changes make a check due.
+const CHECKED_FIELDS: [&str; 4] = ["role", "connected_slaves", "maxmemory_policy", "aof_enabled"];
+
+/// Redis has 40 random digits. Some services report a fixed text instead, such as `0`.
+const SHORTEST_RUN_ID: usize = 16;
+
+/// The parts of `INFO` that follow the other commands of a write.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Sections {
+    /// The default answer, which has both of the others and the eviction policy. It takes four times as long.
+    All {
+        asked_at: Moment,
+    },
+    Some {
+        replication: bool,
+        statistics: bool,
+    },
+}
+
+impl Sections {
+    pub(crate) const NONE: Self = Self::Some { replication: false, statistics: false };
+
+    /// Redis before 7 takes one section for each call.
+    pub(crate) fn add_to(self, write: &mut Pipeline) {
+        let Self::Some { replication, statistics } = self else {
+            write.cmd("INFO");
+            return;
+        };
+        for (is_asked, name) in [(replication, "replication"), (statistics, "stats")] {
+            if is_asked {
+                write.cmd("INFO").arg(name);
+            }
+        }
+    }
+
+    pub(crate) fn count(self) -> usize {
+        match self {
+            Self::All { .. } => 1,
+            Self::Some { replication, statistics } => {
+                usize::from(replication) + usize::from(statistics)
+            }
+        }
+    }
+
+    pub(crate) const fn has_statistics(self) -> bool {
+        !matches!(self, Self::Some { statistics: false, .. })
+    }
+
+    /// Whether these have all sections of the others.
+    pub(crate) const fn cover(self, others: Self) -> bool {
+        match (self, others) {
+            (Self::All { .. }, _) => true,
+            (_, Self::All { .. }) => false,
+            (Self::Some { replication: own, .. }, Self::Some { replication, statistics }) => {
+                (own || !replication) && (self.has_statistics() || !statistics)
+            }
+        }
+    }
+}
+
+/// The facts in the latest answers.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Latest {
+    /// Whether the server has or had replicas, or was one. `REPLICAOF` leaves connections open.
+    pub(crate) replicates: bool,
+    pub(crate) may_evict: bool,
+    pub(crate) evicted_keys: u64,
+    /// When the last whole answer was asked for.
+    pub(crate) asked_at: Option<Moment>,
+    /// When it was last asked for along with a vote.
+    pub(crate) asked_with_vote_at: Option<Moment>,
+    /// Rises with each change that needs a check.
+    pub(crate) changes: u64,
+}
+
+/// A server's description of itself at one time.
+#[derive(Clone)]
+pub(crate) struct Facts {
+    pub(crate) server: ServerFacts,
+    pub(crate) asked_at: Moment,
+    /// The number of changes that the connection had seen by then.
+    pub(crate) changes: u64,
+}
+
+/// Shared by the clones of a connection.
+#[derive(Default)]
+pub(crate) struct Known {
+    latest: Mutex<(Latest, [String; CHECKED_FIELDS.len()])>,
+    /// Locked while it is read from the server, so that the others wait for the result.
+    pub(crate) facts: tokio::sync::Mutex<Option<Facts>>,
+}
+
+impl Known {
+    pub(crate) fn latest(&self) -> Latest {
+        self.latest.lock().0
+    }
+
+    /// Notes that the whole answer to a write with a vote has come.
+    pub(crate) fn note_vote(&self, sent_at: Moment) {
+        let (latest, _) = &mut *self.latest.lock();
+        latest.asked_with_vote_at = latest.asked_with_vote_at.max(Some(sent_at));
+    }
+
+    /// Notes an answer with these sections.
+    pub(crate) fn note(&self, info: &Info<'_>, sections: Sections) {
+        let (latest, checked) = &mut *self.latest.lock();
+        // The marker must show a new replica soon, since the replica gets that marker.
+        if !latest.replicates && info.replicates() {
+            latest.replicates = true;
+            latest.changes += 1;
+        }
+        if sections.has_statistics() {
+            latest.evicted_keys = info.number("evicted_keys");
+        }
+        if let Sections::All { asked_at } = sections {
+            latest.may_evict = info.may_evict();
+            latest.asked_at = latest.asked_at.max(Some(asked_at));
+            let fields = CHECKED_FIELDS.map(|name| info.field(name).unwrap_or_default());
+            if fields != *checked {
+                *checked = fields.map(str::to_owned);
+                latest.changes += 1;
+            }
+        }
+    }
+}
+
+pub(crate) fn text(answer: Value) -> RedisResult<String> {
+    Ok(redis::from_redis_value(answer.extract_error()?)?)
+}
+
+fn fields(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    text.lines().filter_map(|line| line.trim_end().split_once(':'))
+}
+
+/// The fields of an answer to `INFO`.
+pub(crate) struct Info<'a>(Vec<(&'a str, &'a str)>);
+
+impl<'a> Info<'a> {
+    /// From the answers for several sections.
+    pub(crate) fn of_sections(texts: &'a [String]) -> Self {
+        Self(texts.iter().flat_map(|text| fields(text)).collect())
+    }
+
+    pub(crate) fn new(text: &'a str) -> Self {
+        Self(fields(text).collect())
+    }
+
+    pub(crate) fn field(&self, name: &str) -> Option<&'a str> {
+        self.0.iter().find(|(field, _)| *field == name).map(|(_, value)| *value)
+    }
+
+    pub(crate) fn number(&self, name: &str) -> u64 {
+        self.field(name).and_then(|value| value.parse().ok()).unwrap_or(0)
+    }
+
+    /// The random id of this run of the server. It is empty if there is none, or if it can't be random.
+    pub(crate) fn run_id(&self) -> &'a str {
+        let may_be_random = |id: &&str| {
+            let mut digits = id.bytes().filter(u8::is_ascii_alphanumeric);
+            let first = digits.next();
+            id.len() >= SHORTEST_RUN_ID && digits.any(|digit| Some(digit) != first)
+        };
+        self.field("run_id").filter(may_be_random).unwrap_or_default()
+    }
+
+    /// The replication id that the server got when it was promoted from a replica. It remembers the one of its
+    /// former primary then. The id also changes when the first replica attaches, which loses nothing.
+    pub(crate) fn promotion(&self) -> Option<&'a str> {
+        let is_promoted =
+            self.field("master_replid2").is_some_and(|id| id.contains(|it| it != '0'))
+                && self.field("second_repl_offset").is_some_and(|offset| offset != "-1");
+        let is_word = |id: &&str| !id.is_empty() && id.bytes().all(|it| it.is_ascii_alphanumeric());
+        is_promoted.then(|| self.field("master_replid").filter(is_word).unwrap_or("unknown"))
+    }
+
+    fn replicates(&self) -> bool {
+        let is_set = |name| self.field(name).is_some_and(|value| value != "0");
+        is_set("repl_backlog_active") || is_set("connected_slaves") || self.promotion().is_some()
+    }
+
+    /// Whether it may evict keys, and counts them. A server that does not name its policy may have any.
+    pub(crate) fn may_evict(&self) -> bool {
+        self.field("maxmemory_policy") != Some("noeviction") && self.field("evicted_keys").is_some()
+    }
+
+    pub(crate) fn facts(&self) -> ServerFacts {
+        let valkey = self.field("valkey_version");
+        let version = valkey.or(self.field("redis_version"));
+        ServerFacts {
+            run_id: self.run_id().to_owned(),
+            version: version.unwrap_or("unknown").to_owned(),
+            product: if valkey.is_some() { "valkey" } else { "redis" }.to_owned(),
+            replica: self.field("role").is_some_and(|role| role != "master"),
+            cluster_mode: self.field("cluster_enabled") == Some("1"),
+            uptime_secs: self.number("uptime_in_seconds"),
+            eviction: self.field("maxmemory_policy").map(ToOwned::to_owned),
+            durable: None,
+            replicas: self.number("connected_slaves"),
+            promoted: self.promotion().is_some(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn facts_are_read_from_info() {
+        let info = "# Server\r\nredis_version:7.0.15\r\nrun_id:0123456789abcdef\r\n\
+                    uptime_in_seconds:17\r\n\
+                    # Replication\r\nrole:slave\r\nconnected_slaves:2\r\n\
+                    master_replid2:0000000000000000000000000000000000000000\r\n\
+                    second_repl_offset:-1\r\ncluster_enabled:0\r\nmaxmemory_policy:allkeys-lru\r\n";
+        let facts = Info::new(info).facts();
+        assert_eq!(facts.run_id, "0123456789abcdef");
+        assert_eq!((facts.uptime_secs, facts.replicas), (17, 2));
+        assert!(facts.replica && !facts.cluster_mode && !facts.promoted);
+        assert_eq!(facts.eviction.as_deref(), Some("allkeys-lru"));
+    }
+
+    #[test]
+    fn a_server_without_a_policy_is_watched_if_it_counts_evictions() {
+        let may_evict = |text| Info::new(text).may_evict();
+        assert!(may_evict("evicted_keys:0\r\n"));
+        assert!(may_evict("maxmemory_policy:volatile-lru\r\nevicted_keys:0\r\n"));
+        assert!(!may_evict("maxmemory_policy:noeviction\r\nevicted_keys:0\r\n"));
+        assert!(!may_evict("maxmemory_policy:volatile-lru\r\n"));
+    }
+}

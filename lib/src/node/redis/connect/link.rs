@@ -1,0 +1,36 @@
+//! A new connection, opened by the library, a pool or the application.
+
+use std::sync::Arc;
+
+use futures_util::future::{BoxFuture, FutureExt};
+use redis::RedisResult;
+use redis::aio::MultiplexedConnection;
+
+use super::listener::Listener;
+use super::login::Renewal;
+use crate::core::vote::Fault;
+use crate::node::redis::codec::errors;
+
+/// Opens a new connection to the server that a node's address leads to at present.
+pub(crate) type Connect = Arc<dyn Fn() -> BoxFuture<'static, Result<Link, Fault>> + Send + Sync>;
+
+/// A connection that is logged in.
+pub(crate) struct Link {
+    pub(crate) redis: MultiplexedConnection,
+    /// Receives the releases on the same server.
+    pub(crate) listener: Listener,
+    /// `None` if the credentials never change.
+    pub(crate) renewal: Option<Renewal>,
+}
+
+/// Opens connections with a function of the application. They can't subscribe.
+pub(crate) fn from_function<F>(connect: impl Fn() -> F + Send + Sync + 'static) -> Connect
+where
+    F: Future<Output = RedisResult<MultiplexedConnection>> + Send + 'static,
+{
+    let link = |connected: RedisResult<MultiplexedConnection>| {
+        let redis = connected.map_err(|error| errors::of_connect(&error))?;
+        Ok(Link { redis, listener: Listener::none(), renewal: None })
+    };
+    Arc::new(move || connect().map(link).boxed())
+}

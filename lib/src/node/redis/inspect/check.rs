@@ -1,0 +1,154 @@
+//! Checks whether the server can be used as a node: on each new connection, after each sign of a change, and every few
+//! seconds while the client uses it.
+//!
+//! A check takes two or three round trips. Commands don't wait for it, except on a new connection, and after the
+//! client was idle or suspended.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::marker::Found;
+use crate::clock::{Moment, WallTime};
+use crate::core::members::admission::{ServerFacts, admit_marked, unfit, unfit_by_eviction};
+use crate::core::members::marker::change::Change;
+use crate::core::members::marker::stored::{Marked, StoredMarker};
+use crate::core::members::marker::{DataLoss, MarkerCommand};
+use crate::core::vote::{Fault, FaultKind};
+use crate::node::Admission;
+use crate::node::redis::client_context::ClientContext;
+use crate::node::redis::connect::connection::Connection;
+use crate::node::redis::connect::info::Facts;
+
+/// Commands wait for at most this long after a marker was restored.
+const LONGEST_RESTORE: Duration = Duration::from_millis(200);
+
+/// The result of a check.
+pub(crate) struct Check {
+    pub(crate) facts: Facts,
+    pub(crate) admission: Admission,
+    /// The marker of an admitted server.
+    pub(crate) state: Option<Marked>,
+}
+
+/// The question of one check.
+pub(crate) struct Checker {
+    pub(crate) connection: Connection,
+    pub(crate) context: Arc<ClientContext>,
+    pub(crate) node: usize,
+    /// Facts from after this moment need not be read again.
+    pub(crate) facts_after: Moment,
+    pub(crate) has_commands: bool,
+    /// The marker at the last check, if the node voted then.
+    pub(crate) voting: Option<StoredMarker>,
+    /// A generation that has lost data, although its marker may not show that.
+    pub(crate) redirected: Option<u64>,
+}
+
+impl Checker {
+    /// Checks the server. An error means that the connection can't be used any more.
+    pub(crate) async fn check(mut self) -> Result<Check, Fault> {
+        let started = self.connection.clock.now();
+        let (facts, admission, found, loss) = loop {
+            let facts = self.connection.facts_after(self.facts_after).await?;
+            let of_node =
+                if self.connection.is_slot { facts.server.of_slot() } else { facts.server.clone() };
+            let found = match self.find_marker(&of_node).await? {
+                Ok(found) => found,
+                Err(problem) => {
+                    return Ok(Check {
+                        facts,
+                        admission: Admission::Refused(problem),
+                        state: None,
+                    });
+                }
+            };
+            let (admission, loss) = self.admit(&of_node, &found.marked);
+            // Older facts could undo what another client has recorded since.
+            if loss.is_none() || facts.asked_at >= started || self.facts_after >= started {
+                break (facts, admission, found, loss);
+            }
+            self.facts_after = started;
+        };
+        if admission.cluster().is_none() {
+            return Ok(Check { facts, admission, state: None });
+        }
+        let found = match loss {
+            Some(loss) => self.guard(loss).await?,
+            None => self.renew_redirected(found).await?,
+        };
+        let state = self.connection.raise(found).await?;
+        self.context.set_cluster(self.node, state.stored.as_ref());
+        Ok(Check { facts, admission, state: Some(state) })
+    }
+
+    /// The marker, or why the server can't be a node.
+    async fn find_marker(&mut self, facts: &ServerFacts) -> Result<Result<Found, String>, Fault> {
+        let Self { connection, context, .. } = self;
+        // Slots may share a server.
+        let is_own = !connection.is_slot && !facts.run_id.is_empty();
+        let twin = is_own.then(|| context.claim(self.node, &facts.run_id)).flatten();
+        let mut problem = twin.or_else(|| unfit(facts, connection.allows_eviction));
+        if problem.is_none() && !self.has_commands {
+            problem = connection.lacking_command(facts).await?;
+        }
+        if let Some(problem) = problem {
+            return Ok(Err(problem));
+        }
+        // A client that allows eviction needs the policy only here, to record that.
+        let found = match connection.find_marker(facts.evicts().is_some()).await {
+            // The node has another format. The connection stays open for an upgrade.
+            Err(Fault { kind: FaultKind::Unsuitable, detail, .. }) => {
+                return Ok(Err(detail.to_string()));
+            }
+            found => found?,
+        };
+        let joins_format_2 = context.cluster().is_some_and(|known| known.settings.is_none());
+        let problem =
+            unfit_by_eviction(facts, &found.marked, joins_format_2, connection.latest().may_evict);
+        Ok(problem.filter(|_| !connection.allows_eviction).map_or(Ok(found), Err))
+    }
+
+    fn admit(&self, facts: &ServerFacts, state: &Marked) -> (Admission, Option<DataLoss>) {
+        let context = &self.context;
+        context.set_cluster(self.node, state.stored.as_ref());
+        if state.stored.is_none() && context.is_dropped() {
+            // The address may belong to a new server, which other clients have not initialised yet.
+            return (Admission::Uninitialised, None);
+        }
+        let known = context.cluster();
+        let known = known.as_ref().map(|known| &known.cluster);
+        admit_marked(facts, state, known, context.nodes(), context.nodes_time())
+    }
+
+    /// Records a loss of data if the slot still has the generation that was seen to move.
+    async fn renew_redirected(&mut self, found: Found) -> Result<Found, Fault> {
+        let settings = found.marked.recovery().map(|recovery| &recovery.settings);
+        let Some(settings) = settings.filter(|_| self.redirected.is_some()) else {
+            return Ok(found);
+        };
+        let change = Change::Renew { generation: self.redirected, settings: settings.clone() };
+        self.connection.change(found, &change).await
+    }
+
+    async fn guard(&mut self, loss: DataLoss) -> Result<Found, Fault> {
+        let found = self.connection.find_marker(true).await?;
+        let Marked { time, run, stored } = &found.marked;
+        let restored =
+            self.voting.take().filter(|it| stored.is_none() && it.may_restore(run, *time));
+        let change = match (restored, self.context.cluster().and_then(|it| it.settings.clone())) {
+            (Some(marker), _) => Change::Restore(Box::new(marker)),
+            (None, Some(settings)) => Change::Guard(loss, settings),
+            (None, None) => Change::Command(MarkerCommand::Guard(loss)),
+        };
+        let found = self.connection.change(found, &change).await?;
+        if let (Change::Restore(_), Marked { time, stored: Some(stored), .. }) =
+            (change, &found.marked)
+        {
+            // Until then, each token is too low or too far ahead.
+            let floor = WallTime::from_micros(stored.marker.floor_base.as_u64());
+            let left = floor.saturating_since(time.plus(stored.token_lead()));
+            tokio::time::sleep(left.min(LONGEST_RESTORE) + Duration::from_millis(2)).await;
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,75 @@
+//! Asks a server for its settings, and whether it has the commands that locks need.
+//!
+//! The nodes that share a connection share the answers.
+
+use std::collections::HashMap;
+
+use redis::{Pipeline, Value, from_redis_value};
+
+use crate::clock::{Moment, WallTime};
+use crate::core::members::admission::ServerFacts;
+use crate::core::vote::{Fault, FaultKind};
+use crate::node::redis::codec::errors::{REMEDY, is_unknown};
+use crate::node::redis::connect::connection::Connection;
+use crate::node::redis::connect::info::{Facts, Info, Sections, text};
+use crate::node::redis::ops::commands;
+
+impl Connection {
+    /// Reads the server's description of itself, by INFO and CONFIG GET. Only INFO must be permitted.
+    pub(crate) async fn facts(&mut self) -> Result<ServerFacts, Fault> {
+        let mut commands = Pipeline::new();
+        let sections = Sections::All { asked_at: self.clock.now() };
+        sections.add_to(&mut commands);
+        for name in ["appendonly", "appendfsync", "no-appendfsync-on-rewrite"] {
+            commands.cmd("CONFIG").arg("GET").arg(name);
+        }
+        let mut answers = self.send(&commands).await?.into_iter();
+        let info = text(answers.next().unwrap_or(Value::Nil))?;
+        let info = Info::new(&info);
+        self.known.note(&info, sections);
+        let value =
+            |pair| from_redis_value::<HashMap<String, String>>(pair).ok()?.into_values().next();
+        let settings: Option<Vec<_>> = answers.map(value).collect();
+        let durable = settings.map(|settings| settings == ["yes", "always", "no"]);
+        Ok(ServerFacts { durable, ..info.facts() })
+    }
+
+    /// Like [`Connection::facts`], but an earlier answer will do if it was asked for after this moment, and no change
+    /// was seen since.
+    pub(crate) async fn facts_after(&self, moment: Moment) -> Result<Facts, Fault> {
+        let mut last = self.known.facts.lock().await;
+        let is_recent = |it: &&Facts| it.asked_at > moment && it.changes == self.latest().changes;
+        if let Some(facts) = last.as_ref().filter(is_recent) {
+            return Ok(facts.clone());
+        }
+        let asked_at = self.clock.now();
+        let server = self.clone().facts().await?;
+        Ok(last.insert(Facts { server, asked_at, changes: self.latest().changes }).clone())
+    }
+
+    /// The problem, if the server lacks a command that each lock needs. Versions don't show that, since other
+    /// products report any version, and operators rename commands.
+    pub(crate) async fn lacking_command(
+        &mut self,
+        facts: &ServerFacts,
+    ) -> Result<Option<String>, Fault> {
+        // No marker has this text, and no lock has an empty name, so this changes nothing.
+        let mut write = commands::mark(&self.keys, "-", "-", WallTime::default());
+        write.cmd("ZADD").arg(self.keys.tokens()).arg(&["XX", "GT", "0", ""]).cmd("TIME");
+        let answers = self.send(&write).await?;
+        let lacks = |(name, answer): (&str, Value)| {
+            let Value::ServerError(error) = answer else { return None };
+            let Fault { kind, detail, .. } = error.into();
+            if kind == FaultKind::NoPermission {
+                return Some(format!(
+                    "no permission for {name}: give the user the documented rules ({detail})"
+                ));
+            }
+            let ServerFacts { product, version, .. } = facts;
+            is_unknown(&detail)
+                .then(|| format!("it lacks {name}: {REMEDY} ({product} {version}: {detail})"))
+        };
+        // A script that calls a missing command fails, too. So it comes last.
+        Ok(["scripts", "ZADD GT", "TIME"].into_iter().zip(answers).rev().find_map(lacks))
+    }
+}

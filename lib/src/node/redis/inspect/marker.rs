@@ -1,0 +1,212 @@
+//! Reads and changes the marker on the server.
+//!
+//! Invariant: a change is written only if the marker is still the one that was read, and soon enough after
+//! that. Otherwise the client reads it again.
+
+use std::time::Duration;
+
+use redis::{Pipeline, Value};
+
+use crate::clock::Moment;
+use crate::core::members::marker::MarkerCommand;
+use crate::core::members::marker::change::Change;
+use crate::core::members::marker::stored::{Marked, ServerRun, StoredMarker};
+use crate::core::time::WallTime;
+use crate::core::vote::{Fault, FaultKind};
+use crate::node::redis::codec::errors;
+use crate::node::redis::codec::values;
+use crate::node::redis::connect::connection::Connection;
+use crate::node::redis::connect::info::Sections;
+use crate::node::redis::format;
+use crate::node::redis::format::unreadable;
+use crate::node::redis::ops::commands;
+
+/// A marker must be written within this time after it was read. Each further try has four times as long.
+const SHORTEST_ALLOWANCE: Duration = Duration::from_millis(50);
+/// With a longer one, the clock would seem to have stepped back.
+const LONGEST_ALLOWANCE: Duration = Duration::from_secs(2);
+const MAX_TRIES: usize = 8;
+/// A request for a lock waits for a check if the marker's highest time may pass within this time.
+const LEAST_HEADROOM: Duration = Duration::from_secs(1);
+/// If there is no marker, it does so this long after the last read.
+const ABSENCE_AGE: Duration = Duration::from_secs(4);
+/// A read of the marker also asks for `INFO` if the last answer is older, so that idle clients need no checks.
+const INFO_AGE: Duration = Duration::from_secs(4);
+
+/// The marker as it was read last.
+#[derive(Default)]
+pub(crate) struct CachedMarker {
+    /// `None` if it was not read together with commands.
+    text: Option<Vec<u8>>,
+    pub(crate) marker: Option<StoredMarker>,
+    pub(crate) read_at: Moment,
+    /// The server's time at that moment.
+    time: WallTime,
+    /// Whether the cluster, its settings or its generations have changed since the last check.
+    pub(crate) has_news: bool,
+}
+
+impl CachedMarker {
+    pub(crate) fn new(state: Option<Marked>, now: Moment) -> Self {
+        let (marker, time) = state.map(|it| (it.stored, it.time)).unwrap_or_default();
+        Self { text: None, marker, read_at: now, time, has_news: false }
+    }
+
+    /// Whether the highest time may have passed, or soon will. That happens after the client was idle or suspended.
+    pub(crate) fn is_outdated(&self, now: Moment) -> bool {
+        let left = |stored: &StoredMarker| {
+            stored.marker.highest_time.saturating_since(self.time.plus(LEAST_HEADROOM))
+        };
+        self.read_at + self.marker.as_ref().map_or(ABSENCE_AGE, left) <= now
+    }
+
+    /// Whether a marker differs from this one in a way that the client must follow.
+    pub(crate) fn is_news(&self, new: Option<&StoredMarker>) -> bool {
+        self.marker.as_ref().zip(new).is_some_and(|(old, new)| {
+            old.marker.cluster != new.marker.cluster
+                || old.settings() != new.settings()
+                || old.generations() != new.generations()
+        })
+    }
+
+    /// Reads the marker after some commands, and returns the server's time before them.
+    pub(crate) fn read(&mut self, time: &Value, marker: &Value, now: Moment) -> Option<WallTime> {
+        let time = values::time(time)?;
+        let text = match marker {
+            Value::Nil => &[][..],
+            marker => values::bytes(marker)?,
+        };
+        // It changes every few seconds only.
+        if self.text.as_deref() != Some(text) {
+            let mut new = std::str::from_utf8(text).ok().and_then(StoredMarker::parse);
+            self.has_news |= self.is_news(new.as_ref());
+            if let Some(old) = &self.marker {
+                // The node was initialised again. It does not vote before its next check.
+                new = new.filter(|new| new.marker.cluster == old.marker.cluster);
+            }
+            self.marker = new;
+            self.text = Some(text.to_owned());
+        }
+        (self.read_at, self.time) = (now, time);
+        Some(time)
+    }
+}
+
+/// The marker on the server at one time.
+pub(crate) struct Found {
+    text: String,
+    pub(crate) marked: Marked,
+}
+
+impl Found {
+    /// From the marker and the time after it.
+    fn new(answers: &[Value], run: ServerRun) -> Result<Self, Fault> {
+        let [marker, time] = answers else { return Err(unreadable()) };
+        let text = text(marker)?;
+        let time = values::time(time).ok_or_else(unreadable)?;
+        let stored = match &*text {
+            "" => None,
+            text => Some(StoredMarker::parse(text).ok_or_else(|| format::refusal(text))?),
+        };
+        Ok(Self { text, marked: Marked { time, run, stored } })
+    }
+}
+
+impl Connection {
+    /// Reads or changes the marker.
+    pub(crate) async fn mark(&mut self, change: &Change) -> Result<Marked, Fault> {
+        // The other changes may record the server's history.
+        let is_routine = matches!(
+            change,
+            Change::Command(MarkerCommand::Read | MarkerCommand::Raise | MarkerCommand::Clock(_))
+        );
+        let found = self.find_marker(!is_routine).await?;
+        Ok(self.change(found, change).await?.marked)
+    }
+
+    /// Reads the marker, and `INFO` if that is asked for or the marker needs it.
+    pub(crate) async fn find_marker(&mut self, mut with_info: bool) -> Result<Found, Fault> {
+        with_info |= !Sections::NONE.cover(self.sections_for(None))
+            || self.latest().asked_at.is_none_or(|at| at + INFO_AGE <= self.clock.now());
+        loop {
+            let mut read = Pipeline::new();
+            // The time is read after the marker, since a change counts from that time on.
+            read.cmd("GET").arg(self.keys.marker()).cmd("TIME");
+            let all = Sections::All { asked_at: self.clock.now() };
+            let sections = if with_info { all } else { Sections::NONE };
+            sections.add_to(&mut read);
+            let mut answers = self.send(&read).await?;
+            let run = self.run(sections, &mut answers)?;
+            let found = Found::new(&answers, run)?;
+            if sections.cover(self.sections_for(found.marked.stored.as_ref())) {
+                return Ok(found);
+            }
+            with_info = true;
+        }
+    }
+
+    /// Changes a marker that was just read.
+    pub(crate) async fn change(
+        &mut self,
+        mut found: Found,
+        change: &Change,
+    ) -> Result<Found, Fault> {
+        let mut allowance = SHORTEST_ALLOWANCE;
+        for _ in 0..=MAX_TRIES {
+            let Marked { time, run, stored } = &found.marked;
+            let latest = time.plus(allowance);
+            let mut changed = stored.clone();
+            change.clone().apply(&mut changed, run, latest);
+            let is_raise = *change == Change::RAISE;
+            let is_due = |it: &StoredMarker| is_raise && it.lacks_statistics(run, *time);
+            let is_changed = changed != *stored || stored.as_ref().is_some_and(is_due);
+            let Some(mut changed) = changed.filter(|_| is_changed) else { return Ok(found) };
+            changed.follow_statistics(run, *time);
+            let after = changed.to_string();
+            let write = commands::mark(&self.keys, &found.text, &after, latest);
+            let mut answers = self.send(&write).await?;
+            if answers.iter().any(commands::lacks_script) {
+                self.load_scripts().await?;
+                answers = self.send(&write).await?;
+            }
+            found = match answers.pop() {
+                Some(Value::Array(answer)) => Found::new(&answer, found.marked.run)?,
+                Some(Value::ServerError(error)) => return Err(errors::of_answer("EVALSHA", error)),
+                _ => return Err(unreadable()),
+            };
+            if found.text == after {
+                return Ok(found);
+            }
+            // Another client has changed the marker, or this one was too slow. Statistics must be later than it.
+            let needed = self.sections_for(found.marked.stored.as_ref());
+            if found.marked.run.statistics.is_some() || !Sections::NONE.cover(needed) {
+                found = self.find_marker(true).await?;
+            }
+            allowance = LONGEST_ALLOWANCE.min(allowance * 4);
+        }
+        let detail = "the node's marker keeps changing";
+        Err(Fault::maybe_executed(FaultKind::Unexpected, detail))
+    }
+
+    /// Raises the marker's highest time and records the server's statistics, if either is due.
+    pub(crate) async fn raise(&mut self, found: Found) -> Result<Marked, Fault> {
+        Ok(self.change(found, &Change::RAISE).await?.marked)
+    }
+
+    /// Deletes all old tokens. If the server refuses, they only use memory.
+    pub(crate) async fn trim(mut self) {
+        let trim = commands::trim(&self.keys);
+        while let Ok([Value::Int(1..)]) = self.send(&trim).await.as_deref() {}
+    }
+}
+
+/// The marker's text; empty if there is none.
+fn text(marker: &Value) -> Result<String, Fault> {
+    match marker {
+        Value::Nil => Ok(String::new()),
+        // In format 1, the marker is a hash.
+        Value::ServerError(error) if error.code() == "WRONGTYPE" => Err(format::older(1)),
+        Value::ServerError(error) => Err(errors::of_answer("GET", error.clone())),
+        marker => values::text(marker).map(ToOwned::to_owned).ok_or_else(unreadable),
+    }
+}

@@ -1,0 +1,173 @@
+//! Asks Sentinels for the address of a primary, and listens for their failovers.
+//!
+//! The redis crate's client for Sentinel asks one after the other, and believes the first. Then a hung Sentinel delays each
+//! connection, and one that is cut off together with the old primary confirms that primary for ever.
+
+mod view;
+
+use std::time::Duration;
+
+use futures_util::future::{Fuse, FusedFuture, FutureExt, join_all};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{sleep, timeout};
+
+use self::view::{View, Views};
+use super::moves::Moves;
+use crate::config::{Credentials, NodeTls};
+use crate::core::vote::{Fault, FaultKind};
+use crate::node::redis::codec::errors;
+use crate::node::redis::connect::dialer::Dialer;
+use crate::node::redis::connect::feed::Heard;
+use crate::node::redis::connect::login::Login;
+use crate::node::redis::url::{Access, Address};
+
+/// After the first Sentinel has answered or failed, the others have this much time to make a majority.
+const GRACE: Duration = Duration::from_millis(100);
+/// If that gives no result, they have this much more. It is less than the time for a connection, so that the reason is
+/// reported instead of a timeout.
+const LAST_CHANCE: Duration = Duration::from_millis(600);
+/// The Sentinel that leads a failover publishes the second event at once, and the first only when all replicas follow.
+const EVENTS: [&str; 2] = ["+switch-master", "+promoted-slave"];
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause between two attempts to subscribe.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(250);
+const LONGEST_PAUSE: Duration = Duration::from_secs(8);
+
+pub(crate) struct Sentinels {
+    all: Vec<Sentinel>,
+    /// Their name for the primary.
+    name: String,
+}
+
+struct Sentinel {
+    address: Address,
+    dialer: Dialer,
+    credentials: Option<Credentials>,
+}
+
+impl Sentinels {
+    pub(crate) fn new(
+        sentinels: Vec<(Address, Access)>,
+        name: String,
+        tls: &NodeTls,
+    ) -> Result<Self, String> {
+        let sentinel = |(address, access): (Address, Access)| {
+            let credentials = access.credentials();
+            let dialer = Dialer::new(&access, tls, &[], Login::Fixed(credentials.clone()))?;
+            Ok(Sentinel { address, dialer, credentials })
+        };
+        Ok(Self { all: sentinels.into_iter().map(sentinel).collect::<Result<_, String>>()?, name })
+    }
+
+    /// Asks all Sentinels at once.
+    pub(crate) async fn primary(&self) -> Result<Address, Fault> {
+        let mut answers = FuturesUnordered::new();
+        for sentinel in &self.all {
+            answers.push(sentinel.view(&self.name).map(|answer| (&sentinel.address, answer)));
+        }
+        let (mut views, mut faults) = (Views::new(self.all.len()), Vec::new());
+        let (mut timer, mut is_late) = (std::pin::pin!(Fuse::terminated()), false);
+        while !answers.is_empty() {
+            tokio::select! {
+                biased;
+                Some((address, answer)) = answers.next() => {
+                    match answer {
+                        Ok(view) => views.add(view),
+                        Err(fault) => faults.push((address, fault)),
+                    }
+                    if timer.is_terminated() {
+                        timer.set(sleep(GRACE).fuse());
+                    }
+                }
+                () = &mut timer => {
+                    if std::mem::replace(&mut is_late, true) && views.fewest_heard().is_some() {
+                        break;
+                    }
+                    timer.set(sleep(LAST_CHANCE).fuse());
+                }
+            }
+            let is_over = is_late || answers.is_empty();
+            if let Some(primary) = views.agreed().or_else(|| views.latest().filter(|_| is_over)) {
+                return Ok(primary.clone());
+            }
+        }
+        Err(failure(&views, &faults))
+    }
+
+    /// Signals each failover. It never ends.
+    pub(crate) async fn watch(&self, moves: &Moves) {
+        join_all(self.all.iter().map(|sentinel| sentinel.watch(&self.name, moves))).await;
+    }
+}
+
+/// Why these answers name no primary.
+fn failure(views: &Views, faults: &[(&Address, Fault)]) -> Fault {
+    if let Some(heard) = views.fewest_heard() {
+        let all = views.all();
+        let why = format!(
+            "a Sentinel answers, but it hears only {heard} of {all} Sentinels, so it may have missed \
+             a failover: start the others; if they are gone for good, remove them from the URL and \
+             with SENTINEL RESET, and lower a quorum that needs them"
+        );
+        return Fault::unsent(FaultKind::Unreachable, why);
+    }
+    let needs_operator = |fault: &Fault| {
+        use FaultKind::{NoPermission, NotAuthenticated, Unsuitable};
+        matches!(fault.kind, NotAuthenticated | NoPermission | Unsuitable)
+    };
+    // The order of the answers varies, and a fault that changes is logged again.
+    match faults.iter().min_by_key(|(address, fault)| (!needs_operator(fault), *address)) {
+        Some((address, Fault { kind, detail, .. })) => {
+            let remedy = "Sentinels have their own login: check sentinel_password= and \
+                          sentinel_username= in the URL";
+            let detail = detail.replace(errors::LOGIN, remedy);
+            Fault::unsent(*kind, format!("Sentinel {address}: {detail}"))
+        }
+        None => Fault::unsent(FaultKind::Unreachable, "there is no Sentinel"),
+    }
+}
+
+impl Sentinel {
+    async fn view(&self, name: &str) -> Result<View, Fault> {
+        let mut redis = self.dialer.resp2(&self.address, self.credentials.as_ref()).await?;
+        let commands = View::commands(name);
+        let answers = redis.send_packed_commands(&commands, 0, commands.len()).await;
+        answers.and_then(View::read).map_err(|error| {
+            let fault = errors::of_command("SENTINEL", &error);
+            if !fault.detail.contains("unknown command") {
+                return fault;
+            }
+            let remedy = "it is no Sentinel: give the Sentinels' addresses, or use redis://";
+            Fault::unsent(FaultKind::Unsuitable, format!("{}; {remedy}", fault.detail))
+        })
+    }
+
+    async fn watch(&self, name: &str, moves: &Moves) {
+        let (mut pause, mut is_first) = (SHORTEST_PAUSE, true);
+        loop {
+            let feed = timeout(SUBSCRIBE_TIMEOUT, self.dialer.feed(&self.address)).await;
+            if let Ok(Some(mut feed)) = feed {
+                let mut subscribe = redis::cmd("SUBSCRIBE");
+                subscribe.arg(&EVENTS);
+                feed.send(subscribe);
+                while let Some(heard) = feed.next().await {
+                    match heard {
+                        Heard::Message { text, .. } if text.split(' ').any(|it| it == name) => {
+                            moves.signal();
+                        }
+                        // There may have been a failover since the last subscription.
+                        Heard::Changed { .. } if !is_first => {
+                            pause = SHORTEST_PAUSE;
+                            moves.signal();
+                        }
+                        Heard::Error(_) => break,
+                        _ => {}
+                    }
+                }
+            }
+            is_first = false;
+            sleep(pause).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
+        }
+    }
+}

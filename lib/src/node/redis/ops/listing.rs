@@ -1,0 +1,96 @@
+//! Reads the holders and the waiters of locks on the server, for lists and revocations.
+//!
+//! Invariant: an answer that can't be read is a fault. It never stands for a free lock.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use redis::{Pipeline, Value};
+
+use super::rebuilding::unreadable;
+use crate::core::names::Resource;
+use crate::core::operator::survey::{Seen, SeenHolder};
+use crate::core::time::millis_ceil;
+use crate::core::vote::Fault;
+use crate::node::recovery::Response;
+use crate::node::redis::codec::values;
+use crate::node::redis::codec::values::number;
+use crate::node::redis::connect::connection::Connection;
+use crate::node::redis::scripts::{LACKING, SCAN, SHORTEN, SURVEY, script};
+
+/// The most locks of one script call. Lua limits the arguments of a command.
+const MAX_KEYS: usize = 2_000;
+
+impl Connection {
+    /// The next held locks whose keys begin like this. It reads no other keys, so the user needs no access to them.
+    pub(crate) async fn find(&mut self, start: &str, cursor: u64) -> Result<Response, Fault> {
+        let pattern = pattern(&self.keys.of(start));
+        self.page(&SCAN, cursor, Some(&pattern)).await
+    }
+
+    pub(crate) async fn lacking(&mut self, names: &[Resource]) -> Result<Response, Fault> {
+        let mut lacking = Vec::new();
+        for names in names.chunks(MAX_KEYS) {
+            let keys: Vec<_> = names.iter().map(|name| self.keys.of(name.as_str())).collect();
+            let mut write = Pipeline::new();
+            script(&mut write, &LACKING, &keys);
+            let keys: Vec<String> = self.call(&LACKING, &write).await?;
+            lacking.extend(keys.iter().filter_map(|key| self.keys.lock(key)));
+        }
+        Ok(Response::Page { names: lacking, next: 0 })
+    }
+
+    pub(crate) async fn shorten(
+        &mut self,
+        lock: &Resource,
+        owner: &str,
+        most: Duration,
+    ) -> Result<Response, Fault> {
+        let mut write = Pipeline::new();
+        let call =
+            script(&mut write, &SHORTEN, &[&*self.keys.of(lock.as_str()), self.keys.tokens()]);
+        call.arg(owner).arg(millis_ceil(most));
+        self.call(&SHORTEN, &write).await.map(Response::Done)
+    }
+
+    pub(crate) async fn survey(&mut self, names: &[Resource]) -> Result<Response, Fault> {
+        let mut all = Vec::with_capacity(names.len());
+        for names in names.chunks(MAX_KEYS) {
+            let locks = names.iter().map(|name| self.keys.of(name.as_str()));
+            let keys: Vec<_> =
+                [Cow::Borrowed(self.keys.tokens())].into_iter().chain(locks).collect();
+            let count = if self.keys.is_sharded { "SHARDNUMSUB" } else { "NUMSUB" };
+            let mut write = Pipeline::new();
+            script(&mut write, &SURVEY, &keys).arg(self.keys.prefix()).arg(count);
+            let locks: Value = self.call(&SURVEY, &write).await?;
+            for lock in locks.as_sequence().ok_or_else(unreadable)? {
+                all.push(seen(lock).ok_or_else(unreadable)?);
+            }
+        }
+        Ok(Response::Surveyed(all))
+    }
+}
+
+/// Reads the answer of `survey.lua` for one lock.
+fn seen(lock: &Value) -> Option<Seen> {
+    let (waiters, holders) = lock.as_sequence()?.split_first()?;
+    let holder = |fields: &[Value]| {
+        let [value, left, is_revoked, total] = fields else { return None };
+        let (remaining, is_revoked) =
+            (number(left).map(Duration::from_millis), *is_revoked == Value::Int(1));
+        Some(SeenHolder::of(&values::lock(value)?, remaining, is_revoked, number(total)?))
+    };
+    Some(Seen::new(holders.chunks(4).map(holder).collect::<Option<_>>()?, number(waiters)?))
+}
+
+/// The pattern of Redis for all texts that begin like this.
+fn pattern(start: &str) -> String {
+    let mut pattern = String::new();
+    for char in start.chars() {
+        if matches!(char, '*' | '?' | '[' | ']' | '\\') {
+            pattern.push('\\');
+        }
+        pattern.push(char);
+    }
+    pattern + "*"
+}

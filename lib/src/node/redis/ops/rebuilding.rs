@@ -1,0 +1,212 @@
+//! Reads and writes the locks on the server, for rebuilds.
+//!
+//! Invariant: an answer that can't be read is a fault. It never stands for a free lock.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use redis::{FromRedisValue, Pipeline, Script, Value};
+
+use super::{commands, shares};
+use crate::core::names::Resource;
+use crate::core::rebuild::StoredLock;
+use crate::core::rebuild::shares::{Ended, StoredShare};
+use crate::core::shared::Slots;
+use crate::core::stored::entry::Entry;
+use crate::core::time::millis_ceil;
+use crate::core::token::FencingToken;
+use crate::core::vote::{Fault, FaultKind};
+use crate::node::recovery::Response;
+use crate::node::redis::connect::connection::Connection;
+use crate::node::redis::scripts;
+use crate::node::redis::scripts::{COPY_SHARES, INDEX, READ, SCAN, STORE};
+
+/// The number of names that one script call looks at, so that other commands wait about a millisecond at most.
+const PAGE: u32 = 500;
+
+impl Connection {
+    /// Sends calls of one script, and loads it if the server does not know it.
+    async fn call_all<T: FromRedisValue>(
+        &mut self,
+        script: &Script,
+        write: &Pipeline,
+    ) -> Result<Vec<T>, Fault> {
+        if write.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut answers = self.send(write).await?;
+        if answers.iter().any(commands::lacks_script) {
+            self.load(script).await?;
+            answers = self.send(write).await?;
+        }
+        let read = |answer: Value| {
+            redis::from_redis_value(answer.extract_error()?).map_err(|_| unreadable())
+        };
+        answers.into_iter().map(read).collect()
+    }
+
+    pub(crate) async fn call<T: FromRedisValue>(
+        &mut self,
+        script: &Script,
+        write: &Pipeline,
+    ) -> Result<T, Fault> {
+        self.call_all(script, write).await?.pop().ok_or_else(unreadable)
+    }
+
+    /// Sends writes of a rebuild for shared locks. Returns whether the claim was valid for all.
+    async fn write_shares(&mut self, write: &Pipeline) -> Result<bool, Fault> {
+        Ok(self.call_all::<bool>(&COPY_SHARES, write).await?.into_iter().all(|is_done| is_done))
+    }
+
+    pub(crate) async fn page(
+        &mut self,
+        script: &Script,
+        cursor: u64,
+        pattern: Option<&str>,
+    ) -> Result<Response, Fault> {
+        let mut write = Pipeline::new();
+        let page = scripts::script(&mut write, script, &[self.keys.tokens()]);
+        page.arg(cursor).arg(PAGE).arg(self.keys.prefix()).arg(pattern);
+        let (next, names): (u64, Vec<Vec<u8>>) = self.call(script, &write).await?;
+        // Other keys can't be locks of everlock.
+        let name = |name: Vec<u8>| self.keys.lock(str::from_utf8(&name).ok()?);
+        Ok(Response::Page { names: names.into_iter().filter_map(name).collect(), next })
+    }
+
+    pub(crate) async fn scan(&mut self, cursor: u64) -> Result<Response, Fault> {
+        self.page(&SCAN, cursor, None).await
+    }
+
+    pub(crate) async fn index(&mut self, cursor: u64) -> Result<Response, Fault> {
+        self.page(&INDEX, cursor, None).await
+    }
+
+    pub(crate) async fn read(&mut self, names: &[Resource]) -> Result<Response, Fault> {
+        let keys: Vec<_> = names.iter().map(|name| self.keys.of(name.as_str())).collect();
+        let mut write = Pipeline::new();
+        scripts::script(&mut write, &READ, &keys);
+        let locks: Vec<(Vec<u8>, u64)> = self.call(&READ, &write).await?;
+        let lock = |(value, left)| {
+            (left > 0).then(|| StoredLock {
+                value,
+                lease: Duration::from_millis(left),
+                shares: None,
+            })
+        };
+        let mut locks: Vec<_> = locks.into_iter().map(lock).collect();
+        let with_entries =
+            names.iter().zip(&mut locks).filter_map(|(name, lock)| Some((name, lock.as_mut()?)));
+        let with_entries: Vec<_> =
+            with_entries.filter(|(_, lock)| lock.may_have_shares()).collect();
+        write.clear();
+        for (name, _) in &with_entries {
+            shares::call(&mut write, &COPY_SHARES, (&self.keys, name)).arg("read");
+        }
+        let all: Vec<(u64, Vec<String>)> = self.call_all(&COPY_SHARES, &write).await?;
+        for ((_, lock), (now, fields)) in with_entries.into_iter().zip(all) {
+            let shares = fields.chunks(2).map(|pair| stored_share(pair, now));
+            let mut shares = shares.collect::<Option<Vec<_>>>().ok_or_else(unreadable)?;
+            shares.retain(|share| !share.lease.is_zero());
+            lock.shares = Some(shares);
+        }
+        Ok(Response::Locks(locks))
+    }
+
+    pub(crate) async fn store(
+        &mut self,
+        claim: u64,
+        locks: &[(Resource, Option<StoredLock>)],
+    ) -> Result<Response, Fault> {
+        let (shared, locks): (Vec<_>, Vec<_>) = locks
+            .iter()
+            .partition(|(_, lock)| lock.as_ref().is_some_and(StoredLock::may_have_shares));
+        let mut write = Pipeline::new();
+        for (name, lock) in
+            shared.into_iter().filter_map(|(name, lock)| Some((name, lock.as_ref()?)))
+        {
+            let call = shares::call(&mut write, &COPY_SHARES, (&self.keys, name)).arg("store");
+            call.arg(claim).arg(&lock.value[..]).arg(millis_ceil(lock.lease));
+            call.arg(u8::from(lock.shares.is_some()));
+            for StoredShare { owner, entry, slots, lease } in lock.shares.iter().flatten() {
+                call.arg(shares::field(owner, slots.is_exclusive())).arg(entry.head());
+                call.arg(millis_ceil(*lease)).arg(slots.total).arg(Slots::text(&slots.numbers));
+            }
+        }
+        if !self.write_shares(&write).await? {
+            return Ok(Response::Done(false));
+        }
+        let names = locks.iter().map(|(name, _)| self.keys.of(name.as_str()));
+        let own = [self.keys.marker(), self.keys.tokens()].map(Cow::Borrowed);
+        let keys: Vec<_> = own.into_iter().chain(names).collect();
+        let mut write = Pipeline::new();
+        let call = scripts::script(&mut write, &STORE, &keys).arg(claim);
+        for (_, lock) in locks {
+            match lock {
+                Some(StoredLock { value, lease, .. }) => {
+                    call.arg(&value[..]).arg(millis_ceil(*lease))
+                }
+                None => call.arg("").arg(0),
+            };
+        }
+        self.call(&STORE, &write).await.map(Response::Done)
+    }
+
+    pub(crate) async fn delete_shares(
+        &mut self,
+        claim: u64,
+        ended: &[(Resource, Vec<Ended>)],
+    ) -> Result<Response, Fault> {
+        let mut write = Pipeline::new();
+        for (name, ids) in ended {
+            let call = shares::call(&mut write, &COPY_SHARES, (&self.keys, name));
+            call.arg("delete").arg(claim);
+            for ((owner, is_exclusive), numbers) in ids {
+                call.arg(shares::field(owner, *is_exclusive)).arg(Slots::text(numbers));
+            }
+        }
+        self.write_shares(&write).await.map(Response::Done)
+    }
+
+    /// The highest token of any lock. This is the last read of a rebuild, so it also checks the server's role
+    /// and its eviction policy.
+    pub(crate) async fn highest_token(&mut self, up_to: FencingToken) -> Result<Response, Fault> {
+        let mut write = Pipeline::new();
+        write
+            .cmd("ZRANGE")
+            .arg(self.keys.tokens())
+            .arg(up_to.as_u64())
+            .arg(&["-inf", "BYSCORE", "REV"]);
+        write.arg(&["LIMIT", "0", "1", "WITHSCORES"]);
+        write.cmd("INFO");
+        let asked_at = self.clock.now();
+        let mut answers = self.send(&write).await?;
+        // A replica answers reads, but its data may be those of another server.
+        self.require_primary(answers.pop().ok_or_else(unreadable)?, asked_at)?;
+        let answer = answers.pop().ok_or_else(unreadable)?.extract_error()?;
+        let highest: Vec<(Vec<u8>, f64)> =
+            redis::from_redis_value(answer).map_err(|_| unreadable())?;
+        let highest = highest.first().map_or(0.0, |(_, score)| score.ceil());
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "the cast saturates"
+        )]
+        Ok(Response::Token(FencingToken::new(highest as u64)))
+    }
+}
+
+/// Reads a field and its value in the hash of holders (see `holders.lua`), at this time in milliseconds.
+fn stored_share(pair: &[String], now: u64) -> Option<StoredShare> {
+    let [field, value] = pair else { return None };
+    let (entry, rest) = Entry::parse(value)?;
+    let (expiry, rest) = rest.split_once(' ')?;
+    let (total, numbers) = rest.split_once(' ')?;
+    // An entry lasts through the millisecond of its expiry.
+    let lease = Duration::from_millis((expiry.parse::<u64>().ok()? + 1).saturating_sub(now));
+    let slots = Slots::parse(numbers, total.parse().ok()?)?;
+    Some(StoredShare { owner: field.get(1..)?.into(), entry, slots, lease })
+}
+
+pub(crate) fn unreadable() -> Fault {
+    Fault::maybe_executed(FaultKind::Unexpected, "the server's answer can't be read")
+}

@@ -1,0 +1,294 @@
+//! Translates the commands for readers and permits into script calls, and their answers into votes.
+//!
+//! Invariant: an answer that can't be read is a fault, and never a vote.
+
+use std::time::Duration;
+
+use redis::{Cmd, Pipeline, Script, Value};
+
+use crate::core::command::{Command, NewLease, Turn};
+use crate::core::names::{OwnerId, Resource};
+use crate::core::node_state::Reading;
+use crate::core::shared::{Access, MOST_OLD_PERMITS, Part, Slots, Take, is_recorded};
+use crate::core::stored::entry::{Call, Entry};
+use crate::core::time::millis_ceil;
+use crate::core::token::FencingToken;
+use crate::core::vote::{Reply, Vote};
+use crate::node::redis::codec::arguments::release_sign;
+use crate::node::redis::codec::keys::Keys;
+use crate::node::redis::codec::values::{held, number, queued, text};
+use crate::node::redis::scripts::{HOLDER, RELEASE_SHARE, SHARE, STALE, WAITER, script, variant};
+
+/// The field of an entry in the hash of holders.
+pub(crate) fn field(owner: &str, is_exclusive: bool) -> String {
+    [if is_exclusive { "x" } else { "s" }, owner].concat()
+}
+
+/// One in so many acquires takes the long way through `share.lua`, which deletes the entries that have expired.
+const TIDIES: u64 = 127;
+
+/// Adds the keys of a lock that have these suffixes.
+fn add_keys<'a>(
+    call: &'a mut Pipeline,
+    (keys, lock): (&Keys, &Resource),
+    suffixes: &[impl AsRef<str>],
+) -> &'a mut Pipeline {
+    let (first, rest) = lock.around_companion();
+    let mut key = String::with_capacity(keys.prefix().len() + lock.as_str().len() + 16);
+    for suffix in suffixes {
+        key.clear();
+        key.extend([keys.prefix(), first, suffix.as_ref(), rest]);
+        call.arg(&key);
+    }
+    call
+}
+
+/// Begins a call of a script with the four keys of `holders.lua`. The caller adds `more` keys.
+fn begin_call<'a>(
+    write: &'a mut Pipeline,
+    script_of: &Script,
+    of: (&Keys, &Resource),
+    more: usize,
+) -> &'a mut Pipeline {
+    let mut call = Cmd::with_capacity(16 + more, 512);
+    call.arg("EVALSHA").arg(script_of.get_hash()).arg(4 + more);
+    add_keys(write.add_command(call), of, &["", "~holders", "~slots"]).arg(of.0.tokens())
+}
+
+/// Adds a call of a script that includes `holders.lua`, without its arguments.
+pub(crate) fn call<'a>(
+    write: &'a mut Pipeline,
+    script_of: &Script,
+    of: (&Keys, &Resource),
+) -> &'a mut Pipeline {
+    begin_call(write, script_of, of, 1).arg(of.0.marker())
+}
+
+/// Adds the script call for a command that is about a part of this lock.
+pub(crate) fn add(
+    write: &mut Pipeline,
+    keys: &Keys,
+    command: &Command,
+    (lock, part): (&Resource, &Part),
+    max_lease: Duration,
+) {
+    let holder = |write, operation: &str, owner: &str| {
+        let holder = call(write, &HOLDER, (keys, lock));
+        holder.arg(operation).arg(field(owner, part.is_exclusive()))
+    };
+    let release = |write, owner: &OwnerId, up_to: String, publish: bool| {
+        let release = begin_call(write, variant(&RELEASE_SHARE, keys.is_sharded), (keys, lock), 0);
+        release.arg(field(owner.as_str(), part.is_exclusive())).arg(up_to);
+        release.arg(Some(release_sign(publish, owner)).filter(|sign| *sign != "+"));
+    };
+    let stale = |write, operation: &str, owner: &str, entry: Entry, slots: Option<&Slots>| {
+        let stale = call(write, &STALE, (keys, lock)).arg(operation);
+        stale.arg(field(owner, part.is_exclusive())).arg(entry.head());
+        stale.arg(slots.map(|slots| (slots.total, Slots::text(&slots.numbers))));
+    };
+    match (command, part) {
+        (Command::Extend { owner, number, .. }, Part::Stale(slots)) => {
+            let entry = Entry::Held { number: *number, since: *number };
+            stale(write, "cut-off", owner.as_str(), entry, slots.as_ref());
+        }
+        (Command::Repair { owner, number, since, .. }, Part::Stale(slots)) => {
+            let entry = Entry::Held { number: *number, since: *since };
+            stale(write, "delete", owner.as_str(), entry, slots.as_ref());
+        }
+        (Command::Repair { owner, number, since, .. }, Part::Overtaken) => {
+            let entry = Entry::Held { number: *number, since: *since };
+            stale(write, "overtake", owner.as_str(), entry, None);
+        }
+        (Command::Acquire { owner, lease, call: of, token, turn, .. }, Part::Take(take)) => {
+            let share = share(write, (keys, lock), take, turn.is_some());
+            share.arg(field(owner.as_str(), part.is_exclusive())).arg(Entry::Call(*of).head());
+            share.arg(millis_ceil(*lease)).arg(token.as_u64());
+            share.arg(take.access.total()).arg(take.start).arg(take.priority);
+            if turn.is_none() && is_usual(take, *of, *token) {
+                share.arg(take.low_start);
+            } else {
+                share.arg(take.low_start.unwrap_or_default()).arg(terms(take));
+            }
+            if let Some(Turn { request, ticket, accepted }) = turn {
+                share.arg(format!("{request:016x}")).arg(ticket.as_u64()).arg(u8::from(!accepted));
+            }
+        }
+        (Command::Extend { owner, number, lease, .. }, _) => {
+            let (NewLease::AtLeast(time) | NewLease::LongerBy(time)) = lease;
+            let extend = holder(write, "extend", owner.as_str()).arg(format!("{number:016}"));
+            extend.arg(millis_ceil(*time)).arg(millis_ceil(max_lease));
+            extend.arg(u8::from(matches!(lease, NewLease::LongerBy(_))));
+        }
+        (
+            Command::Repair { owner, number, since, lease, .. },
+            Part::Entry(slots) | Part::Only(slots),
+        ) => {
+            let head = Entry::Held { number: *number, since: *since }.head();
+            let copy = holder(write, "copy", owner.as_str()).arg(head).arg(millis_ceil(*lease));
+            copy.arg(slots.total).arg(Slots::text(&slots.numbers));
+            copy.arg(matches!(part, Part::Only(_)).then_some("only"));
+        }
+        (Command::Release { owner, up_to, publish, .. }, _) => {
+            release(write, owner, format!("{up_to:016}"), *publish);
+        }
+        (Command::Undo { owner, call, publish, .. }, _) => {
+            release(write, owner, Entry::Call(*call).head(), *publish);
+        }
+        (_, Part::Find { owner, .. }) => _ = holder(write, "find", owner),
+        (Command::RenewTicket { turn, .. }, Part::Mark { limit }) => {
+            waiter(write, keys, lock).arg("set").arg(mark(*turn, *limit));
+        }
+        (Command::LeaveQueue { turn, .. }, Part::Mark { limit }) => {
+            waiter(write, keys, lock).arg("remove").arg(mark(*turn, *limit));
+        }
+        _ => _ = waiter(write, keys, lock).arg("count"),
+    }
+}
+
+/// Adds a call of `share.lua`, without its arguments.
+fn share<'a>(
+    write: &'a mut Pipeline,
+    of: (&Keys, &Resource),
+    take: &Take,
+    has_ticket: bool,
+) -> &'a mut Pipeline {
+    let count = if has_ticket || take.counts_old_permits { 4 } else { 2 };
+    let old = (1..=MOST_OLD_PERMITS).take_while(|_| take.counts_old_permits);
+    let old: Vec<_> = old.map(|number| format!("~permit{number}")).collect();
+    let call = begin_call(write, &SHARE, of, 1 + count + old.len()).arg(of.0.marker());
+    let call = add_keys(call, of, &["~marks", "~permits", "~queue", "~beats"][..count]);
+    if old.is_empty() { call } else { add_keys(call, of, &old) }
+}
+
+/// Whether `join.lua` may take a request that has no ticket. It reads no cutoff, so the token must not be ahead.
+fn is_usual(take: &Take, call: Call, token: FencingToken) -> bool {
+    matches!(take.access, Access::Read | Access::Permits { count: 1, .. })
+        && take.taken.is_none()
+        && token.as_u64() <= call.number()
+        && !(take.is_downgrade || take.counts_old_permits || is_recorded(token))
+        && !token.as_u64().is_multiple_of(TIDIES)
+}
+
+fn terms(take: &Take) -> String {
+    let (count, (lowest, highest)) = (take.access.count(), take.access.range().into_inner());
+    let taken = take.taken.as_ref().map(|it| format!("={}", Slots::text(it))).unwrap_or_default();
+    let follows = take.follows.map(|step| format!("@{step:016}")).unwrap_or_default();
+    format!("{count} {lowest} {highest} {}{follows}{taken}", u8::from(take.is_downgrade))
+}
+
+fn waiter<'a>(write: &'a mut Pipeline, keys: &Keys, lock: &Resource) -> &'a mut Pipeline {
+    let all = [&*keys.of(lock.as_str()), &[keys.prefix(), &lock.companion("~marks")].concat()];
+    script(write, variant(&WAITER, keys.is_sharded), &all)
+}
+
+fn mark(turn: Turn, limit: u16) -> String {
+    format!("{} {limit} {:016x}", turn.ticket.as_u64(), turn.request)
+}
+
+/// The word and the other fields of an answer.
+fn answer(values: &[Value]) -> Option<(&str, &[Value])> {
+    let [Value::Array(answer)] = values else { return None };
+    let (word, fields) = answer.split_first()?;
+    Some((text(word)?, fields))
+}
+
+/// The slots in the answer to an acquire or an extension.
+pub(crate) fn slots(command: &Command, values: &[Value]) -> Option<Slots> {
+    if let (Part::Take(take), [slot @ Value::BulkString(_)]) = (command.part()?, values) {
+        return Some(Slots {
+            numbers: vec![text(slot)?.parse().ok()?],
+            total: take.access.total(),
+        });
+    }
+    let (("granted" | "unfenced", [total, numbers, ..]) | ("extended", [_, _, total, numbers])) =
+        answer(values)?
+    else {
+        return None;
+    };
+    Slots::parse(text(numbers)?, number(total)?)
+}
+
+/// `None` if the answer can't be read.
+pub(crate) fn read(
+    command: &Command,
+    values: &[Value],
+    reading: Option<&Reading<'_>>,
+) -> Option<Reply> {
+    let entry = |head: &Value| Some(Entry::parse(text(head)?)?.0);
+    // The usual answers are one text: a list costs the node as much as two commands.
+    match (command, values) {
+        (Command::Acquire { token, .. }, [slot @ Value::BulkString(_)]) => {
+            text(slot)?.parse::<u16>().ok()?;
+            return Some(Reply::without_clock(reading?.taken(*token, true, None)));
+        }
+        (Command::Release { .. }, [own @ Value::BulkString(_)]) => {
+            let vote = Vote::Released { since: Some(entry(own)?.since()) };
+            return Some(Reply { subscribers: Some(0), ..Reply::without_clock(vote) });
+        }
+        _ => {}
+    }
+    let (word, mut fields) = answer(values)?;
+    let millis = |left: &Value| number(left).map(Duration::from_millis);
+    let (mut accepted, mut subscribers) = (false, None);
+    if let Command::Acquire { turn, .. } = command {
+        let is_highest;
+        (is_highest, fields) = fields.split_last()?;
+        let is_highest = number::<u64>(is_highest)? == 1;
+        accepted = turn.zip(reading).is_some_and(|(turn, it)| it.accepts(turn.ticket, is_highest));
+    }
+    if matches!(word, "granted" | "unfenced" | "extended") && command.can_grant() {
+        slots(command, values)?;
+    }
+    let vote = match (command, word, fields) {
+        (Command::Acquire { token, .. }, "granted", [_, _]) => reading?.taken(*token, true, None),
+        (Command::Acquire { token, .. }, "unfenced", [_, _, floor]) => {
+            reading?.taken(*token, false, Some(FencingToken::new(number(floor)?)))
+        }
+        (Command::Acquire { .. }, "queue-full", [length]) => {
+            Vote::QueueFull { length: number(length)? }
+        }
+        (_, "queued", [position, length]) => queued(position, length)?,
+        (_, "held", [left, value]) => held(left, value)?,
+        (_, "refused", [left, since]) => {
+            Vote::Held { remaining: millis(left), since: Some(number(since)?) }
+        }
+        (Command::Acquire { .. }, "newer", [highest]) => {
+            Vote::Newer { number: text(highest)?.parse().ok()? }
+        }
+        (_, "old-permits" | "exists", []) => Vote::Exists,
+        (_, "absent", []) => Vote::Absent,
+        (_, "not-a-lock", []) => Vote::NotALock,
+        (Command::Extend { .. }, "extended", [left, head, _, _]) => {
+            Vote::Extended { remaining: millis(left)?, since: Some(entry(head)?.since()) }
+        }
+        (Command::Extend { .. }, "cut-off", []) => {
+            Vote::Extended { remaining: Duration::ZERO, since: None }
+        }
+        (Command::Repair { .. }, "granted", []) => Vote::Granted,
+        (Command::Release { .. }, "released", [head, published]) => {
+            subscribers = number(published);
+            Vote::Released { since: Some(entry(head)?.since()) }
+        }
+        (Command::Release { .. }, "newer", [head]) => Vote::Newer { number: entry(head)?.number() },
+        (Command::Undo { .. } | Command::Repair { .. }, "undone", [deleted]) => {
+            Vote::Undone { deleted: number::<u64>(deleted)? == 1 }
+        }
+        (Command::Inspect { resource }, "found", [left, head]) => {
+            let Some(Part::Find { owner, .. }) = resource.part() else { return None };
+            let since = Some(entry(head)?.since());
+            Vote::Holder { owner: owner.clone(), remaining: millis(left), since }
+        }
+        (_, "marks", [length]) => Vote::Queue { length: number(length)? },
+        (_, "left", [wakes]) => Vote::LeftQueue { wakes: number::<u64>(wakes)? == 1 },
+        _ => return None,
+    };
+    // If the node does not vote, its answers about other owners' locks don't count.
+    let is_judged =
+        vote.may_be_taken() || matches!(vote, Vote::Guarded { .. } | Vote::QueueFull { .. });
+    let vote = if command.can_grant() && !is_judged {
+        reading?.guarded(false).unwrap_or(vote)
+    } else {
+        vote
+    };
+    Some(Reply { accepted, subscribers, ..Reply::without_clock(vote) })
+}

@@ -1,0 +1,56 @@
+-- Acquires a lock that is contended or held by its owner already, or joins its queue.
+-- KEYS[1]  the lock   KEYS[2]  the highest token of each lock   KEYS[3]  the marker
+-- KEYS[4]  the queue: requests by their tickets   KEYS[5]  the expiry of each ticket, in microseconds
+-- ARGV[1]  the value that the lock would get (see core/stored/entry.rs)   ARGV[2]  the lease in milliseconds, or
+--          0 to wait only   ARGV[3]  the token
+-- ARGV[4]  the request that waits, if it does   ARGV[5]  its ticket   ARGV[6]  1 if the ticket is new
+-- Replies  granted | unfenced floor | held ttl value | not-a-lock | queued position length |
+--          queue-full length; and last, whether a new ticket is higher than all before it
+
+--include tickets.lua
+local call = redis.call
+local value, waiter = ARGV[1], ARGV[4]
+local ahead, length, accepted = 0, 0, 0
+
+local clock = call('TIME')
+local now = clock[1] * 1000000 + clock[2]
+
+if waiter then
+  ahead, length, accepted = join(KEYS[2], KEYS[3], KEYS[4], KEYS[5], now, waiter, ARGV[5], ARGV[6])
+  if not ahead then return {'queue-full', length, 0} end
+  if ARGV[2] == '0' then return {'queued', ahead, length or call('ZCARD', KEYS[4]), accepted} end
+end
+
+local held = redis.pcall('GET', KEYS[1])
+if type(held) == 'table' then return {'not-a-lock', accepted} end
+local lease = ARGV[2]
+-- The owner follows the head of an entry.
+local present = held and string.sub(held, 35) == string.sub(value, 35) and entry(held)
+local is_own, asked = present, present and entry(value)
+if is_own and is_revoked(KEYS[2], KEYS[1], present.owner, present.since) then
+  return {'held', call('PTTL', KEYS[1]), REFUSAL, accepted}
+end
+-- An earlier round of this request has the lock, and is being undone. It does not let the request overtake
+-- the waiters ahead of it.
+local repeated = is_own and present.request == asked.request
+if is_own and not (repeated and ahead > 0) then
+  -- If another request took the lock, it now belongs to both, and no undo may delete it.
+  if not repeated or present.number > asked.number then value = held_at(present, asked.number) end
+  lease = math.max(lease, call('PTTL', KEYS[1]))
+elseif ahead > 0 then
+  return {'queued', ahead, length, accepted}
+elseif held then
+  return {'held', call('PTTL', KEYS[1]), held, accepted}
+end
+call('SET', KEYS[1], value, 'PX', lease)
+
+local fenced, floor = raise(KEYS[2], KEYS[3], now, KEYS[1], ARGV[3])
+-- The highest token is not below the cutoff. So only a token above its round's number can pass that.
+local number = string.sub(ARGV[1], 1, 16)
+if fenced == 1 and ARGV[3] + 0 > number + 0 then
+  -- The key does not show its token, so a grant with a lower one must not take it for overtaken.
+  call('ZADD', KEYS[2], 'GT', ARGV[3], 'TOKEN_AHEAD' .. KEYS[1])
+  if is_cut_off(KEYS[2], KEYS[1], number) then fenced, floor = 0, ARGV[3] + 0 end
+end
+if fenced == 1 then return {'granted', accepted} end
+return {'unfenced', floor, accepted}

@@ -1,0 +1,29 @@
+-- Releases a lock that has a minimum hold. For the rest of that, the key stays as a finished entry (core/stored/minimum.rs).
+-- KEYS[1]  the highest token of each lock   KEYS[2]  the lock
+-- ARGV[1]  the release's number, 16 digits   ARGV[2]  the owner   ARGV[3]  the minimum in milliseconds
+-- ARGV[4]  the channel for releases, if this one is published
+-- Replies  released value subscribers | newer value | held ttl value | absent
+
+local call, key, number = redis.call, KEYS[2], ARGV[1]
+local held = redis.pcall('GET', key)
+-- The key's value is not a lock: returns the error.
+if type(held) == 'table' then return held end
+local lock, finished = held and entry(held), 'FINISHED' .. ARGV[2]
+local is_own = lock and (lock.owner == ARGV[2] or lock.owner == finished)
+if is_own then
+  if lock.number > number then return {'newer', held} end
+  local rest = ARGV[3] - math.floor(math.max(number - lock.since, 0) / 1000)
+  -- The release may be late, or the acquire may have had no minimum.
+  rest = math.min(rest, call('PTTL', key))
+  if is_revoked(KEYS[1], key, ARGV[2], lock.since) then rest = 0 end
+  -- A full server only lets scripts write that have written before.
+  call('DEL', key)
+  if rest > 0 then call('SET', key, number .. '+' .. lock.since .. ' ' .. finished, 'PX', rest) end
+end
+-- Acquires that arrive later are not fenced, and copies are refused, as in release.lua.
+redis.pcall('ZADD', KEYS[1], 'GT', number, key, number, 'RELEASED' .. key)
+if held and not is_own then return {'held', call('PTTL', key), held} end
+-- Waiters try again, and learn when the lock is free.
+local subscribers = ARGV[4] and redis.pcall('PUBLISH', ARGV[4], number)
+if not held then return {'absent'} end
+return {'released', held, type(subscribers) == 'number' and subscribers or -1}

@@ -1,0 +1,177 @@
+-- Functions for the entries of a shared lock (see core/shared.rs). Scripts that include them have these first keys:
+-- KEYS[1]  the lock
+-- KEYS[2]  a hash of its entries. A field is `s`, or `x` for an upgrade, and the owner. Its value is the head of
+--          an entry (core/stored/entry.rs), the expiry in milliseconds, the total, and the slots.
+--          A holder that comes and goes while the others stay needs no change of KEYS[3]. For this, the release of the
+--          last entry leaves the field `newest`, with the last expiry of the others in 13 digits. join.lua stores a
+--          later entry there, and nowhere else: its head, its expiry, those digits, ` total slot`, and its field. Its
+--          release leaves the digits and ` total slot`, which shows that this slot is free for this total. Each other
+--          change of the entries first deletes the field (newest.lua).
+-- KEYS[3]  a sorted set for searches:
+--            score                    member
+--            minus a recent token     `t` and the token; or BASE
+--            0                        the usual total, while all entries have it and no slot is beyond it
+--            a slot                   the slot and the field
+--            TOTALS + a total         the field; an entry without this member has the usual total
+--            USUAL + the usual total  `usual`
+--            an expiry                the expiry and the field
+-- KEYS[4]  the highest token of each lock
+
+local call, sub = redis.call, string.sub
+local LOCK, HOLDERS, INDEX, TOKENS = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
+local TOTALS, USUAL, EXPIRIES = 20000, 40000, '60000'
+-- No token up to this member's is accepted. With a long member, Redis keeps the set as a skip list, which is faster.
+local BASE = 'BASE_MEMBER'
+local clock = call('TIME')
+local now_ms = clock[1] * 1000 + math.floor(clock[2] / 1000)
+
+-- A number as text. Redis would convert it more slowly.
+local function digits(number) return string.format('%d', number) end
+
+local function numbers_of(slots)
+  local numbers = {}
+  for number in string.gmatch(slots, '%d+') do numbers[#numbers + 1] = tonumber(number) end
+  return numbers
+end
+
+-- An entry, also if it has expired.
+local function read(field)
+  local value = call('HGET', HOLDERS, field)
+  local holder = value and entry(value)
+  if not holder then return nil end
+  local expiry, total, slots = string.match(holder.owner, '^(%d+) (%d+) (.*)')
+  holder.head, holder.owner = sub(value, 1, 34), ''
+  holder.expiry, holder.total, holder.slots = tonumber(expiry), tonumber(total), slots
+  return holder
+end
+
+local function remove(field, holder)
+  if not holder then return end
+  call('HDEL', HOLDERS, field)
+  call('ZREM', INDEX, digits(holder.expiry) .. field, field)
+  for slot in string.gmatch(holder.slots, '%d+') do call('ZREM', INDEX, slot .. field) end
+end
+
+-- Whether all entries have this total, and neither they nor these slots are beyond it.
+local function is_uniform(total, slots)
+  return call('ZRANK', INDEX, digits(total)) and (string.match(slots, '%d+$') or 0) + 0 <= total
+end
+
+-- Makes this the usual total if all entries have it, and no slot is beyond it. Then join.lua admits new holders.
+local function unify(total)
+  if call('ZRANK', INDEX, digits(total)) then return end
+  local score, usual = digits(TOTALS + total), tonumber(call('ZSCORE', INDEX, 'usual'))
+  local same = call('ZCOUNT', INDEX, score, score)
+  local all = usual == USUAL + total and call('ZCOUNT', INDEX, '20000', '39999') or call('ZCOUNT', INDEX, EXPIRIES, '+inf')
+  if same < all or call('ZCOUNT', INDEX, digits(total + 1), '19999') > 0 then return end
+  if usual then call('ZREM', INDEX, digits(usual - USUAL)) end
+  call('ZADD', INDEX, '0', digits(total), digits(USUAL + total), 'usual')
+end
+
+-- The lowest total of the entries, except for `own`, which has this field.
+local function lowest_total(field, own)
+  local first = call('ZRANGEBYSCORE', INDEX, '20000', '39999', 'WITHSCORES', 'LIMIT', '0', '2')
+  local lowest = (first[first[1] == field and 4 or 2] or math.huge) - TOTALS
+  local usual = (call('ZSCORE', INDEX, 'usual') or math.huge) - USUAL
+  if usual >= lowest then return lowest end
+  local have_usual = call('ZCOUNT', INDEX, EXPIRIES, '+inf') - call('ZCOUNT', INDEX, '20000', '39999')
+  return have_usual > (own and not call('ZRANK', INDEX, field) and 1 or 0) and usual or lowest
+end
+
+-- Stores an entry. If it replaces `own`, it has all of its slots.
+local function write(field, head, expiry, total, slots, own)
+  expiry = digits(expiry)
+  call('HSET', HOLDERS, field, string.format('%s%s %d %s', head, expiry, total, slots))
+  if own then call('ZREM', INDEX, digits(own.expiry) .. field) end
+  call('ZADD', INDEX, expiry, expiry .. field)
+  if own and own.total == total and own.slots == slots then return end
+  for slot in string.gmatch(slots, '%d+') do call('ZADD', INDEX, slot, slot .. field) end
+  if is_uniform(total, slots) then return end
+  call('ZADD', INDEX, digits(TOTALS + total), field)
+  local usual = call('ZSCORE', INDEX, 'usual')
+  if usual then call('ZREM', INDEX, digits(usual - USUAL)) end
+end
+
+local function index_newest()
+  local newest = call('HGET', HOLDERS, 'newest')
+  if not newest then return end
+  --include newest.lua
+end
+
+-- The value of the lock's key, and its state: free, shared, placeholder, exclusive or not-a-lock. A placeholder
+-- becomes the shared value if that is its heir and the other leases have ended (core/stored/heir.rs). Scripts call this before
+-- they look at any entry.
+local function state_of_key()
+  local value = redis.pcall('GET', LOCK)
+  if not value then return 'free' end
+  if value == 'SHARED_VALUE' then
+    index_newest()
+    return 'shared', value
+  end
+  if type(value) == 'table' then return 'not-a-lock', value end
+  local lock = entry(value)
+  if not lock or lock.since ~= '0000000000000000' then return 'exclusive', value end
+  index_newest()
+  local time, heir = string.match(lock.owner, '; the last (%d+) ms are for (.*)')
+  if heir == 'SHARED_VALUE' and call('PTTL', LOCK) < tonumber(time) then return 'shared', heir end
+  return 'placeholder', value
+end
+
+local function remove_expired()
+  for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, EXPIRIES, '(' .. digits(now_ms))) do
+    local field = string.match(member, '^%d+(.*)')
+    local holder = read(field)
+    -- The hash may have been evicted, and the owner may have got a new entry since.
+    call('ZREM', INDEX, member)
+    if not holder then call('ZREM', INDEX, field) elseif holder.expiry < now_ms then remove(field, holder) end
+  end
+end
+
+local function last_expiry() return tonumber(string.match(call('ZRANGE', INDEX, '-1', '-1')[1] or '', '^%d+')) or 0 end
+
+-- Gives the lock's key the shared value until `last`, the expiry of the last entry. The other keys last up to a
+-- second longer, so that they seldom change: only if `last` is in a later second than the expiry `before`.
+local function settle(last, before)
+  if last < now_ms then return call('DEL', LOCK, HOLDERS, INDEX) end
+  call('SET', LOCK, 'SHARED_VALUE', 'PXAT', digits(last))
+  if last - last % 1000 > before then
+    local life = digits(last - last % 1000 + 1002 - now_ms)
+    call('PEXPIRE', HOLDERS, life)
+    call('PEXPIRE', INDEX, life)
+  end
+end
+
+-- Begins a lock without entries. Its tokens must be above all that the last exclusive holder may have used.
+local function begin()
+  local floor = tonumber(call('ZSCORE', TOKENS, LOCK)) or 0
+  local base = digits(floor - floor % 64 + 63)
+  -- This write comes first, since a full server refuses it.
+  call('ZADD', TOKENS, base, LOCK)
+  call('DEL', HOLDERS, INDEX)
+  call('ZADD', INDEX, '-' .. base, BASE)
+end
+
+-- Whether an entry conflicts with any other. `own` is the entry that it replaces. An upgrade passes its owner's
+-- entry as a reader.
+local function conflicts(field, total, slots, own)
+  if total == 0 then
+    local owners = (own and 1 or 0) + (call('HGET', HOLDERS, 's' .. sub(field, 2)) and 1 or 0)
+    return call('ZCOUNT', INDEX, EXPIRIES, '+inf') > owners
+  end
+  local highest = 0
+  for slot in string.gmatch(slots, '%d+') do
+    for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, slot, slot)) do
+      if member ~= slot .. field then return true end
+    end
+    highest = slot
+  end
+  if is_uniform(total, slots) then return false end
+  local beyond = 0
+  for _, slot in ipairs(numbers_of(own and own.slots or '')) do
+    if slot > total then beyond = beyond + 1 end
+  end
+  return call('ZCOUNT', INDEX, digits(total + 1), '19999') > beyond or lowest_total(field, own) < highest + 0
+end
+
+-- The member of the set of tokens with the number of an entry's last release.
+local function release_record(field) return 'RELEASED' .. LOCK .. ' ' .. field end

@@ -1,0 +1,197 @@
+-- Acquires an entry of a shared lock: for a reader, for permits, or for an upgrade.
+-- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   KEYS[6]  the marks of waiters (see waiter.lua)
+-- KEYS[7]  the number of permits in format 2   KEYS[8], KEYS[9]  the queue and the expiry of each ticket, if needed
+-- KEYS[10…]  the permits of format 2, if they are to be counted
+-- ARGV[1]  the field   ARGV[2]  the head of its entry   ARGV[3]  the lease in milliseconds   ARGV[4]  the token
+-- ARGV[5…8]  the total, the first slot to try, the priority, and the first of the low slots to try before, if any
+--          (see `Take` in core/shared.rs)
+-- ARGV[9]  unless join.lua may take the request: the number of slots, the lowest and the highest one, 1 for a
+--          downgrade, `@` with the step that a conversion follows, and `=` with the slots of an earlier round, if any
+-- ARGV[10…12]  see tickets.lua
+-- Replies  slot (granted by join.lua); or granted total slots | unfenced total slots floor | held ttl value |
+--          refused ttl since | old-permits | newer number | absent | not-a-lock | queued position length |
+--          queue-full length, and last, whether a new ticket is higher than all before it
+
+--include join.lua
+--include holders.lua
+--include tickets.lua
+local field, head, token = ARGV[1], ARGV[2], ARGV[4]
+local total, start, priority, low = ARGV[5] + 0, ARGV[6] + 0, ARGV[7], tonumber(ARGV[8]) or 0
+local count, lowest, highest, downgrade, taken = 1, 1, math.min(total, UPGRADABLE_SLOT - 1), '0', nil
+if ARGV[9] then
+  count, lowest, highest, downgrade = string.match(ARGV[9], '^(%d+) (%d+) (%d+) (%d)')
+  count, lowest, highest, taken = count + 0, lowest + 0, highest + 0, string.match(ARGV[9], '=(.*)')
+end
+local now = clock[1] * 1000000 + clock[2]
+
+local ahead, length, accepted = 0, 0, 0
+if ARGV[10] then
+  ahead, length, accepted = join(TOKENS, KEYS[5], KEYS[8], KEYS[9], now, ARGV[10], ARGV[11], ARGV[12])
+  if not ahead then return {'queue-full', length, 0} end
+end
+
+-- Nodes with the same holders give the same `since`, so that the client can tell them from colliding attempts.
+local function refusal(since)
+  local first = tonumber(call('ZRANGEBYSCORE', INDEX, EXPIRIES, '+inf', 'WITHSCORES', 'LIMIT', 0, 1)[2])
+  if not since and first then
+    local holders = table.concat(call('ZRANGEBYSCORE', INDEX, 1, TOTALS, 'LIMIT', 0, 1000), ' ')
+    since = BEYOND_TOTAL + 1 + tonumber(sub(redis.sha1hex(holders), 1, 7), 16)
+  end
+  return {'refused', (first or now_ms) - now_ms, since or BEYOND_TOTAL, accepted}
+end
+
+-- The slots for a new entry, or nil and the reply.
+local function free_slots(is_shared)
+  local has_more = call('EXISTS', KEYS[6], KEYS[7]) > 0
+  local old_total, old, highest_old = has_more and redis.pcall('GET', KEYS[7]), {}, 0
+  if old_total and not KEYS[10] then return nil, {'old-permits', accepted} end
+  for i = 10, #KEYS do
+    local permit = redis.pcall('GET', KEYS[i])
+    if type(permit) == 'string' and sub(permit, 35) == sub(field, 2) then
+      -- The owner repeats its request. It releases this permit once it has the entry.
+      if i - 9 >= lowest then start, low = i - 9, 0 end
+    elseif permit then
+      old[i - 9], highest_old = true, i - 9
+    end
+  end
+  if total == 0 then
+    if highest_old > 0 or conflicts(field, 0, '') then return nil, refusal() end
+    return ''
+  end
+  local is_mixed = is_shared and not is_uniform(total, '')
+  if highest_old > total or is_mixed and call('ZCOUNT', INDEX, digits(total + 1), '19999') > 0 then
+    return nil, refusal(BEYOND_TOTAL)
+  end
+  local limit, mark_limit, mark_expiry = highest, math.huge, nil
+  if old_total then limit = math.min(limit, type(old_total) == 'string' and tonumber(sub(old_total, 35)) or 0) end
+  if is_mixed then limit = math.min(limit, lowest_total(field)) end
+  local marks = has_more and call('ZRANGEBYSCORE', KEYS[6], digits(now_ms), '+inf', 'WITHSCORES') or {}
+  for i = 1, #marks, 2 do
+    local number, most = string.match(marks[i], '^(%d+) (%d+)')
+    if number + 0 < priority + 0 and most + 0 < mark_limit then mark_limit, mark_expiry = most + 0, marks[i + 1] end
+  end
+  limit = math.min(limit, mark_limit)
+
+  local found, wanted = {}, taken and numbers_of(taken)
+  if wanted then count = #wanted end
+  -- Collects free slots by bisection.
+  local function search(from, to)
+    if from > to or #found == count then return end
+    local used = is_shared and call('ZCOUNT', INDEX, digits(from), digits(to)) or 0
+    if used == 0 then
+      for slot = from, to do
+        if #found == count then return end
+        if not old[slot] then found[#found + 1] = slot end
+      end
+    elseif used <= to - from then
+      local middle = math.floor((from + to) / 2)
+      search(from, middle)
+      search(middle + 1, to)
+    end
+  end
+  if wanted then
+    for _, slot in ipairs(wanted) do search(math.max(slot, lowest), math.min(slot, limit)) end
+  else
+    local function search_around(first, last)
+      search(first, math.min(first, last))
+      search(first + 1, last)
+      search(lowest, math.min(first - 1, last))
+    end
+    if low > 0 then search_around(low, math.min(100, limit)) end
+    search_around(start, limit)
+  end
+  if #found == count then
+    if count == 1 then return digits(found[1]) end
+    table.sort(found)
+    return table.concat(found, ',')
+  end
+  return nil, mark_expiry and {'refused', mark_expiry - now_ms, BEHIND_WAITER, accepted} or refusal()
+end
+
+local state, value = state_of_key()
+if state == 'not-a-lock' then return {state, accepted} end
+local has_entries = state == 'shared' or state == 'placeholder'
+if has_entries then remove_expired() end
+local own = has_entries and read(field)
+
+local has_key, writer
+local step = ARGV[9] and string.match(ARGV[9], '@(%d+)')
+if downgrade == '1' then
+  local lock = state == 'exclusive' and entry(value)
+  has_key, writer = lock and lock.owner == sub(field, 2), has_entries and read('x' .. sub(field, 2))
+  if not (has_key or writer or own) then return {'absent', accepted} end
+  if step and (has_key and lock or writer or {number = step}).number > step then return {'absent', accepted} end
+  -- The owner may have acquired the lock again. Otherwise the client's next round has a higher number.
+  local highest = has_key and lock.number or writer and writer.number
+  if writer and own and own.number > highest then highest = own.number end
+  if highest and highest > sub(head, 1, 16) then return {'newer', highest, accepted} end
+elseif total == 0 and not own then
+  if not (has_entries and call('ZSCORE', INDEX, 'UPGRADABLE_SLOTs' .. sub(field, 2))) then return {'absent', accepted} end
+  local reader = step and read('s' .. sub(field, 2))
+  if reader and reader.since > step then return {'absent', accepted} end
+end
+-- A revoked owner can neither repeat its request, nor upgrade or downgrade.
+if own or downgrade == '1' or total == 0 then
+  local owner = sub(field, 2)
+  local function refuses(holder) return holder and is_revoked(TOKENS, LOCK, owner, holder.since) end
+  if refuses(has_key and entry(value)) or has_entries and (refuses(read('s' .. owner)) or refuses(read('x' .. owner))) then
+    return {'held', call('PTTL', LOCK), REFUSAL, accepted}
+  end
+end
+local asked = own and entry(head)
+-- An earlier round of this request does not let it overtake the waiters ahead of it.
+local repeated = own and own.request == asked.request
+if ahead > 0 and (repeated or not own) then return {'queued', ahead, length, accepted} end
+if state ~= 'free' and state ~= 'shared' and not has_key then
+  return {'held', call('PTTL', LOCK), value, accepted}
+end
+
+local expiry, slots = now_ms + ARGV[3], nil
+if has_key or writer then
+  -- The response may be lost, and the owner may repeat the request for as long as it was the writer.
+  expiry = math.max(expiry, now_ms + call('PTTL', LOCK))
+  if writer then
+    remove('x' .. sub(field, 2), writer)
+    remove(field, own)
+  end
+  -- An undo would leave a gap for another writer.
+  head, slots = sub(head, 1, 16) .. '+' .. sub(head, 1, 16) .. ' ', digits(low > 0 and low or start)
+elseif own then
+  local numbers = numbers_of(own.slots)
+  total, slots, expiry = math.min(total, own.total), own.slots, math.max(expiry, own.expiry)
+  local fits = #numbers >= count and (numbers[1] or lowest) >= lowest and (numbers[#numbers] or 0) <= highest
+  if not fits or conflicts(field, total, slots, own) then return refusal() end
+  if not repeated or own.number > asked.number then head = held_at(own, asked.number) end
+else
+  local reply
+  slots, reply = free_slots(state == 'shared')
+  if not slots then return reply end
+end
+local before = 0
+if state == 'shared' then before = last_expiry() else begin() end
+
+local counts, floor = raise(TOKENS, KEYS[5], now, LOCK, token)
+-- An even token counts only if it is the highest one, so it needs no record.
+local is_recorded = token % 2 == 1
+if counts == 0 and taken then
+  local base = -(tonumber(call('ZSCORE', INDEX, BASE)) or 0)
+  local released = tonumber(call('ZSCORE', TOKENS, release_record(field))) or 0
+  local is_unused = is_recorded and token + 0 > base and not call('ZSCORE', INDEX, 't' .. token)
+  if is_unused and released < tonumber(sub(ARGV[2], 1, 16)) then counts = 1 end
+end
+if counts == 1 and is_cut_off(TOKENS, LOCK, sub(ARGV[2], 1, 16)) then counts, floor = 0, token + 0 end
+unify(total)
+write(field, head, expiry, total, slots, not (has_key or writer) and own)
+if counts == 1 and is_recorded then
+  call('ZADD', INDEX, '-' .. token, 't' .. token)
+  -- Now and then, tokens that are two seconds old are forgotten. No lower one is accepted after that.
+  if token % 61 == 0 then
+    local base = math.max(math.min(token + 0, now) - 2000000, -(tonumber(call('ZSCORE', INDEX, BASE)) or 0))
+    local kept, all = call('ZCOUNT', INDEX, '-inf', '(-' .. digits(base)), call('ZCOUNT', INDEX, '-inf', '(0')
+    if all > kept then call('ZREMRANGEBYRANK', INDEX, kept, all - 1) end
+    call('ZADD', INDEX, '-' .. digits(base), BASE)
+  end
+end
+settle(math.max(expiry, before), before)
+if counts == 1 then return {'granted', total, slots, accepted} end
+return {'unfenced', total, slots, floor, accepted}

@@ -1,0 +1,86 @@
+-- Sets a cutoff, or deletes the stale values that are in a holder's way (see core/stored/stale.rs).
+-- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   ARGV[1]  the operation   ARGV[2]  the holder's field
+-- ARGV[3]  the head of a held entry, whose number is the cutoff
+-- ARGV[4], ARGV[5]  the total and the slots, unless the holder has the whole lock
+-- cut-off  Replies  cut-off | absent (the node lacks the holder's lock, or does not take this cutoff)
+-- overtake The number is the token of a grant. Deletes only the key of an attempt with no higher token.
+-- delete   Both reply  undone 1 (something has changed) | undone 0
+
+--include holders.lua
+--include keep_slots.lua
+local field, head, total, slots = ARGV[2], ARGV[3], tonumber(ARGV[4]), ARGV[5]
+local owner, cutoff = sub(field, 2), sub(head, 1, 16)
+local state, value = state_of_key()
+if state == 'not-a-lock' then return value end
+local lock = value and entry(value)
+local lead = string.match(call('GET', KEYS[5]) or '', '^3 %d+ (%d+)')
+-- The lead shows how far this node's clock is behind the others.
+local age = lead and clock[1] * 1000000 + clock[2] + (lead - TOKEN_LEAD) * 1000 - cutoff
+local is_timely = age and age >= -MOST_AHEAD * 1000 and age <= GREATEST_AGE * 1000
+if state == 'shared' or state == 'placeholder' then remove_expired() end
+
+local is_wanted, highest = {}, 0
+for _, slot in ipairs(numbers_of(slots or '')) do is_wanted[slot], highest = true, slot end
+
+local function has_entry()
+  local own = state == 'shared' and read(field)
+  if not own then return false end
+  local lacking = #numbers_of(slots)
+  for _, slot in ipairs(numbers_of(own.slots)) do lacking = lacking - (is_wanted[slot] and 1 or 0) end
+  return lacking == 0 and not conflicts(field, total, slots, own)
+end
+
+if ARGV[1] == 'cut-off' then
+  local has_lock = total and has_entry() or not total and lock and lock.owner == owner
+  if not (is_timely and has_lock) then return {'absent'} end
+  call('ZADD', TOKENS, 'GT', cutoff, LOCK, cutoff, 'CUTOFF' .. LOCK)
+  return {'cut-off'}
+end
+
+-- The value of another Redlock client is no entry. That client ignores cutoffs.
+if not (is_timely and lock) then return {'undone', 0} end
+if ARGV[1] == 'overtake' then
+  local ahead = call('ZSCORE', TOKENS, 'TOKEN_AHEAD' .. LOCK) or 0
+  if not lock.request or tonumber(ahead) > tonumber(cutoff) then return {'undone', 0} end
+end
+if state == 'exclusive' then
+  if lock.number > cutoff or lock.owner == owner or lock.owner == 'FINISHED' .. owner then return {'undone', 0} end
+  return {'undone', call('DEL', LOCK)}
+end
+
+local changed = 0
+-- Takes from an entry only what conflicts with the holder's. Its owner may hold the rest.
+local function trim(other)
+  local holder = sub(other, 2) ~= owner and read(other)
+  if not holder or holder.number > cutoff then return end
+  local numbers, kept = numbers_of(holder.slots), {}
+  for _, slot in ipairs(numbers) do
+    if total and slot <= total and not is_wanted[slot] then kept[#kept + 1] = slot end
+  end
+  if kept[1] and #kept == #numbers and holder.total >= highest then return end
+  holder.total, changed = math.max(holder.total, highest), 1
+  keep_slots(other, holder, table.concat(kept, ','))
+end
+local function trim_all(from, to)
+  for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, from, to)) do trim(string.match(member, '^%d+(.*)')) end
+end
+if total and total > 0 and is_uniform(total, slots) then
+  for slot in string.gmatch(slots, '%d+') do trim_all(slot, slot) end
+else
+  trim_all(EXPIRIES, '+inf')
+end
+
+if state == 'shared' then
+  if changed == 1 then settle(last_expiry(), 0) end
+elseif lock.number <= cutoff and total then
+  settle(last_expiry(), 0)
+  changed = 1
+elseif lock.number <= cutoff and last_expiry() == 0 then
+  -- The placeholder may stand for the holder, so that gets it. Like a copy, this must not follow a release.
+  if tonumber(call('ZSCORE', TOKENS, 'RELEASED' .. LOCK) or 0) < tonumber(cutoff) then
+    call('DEL', HOLDERS, INDEX)
+    call('SET', LOCK, head .. owner, 'KEEPTTL')
+    changed = 1
+  end
+end
+return {'undone', changed}

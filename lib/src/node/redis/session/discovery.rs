@@ -1,0 +1,150 @@
+//! Checks that a node's address still leads to the server of its connection.
+//!
+//! The address may move to a new server while the old one runs. The new server waits for the discovery time, or is
+//! announced, before it votes.
+//!
+//! Invariant: a command that can grant a lock is sent only within the discovery time after a look-up, or after all
+//! other nodes have confirmed the server's generation.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
+use parking_lot::Mutex;
+
+use super::hints::Hints;
+use super::idle::IDLE_PAUSE;
+use crate::clock::Moment;
+use crate::core::members::settings::discovery_time;
+use crate::core::vote::{Fault, FaultKind};
+use crate::node::redis::connect::connector::LookUp;
+use crate::node::redis::locate::moves::Signals;
+
+/// A look-up that failed is repeated after this time.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The least time between two look-ups that signals cause.
+const SIGNAL_PAUSE: Duration = Duration::from_millis(50);
+/// How often a look-up after a signal is tried. The new server may not take connections yet.
+const SIGNAL_TRIES: u32 = 5;
+
+/// Looks up the address after each signal. Returns when it leads to another server than this one.
+pub(crate) async fn until_moved(look_up: LookUp, run_id: Arc<str>, signals: &mut Signals) -> Fault {
+    loop {
+        signals.next().await;
+        for tried in 1..=SIGNAL_TRIES {
+            match look_up.run_id().await {
+                Ok(found) if found != run_id => return moved(),
+                Ok(_) => break,
+                Err(_) => tokio::time::sleep(SIGNAL_PAUSE * tried).await,
+            }
+        }
+        tokio::time::sleep(SIGNAL_PAUSE).await;
+    }
+}
+
+/// Ends a connection, since clients that connect later would count the other server as this node.
+fn moved() -> Fault {
+    Fault::maybe_executed(FaultKind::Disconnected, "its address leads to another server now")
+}
+
+/// The look-ups for one connection.
+pub(crate) struct Discovery {
+    look_up: LookUp,
+    hints: Arc<Mutex<Hints>>,
+    run_id: Arc<str>,
+    /// The server counts for this long after a confirmation.
+    pub(crate) time: Duration,
+    confirmed_at: Moment,
+    started: Moment,
+    /// Why the last look-up failed.
+    failure: Option<Fault>,
+    pub(crate) running: Fuse<BoxFuture<'static, Result<Arc<str>, Fault>>>,
+}
+
+impl Discovery {
+    /// For a connection whose address was looked up after `started`.
+    pub(crate) fn new(
+        look_up: LookUp,
+        hints: Arc<Mutex<Hints>>,
+        run_id: Arc<str>,
+        started: Moment,
+    ) -> Self {
+        Self {
+            look_up,
+            hints,
+            run_id,
+            time: discovery_time(Duration::MAX),
+            confirmed_at: started,
+            started,
+            failure: None,
+            running: Fuse::terminated(),
+        }
+    }
+
+    fn begin(&mut self, now: Moment) {
+        if self.running.is_terminated() {
+            self.started = now;
+            self.running = self.look_up.run_id().fuse();
+        }
+    }
+
+    /// Begins a look-up if one is due. An idle client needs a confirmation only before its next vote.
+    pub(crate) fn tick(&mut self, now: Moment, is_idle: bool) {
+        let usual = if is_idle { IDLE_PAUSE } else { self.time * 2 / 3 };
+        let pause = if self.failure.is_some() { RETRY_AFTER } else { usual };
+        if std::mem::take(&mut self.hints.lock().has_moved) || self.started + pause <= now {
+            self.begin(now);
+        }
+    }
+
+    /// Handles the result of a look-up. An error means that the connection must end.
+    pub(crate) fn ended(&mut self, run_id: Result<Arc<str>, Fault>) -> Result<(), Fault> {
+        self.failure = run_id.as_ref().err().cloned();
+        match run_id {
+            Ok(run_id) if run_id != self.run_id => return Err(moved()),
+            Ok(_) => self.confirmed_at = self.confirmed_at.max(self.started),
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    fn is_confirmed(&mut self, now: Moment) -> bool {
+        if now >= self.confirmed_at + self.time
+            && let Some((run_id, at)) = &self.hints.lock().confirmed
+            && *run_id == self.run_id
+        {
+            self.confirmed_at = self.confirmed_at.max(*at);
+        }
+        now < self.confirmed_at + self.time
+    }
+
+    /// Whether commands must wait for a look-up, which begins now. That happens after the process was idle or
+    /// suspended.
+    pub(crate) fn must_wait(&mut self, now: Moment) -> bool {
+        let must_wait = !self.is_confirmed(now) && self.failure.is_none();
+        if must_wait {
+            self.begin(now);
+        }
+        must_wait
+    }
+
+    /// Why the server's votes don't count; `None` if they do.
+    pub(crate) fn refusal(&mut self, now: Moment) -> Option<Fault> {
+        let problem = (!self.is_confirmed(now)).then(|| self.warning())?;
+        Some(Fault::unsent(FaultKind::Unreachable, problem.unwrap_or_default()))
+    }
+
+    /// Like [`Discovery::refusal`], for a ping. It waits for no look-up, since it grants nothing.
+    pub(crate) fn refusal_of_ping(&mut self, now: Moment) -> Option<Fault> {
+        if self.must_wait(now) { None } else { self.refusal(now) }
+    }
+
+    /// The problem, while look-ups fail.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let fault = self.failure.as_ref()?;
+        Some(format!(
+            "new connections fail, so its address may lead to another server: check its name and \
+             password ({fault})"
+        ))
+    }
+}

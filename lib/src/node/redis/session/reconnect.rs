@@ -1,0 +1,140 @@
+//! The loop of the task that owns a node's connection.
+//!
+//! It connects, serves the connection until it breaks, and connects again, until the node is dropped. Before
+//! the first connection, commands wait. After a failure they fail at once, since a quorum must not wait for a
+//! node that is known to be down.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Session;
+use super::discovery::until_moved;
+use super::task::NodeTask;
+use crate::clock::Moment;
+use crate::core::vote::Fault;
+use crate::node::Admission;
+use crate::node::redis::connect::connection::Connection;
+use crate::node::redis::connect::login::Renewal;
+use crate::node::redis::locate::moves::Signals;
+use crate::observer::Event;
+
+/// The pause between two attempts to connect. It is short, so that a node that is back is used soon.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(25);
+pub(crate) const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+/// With Sentinel, each attempt also asks all Sentinels, and their signal of a failover ends the pause.
+pub(crate) const LONGEST_WATCHED_PAUSE: Duration = Duration::from_secs(1);
+
+impl NodeTask {
+    /// Runs until the node is dropped. If the future is dropped, it can be run again.
+    pub(crate) async fn run(&mut self) {
+        self.status.send_modify(|status| status.connection = None);
+        let mut last_fault = None;
+        let (mut pause, mut signals) = (Duration::ZERO, self.moves.watch());
+        loop {
+            // The process may be paused after it has looked up the address.
+            let started = self.context.environment.clock.now();
+            let Some(connected) = self.connect(pause, last_fault.as_ref(), &mut signals).await
+            else {
+                return;
+            };
+            let ended = match connected {
+                Ok(connection) => {
+                    self.data.count_session();
+                    let connection = connection.for_client(&self.context.environment);
+                    let connected = Some(Ok(connection.clone()));
+                    self.status.send_modify(|status| status.connection = connected);
+                    let ended = self.serve(connection, started, &mut signals).await;
+                    // Otherwise the first check has failed, and will probably fail again.
+                    if !matches!(self.status.borrow().admission, Some(Admission::Unreachable(_))) {
+                        pause = Duration::ZERO;
+                    }
+                    ended
+                }
+                Err(fault) => Err(fault),
+            };
+            let Err(fault) = ended else { return };
+            self.context.disconnected(self.index);
+            self.context.environment.event(&Event::NodeDown { node: &self.id, fault: &fault });
+            self.status.send_modify(|status| {
+                status.connection = Some(Err(fault.clone()));
+                status.admission = Some(Admission::Unreachable(fault.clone()));
+            });
+            for request in self.waiting.drain(..) {
+                request.sender.fail(fault.clone());
+            }
+            last_fault = Some(fault);
+            pause = (pause * 2).clamp(SHORTEST_PAUSE, self.longest_pause);
+        }
+    }
+
+    /// Runs until the connection breaks, the address leads to another server, or the node was dropped.
+    async fn serve(
+        &mut self,
+        connection: Connection,
+        started: Moment,
+        signals: &mut Signals,
+    ) -> Result<(), Fault> {
+        let moved = until_moved(self.connector.look_up(), Arc::clone(&connection.run_id), signals);
+        let renewal = connection.renewal.clone().map(Renewal::run);
+        let session = Session::new(self, connection, started).run();
+        tokio::select! {
+            biased;
+            ended = along_with(session, renewal) => ended,
+            fault = moved => Err(fault),
+        }
+    }
+
+    /// Connects after a pause, or at once after a signal. After a failure, it answers requests meanwhile. `None` once
+    /// the node was dropped.
+    async fn connect(
+        &mut self,
+        pause: Duration,
+        last_fault: Option<&Fault>,
+        signals: &mut Signals,
+    ) -> Option<Result<Connection, Fault>> {
+        let connecting = async {
+            let attempt = async {
+                tokio::time::sleep(pause).await;
+                self.connector.connect().await
+            };
+            let connected = tokio::select! {
+                biased;
+                connected = attempt => connected,
+                // The attempt may hang at the earlier server. Further signals must not keep the next one from ending.
+                () = signals.next() => self.connector.connect().await,
+            };
+            Ok(connected?.with_keys(&self.keys))
+        };
+        tokio::pin!(connecting);
+        loop {
+            tokio::select! {
+                biased;
+                connected = &mut connecting => return Some(connected),
+                // The next session subscribes to all locks.
+                Some(_) = self.changed.recv() => {}
+                request = self.requests.recv(), if last_fault.is_some() => {
+                    let fault = last_fault?.clone();
+                    request?.sender.fail(Fault { maybe_done: false, ..fault });
+                }
+            }
+        }
+    }
+}
+
+/// Runs `work`, and until it ends also `helper`.
+pub(crate) async fn along_with<T>(
+    work: impl Future<Output = T>,
+    helper: Option<impl Future<Output = ()>>,
+) -> T {
+    let helping = async {
+        if let Some(helper) = helper {
+            helper.await;
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        result = work => result,
+        never = helping => never,
+    }
+}

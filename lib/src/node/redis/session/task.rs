@@ -1,0 +1,61 @@
+//! The state of the task that owns a node's connection. It outlasts each connection.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, watch};
+
+use super::hints::Hints;
+use crate::clock::Moment;
+use crate::core::command::Command;
+use crate::core::names::{NodeId, Resource};
+use crate::core::vote::Fault;
+use crate::node::redis::client_context::ClientContext;
+use crate::node::redis::codec::keys::Keys;
+use crate::node::redis::connect::connection::Connection;
+use crate::node::redis::connect::connector::Connector;
+use crate::node::redis::data::DataNode;
+use crate::node::redis::locate::moves::Moves;
+use crate::node::subscribers::Subscribers;
+use crate::node::{Admission, ReplySender};
+
+/// A submitted command.
+pub(crate) struct QueuedCommand {
+    pub(crate) command: Command,
+    pub(crate) not_after: Moment,
+    pub(crate) sender: ReplySender,
+    /// Whether the server has refused a script call for it, so that it is sent again.
+    pub(crate) is_repeated: bool,
+}
+
+/// The state of the node's connection.
+#[derive(Default)]
+pub(crate) struct Status {
+    /// The present connection, or why the last one failed. `None` during the first attempt to connect.
+    pub(crate) connection: Option<Result<Connection, Fault>>,
+    /// The result of the last check.
+    pub(crate) admission: Option<Admission>,
+    /// The number of the last request for a check that it has answered.
+    pub(crate) checked: u64,
+}
+
+pub(crate) struct NodeTask {
+    pub(crate) id: NodeId,
+    pub(crate) index: usize,
+    pub(crate) connector: Connector,
+    pub(crate) keys: Keys,
+    pub(crate) moves: Moves,
+    pub(crate) data: DataNode,
+    pub(crate) longest_pause: Duration,
+    pub(crate) hints: Arc<Mutex<Hints>>,
+    pub(crate) context: Arc<ClientContext>,
+    pub(crate) requests: mpsc::Receiver<QueuedCommand>,
+    /// Requests that were taken from the channel and not sent yet.
+    pub(crate) waiting: Vec<QueuedCommand>,
+    pub(crate) subscribers: Subscribers,
+    /// The locks that a subscriber was added to or removed from.
+    pub(crate) changed: mpsc::UnboundedReceiver<Resource>,
+    pub(crate) checks: watch::Receiver<u64>,
+    pub(crate) status: watch::Sender<Status>,
+}

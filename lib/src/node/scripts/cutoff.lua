@@ -1,7 +1,0 @@
--- The check for cutoffs (see core/stale.rs). Scripts that call it begin with this file.
-
--- Whether a round with this number comes too late to count. `tokens` is the key of the highest tokens.
-local function is_cut_off(tokens, key, number)
-  local cutoff = redis.call('ZSCORE', tokens, 'CUTOFF' .. key)
-  return cutoff and tonumber(cutoff) >= tonumber(number)
-end

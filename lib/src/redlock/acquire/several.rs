@@ -1,0 +1,206 @@
+//! Several locks, all or none.
+//!
+//! All are requested at the same time, so this takes one round trip if they are free. If one is held, the others are
+//! released before the request waits for that one. Busy locks are never free at the same time. So a request that has
+//! got a lock twice in vain acquires them in the order of their keys, and keeps them for a limited time.
+//!
+//! Invariant: a request that holds a lock waits only for one with a higher key, so there is no deadlock.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::Reported;
+use crate::clock::Moment;
+use crate::config::{AcquireOptions, MAX_TOGETHER};
+use crate::core::names::Resource;
+use crate::entropy;
+use crate::error::{ConfigError, Error};
+use crate::redlock::attempt::Acquired;
+use crate::redlock::{Grant, Guard, Redlock, Tentative};
+
+/// Two requests may take each other's locks at the same time. Then each pauses for a random time, up to this many
+/// times the duration of the attempt.
+const LONGEST_PAUSE: f64 = 8.0;
+/// After this many waits in vain, the request keeps its locks while it waits for the next ones.
+const WAITS_IN_VAIN: u32 = 2;
+/// It keeps them for this long at most, and for half of the lease.
+const LONGEST_KEEP: Duration = Duration::from_secs(3);
+
+/// One grant for all of these locks. `None` if any has too little validity.
+fn join(held: Vec<Option<Acquired>>) -> Option<Tentative> {
+    let held = held.into_iter().map(|lock| lock.filter(Acquired::is_valid));
+    let held: Vec<_> = held.collect::<Option<_>>()?;
+    let mut grants = held.iter().map(|lock| lock.grant().clone());
+    let (first, others): (_, Vec<_>) = (grants.next()?, grants.collect());
+    Some(Tentative::new(if others.is_empty() { first } else { first.of_all(&others, None) }, held))
+}
+
+impl Redlock {
+    /// Acquires several locks, all or none, and renews them like [`Redlock::lock`]. If one of them is lost, the guard
+    /// reports the loss of all.
+    ///
+    /// It takes one round trip if all are free. While it waits for one of them, the request holds none, unless others
+    /// keep taking them in turn: then it keeps those that it has for up to three seconds. The order of the
+    /// names does not matter. [`Grant::tokens`] has a fencing token for each lock.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
+    /// let accounts = ["account:17", "account:42"];
+    /// let guard = redlock.lock_all(accounts, everlock::AcquireOptions::new()).await?;
+    /// for (account, token) in guard.tokens() {
+    ///     println!("{} is written under token {token}", account.as_str());
+    /// }
+    /// guard.release().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn lock_all<R>(
+        &self,
+        resources: impl IntoIterator<Item = R>,
+        options: AcquireOptions,
+    ) -> Result<Guard, Error>
+    where
+        R: TryInto<Resource, Error: Into<Error>>,
+    {
+        let options = options.checked(self.inner.max_lease())?;
+        let grant = self.acquire_all(resources, self.for_guard(&options)?).await?;
+        Ok(self.guard(grant, options))
+    }
+
+    /// Acquires several locks, all or none, without a guard. The grant extends and releases all of them.
+    ///
+    /// It takes 1 to [`MAX_TOGETHER`] names. The options `fifo`, `exclusive`, `shared` and `permits` are not supported.
+    /// The other errors are those of [`Redlock::acquire`]. If the future is dropped, locks that were acquired are released in the
+    /// background.
+    pub async fn acquire_all<R>(
+        &self,
+        resources: impl IntoIterator<Item = R>,
+        options: AcquireOptions,
+    ) -> Result<Grant, Error>
+    where
+        R: TryInto<Resource, Error: Into<Error>>,
+    {
+        self.acquire_all_tentatively(resources, options).await.map(Tentative::take)
+    }
+
+    /// Like [`Redlock::acquire_all`], but the caller decides afterwards whether it takes the locks. This is for the
+    /// proxy, and not part of the stable interface.
+    #[doc(hidden)]
+    pub async fn acquire_all_tentatively<R>(
+        &self,
+        resources: impl IntoIterator<Item = R>,
+        options: AcquireOptions,
+    ) -> Result<Tentative, Error>
+    where
+        R: TryInto<Resource, Error: Into<Error>>,
+    {
+        let mut options = options.checked(self.inner.max_lease())?;
+        let mut locks = Vec::new();
+        for resource in resources {
+            let name = resource.try_into().map_err(Into::into)?;
+            let key = self.inner.namespace.key(&name)?;
+            let names = (name, key);
+            if !locks.contains(&names) {
+                locks.push(names);
+            }
+        }
+        ConfigError::check_number("the number of locks", locks.len(), 1..=MAX_TOGETHER)?;
+        if options.fifo || options.exclusive || options.permits.is_some() {
+            let bounds = "1 with fifo, exclusive, shared or permits";
+            return Err(
+                ConfigError::out_of_bounds("the number of locks", &locks.len(), bounds).into()
+            );
+        }
+        let reported = Reported::begin(&self.inner, &mut options);
+        reported.end(self.acquire_each(&locks, &options).await)
+    }
+
+    async fn acquire_each(
+        &self,
+        locks: &[(Resource, Resource)],
+        options: &AcquireOptions,
+    ) -> Result<Tentative, Error> {
+        let clock = &self.inner.clock;
+        let deadline = clock.now() + options.longest_wait();
+        let options = options.clone().owner(self.inner.owner_id(options));
+        let once = options.clone().retries(0);
+        // The lock that the request has waited for, by its index.
+        let mut awaited: Option<(usize, Acquired)> = None;
+        let mut waits_in_vain = 0;
+        loop {
+            let has_waited = awaited.is_some();
+            let mut held: Vec<_> = locks.iter().map(|_| None).collect();
+            if let Some((index, lock)) = awaited.take() {
+                held[index] = Some(lock);
+            }
+            let started = clock.now();
+            let tries = locks.iter().zip(&mut held).map(async |(names, lock)| {
+                if lock.is_none() {
+                    *lock = Some(self.acquire_key(names.clone(), once.clone(), false).await?);
+                }
+                Ok(())
+            });
+            let mut tries = join_all(tries).await.into_iter().enumerate();
+            let refused = tries.find_map(|(index, tried)| Some((index, tried.err()?)));
+            let Some((index, error)) = refused else {
+                if let Some(grant) = join(held) {
+                    return Ok(grant);
+                }
+                if self.inner.remaining(deadline).is_zero() {
+                    return Err(Error::lost_early());
+                }
+                // The other attempts took so long that the first lock has too little validity.
+                continue;
+            };
+            drop(held);
+            if has_waited {
+                let longest = clock.now().saturating_since(started).mul_f64(LONGEST_PAUSE);
+                let pause = longest.mul_f64(entropy::roll(&*self.inner.entropy));
+                tokio::time::sleep(pause.min(self.inner.remaining(deadline))).await;
+            }
+            let left = self.inner.remaining(deadline);
+            let may_wait = matches!(error, Error::Contended { .. } | Error::Unavailable { .. });
+            if left.is_zero() || !may_wait {
+                return Err(error);
+            }
+            waits_in_vain += u32::from(has_waited);
+            if waits_in_vain >= WAITS_IN_VAIN {
+                waits_in_vain = 0;
+                if let Some(grant) = self.acquire_in_order(locks, &options, deadline).await {
+                    return Ok(grant);
+                }
+            }
+            let waiting = options.clone().only_wait(self.inner.remaining(deadline));
+            let lock = self.acquire_key(locks[index].clone(), waiting, false).await?;
+            awaited = Some((index, lock));
+        }
+    }
+
+    /// Waits for one lock after the other. `None` if that takes too long, and nothing is held then.
+    async fn acquire_in_order(
+        &self,
+        locks: &[(Resource, Resource)],
+        options: &AcquireOptions,
+        mut deadline: Moment,
+    ) -> Option<Tentative> {
+        let mut held: Vec<_> = locks.iter().map(|_| None).collect();
+        let mut order: Vec<_> = locks.iter().zip(&mut held).collect();
+        order.sort_by(|((_, one), _), ((_, other), _)| one.cmp(other));
+        for (names, lock) in order {
+            let waiting = options.clone().only_wait(self.inner.remaining(deadline));
+            *lock = Some(self.acquire_key(names.clone(), waiting, false).await.ok()?);
+            deadline =
+                deadline.min(self.inner.clock.now() + LONGEST_KEEP.min(options.lease_time() / 2));
+        }
+        // The first locks have used up a part of their lease. After an extension, no undo would delete them.
+        let again = locks.iter().zip(&held).map(async |(names, lock)| {
+            let renews = lock.as_ref()?.request();
+            let options = AcquireOptions { renews, ..options.clone().retries(0) };
+            self.acquire_key(names.clone(), options, false).await.ok()
+        });
+        join(join_all(again).await)
+    }
+}

@@ -1,0 +1,362 @@
+//! One round of an attempt to acquire a lock: one request to each node.
+//!
+//! An attempt has more rounds if plain commands are not enough, or if the token was too low.
+//!
+//! Invariant: a round that does not acquire the lock is undone on every node that has taken it, or may still take it.
+//! That includes a round that is dropped while it is under way. A round that was undone acquires no lock.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::sequence::next_sequence_number;
+use super::ticket::Ticket;
+use crate::clock::Moment;
+use crate::core::command::Command;
+use crate::core::names::Resource;
+use crate::core::quorum::replies::Confirmed;
+use crate::core::quorum::stragglers::Keep;
+use crate::core::quorum::vote_count::{Failure, Terms, VoteCount, Won};
+use crate::core::shared::{Part, Slots};
+use crate::core::stored::entry::Call;
+use crate::core::token::FencingToken;
+use crate::core::vote::Vote;
+use crate::node::LONGEST_DELAY;
+use crate::observer::{AttemptOutcome, Event};
+use crate::redlock::Grant;
+use crate::redlock::background::cleanup::RETRY_FOR;
+use crate::redlock::background::copies::{Gap, HeldLock, Lacking};
+use crate::redlock::quorum::Driver;
+use crate::redlock::quorum::first_quorum::NodeSet;
+use crate::redlock::request::Request;
+
+/// After a refusal, the remaining nodes have at least this long to respond, if their votes still matter.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(10);
+
+/// A round that was sent. When it is dropped, it is undone unless it has acquired the lock.
+pub(crate) struct Round {
+    /// When it was proposed, as a sequence number.
+    pub(crate) proposed: u64,
+    pub(crate) ticket: Option<Arc<Ticket>>,
+    pub(crate) votes: VoteCount,
+    started: Moment,
+    token: FencingToken,
+    /// Undoes the round if the caller does not take the lock.
+    pub(crate) undo: Arc<Undo>,
+    outcome: AttemptOutcome,
+    driver: Driver,
+    /// The nodes that were asked at once; `None` if all were.
+    first: Option<NodeSet>,
+    pub(crate) is_undone: bool,
+}
+
+impl Round {
+    /// Sends a round to all nodes. Its token is higher than `above`. The first round of a request uses plain
+    /// commands, unless it has a ticket.
+    pub(crate) fn send(
+        request: &Arc<Request>,
+        above: Option<FencingToken>,
+        ticket: Option<&Arc<Ticket>>,
+    ) -> Self {
+        Self::send_for(request, above, ticket, None, above.is_some() || request.has_waited())
+    }
+
+    /// The same for a waiter without a ticket, if only waiters of this client want the lock.
+    pub(crate) fn without_rival(request: &Arc<Request>, above: Option<FencingToken>) -> Self {
+        Self::send_for(request, above, None, None, false)
+    }
+
+    /// For readers and permits: sends a round for the slots that a quorum has given this one, whose token was too
+    /// low. `None` if there are none. The request has sent `earlier` such rounds for these slots.
+    pub(crate) fn with_higher_token(&self, earlier: usize) -> Option<Self> {
+        // After an undo, others may have held the slots.
+        let floor = self.votes.floor_of_takers().filter(|_| !self.is_undone)?;
+        let request = &self.undo.request;
+        // Others may have seen the same floor. A wider spread would push all tokens ahead of the clocks.
+        let spread = request.inner.entropy.bits() % (32 << (3 * earlier));
+        let above = FencingToken::new(floor.as_u64() + spread);
+        let taken = self.votes.replies().agreed_slots()?.numbers.clone();
+        Some(Self::send_for(request, Some(above), self.ticket.as_ref(), Some(taken), true))
+    }
+
+    fn send_for(
+        request: &Arc<Request>,
+        above: Option<FencingToken>,
+        ticket: Option<&Arc<Ticket>>,
+        slots: Option<Vec<u16>>,
+        is_contended: bool,
+    ) -> Self {
+        let inner = &request.inner;
+        let turn = ticket.map(|ticket| ticket.propose(above));
+        let proposed = next_sequence_number();
+        let started = inner.clock.now();
+        let take = request.take(turn, slots);
+        let (number, token) = request.propose(take.as_ref(), above, started);
+        let for_part = |part: Option<Part>| {
+            part.map_or_else(|| request.key.clone(), |it| request.key.with_part(it))
+        };
+        let key = for_part(take.as_ref().map(|take| Part::Entry(Slots::any(take.access))));
+        let lease = request.options.lease_time();
+        let nodes = inner.nodes.len();
+        let votes = VoteCount::new(Terms {
+            nodes,
+            lease,
+            started,
+            token,
+            drift: inner.settings.drift,
+            max_lease: inner.maintenance.token_lead().unwrap_or_else(|| inner.max_lease()),
+            new_ticket: turn.is_some_and(|turn| !turn.accepted),
+        });
+        let not_after = (started + inner.settings.node_timeout).min(votes.valid_until());
+        let call = Call::new(number, request.id);
+        let is_first =
+            turn.is_none() && request.attempts() == 0 && request.options.renews.is_none();
+        let plain = is_first && take.is_none();
+        let command = Command::Acquire {
+            resource: for_part(take.map(Part::Take)),
+            owner: request.owner.clone(),
+            lease,
+            call,
+            token,
+            plain,
+            turn,
+        };
+        // If the lock is contended, all nodes must have it soon. A release is dropped together with a deferred request,
+        // so the owner must have no other request or value for which that node needs the release.
+        let may_defer = is_first
+            && !is_contended
+            && request.options.owner.is_none()
+            && not_after >= started + LONGEST_DELAY * 2;
+        let undo = Arc::new(Undo {
+            request: Arc::clone(request),
+            call,
+            key,
+            won: OnceLock::new(),
+            lacking: Lacking::default(),
+        });
+        let late = Arc::clone(&undo);
+        let driver = Driver::with_late_details(not_after, move |node, vote, details| {
+            if let Some(confirmed) = late.won.get() {
+                late.after_win(node, confirmed.judge(vote, details));
+            }
+        });
+        let sent = Self {
+            proposed,
+            ticket: ticket.cloned(),
+            started,
+            token,
+            undo,
+            outcome: AttemptOutcome::Cancelled,
+            driver: driver.traced(request.trace.as_ref()),
+            first: may_defer.then(|| inner.first_quorum.get(started)).flatten(),
+            votes,
+            is_undone: false,
+        };
+        // Nodes that are asked earlier respond earlier, so each attempt begins with another one. But if the lock is
+        // contended, all clients must begin with the same node.
+        let begin = if may_defer { usize::try_from(number).unwrap_or_default() } else { 0 };
+        let (first, latest) = (sent.first.as_ref(), sent.votes.valid_until());
+        sent.driver.send_deferring(&inner.nodes, &command, begin % nodes, first, latest);
+        sent
+    }
+
+    /// Counts replies until they decide the result, or `stops` is true for them.
+    async fn count(&mut self, stops: fn(&VoteCount) -> bool) -> Option<Result<Won, Failure>> {
+        let (clock, has_deferred) = (&*self.undo.request.inner.clock, self.first.is_some());
+        let verdict = |votes: &mut VoteCount, node, now| {
+            let is_granted = match votes.replies().of(node).map(|it| &it.vote) {
+                Some(Vote::Unfenced { .. }) => votes.replies().agreed_slots().is_some(),
+                vote => vote == Some(&Vote::Granted),
+            };
+            // A round that asks all nodes at once is faster than the deferred requests of this one.
+            let again = (has_deferred && !is_granted).then_some(Failure::AskAgain { floor: None });
+            let too_low =
+                votes.floor_of_takers().map(|floor| Failure::AskAgain { floor: Some(floor) });
+            let result = votes
+                .result(now)
+                .filter(|it| it.is_ok() || too_low.is_none() && !votes.awaits_takers());
+            // The nodes may accept the ticket even if the round fails.
+            let result = result.or(too_low.or(again).map(Err));
+            let result = result.filter(|_| votes.knows_whether_accepted());
+            (result.is_some() || stops(votes)).then_some(result)
+        };
+        let decided = self.driver.decide(clock, &mut self.votes, verdict).await;
+        decided.unwrap_or_else(|| Some(self.votes.time_out(clock.now())))
+    }
+
+    /// Waits for a minority of nodes that decides the result. If they are late, the round is undone meanwhile.
+    async fn await_stragglers(&mut self, keep: Keep) -> Option<Result<Won, Failure>> {
+        let took = self.undo.request.inner.clock.now().saturating_since(self.started);
+        let Some(time) = keep.time(took) else { return self.count(|_| false).await };
+        // Even a timeout of zero lasts until the timer's next millisecond.
+        if !time.is_zero()
+            && let Ok(decided) = timeout(time, self.count(|_| false)).await
+        {
+            return decided;
+        }
+        self.send_undo(false);
+        self.is_undone = true;
+        let again = Failure::AskAgain { floor: Some(self.token) };
+        self.count(|_| false).await.map(|result| result.and(Err(again)))
+    }
+
+    /// Waits until the replies decide the result, or the time for replies is over.
+    pub(crate) async fn decide(&mut self, keep: Keep) -> Result<Won, Failure> {
+        let mut decided = self.count(VoteCount::has_quorum_of_voters).await;
+        if decided.is_none() {
+            decided = Box::pin(self.await_stragglers(keep)).await;
+        }
+        let mut result = decided.unwrap_or(Err(Failure::Unavailable));
+        let clock = &*self.undo.request.inner.clock;
+        let now = clock.now();
+        if result == Err(Failure::Unavailable) && now >= self.votes.valid_until() {
+            // The lease was too short to wait for the nodes. They may work well for other requests.
+            result = Err(Failure::Late);
+        }
+        // With a ticket, the request must wait anyway, and each node that refuses in time needs no undo. Without
+        // retries, it must tell a holder from a collision.
+        let (has_ticket, tries_once) = (self.ticket.is_some(), self.undo.request.tries_once());
+        let is_open = |votes: &VoteCount| {
+            votes.replies().pending() > 0
+                && (has_ticket || tries_once && votes.is_refused_by_quorum().is_none())
+        };
+        if matches!(result, Err(Failure::Contended { .. })) && is_open(&self.votes) {
+            let took = if has_ticket { Duration::ZERO } else { now.saturating_since(self.started) };
+            self.driver.shorten(now + STRAGGLER_TIMEOUT.max(took));
+            let all = |votes: &mut VoteCount, _, _| (!is_open(votes)).then_some(());
+            self.driver.decide(clock, &mut self.votes, all).await;
+        }
+        self.end(result);
+        result
+    }
+
+    /// Records the result, and undoes the round on nodes that took the lock without granting it.
+    fn end(&mut self, result: Result<Won, Failure>) {
+        let (inner, replies) = (&self.undo.request.inner, self.votes.replies());
+        if let Some(median) = replies.median_time() {
+            inner.align(self.started, median);
+        }
+        // A node that has a cutoff for the round names its own token as the floor.
+        let cut_off = Vote::Unfenced { floor: Some(self.token) };
+        if result.is_err() && replies.votes().any(|vote| vote == Some(&cut_off)) {
+            inner.pass_cutoffs(replies, self.started);
+        }
+        if replies.needs_check() {
+            inner.maintenance_due.notify_one();
+        }
+        self.outcome = match result {
+            Ok(_) => AttemptOutcome::Won,
+            Err(Failure::Contended { .. }) => AttemptOutcome::Contended,
+            Err(Failure::NotALock) => AttemptOutcome::NotALock,
+            Err(Failure::Unavailable) => AttemptOutcome::Unavailable,
+            Err(Failure::Late) => AttemptOutcome::Late,
+            Err(Failure::AskAgain { .. }) => AttemptOutcome::AskedAgain,
+        };
+        if result.is_ok() {
+            // This must be set before the receiver closes, since later responses check it.
+            let _ = self.undo.won.set(Confirmed::by(replies));
+            for (node, vote) in replies.votes_by_slots().enumerate() {
+                if let Some(vote) = vote {
+                    self.undo.after_win(node, vote);
+                }
+            }
+        }
+        let granted = |vote| vote == Some(&Vote::Granted);
+        let quorum = result.is_ok().then(|| replies.counted().map(granted));
+        inner.first_quorum.record(self.first.as_ref(), quorum, inner.clock.now());
+    }
+
+    /// Undoes the round on all nodes that have taken the lock, or may still take it.
+    fn send_undo(&self, is_cancelled: bool) {
+        // Other clients may have seen the lock held, and must be woken. But if the request tries again, this
+        // would wake itself. With a ticket, the nodes wake the next waiter when the request leaves the queue.
+        let ends = is_cancelled || self.undo.request.options.most_retries() == 0;
+        let publish = ends && self.ticket.is_none();
+        for node in self.votes.to_undo() {
+            self.undo.send(node, publish);
+        }
+    }
+}
+
+impl Drop for Round {
+    fn drop(&mut self) {
+        let (inner, outcome) = (&self.undo.request.inner, self.outcome);
+        let took = inner.clock.now().saturating_since(self.started);
+        inner.event(&Event::Attempted { outcome, took });
+        // An earlier undo is not enough: a node that lacked the script may have got the request again since.
+        if outcome != AttemptOutcome::Won {
+            self.send_undo(outcome == AttemptOutcome::Cancelled);
+        }
+    }
+}
+
+/// Undoes one round, or has its lock copied. It exists longer than the round, to handle late replies.
+pub(crate) struct Undo {
+    request: Arc<Request>,
+    pub(crate) call: Call,
+    /// The lock, or the owner's entry of it.
+    pub(crate) key: Resource,
+    /// Set if the round has acquired the lock.
+    won: OnceLock<Confirmed>,
+    lacking: Lacking,
+}
+
+impl Undo {
+    /// Handles a reply to a round that acquired the lock. Nodes that granted it keep it. Others that have
+    /// taken it are sent an undo: if the token was too low there, another client may have released the lock
+    /// since. They get a copy later.
+    fn after_win(&self, node: usize, vote: &Vote) {
+        // `Absent` means that the lock was released before the deferred request was sent.
+        if matches!(vote, Vote::Granted | Vote::Absent) {
+            return;
+        }
+        if matches!(vote, Vote::Guarded { remaining: None, .. }) {
+            self.request.inner.maintenance_due.notify_one();
+        }
+        if vote.may_be_taken() {
+            self.send(node, false);
+        }
+        let gap = Gap::after(node, vote);
+        if let Some(lock) = self.lacking.add(gap) {
+            self.request.inner.copy_later(lock, gap);
+        }
+    }
+
+    /// Begins to copy the lock, since the caller has taken it. No undo would delete the copies.
+    pub(crate) fn taken(&self, grant: &Grant) {
+        let lock = HeldLock {
+            key: grant.key.clone(),
+            owner: grant.owner.clone(),
+            since: self.call.number(),
+            number: self.call.number(),
+            valid_until: grant.valid_until(),
+            validity: Some(grant.validity.clone()),
+            has_all_slots: self.won.get().is_some_and(|confirmed| confirmed.has_all_slots),
+            token: grant.key.part().is_none().then_some(grant.token),
+        };
+        for (gap, lock) in self.lacking.held(lock) {
+            self.request.inner.copy_later(lock, gap);
+        }
+    }
+
+    /// Undoes a round that acquired the lock, since the caller does not take it. A release would also end the
+    /// lock of other requests with the same owner id.
+    pub(crate) fn send_all(&self) {
+        for node in 0..self.request.inner.nodes.len() {
+            self.send(node, true);
+        }
+    }
+
+    fn send(&self, node: usize, publish: bool) {
+        let request = &self.request;
+        let command = Command::Undo {
+            resource: self.key.clone(),
+            owner: request.owner.clone(),
+            call: self.call,
+            publish,
+        };
+        let retry_for = RETRY_FOR + request.options.lease_time();
+        request.inner.cleanup.send(node, command, retry_for, request.trace.as_ref());
+    }
+}

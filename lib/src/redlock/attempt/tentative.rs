@@ -1,0 +1,53 @@
+//! Locks that are acquired, and that the caller may still give back.
+//!
+//! Invariant: giving them back undoes only the calls that acquired them. A release would also end an earlier hold of
+//! the same owner, or that of its repeated request.
+
+use super::Acquired;
+use crate::redlock::Grant;
+
+/// What to do when the caller has taken the locks.
+type Then = Box<dyn FnOnce(&Grant) + Send + Sync>;
+
+/// Locks that are undone if this is dropped. This is for the proxy, and not part of the stable interface.
+#[doc(hidden)]
+#[derive(derive_more::Debug)]
+#[debug("Tentative({grant:?})")]
+pub struct Tentative {
+    grant: Grant,
+    locks: Vec<Acquired>,
+    then: Option<Then>,
+}
+
+impl Tentative {
+    /// One grant for these locks.
+    pub(crate) fn new(grant: Grant, locks: Vec<Acquired>) -> Self {
+        Self { grant, locks, then: None }
+    }
+
+    pub(crate) fn then(self, then: impl FnOnce(&Grant) + Send + Sync + 'static) -> Self {
+        Self { then: Some(Box::new(then)), ..self }
+    }
+
+    /// The grant that [`Self::take`] returns.
+    pub const fn grant(&self) -> &Grant {
+        &self.grant
+    }
+
+    /// Takes the locks, which the caller must release.
+    pub fn take(self) -> Grant {
+        for lock in self.locks {
+            drop(lock.take());
+        }
+        if let Some(then) = self.then {
+            then(&self.grant);
+        }
+        self.grant
+    }
+}
+
+impl From<Acquired> for Tentative {
+    fn from(lock: Acquired) -> Self {
+        Self::new(lock.grant().clone(), vec![lock])
+    }
+}

@@ -1,0 +1,145 @@
+//! FIFO: a request's ticket for the lock's queue on the nodes.
+//!
+//! A ticket is proposed with a round of an attempt. Once a quorum of nodes has accepted it, the request keeps it until
+//! it has the lock or gives up. Before that, each round proposes a higher one.
+//!
+//! Invariant: when the request ends, each ticket that it proposed is removed from the queue on every node. Only
+//! the ticket of a [`QueuePlace`] may stay until it expires, for the waiter's next request.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::clock::Moment;
+use crate::config::QueuePlace;
+use crate::core::command::{Command, Turn};
+use crate::core::names::Resource;
+use crate::core::quorum::vote_count::VoteCount;
+use crate::core::token::FencingToken;
+use crate::core::vote::{Vote, majority};
+use crate::error::Error;
+use crate::observer::Event;
+use crate::redlock::background::cleanup::RETRY_FOR;
+use crate::redlock::request::Request;
+use crate::redlock::{Redlock, quorum};
+
+/// A ticket is at most this far ahead of the token clock, in microseconds.
+const MOST_AHEAD: u64 = 1_000_000;
+
+/// The ticket of one request. When the last reference is dropped, the request leaves the queue on all nodes. Each
+/// round has one, since its commands could add the ticket again.
+pub(crate) struct Ticket {
+    request: Arc<Request>,
+    asked: Moment,
+    /// The last ticket that was proposed. Its id differs from those of earlier tickets of the request, so their late
+    /// commands do not affect this one.
+    turn: Mutex<Turn>,
+}
+
+impl Ticket {
+    pub(crate) fn new(request: &Arc<Request>) -> Arc<Self> {
+        let inner = &request.inner;
+        let ticket = FencingToken::new(inner.number());
+        let earlier = request.options.place.as_ref().and_then(QueuePlace::turn);
+        let new = || Turn { request: inner.entropy.bits(), ticket, accepted: false };
+        Arc::new(Self {
+            request: Arc::clone(request),
+            asked: inner.clock.now(),
+            turn: Mutex::new(earlier.unwrap_or_else(new)),
+        })
+    }
+
+    /// The ticket, if a quorum has accepted it.
+    pub(crate) fn accepted(&self) -> Option<Turn> {
+        Some(*self.turn.lock()).filter(|turn| turn.accepted)
+    }
+
+    /// The ticket for the next round: the accepted one, or one that is higher than the last. Other requests
+    /// may have proposed tickets since, so it is ahead of the token clock by the time since then. A node's floor
+    /// for tokens also applies to tickets.
+    pub(crate) fn propose(&self, floor: Option<FencingToken>) -> Turn {
+        let mut turn = self.turn.lock();
+        if !turn.accepted {
+            let number = self.request.inner.number();
+            let took = number.saturating_sub(turn.ticket.as_u64()).min(MOST_AHEAD);
+            turn.ticket = turn.ticket.next().max(FencingToken::new(number.saturating_add(took)));
+            turn.ticket = turn.ticket.max(floor.unwrap_or_default().next());
+        }
+        *turn
+    }
+
+    /// Records whether a quorum accepted the ticket with this round.
+    pub(crate) fn record(&self, count: &VoteCount) {
+        let inner = &self.request.inner;
+        let mut turn = self.turn.lock();
+        if !turn.accepted && count.accepted() >= inner.quorum() {
+            turn.accepted = true;
+            if let Some(place) = &self.request.options.place {
+                place.accept(*turn);
+            }
+            let took = inner.clock.now().saturating_since(self.asked);
+            inner.event(&Event::Queued { took });
+        }
+    }
+
+    /// Renews the ticket on all nodes.
+    pub(crate) fn renew(&self) {
+        let (Some(turn), request) = (self.accepted(), &self.request) else { return };
+        let command = Command::RenewTicket { resource: request.key.clone(), turn };
+        let inner = &request.inner;
+        inner.driver().traced(request.trace.as_ref()).send(&inner.nodes, &command);
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let (request, turn) = (&self.request, *self.turn.get_mut());
+        if request.options.place.as_ref().is_some_and(|place| place.keeps(turn)) {
+            return;
+        }
+        for node in 0..request.inner.nodes.len() {
+            let command = Command::LeaveQueue { resource: request.key.clone(), turn };
+            request.inner.cleanup.send(node, command, RETRY_FOR, None);
+        }
+    }
+}
+
+/// The number of requests with earlier tickets, as a quorum of nodes reports it.
+pub(crate) fn requests_ahead(count: &VoteCount) -> u32 {
+    let votes = count.replies().votes();
+    let quorum = majority(votes.clone().count());
+    let ahead = votes.flatten().map(|vote| match vote {
+        Vote::Queued { position, .. } => *position,
+        _ => 0,
+    });
+    let mut ahead: Vec<_> = ahead.collect();
+    ahead.sort_unstable();
+    ahead.get(quorum - 1).copied().unwrap_or(0)
+}
+
+impl Redlock {
+    /// The number of requests that wait for the lock with [`fifo`](crate::AcquireOptions::fifo). It includes
+    /// waiters that died within the last three seconds.
+    ///
+    /// This is the highest number that any node reports. If no quorum responds, the error is
+    /// [`Error::Unavailable`]. The queue is not changed, and the future may be dropped at any time.
+    pub async fn queue_length<R>(&self, resource: R) -> Result<u32, Error>
+    where
+        R: TryInto<Resource, Error: Into<Error>>,
+    {
+        let name = resource.try_into().map_err(Into::into)?;
+        let resource = self.inner.namespace.key(&name)?;
+        let group = self.group(&resource);
+        let replies = group.ask(&Command::Queue { resource }).await;
+        let lengths = replies.iter().filter_map(|reply| match reply.vote {
+            Vote::Queue { length } => Some(length),
+            _ => None,
+        });
+        if lengths.clone().count() < group.quorum() {
+            let votes = replies.iter().map(|reply| Some(&reply.vote));
+            let report = quorum::report(&group.nodes, votes);
+            return Err(Error::unavailable(report));
+        }
+        Ok(lengths.max().unwrap_or_default())
+    }
+}

@@ -1,0 +1,307 @@
+//! Sends undos and releases in the background, and repeats them until the nodes have executed them.
+//!
+//! Each command is sent at once, so that it arrives after the command that it cancels and before later
+//! commands of the client. If the node does not respond, or responds with an error, one task for each node
+//! sends the command again. While the node fails, it gets one command at a time, after pauses that double.
+//!
+//! Invariant: each command is executed or given up, and the observer receives one event for it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+use crate::clock::Moment;
+use crate::core::command::Command;
+use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
+use crate::entropy::roll;
+use crate::environment::Environment;
+use crate::node::{Node, serves};
+use crate::observer::{Event, Trace};
+use crate::redlock::quorum::Driver;
+
+/// How long a command is repeated at least. A server process that was stopped may execute the commands that it has
+/// received when it continues, and their leases start only then.
+pub(crate) const RETRY_FOR: Duration = Duration::from_mins(10);
+/// The most commands that are sent together once the node responds again.
+const BATCH: usize = 256;
+/// The most commands that are kept for one node. They need about ten megabytes.
+const MAX_COMMANDS: usize = 65_536;
+/// A node replies within this time, with a fault if it has to. This limit is for other implementations of
+/// `Node`.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause doubles from the shortest to the longest. If the node can't be reached, the longest pause is
+/// shorter, so that the node gets the commands soon after it is back.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE_UNREACHABLE: Duration = Duration::from_millis(250);
+const LONGEST_PAUSE_REFUSED: Duration = Duration::from_secs(2);
+
+/// The clean-up of one client.
+pub(crate) struct Cleanup {
+    queues: Vec<Arc<Queue>>,
+    environment: Arc<Environment>,
+}
+
+/// The clean-up of one node.
+struct Queue {
+    node: Arc<dyn Node>,
+    environment: Arc<Environment>,
+    /// The end of the program waits for the commands, also after the client was dropped.
+    state: Arc<Mutex<State>>,
+    /// Notified when no command is left, and when one has failed.
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// The commands that were neither executed nor given up. Those that fail move to the end.
+    commands: BTreeMap<u64, Pending>,
+    /// The number of the last command.
+    last: u64,
+    /// Whether a task repeats the commands that have failed.
+    repeats: bool,
+    repeat_at: Moment,
+    /// The present pause; zero while the node responds.
+    pause: Duration,
+    /// Whether the node could not be reached for the last command.
+    is_down: bool,
+}
+
+struct Pending {
+    command: Command,
+    /// When the command is given up.
+    until: Moment,
+    has_failed: bool,
+}
+
+impl State {
+    /// Adds a command, and returns its number. If there are too many, it also returns the oldest one, which is
+    /// given up since its lock expires first.
+    fn add(&mut self, pending: Pending) -> (u64, Option<Pending>) {
+        self.last += 1;
+        self.commands.insert(self.last, pending);
+        let is_full = self.commands.len() > MAX_COMMANDS;
+        let oldest = is_full.then(|| self.commands.pop_first()).flatten();
+        (self.last, oldest.map(|(_, pending)| pending))
+    }
+
+    /// Begins the next pause after a failure. `roll` is a random number in `0.0..1.0`.
+    fn pause(&mut self, fault: FaultKind, now: Moment, roll: f64) {
+        if self.repeat_at <= now {
+            let longest = if is_connection_fault(fault) {
+                LONGEST_PAUSE_UNREACHABLE
+            } else {
+                LONGEST_PAUSE_REFUSED
+            };
+            self.pause = (self.pause * 2).clamp(SHORTEST_PAUSE, longest);
+            // The random part spreads the retries of clients that failed at the same time.
+            self.repeat_at = now + self.pause.mul_f64(f64::midpoint(1.0, roll));
+        }
+    }
+}
+
+impl Cleanup {
+    pub(crate) fn new(nodes: &[Arc<dyn Node>], environment: &Arc<Environment>) -> Self {
+        let queue = |node: &Arc<dyn Node>| {
+            Arc::new(Queue {
+                node: Arc::clone(node),
+                environment: Arc::clone(environment),
+                state: Arc::default(),
+                changed: Notify::new(),
+            })
+        };
+        let queues: Vec<_> = nodes.iter().map(queue).collect();
+        let states: Vec<_> = queues.iter().map(|queue| Arc::clone(&queue.state)).collect();
+        let wait_until = move || may_end(&states);
+        environment.background.wait_until(wait_until);
+        let environment = Arc::clone(environment);
+        Self { queues, environment }
+    }
+
+    /// Sends a command to a node, and repeats it for `retry_for` if it fails.
+    pub(crate) fn send(
+        &self,
+        node: usize,
+        command: Command,
+        retry_for: Duration,
+        trace: Option<&Arc<dyn Trace>>,
+    ) {
+        let queue = Arc::clone(&self.queues[node]);
+        let now = queue.environment.clock.now();
+        let pending =
+            Pending { command: command.clone(), until: now + retry_for, has_failed: false };
+        let (number, given_up) = queue.state.lock().add(pending);
+        queue.give_up(given_up);
+        let replied = Arc::clone(&queue);
+        let on_reply = move |_, reply| replied.replied(number, &reply);
+        // The driver is dropped here, so the reply goes to the closure.
+        let driver = Driver::with_late(now + REPLY_TIMEOUT, on_reply).traced(trace);
+        driver.send_to(&*queue.node, 0, command);
+        drop(driver);
+        self.environment.background.wait_at_end();
+    }
+
+    /// Repeats a command for `retry_for` that was sent before and failed.
+    pub(crate) fn send_again(&self, node: usize, command: Command, retry_for: Duration) {
+        let queue = &self.queues[node];
+        let pending = Pending {
+            command,
+            until: queue.environment.clock.now() + retry_for,
+            has_failed: false,
+        };
+        queue.repeat_later(queue.state.lock(), pending, FaultKind::Timeout);
+        self.environment.background.wait_at_end();
+    }
+
+    /// The number of commands that were neither executed nor given up.
+    pub(crate) fn pending(&self) -> usize {
+        let queues = self.queues.iter();
+        queues.map(|queue| queue.state.lock().commands.len()).sum()
+    }
+
+    /// Waits until no command is pending, except on nodes that are unavailable.
+    pub(crate) async fn done(&self) {
+        for queue in &self.queues {
+            loop {
+                let changed = queue.changed.notified();
+                if queue.state.lock().commands.is_empty() || !serves(&*queue.node) {
+                    break;
+                }
+                changed.await;
+            }
+        }
+    }
+}
+
+impl Queue {
+    fn replied(self: &Arc<Self>, number: u64, reply: &Reply) {
+        let mut state = self.state.lock();
+        let Some(pending) = state.commands.remove(&number) else {
+            return;
+        };
+        if let Vote::Failed(fault) = &reply.vote {
+            state.is_down = is_unreachable(fault.kind);
+            self.repeat_later(state, pending, fault.kind);
+        } else {
+            state.is_down = false;
+            drop(state);
+            self.end(&pending, &reply.vote);
+        }
+    }
+
+    /// Sends a command that has failed again later.
+    fn repeat_later(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, State>,
+        mut pending: Pending,
+        fault: FaultKind,
+    ) {
+        pending.has_failed = true;
+        // Waiters may have found the lock held since.
+        let command = &mut pending.command;
+        if let Command::Release { publish, .. } | Command::Undo { publish, .. } = command {
+            *publish = true;
+        }
+        let (_, given_up) = state.add(pending);
+        state.pause(fault, self.environment.clock.now(), roll(&*self.environment.entropy));
+        let repeats = std::mem::replace(&mut state.repeats, true);
+        drop(state);
+        self.give_up(given_up);
+        self.changed.notify_waiters();
+        if !repeats {
+            let queue = Arc::clone(self);
+            self.environment.background.spawn(move || Arc::clone(&queue).repeat());
+        }
+    }
+
+    /// Repeats the commands that have failed until none is left. If the task is dropped, they are still there for
+    /// the next one.
+    async fn repeat(self: Arc<Self>) {
+        while let Some(next) = self.repeat_at() {
+            tokio::time::sleep(next.saturating_since(self.environment.clock.now())).await;
+            let due = self.due();
+            let clock = &*self.environment.clock;
+            let driver = Driver::new(clock.now() + REPLY_TIMEOUT);
+            for (index, (_, command)) in due.iter().enumerate() {
+                driver.send_to(&*self.node, index, command.clone());
+            }
+            let replies = driver.all(clock, due.len()).await;
+            for ((number, _), reply) in due.iter().zip(&replies) {
+                if !matches!(reply.vote, Vote::Failed(_)) {
+                    let mut state = self.state.lock();
+                    (state.pause, state.repeat_at) = (Duration::ZERO, Moment::default());
+                }
+                self.replied(*number, reply);
+            }
+        }
+    }
+
+    /// When to send the next command. `None` if none has failed, which ends the task.
+    fn repeat_at(&self) -> Option<Moment> {
+        let mut state = self.state.lock();
+        state.repeats = state.commands.values().any(|pending| pending.has_failed);
+        state.repeats.then_some(state.repeat_at)
+    }
+
+    /// The commands to send now. Those whose time is over are given up.
+    fn due(&self) -> Vec<(u64, Command)> {
+        let now = self.environment.clock.now();
+        let mut state = self.state.lock();
+        let over = state.commands.extract_if(.., |_, pending| pending.until <= now);
+        let over: Vec<_> = over.collect();
+        let most = if state.pause.is_zero() { BATCH } else { 1 };
+        let failed = state.commands.iter().filter(|(_, pending)| pending.has_failed);
+        let due = failed.map(|(number, pending)| (*number, pending.command.clone()));
+        let due = due.take(most).collect();
+        drop(state);
+        self.give_up(over.into_iter().map(|(_, pending)| pending));
+        due
+    }
+
+    fn give_up(&self, given_up: impl IntoIterator<Item = Pending>) {
+        for pending in given_up {
+            let fault = Fault::maybe_executed(FaultKind::Timeout, "given up");
+            self.end(&pending, &Vote::Failed(fault));
+        }
+    }
+
+    fn end(&self, pending: &Pending, vote: &Vote) {
+        if self.state.lock().commands.is_empty() {
+            self.changed.notify_waiters();
+        }
+        self.environment.event(&Event::CleanedUp {
+            node: self.node.id(),
+            operation: pending.command.name(),
+            vote,
+        });
+    }
+}
+
+/// Whether the process may end: a quorum of nodes has executed all commands, or no quorum can be reached.
+fn may_end(nodes: &[Arc<Mutex<State>>]) -> bool {
+    let quorum = majority(nodes.len());
+    let up = nodes.iter().map(|node| node.lock());
+    let up: Vec<_> = up.filter(|node| !node.is_down).map(|node| node.commands.is_empty()).collect();
+    up.len() < quorum || up.iter().filter(|is_done| **is_done).count() >= quorum
+}
+
+/// Whether the node can't be reached, or the connection failed. Other faults are responses of the node.
+const fn is_connection_fault(kind: FaultKind) -> bool {
+    matches!(
+        kind,
+        FaultKind::Refused
+            | FaultKind::Unreachable
+            | FaultKind::Timeout
+            | FaultKind::Disconnected
+            | FaultKind::Backlog
+            | FaultKind::Unsuitable
+            | FaultKind::Redirected
+    )
+}
+
+/// Whether the node can't be reached at all. After other faults, a new connection may succeed.
+const fn is_unreachable(kind: FaultKind) -> bool {
+    is_connection_fault(kind) && !matches!(kind, FaultKind::Disconnected | FaultKind::Backlog)
+}

@@ -1,0 +1,345 @@
+//! Stores held locks on the nodes that did not grant or extend them.
+//!
+//! A node lacks a lock if a rival tried at the same time, or if it did not answer. Such locks wait in one table,
+//! and one task copies them: it inspects the lock on all nodes (`core/holding/copies.rs`), and sends a repair to those
+//! that lack it. It tries again after pauses that grow, and when a node is back or has another server. Another process may release
+//! the lock while a copy is under way, so the task looks once more afterwards, and deletes such copies. If another owner's
+//! value stays in the way, the task deletes it (`copies/stale.rs`).
+//!
+//! Invariant: a copy is sent only within the validity of the lock, and its lease is the rest of that validity.
+
+mod stale;
+mod table;
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use self::table::{Sent, Step, Table};
+use super::cleanup::RETRY_FOR;
+use crate::clock::Moment;
+use crate::core::command::Command;
+use crate::core::holding::copies::{FIRST_PAUSE, is_own, may_be_held, stray_copies};
+use crate::core::members::servers::Servers;
+use crate::core::names::{OwnerId, Resource};
+use crate::core::quorum::replies::Replies;
+use crate::core::shared::Part;
+use crate::core::token::FencingToken;
+use crate::core::vote::{Fault, FaultKind, Vote};
+use crate::node::serves;
+use crate::redlock::Inner;
+use crate::redlock::grant::shared_validity::Validity;
+use crate::redlock::quorum::Driver;
+
+/// The most inspections at once.
+const MAX_INSPECTIONS: usize = 256;
+/// The task looks this often for nodes that are back.
+const TICK: Duration = Duration::from_millis(50);
+/// Locks whose validity has ended are removed this often.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// A check that too few nodes have answered is repeated this often, after this pause.
+const MAX_REPEATS: u32 = 8;
+const REPEAT_AFTER: Duration = Duration::from_secs(1);
+
+/// A lock that a quorum has granted or extended.
+#[derive(Clone)]
+pub(crate) struct HeldLock {
+    pub(crate) key: Resource,
+    pub(crate) owner: OwnerId,
+    /// When it was first taken, by the token clock.
+    pub(crate) since: u64,
+    /// The number of the acquire or extension. A later release has a higher one.
+    pub(crate) number: u64,
+    pub(crate) valid_until: Moment,
+    /// The validity of its grant, which ends with a release. `None` if the lock was extended by its name.
+    pub(crate) validity: Option<Validity>,
+    /// Whether the nodes have shown that the owner was granted no other slots than those of `key`.
+    pub(crate) has_all_slots: bool,
+    /// The token with which a quorum has just granted the whole lock. `None` after an extension.
+    pub(crate) token: Option<FencingToken>,
+}
+
+impl HeldLock {
+    /// The rest of the validity.
+    fn remaining(&self, now: Moment) -> Duration {
+        let until = self.validity.as_ref().map_or(self.valid_until, Validity::of_any_section);
+        until.saturating_since(now)
+    }
+
+    /// The command that shows whether a node has the lock.
+    fn inspect(&self) -> Command {
+        Command::inspect(&self.key, &self.owner)
+    }
+
+    /// The command that stores a copy. `None` if the validity has ended.
+    pub(crate) fn repair(&self, number: u64, now: Moment) -> Option<Command> {
+        let (lease, since) = (self.remaining(now), self.since);
+        // With a new number, the copy might delete the slots of the owner's next request.
+        let deletes = self.has_all_slots && number == self.number;
+        let only = self.key.part().and_then(Part::slots).filter(|_| deletes);
+        let only = only.map(|slots| self.key.with_part(Part::Only(slots.clone())));
+        let (resource, owner) = (only.unwrap_or_else(|| self.key.clone()), self.owner.clone());
+        (!lease.is_zero()).then_some(Command::Repair { resource, owner, number, since, lease })
+    }
+}
+
+/// The nodes that did not confirm one acquire or extension. Their replies may arrive before or after the caller
+/// has the lock.
+#[derive(Default)]
+pub(crate) struct Lacking(Mutex<(Vec<Gap>, Option<HeldLock>)>);
+
+/// A node that may lack a lock.
+#[derive(Clone, Copy)]
+pub(crate) struct Gap {
+    node: usize,
+    /// Whether it is known to have had another owner's value.
+    is_blocked: bool,
+}
+
+impl Gap {
+    /// The node that has given this vote on an acquire or an extension.
+    pub(crate) const fn after(node: usize, vote: &Vote) -> Self {
+        Self { node, is_blocked: matches!(vote, Vote::Exists | Vote::Held { .. }) }
+    }
+}
+
+impl Lacking {
+    /// Notes a node that may lack the lock. Returns the lock if it is held.
+    pub(crate) fn add(&self, gap: Gap) -> Option<HeldLock> {
+        let (gaps, lock) = &mut *self.0.lock();
+        if lock.is_none() {
+            gaps.push(gap);
+        }
+        lock.clone()
+    }
+
+    /// Notes that the lock is held. Returns the nodes so far, each with the lock.
+    pub(crate) fn held(&self, held: HeldLock) -> Vec<(Gap, HeldLock)> {
+        let (gaps, lock) = &mut *self.0.lock();
+        let lacking = gaps.drain(..).map(|gap| (gap, held.clone())).collect();
+        *lock = Some(held);
+        lacking
+    }
+}
+
+/// The locks of one client that some nodes lack.
+#[derive(Default)]
+pub(crate) struct Copies {
+    table: Mutex<Table>,
+    /// Copies of earlier owners whose entries were replaced before their check.
+    unchecked: Mutex<Vec<(HeldLock, Sent)>>,
+    /// The checks to repeat, in the order of their times.
+    undecided: Mutex<VecDeque<(Moment, Step)>>,
+    changed: Arc<Notify>,
+}
+
+impl Copies {
+    /// Ends the copying of a lock, since it is released. If the release names a `step`, a later one is still copied.
+    pub(crate) fn cancel(&self, key: &Resource, owner: &OwnerId, step: Option<u64>) {
+        let mut table = self.table.lock();
+        if step.is_none_or(|step| table.number(key, owner) <= Some(step)) {
+            table.remove(key, owner);
+        }
+    }
+
+    /// Whether any lock is in its first tries.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.table.lock().is_busy()
+    }
+}
+
+impl Inner {
+    /// Copies the lock to a node soon.
+    pub(crate) fn copy_later(self: &Arc<Self>, lock: HeldLock, gap: Gap) {
+        let (now, is_up) = (self.clock.now(), self.takes_copies(gap.node));
+        let mut table = self.copies.table.lock();
+        if table.is_outdated(&lock) {
+            return;
+        }
+        let displaced = table.displaced(&lock);
+        let is_sooner = table.add(lock, gap, is_up, now) || displaced.is_some();
+        let has_task = std::mem::replace(&mut table.has_task, true);
+        self.copies.unchecked.lock().extend(displaced);
+        drop(table);
+        if !has_task {
+            let client = Arc::downgrade(self);
+            self.background.spawn(move || run(Weak::clone(&client)));
+        } else if is_sooner {
+            self.copies.changed.notify_one();
+        }
+    }
+
+    /// Sends a copy to a node. `number` must be from before the nodes last showed that the lock is held.
+    pub(crate) fn send_copy(self: &Arc<Self>, lock: &HeldLock, node: usize, number: u64) {
+        let now = self.clock.now();
+        let Some(command) = lock.repair(number, now) else { return };
+        self.copies.table.lock().sending(lock, node, number, now);
+        let (client, key, owner) = (Arc::downgrade(self), lock.key.clone(), lock.owner.clone());
+        let not_after = now + self.settings.node_timeout.min(lock.remaining(now));
+        let driver = Driver::with_late(not_after, move |node, reply| {
+            if let Some(client) = client.upgrade() {
+                client.copies.table.lock().replied(&key, &owner, node, &reply.vote);
+            }
+        });
+        driver.send_to(&*self.nodes[node], node, command);
+    }
+
+    async fn take_step(self: Arc<Self>, step: Step) {
+        match step {
+            Step::Copy { lock, needs_new_number, blocked } => {
+                let number = if needs_new_number { self.number() } else { lock.number };
+                // A cutoff that waits for a silent node must not delay the copies.
+                join(self.delete_stale(&lock, &blocked), self.try_to_copy(&lock, number)).await;
+            }
+            Step::Check(lock, sent) => self.check_copies(lock, &sent).await,
+        }
+    }
+
+    /// One try: inspects the lock, and copies it if it may still be held.
+    async fn try_to_copy(self: &Arc<Self>, lock: &HeldLock, number: u64) {
+        let started = self.clock.now();
+        if let Some(validity) = &lock.validity {
+            // The release must end the copies, too.
+            validity.raise(number);
+        }
+        let mut driver = self.driver();
+        driver.send(&self.nodes, &lock.inspect());
+        let mut replies = Replies::new(self.nodes.len(), started);
+        let verdict = |replies: &Replies| may_be_held(replies.votes(), &lock.owner);
+        let mut is_held = driver.outcome(&*self.clock, &mut replies, verdict).await;
+        let has_lock = |vote: &Vote| is_own(vote, &lock.owner);
+        if is_held == Some(false) && replies.votes().flatten().any(has_lock) {
+            is_held = self.is_held_on_voters(lock, &replies).await;
+        }
+        let now = self.clock.now();
+        let took = now.saturating_since(started);
+        let lacking = self.copies.table.lock().inspected(lock, is_held, took, now);
+        for node in lacking.into_iter().filter(|node| self.takes_copies(*node)) {
+            self.send_copy(lock, node, number);
+        }
+    }
+
+    /// Judges an inspection again, without the nodes that have just lost data or whose clocks have jumped.
+    async fn is_held_on_voters(&self, lock: &HeldLock, inspection: &Replies) -> Option<bool> {
+        let (mut pings, mut driver) =
+            (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
+        driver.send(&self.nodes, &Command::Ping);
+        driver.outcome(&*self.clock, &mut pings, |all| (all.pending() == 0).then_some(())).await;
+        let unknown = Vote::Failed(Fault::unsent(FaultKind::Unsuitable, ""));
+        let votes = inspection.votes().zip(pings.voting());
+        may_be_held(
+            votes.map(|(vote, votes)| vote.filter(|_| votes).or(Some(&unknown))),
+            &lock.owner,
+        )
+    }
+
+    /// Deletes the copies of a lock that only they are left of. Repeats those that a failback has taken away.
+    async fn check_copies(self: &Arc<Self>, lock: HeldLock, sent: &Sent) {
+        let inspect = async || {
+            let replies = self.ask(&lock.inspect()).await;
+            let is_copy = |node| sent.nodes.contains(&node);
+            let left = stray_copies(replies.iter().map(|reply| &reply.vote), &lock.owner, is_copy);
+            (replies, left)
+        };
+        let (mut replies, mut left) = inspect().await;
+        if !left.is_empty() {
+            // A copy may have a number that no quorum knows. Once it is recorded, the owner's next acquire gets a
+            // higher one, or the second inspection shows it.
+            let is_recorded = self.record_step(&lock.key, sent.number).await.is_ok();
+            (replies, left) = inspect().await;
+            left.retain(|_| is_recorded);
+        }
+        // After the validity, the original keys may have expired although an extension has counted a copy.
+        if lock.remaining(self.clock.now()).is_zero() {
+            return;
+        }
+        let own = replies.iter().filter(|reply| is_own(&reply.vote, &lock.owner));
+        let has_failed = replies.iter().any(|reply| matches!(reply.vote, Vote::Failed(_)));
+        if own.count() >= self.quorum() {
+            // The old server may have the key of an earlier owner, or may not answer yet.
+            let lacks = |vote: &Vote| !is_own(vote, &lock.owner) && *vote != Vote::NotALock;
+            let may_lack = |node: usize| lacks(&replies[node].vote) || !self.takes_copies(node);
+            for node in sent.stored.iter().filter(|node| may_lack(**node)) {
+                self.copy_later(lock.clone(), Gap::after(*node, &Vote::Absent));
+            }
+        } else if left.is_empty() && has_failed && sent.repeats < MAX_REPEATS {
+            let mut sent = sent.clone();
+            sent.repeats += 1;
+            let again = (self.clock.now() + REPEAT_AFTER, Step::Check(lock.clone(), sent));
+            self.copies.undecided.lock().push_back(again);
+        }
+        // This leaves no tombstone: the lock may still be valid, if some nodes have lost it and others are silent.
+        let HeldLock { key: resource, owner, .. } = lock;
+        let release = Command::Release { resource, owner, up_to: sent.number, publish: true };
+        for node in left {
+            self.cleanup.send(node, release.clone(), RETRY_FOR, None);
+        }
+    }
+
+    /// Whether a node can be reached, and the client's connection is not known to lead to its former server.
+    fn takes_copies(&self, node: usize) -> bool {
+        serves(&*self.nodes[node]) && !self.maintenance.servers(|all| all.is_replaced(node))
+    }
+}
+
+/// Copies locks until the table is empty. If the task is dropped, the next one begins with all of them.
+async fn run(client: Weak<Inner>) {
+    let mut steps = FuturesUnordered::new();
+    let mut were_up: Option<Vec<bool>> = None;
+    let (mut swept, mut last_returns) = (Moment::default(), 0);
+    while let Some(inner) = client.upgrade() {
+        let are_up: Vec<_> = (0..inner.nodes.len()).map(|node| inner.takes_copies(node)).collect();
+        let (now, returns) = (inner.clock.now(), inner.maintenance.servers(Servers::returns));
+        let time = {
+            let mut table = inner.copies.table.lock();
+            let mut unchecked = inner.copies.unchecked.lock();
+            let mut undecided = inner.copies.undecided.lock();
+            let is_back = |were: &Vec<bool>| were.iter().zip(&are_up).any(|(was, is)| !was && *is);
+            let has_returned = were_up.is_some() && returns != last_returns;
+            if has_returned {
+                table.doubt_copies();
+            }
+            if has_returned || were_up.as_ref().is_none_or(is_back) {
+                table.wake_all(now + FIRST_PAUSE);
+            }
+            if swept + SWEEP_EVERY <= now {
+                table.sweep(now);
+                let is_checked = unchecked.is_empty() && undecided.is_empty();
+                if were_up.is_some() && table.is_empty() && steps.is_empty() && is_checked {
+                    table.has_task = false;
+                    return;
+                }
+                swept = now;
+            }
+            while steps.len() < MAX_INSPECTIONS
+                && let Some(step) = unchecked
+                    .pop()
+                    .map(|(lock, sent)| Step::Check(lock, sent))
+                    .or_else(|| table.next_step(&are_up, now))
+                    .or_else(|| {
+                        undecided.front().filter(|(at, _)| *at <= now)?;
+                        Some(undecided.pop_front()?.1)
+                    })
+            {
+                steps.push(Arc::clone(&inner).take_step(step));
+            }
+            let next = table.next_due().filter(|_| steps.len() < MAX_INSPECTIONS);
+            next.map_or(TICK, |at| at.saturating_since(now).min(TICK))
+        };
+        (were_up, last_returns) = (Some(are_up), returns);
+        // While the task sleeps, it must not keep the client alive.
+        let changed = Arc::clone(&inner.copies.changed);
+        drop(inner);
+        tokio::select! {
+            biased;
+            Some(()) = steps.next() => {}
+            _ = tokio::time::timeout(time, changed.notified()) => {}
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Deletes the stale values that keep a holder's copies from nodes (`core/stored/stale.rs`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::HeldLock;
+use crate::clock::Moment;
+use crate::core::command::{Command, NewLease};
+use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
+use crate::core::quorum::replies::Replies;
+use crate::core::shared::Part;
+use crate::core::stored::stale::cutoff_at;
+use crate::redlock::Inner;
+
+impl Inner {
+    /// Deletes the stale values on the `blocked` nodes.
+    pub(super) async fn delete_stale(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
+        if !(blocked.is_empty() || self.maintenance.has_format_2()) {
+            self.delete_overtaken(lock, blocked);
+            self.delete_up_to_a_cutoff(lock, blocked).await;
+        }
+    }
+
+    /// Makes the next numbers higher than the cutoffs that a request may meet. The token clock is behind the nodes by
+    /// up to a round trip, so a distant client would otherwise be cut off again. The last round began at `started`.
+    pub(in crate::redlock) fn pass_cutoffs(&self, replies: &Replies, started: Moment) {
+        if let Some(median) = replies.median_time() {
+            self.align(started, median);
+            let now = self.clock.now();
+            self.tokens.lock().pass(now, median.plus(now.saturating_since(started)).as_micros());
+        }
+    }
+
+    /// Deletes the keys of attempts whose tokens are not above that of the grant.
+    fn delete_overtaken(&self, lock: &HeldLock, blocked: &[usize]) {
+        let Some(token) = lock.token else { return };
+        let (resource, owner) = (lock.key.with_part(Part::Overtaken), lock.owner.clone());
+        let (number, since) = (token.as_u64(), lock.since);
+        let delete = Command::Repair { resource, owner, number, since, lease: Duration::ZERO };
+        let driver = self.driver();
+        for node in blocked {
+            driver.send_to(&*self.nodes[*node], *node, delete.clone());
+        }
+    }
+
+    /// Sets a cutoff on all nodes. If a quorum confirms it, deletes the values up to it, and copies the lock.
+    async fn delete_up_to_a_cutoff(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
+        let started = self.clock.now();
+        let Some(time) = self.tokens.lock().nodes_time(started) else { return };
+        let number = cutoff_at(time, lock.key.part().is_some());
+        self.tokens.lock().pass(started, number);
+        let slots = lock.key.part().and_then(Part::slots).cloned();
+        if slots.as_ref().is_some_and(|slots| slots.numbers.is_empty() && !slots.is_exclusive()) {
+            // Without its slots, the nodes can't show that nothing conflicts with an entry.
+            return;
+        }
+        let (resource, owner) = (lock.key.with_part(Part::Stale(slots)), lock.owner.clone());
+        let lease = NewLease::AtLeast(Duration::ZERO);
+        let cut_off =
+            Command::Extend { resource: resource.clone(), owner: owner.clone(), number, lease };
+        let (mut driver, mut replies) = (self.driver(), Replies::new(self.nodes.len(), started));
+        driver.send(&self.nodes, &cut_off);
+        let verdict = |replies: &Replies| Counts::of(replies.counted()).extend();
+        let outcome = driver.outcome(&*self.clock, &mut replies, verdict).await;
+        let now = self.clock.now();
+        let lease = lock.remaining(now);
+        if outcome != Some(HoldOutcome::Done) || !replies.has_format_3() || lease.is_zero() {
+            return;
+        }
+        let delete = Command::Repair { resource, owner, number, since: lock.since, lease };
+        let driver = self.driver();
+        // The owner may have released the lock meanwhile, also with another grant.
+        let lacking = self.copies.table.lock().lacking(lock);
+        for node in blocked.iter().filter(|node| lacking.contains(node)) {
+            // A placeholder becomes a copy with this number, which must be checked like the others.
+            self.copies.table.lock().sending(lock, *node, number, now);
+            driver.send_to(&*self.nodes[*node], *node, delete.clone());
+            // The cutoff has shown that the lock is held, as an inspection does.
+            self.send_copy(lock, *node, lock.number);
+        }
+    }
+}

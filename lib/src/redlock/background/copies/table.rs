@@ -1,0 +1,304 @@
+//! The locks of one client that some nodes lack, and the next step for each. It has no I/O and reads no clock.
+//!
+//! Invariant: a lock is in `due` exactly if its phase is `Due`, with the same time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::{Gap, HeldLock};
+use crate::clock::Moment;
+use crate::core::holding::copies::{FIRST_PAUSE, next_pause};
+use crate::core::names::{OwnerId, Resource};
+use crate::core::shared::Part;
+use crate::core::vote::Vote;
+
+/// The most locks that wait for nodes that are down. Others get their copies with their next extension.
+const MAX_LOCKS: usize = 65_536;
+/// `drained` waits for the tries before the pause is this long.
+const LONG_PAUSE: Duration = Duration::from_millis(30);
+/// A node has refused a copy: it knows a later release. If that was a release of this lock, it has reached the other
+/// nodes once the pause is this long. Only then do copies get new numbers.
+const RELEASE_ARRIVED: Duration = Duration::from_millis(20);
+/// Copies are checked twice. The first check comes before a rebuild would keep them, and the second one after a
+/// slow release has reached the other nodes.
+const FIRST_CHECK: Duration = Duration::from_millis(150);
+const SECOND_CHECK: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Table {
+    locks: BTreeMap<Resource, Entry>,
+    due: BTreeSet<(Moment, Resource)>,
+    pub(super) has_task: bool,
+}
+
+struct Entry {
+    lock: HeldLock,
+    /// The nodes that lack the lock.
+    lacking: BTreeSet<usize>,
+    /// Those of them that had another value at their last answer.
+    blocked: BTreeSet<usize>,
+    /// The copies that were not checked yet.
+    sent: Option<Sent>,
+    /// Whether a node has refused a copy for its number.
+    was_refused: bool,
+    pause: Duration,
+    phase: Phase,
+}
+
+/// Copies that were sent.
+#[derive(Clone, Default)]
+pub(super) struct Sent {
+    pub(super) nodes: BTreeSet<usize>,
+    /// The nodes that have confirmed them.
+    pub(super) stored: BTreeSet<usize>,
+    /// The highest of their numbers.
+    pub(super) number: u64,
+    /// How often the check was repeated, since too few nodes answered.
+    pub(super) repeats: u32,
+    check_at: Moment,
+    was_checked: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Only nodes that are down lack the lock.
+    Parked,
+    Due(Moment),
+    Inspecting,
+}
+
+/// The next step for a lock. Both begin with an inspection.
+pub(super) enum Step {
+    Copy {
+        lock: HeldLock,
+        needs_new_number: bool,
+        /// The nodes whose stale values are deleted first.
+        blocked: Vec<usize>,
+    },
+    /// Deletes these copies if the lock was released meanwhile.
+    Check(HeldLock, Sent),
+}
+
+/// The key of a lock in the table. Each holder of a shared lock has its own.
+fn id(key: &Resource, owner: &OwnerId) -> Resource {
+    let of_entry = |part: &Part| key.of_holder(&(owner.as_str().into(), part.is_exclusive()));
+    key.part().map_or_else(|| key.clone(), of_entry)
+}
+
+impl Table {
+    fn set_phase(&mut self, key: &Resource, phase: Phase) {
+        let Some(entry) = self.locks.get_mut(key) else { return };
+        if let Phase::Due(at) = std::mem::replace(&mut entry.phase, phase) {
+            self.due.remove(&(at, key.clone()));
+        }
+        if let Phase::Due(at) = phase {
+            self.due.insert((at, key.clone()));
+        }
+    }
+
+    fn entry(&mut self, key: &Resource, owner: &OwnerId) -> Option<&mut Entry> {
+        self.locks.get_mut(&id(key, owner)).filter(|entry| entry.lock.owner == *owner)
+    }
+
+    /// The number of the owner's lock, if it is in the table.
+    pub(super) fn number(&mut self, key: &Resource, owner: &OwnerId) -> Option<u64> {
+        self.entry(key, owner).map(|entry| entry.lock.number)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.locks.is_empty()
+    }
+
+    /// Whether any lock is in its first tries.
+    pub(super) fn is_busy(&self) -> bool {
+        let is_busy = |it: &Entry| it.phase != Phase::Parked && it.pause < LONG_PAUSE;
+        self.locks.values().any(|entry| is_busy(entry) && !entry.lacking.is_empty())
+    }
+
+    /// When the next step is due.
+    pub(super) fn next_due(&self) -> Option<Moment> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    /// Adds a node that lacks the lock. Returns whether the next step is due sooner.
+    pub(super) fn add(&mut self, lock: HeldLock, gap: Gap, is_up: bool, now: Moment) -> bool {
+        // Locks that wait for a node that is down must leave room for others.
+        let most = if is_up { 2 * MAX_LOCKS } else { MAX_LOCKS };
+        if lock.remaining(now).is_zero() || self.locks.len() >= most {
+            return false;
+        }
+        let (key, soon) = (id(&lock.key, &lock.owner), now + FIRST_PAUSE);
+        let entry = self.locks.entry(key.clone()).or_insert_with(|| Entry {
+            lock: lock.clone(),
+            lacking: BTreeSet::new(),
+            blocked: BTreeSet::new(),
+            sent: None,
+            was_refused: false,
+            pause: FIRST_PAUSE,
+            phase: Phase::Parked,
+        });
+        if entry.lock.owner != lock.owner {
+            entry.lacking.clear();
+            entry.blocked.clear();
+            entry.sent = None;
+        }
+        entry.lacking.insert(gap.node);
+        // A cutoff also stops other holders. So readers and permits set one only after a node has refused a copy.
+        if gap.is_blocked && lock.key.part().is_none() {
+            entry.blocked.insert(gap.node);
+        }
+        (entry.lock, entry.pause, entry.was_refused) = (lock, FIRST_PAUSE, false);
+        let is_later = match entry.phase {
+            Phase::Parked => true,
+            Phase::Due(at) => at > soon,
+            Phase::Inspecting => false,
+        };
+        if is_up && is_later {
+            self.set_phase(&key, Phase::Due(soon));
+        }
+        is_up && is_later
+    }
+
+    pub(super) fn remove(&mut self, key: &Resource, owner: &OwnerId) {
+        if self.entry(key, owner).is_some() {
+            let key = &id(key, owner);
+            self.set_phase(key, Phase::Parked);
+            self.locks.remove(key);
+        }
+    }
+
+    /// Plans the copies again that were not checked yet, since they may have gone to a former server.
+    pub(super) fn doubt_copies(&mut self) {
+        for entry in self.locks.values_mut() {
+            entry.lacking.extend(entry.sent.iter().flat_map(|sent| &sent.stored));
+        }
+    }
+
+    /// Makes all locks due at this time.
+    pub(super) fn wake_all(&mut self, at: Moment) {
+        for entry in self.locks.values_mut() {
+            (entry.phase, entry.pause) = (Phase::Due(at), FIRST_PAUSE);
+        }
+        self.due = self.locks.keys().map(|key| (at, key.clone())).collect();
+    }
+
+    /// Removes the locks that wait for nothing but nodes that are down, and whose validity has ended.
+    pub(super) fn sweep(&mut self, now: Moment) {
+        self.locks.retain(|_, it| it.phase != Phase::Parked || !it.lock.remaining(now).is_zero());
+    }
+
+    /// Takes the next step that is due. `are_up` says which nodes can be reached.
+    pub(super) fn next_step(&mut self, are_up: &[bool], now: Moment) -> Option<Step> {
+        loop {
+            let (_, key) = self.due.first().filter(|(at, _)| *at <= now)?.clone();
+            self.set_phase(&key, Phase::Inspecting);
+            let entry = self.locks.get_mut(&key)?;
+            let lock = entry.lock.clone();
+            if lock.remaining(now).is_zero() {
+                self.remove(&lock.key, &lock.owner);
+            } else if entry.lacking.iter().any(|node| are_up[*node]) {
+                let needs_new_number = entry.was_refused && entry.pause >= RELEASE_ARRIVED;
+                let blocked = entry.blocked.intersection(&entry.lacking).copied();
+                let blocked = blocked.filter(|node| are_up[*node]).collect();
+                return Some(Step::Copy { lock, needs_new_number, blocked });
+            } else if let Some(sent) = entry.sent.take_if(|sent| sent.check_at <= now) {
+                let again =
+                    Sent { check_at: now + SECOND_CHECK, was_checked: true, ..sent.clone() };
+                entry.sent = (!sent.was_checked).then_some(again);
+                self.rest(&key);
+                return Some(Step::Check(lock, sent));
+            } else {
+                self.rest(&key);
+            }
+        }
+    }
+
+    /// Plans the next step of a lock that no reachable node lacks.
+    fn rest(&mut self, key: &Resource) {
+        let Some(entry) = self.locks.get_mut(key) else { return };
+        entry.pause = entry.pause.max(LONG_PAUSE);
+        let check = entry.sent.as_ref().map(|sent| Phase::Due(sent.check_at));
+        let is_done = check.is_none() && entry.lacking.is_empty();
+        self.set_phase(key, check.unwrap_or(Phase::Parked));
+        if is_done {
+            self.locks.remove(key);
+        }
+    }
+
+    /// Plans the next try after an inspection that `took` this long. Returns the nodes that lack the lock.
+    pub(super) fn inspected(
+        &mut self,
+        lock: &HeldLock,
+        is_held: Option<bool>,
+        took: Duration,
+        now: Moment,
+    ) -> Vec<usize> {
+        // The entry may be for a later acquire or extension by now.
+        let is_same = |entry: &&mut Entry| entry.lock.valid_until == lock.valid_until;
+        let Some(entry) = self.entry(&lock.key, &lock.owner).filter(is_same) else {
+            self.set_phase(&id(&lock.key, &lock.owner), Phase::Due(now));
+            return Vec::new();
+        };
+        if is_held == Some(false) {
+            entry.lacking.clear();
+        }
+        let lacking = entry.lacking.iter().copied().filter(|_| is_held == Some(true)).collect();
+        // The key in the way may expire shortly before the validity ends, when a copy can still save the lock.
+        let longest = LONG_PAUSE.max(lock.remaining(now) / 4);
+        // The replies to the copies take as long as those to the inspection.
+        let next = now + entry.pause.min(longest).max(took);
+        entry.pause = next_pause(entry.pause).min(longest);
+        self.set_phase(&id(&lock.key, &lock.owner), Phase::Due(next));
+        lacking
+    }
+
+    /// The nodes that still lack the lock.
+    pub(super) fn lacking(&mut self, lock: &HeldLock) -> BTreeSet<usize> {
+        let entry = self.entry(&lock.key, &lock.owner);
+        let entry = entry.filter(|entry| entry.lock.valid_until == lock.valid_until);
+        entry.map(|entry| entry.lacking.clone()).unwrap_or_default()
+    }
+
+    /// Notes a copy that is about to be sent.
+    pub(super) fn sending(&mut self, lock: &HeldLock, node: usize, number: u64, now: Moment) {
+        if let Some(entry) = self.entry(&lock.key, &lock.owner) {
+            let sent = entry.sent.get_or_insert_default();
+            sent.nodes.insert(node);
+            sent.number = sent.number.max(number);
+            (sent.check_at, sent.was_checked) = (now + FIRST_CHECK, false);
+        }
+    }
+
+    /// Notes a node's reply to a copy.
+    pub(super) fn replied(&mut self, key: &Resource, owner: &OwnerId, node: usize, vote: &Vote) {
+        let Some(entry) = self.entry(key, owner) else { return };
+        entry.was_refused |= *vote == Vote::Absent;
+        if *vote == Vote::Exists {
+            entry.blocked.insert(node);
+        } else {
+            entry.blocked.remove(&node);
+        }
+        if let (Vote::Granted, Some(sent)) = (vote, &mut entry.sent) {
+            sent.stored.insert(node);
+        }
+        if matches!(vote, Vote::Granted | Vote::NotALock) {
+            entry.lacking.remove(&node);
+        }
+    }
+
+    /// Whether this client has had the lock as another owner since. Replies may arrive that late.
+    pub(super) fn is_outdated(&self, lock: &HeldLock) -> bool {
+        self.locks.get(&id(&lock.key, &lock.owner)).is_some_and(|Entry { lock: known, .. }| {
+            known.owner != lock.owner && known.since > lock.since && known.number > lock.number
+        })
+    }
+
+    /// Takes the copies of another owner that were not checked yet, before this lock replaces its entry.
+    pub(super) fn displaced(&mut self, lock: &HeldLock) -> Option<(HeldLock, Sent)> {
+        let entry = self
+            .locks
+            .get_mut(&id(&lock.key, &lock.owner))
+            .filter(|it| it.lock.owner != lock.owner)?;
+        Some((entry.lock.clone(), entry.sent.take()?))
+    }
+}

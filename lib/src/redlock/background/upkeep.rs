@@ -1,0 +1,69 @@
+//! The task that looks after the nodes for as long as the client exists.
+//!
+//! It makes a round of `cluster/maintenance.rs` every few seconds, and soon after a vote that did not count. While
+//! a node waits, the rounds are more frequent. A rebuild runs beside them.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::future::{Fuse, FusedFuture, FutureExt};
+
+use crate::core::members::recovery::Markers;
+use crate::redlock::Inner;
+
+/// The shortest time between two rounds.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(200);
+/// The additional pause while nothing gives a reason to check.
+const LONGEST_PAUSE: Duration = Duration::from_millis(4_800);
+/// The additional pause while a node waits. Its peers may return, or its rebuilder may die.
+const RECOVERY_PAUSE: Duration = Duration::from_millis(300);
+/// The pause after a rebuild that failed. It doubles with each failure, since the cause may be a permission.
+const SHORTEST_BACKOFF: Duration = Duration::from_millis(100);
+const LONGEST_BACKOFF: Duration = Duration::from_secs(10);
+
+#[cfg(feature = "test-util")]
+impl crate::redlock::Redlock {
+    /// Makes the next round due, as a connection does that finds a guarded or a new server.
+    #[doc(hidden)]
+    pub fn check_nodes_soon(&self) {
+        self.groups.iter().for_each(|group| group.maintenance_due.notify_one());
+    }
+}
+
+pub(crate) async fn run(client: Weak<Inner>) {
+    let mut rebuild = Box::pin(Fuse::terminated());
+    let (mut pause, mut backoff) = (LONGEST_PAUSE, SHORTEST_BACKOFF);
+    // While the task sleeps, it must not keep the client or its nodes alive.
+    while let Some(due) = client.upgrade().map(|inner| Arc::clone(&inner.maintenance_due)) {
+        let (client, longest) = (&client, pause);
+        let mut round = std::pin::pin!(async move {
+            tokio::time::sleep(SHORTEST_PAUSE).await;
+            let _ = tokio::time::timeout(longest, due.notified()).await;
+            let maintenance = Arc::clone(&client.upgrade()?.maintenance);
+            Some((maintenance.round().await, maintenance))
+        });
+        let round = loop {
+            tokio::select! {
+                biased;
+                has_failed = &mut rebuild => {
+                    backoff = if has_failed { LONGEST_BACKOFF.min(backoff * 2) } else { SHORTEST_BACKOFF };
+                }
+                round = &mut round => break round,
+            }
+        };
+        let Some((markers, maintenance)) = round else { return };
+        let all = Markers(&markers);
+        pause = if all.is_recovering() { RECOVERY_PAUSE } else { LONGEST_PAUSE };
+        if rebuild.is_terminated() && (0..markers.len()).any(|node| all.can_rebuild(node)) {
+            let rebuilding = async move {
+                let has_failed = !maintenance.rebuild(markers).await.is_empty();
+                drop(maintenance);
+                if has_failed {
+                    tokio::time::sleep(backoff).await;
+                }
+                has_failed
+            };
+            rebuild.set(rebuilding.fuse());
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! What the holder of a lock does: it extends, converts and releases it.
+
+pub(crate) mod extend;
+pub(crate) mod guard;
+pub(crate) mod minimum;
+pub(crate) mod release;
+pub(crate) mod step;
+pub(crate) mod under_token;
+pub(crate) mod with_lock;

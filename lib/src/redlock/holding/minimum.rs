@@ -1,0 +1,56 @@
+//! Minimum holds in the client. `core/stored/minimum.rs` has the rules of the nodes.
+//!
+//! The owner id of a request carries its minimum to the nodes. A [`LockRef`] has one only if it is given one.
+//!
+//! Nodes keep no minimum in format 2, whose clients take the time to live of a key for its validity, and none for
+//! permits. Then the first lease covers the minimum, and the holder sends no release within it.
+
+use std::time::Duration;
+
+use crate::config::AcquireOptions;
+use crate::error::ConfigError;
+use crate::redlock::{Grant, LockRef, Redlock};
+
+impl Redlock {
+    /// Whether the nodes keep minimum holds. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn keeps_minimums(&self) -> bool {
+        !self.groups.iter().any(|group| group.maintenance.has_format_2())
+    }
+
+    /// Releases the lock of a guard in the background. It stays for its minimum hold.
+    pub(crate) fn finish_in_background(&self, grant: &Grant) {
+        for held in grant.with_minimum().take_apart() {
+            self.group(&held.resource).release_in_background(held);
+        }
+    }
+
+    /// The options to acquire the lock with for a guard. These must have been checked.
+    pub(crate) fn for_guard(
+        &self,
+        options: &AcquireOptions,
+    ) -> Result<AcquireOptions, ConfigError> {
+        let (minimum, options) = (options.min_hold, options.clone());
+        if minimum.is_zero()
+            || (options.permits.is_none() && !options.exclusive && self.keeps_minimums())
+        {
+            return Ok(options.kept_by_nodes(minimum));
+        }
+        let field = "min_hold with permits or in format 2";
+        ConfigError::check_lease(field, minimum, Duration::ZERO..=self.inner.max_lease())?;
+        let lease = options.lease_time().max(minimum);
+        Ok(options.lease(lease))
+    }
+}
+
+impl Grant {
+    /// Whether the nodes keep a minimum hold for this lock.
+    pub(crate) const fn has_minimum(&self) -> bool {
+        !self.owner.minimum().is_zero()
+    }
+
+    /// The lock, for an extension or a release that respects its minimum hold.
+    pub(crate) fn with_minimum(&self) -> LockRef {
+        LockRef::from(self).min_hold(self.owner.minimum())
+    }
+}

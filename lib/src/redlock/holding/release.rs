@@ -1,0 +1,165 @@
+//! Releases locks: finds their keys, and joins the outcomes of several. `rounds.rs` releases one of them.
+
+mod rounds;
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::core::holding::step::{RELEASED, Step};
+use crate::core::quorum::hold_outcome::HoldOutcome;
+use crate::core::quorum::replies::Replies;
+use crate::core::stored::revocation::is_refused;
+use crate::core::vote::Vote;
+use crate::error::Error;
+use crate::redlock::{Grant, Inner, LockRef, Redlock, quorum};
+
+impl Redlock {
+    /// Releases the lock of a grant, or the lock with this name and owner id.
+    ///
+    /// After `Ok`, this owner no longer holds the lock. [`Error::NotHeld`] and [`Error::HeldByAnother`] mean
+    /// that there was nothing to release. After [`Error::Unavailable`], the lock may be held until its lease
+    /// ends. With a grant, it is safe to retry.
+    ///
+    /// The release is repeated in the background on nodes that don't respond, also if the future is dropped.
+    ///
+    /// The grant and its clones are no longer valid as soon as the release is sent, even if it fails: another
+    /// client may have acquired the lock.
+    pub async fn release(&self, held: impl Into<LockRef>) -> Result<Released, Error> {
+        self.release_with_age(held.into(), None).await.map(|ended| ended.released())
+    }
+
+    /// Releases a lock [after](LockRef::after) a step. If a minority of nodes has kept later values, it also returns the
+    /// step that ends these. This is for the proxy, and not part of the stable interface.
+    #[doc(hidden)]
+    pub async fn release_step(&self, held: LockRef) -> Result<(Released, Option<Step>), Error> {
+        self.release_with_age(held, None).await.map(|ended| (ended.released(), ended.rest))
+    }
+
+    /// Releases a lock in the background.
+    pub(crate) fn release_in_background(&self, grant: &Grant) {
+        for held in LockRef::from(grant).take_apart() {
+            self.group(&held.resource).release_in_background(held);
+        }
+    }
+
+    /// Releases a lock that was held for `age`. If that is `None`, the time is computed from the nodes'
+    /// responses.
+    pub(crate) async fn release_with_age(
+        &self,
+        held: LockRef,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        if held.follows == Some(RELEASED) {
+            return Ok(Ended::default());
+        }
+        if held.is_under_token() {
+            return Box::pin(self.release_under_token(held, age)).await;
+        }
+        let named = held.named.then(|| held.clone());
+        let found = self.find(held, true).await?;
+        let named = named.map(|named| (named, found.clone()));
+        let released = self.release_found(found, age).await;
+        if let (Err(error), Some((named, found))) = (&released, named)
+            && let Some(other) = Box::pin(self.find_elsewhere((named, &found), error, true)).await
+        {
+            return match Box::pin(self.release_found(other, age)).await {
+                Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => released,
+                other => other,
+            };
+        }
+        released
+    }
+
+    pub(crate) async fn release_found(
+        &self,
+        held: LockRef,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        if held.parts.is_empty() {
+            return self.group(&held.resource).release_key(held, age).await;
+        }
+        let parts = held.take_apart();
+        let all = parts.iter().map(|part| Box::pin(self.release_with_age(part.clone(), age)));
+        // All are sent, also if one fails.
+        let released = join_all(all).await;
+        if held.permits.is_some()
+            && let Some(ended) = released.iter().find(|it| it.is_ok() || is_outdated(it))
+        {
+            // The owner held one of these permits.
+            return ended.clone();
+        }
+        let next = |(part, ended): (&LockRef, &Result<Ended, Error>)| match ended {
+            Ok(Ended { rest: Some(step), .. }) | Err(Error::StepOutdated { step }) => {
+                step.only_number()
+            }
+            Ok(_) => RELEASED,
+            Err(_) => part.follows.unwrap_or_default(),
+        };
+        let step =
+            || Step::of_all(parts.iter().zip(&released).map(|it| (&it.0.resource, next(it))));
+        if released.iter().any(is_outdated) {
+            return Err(Error::StepOutdated { step: step() });
+        }
+        let rest = released.iter().flatten().any(|ended| ended.rest.is_some()).then(step);
+        let released: Vec<_> = released.into_iter().collect::<Result<_, _>>()?;
+        Ok(Ended { held_for: released.iter().filter_map(|one| one.held_for).max(), rest })
+    }
+}
+
+const fn is_outdated(result: &Result<Ended, Error>) -> bool {
+    matches!(result, Err(Error::StepOutdated { .. }))
+}
+
+/// A release that has succeeded.
+#[derive(Clone, Default)]
+pub(crate) struct Ended {
+    held_for: Option<Duration>,
+    /// The step of the values that a minority of nodes has kept.
+    rest: Option<Step>,
+}
+
+impl Ended {
+    const fn released(&self) -> Released {
+        Released { held_for: self.held_for }
+    }
+}
+
+/// A lock that was released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Released {
+    /// How long the lock was held, from the acquire to the release, also if different clients made them.
+    /// `None` if another Redlock library wrote the lock's key.
+    ///
+    /// This is measured by the nodes' clocks, to a few milliseconds. Use it for statistics only.
+    pub held_for: Option<Duration>,
+}
+
+impl Inner {
+    /// The error of an extension or a release with this outcome.
+    pub(crate) fn hold_error(
+        &self,
+        operation: &'static str,
+        outcome: HoldOutcome,
+        replies: &Replies,
+    ) -> Error {
+        let attempts = 0;
+        let report = quorum::report(&self.nodes, replies.counted());
+        let usable = replies.votes().filter(|vote| *vote != Some(&Vote::NotALock)).count();
+        match outcome {
+            HoldOutcome::HeldByAnother | HoldOutcome::NotHeld if is_refused(replies.votes()) => {
+                Error::Revoked { report }
+            }
+            HoldOutcome::HeldByAnother => {
+                Error::HeldByAnother { retry_after: replies.free_in(), report }
+            }
+            HoldOutcome::NotHeld if usable < self.quorum() => Error::NotALock { attempts, report },
+            HoldOutcome::NotHeld => Error::NotHeld { report },
+            HoldOutcome::Done | HoldOutcome::Unavailable => {
+                self.event(&crate::compat::deprecated::events::unavailable(operation, &report));
+                Error::unavailable(report)
+            }
+        }
+    }
+}

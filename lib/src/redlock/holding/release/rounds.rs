@@ -1,0 +1,273 @@
+//! The release of one lock or entry: sends it to all nodes, waits for a quorum, and repeats it on nodes that did not
+//! answer.
+//!
+//! Invariant: when a release returns, a quorum has recorded the highest number that it has sent to any node. So its
+//! commands that are still under way can't delete a later acquisition.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+use super::Ended;
+use crate::clock::Moment;
+use crate::core::command::Command;
+use crate::core::holding::release::Bounds;
+use crate::core::holding::step::{Sighting, Step, UNKNOWN};
+use crate::core::quorum::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
+use crate::core::quorum::replies::Replies;
+use crate::core::shared::{Access, Part};
+use crate::core::vote::{Reply, Report, Vote};
+use crate::error::Error;
+use crate::observer::{Event, Trace};
+use crate::redlock::background::cleanup::RETRY_FOR;
+use crate::redlock::quorum::{self, Driver};
+use crate::redlock::waiting::{AfterRelease, with_queue};
+use crate::redlock::{Inner, LockRef};
+
+/// The most rounds of a release, if nodes report a newer lock of the owner each time.
+const MAX_ROUNDS: u32 = 3;
+
+/// The release of one lock, for all nodes.
+struct Release {
+    held: LockRef,
+    /// Whether nodes publish the release. They don't if a waiter of this process is next.
+    publish: bool,
+    /// The token clock when it began.
+    present: u64,
+    bounds: Bounds,
+    /// The number of the round whose replies are awaited. It stays if the future is dropped, and is zero otherwise.
+    awaited: AtomicU64,
+    /// The nodes that have deleted the lock in a round that has ended.
+    deleted: SmallVec<[AtomicBool; 8]>,
+}
+
+impl Release {
+    fn command(&self, up_to: u64) -> Command {
+        let mut owner = self.held.owner.clone();
+        if !owner.minimum().is_zero() && self.held.validity.is_none() {
+            // The nodes take the number for the present time when they compute the rest of the minimum.
+            let age = Duration::from_micros(self.present.saturating_sub(up_to));
+            let minimum = owner.minimum().saturating_sub(age);
+            owner = owner.with_minimum(minimum);
+        }
+        Command::Release {
+            resource: self.held.resource.clone(),
+            owner,
+            up_to,
+            publish: self.publish,
+        }
+    }
+
+    /// The replies to a round. A node that has deleted the lock in an earlier one counts as if it had now.
+    fn counts(&self, replies: &Replies) -> Counts {
+        const RELEASED: Vote = Vote::Released { since: None };
+        Counts::of(replies.votes().zip(&self.deleted).map(|(vote, deleted)| match vote {
+            Some(Vote::Absent | Vote::Held { .. }) if deleted.load(Ordering::Acquire) => {
+                Some(&RELEASED)
+            }
+            vote => vote,
+        }))
+    }
+
+    fn outcome(&self, replies: &Replies) -> Option<HoldOutcome> {
+        unless_not_a_lock(self.counts(replies).release()?, replies)
+    }
+}
+
+/// The highest number of the owner's values that a round has left.
+fn newer(replies: &Replies) -> Option<u64> {
+    let numbers = replies.votes().filter_map(|vote| match vote {
+        Some(Vote::Newer { number }) => Some(*number),
+        _ => None,
+    });
+    numbers.max()
+}
+
+impl Inner {
+    /// Releases a lock on all nodes in the background.
+    pub(in crate::redlock) fn release_in_background(&self, held: LockRef) {
+        let present = self.number();
+        let bounds = held.bounds(self.clock.now(), present);
+        let up_to = bounds.at_once;
+        if let Some((release, after_release)) = self.begin_release(held, (up_to, bounds), present) {
+            for node in 0..self.nodes.len() {
+                self.cleanup.send(node, release.command(up_to), RETRY_FOR, None);
+            }
+            after_release();
+        }
+    }
+
+    /// Ends the validity, and looks for the next waiter of this process. `None` if another section of the process
+    /// has the lock, with the same owner id on the nodes.
+    fn begin_release(
+        &self,
+        mut held: LockRef,
+        (up_to, bounds): (u64, Bounds),
+        present: u64,
+    ) -> Option<(Release, AfterRelease)> {
+        // Another client may acquire the lock as soon as the release is sent.
+        if !held.end(up_to) {
+            return None;
+        }
+        self.freed_slots.record(&held.resource);
+        self.copies.cancel(&held.resource, &held.owner, held.follows);
+        if self.knows_format_3() {
+            held.owner = held.owner.clone().with_tombstone();
+        }
+        let deleted = self.nodes.iter().map(|_| AtomicBool::new(false)).collect();
+        let (publish, awaited) = (up_to != UNKNOWN, AtomicU64::new(0));
+        let mut release = Release { held, publish, present, bounds, awaited, deleted };
+        let mut after_release: AfterRelease = Box::new(|| ());
+        if let Some(queue) = self.waiting.queue(&release.held.resource).filter(|_| publish) {
+            (release.publish, after_release) = queue.before_release(up_to, release.command(up_to));
+        }
+        Some((release, after_release))
+    }
+
+    pub(super) async fn release_key(
+        self: &Arc<Self>,
+        held: LockRef,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        let (started, present, trace) = (self.clock.now(), self.number(), self.follow());
+        let bounds = held.bounds(started, present);
+        let Some((release, after_release)) =
+            self.begin_release(held, (bounds.first, bounds), present)
+        else {
+            return Err(Error::NotHeld { report: Report::default() });
+        };
+        let (release, mut up_to) = (Arc::new(release), bounds.first);
+        let driver = self.send_release(&release, up_to, started, trace.as_ref());
+        after_release();
+        let mut replies = self.await_release(&release, driver, up_to, started).await;
+        let mut since = first_since(&replies);
+        for _ in 1..MAX_ROUNDS {
+            let Some(number) = bounds.next(up_to, newer(&replies)) else { break };
+            // All nodes get the higher number. Those that had no key may get a late acquire or copy.
+            let now = self.clock.now();
+            self.tokens.lock().pass(now, number);
+            up_to = number;
+            let driver = self.send_release(&release, up_to, now, trace.as_ref());
+            replies = Box::pin(self.await_release(&release, driver, up_to, now)).await;
+            since = since.into_iter().chain(first_since(&replies)).min();
+        }
+        let ended = match release.held.follows.filter(|_| newer(&replies).is_some()) {
+            Some(step) => Box::pin(self.find_later_step(&release, step)).await?,
+            None => (release.outcome(&replies).unwrap_or(HoldOutcome::Unavailable), None),
+        };
+        let (outcome, rest) = ended;
+        let held_for = since.map(|since| age.unwrap_or_else(|| self.age(since)));
+        let took = self.clock.now().saturating_since(started);
+        self.event(&Event::Released { outcome: Some(outcome), held: held_for, took });
+        if outcome != HoldOutcome::Done {
+            return Err(self.hold_error("release", outcome, &replies));
+        }
+        let LockRef { resource, owner, .. } = &release.held;
+        if resource.part().is_some_and(Part::is_exclusive) {
+            // Nodes that have missed the upgrade still have the read lock.
+            let reader = LockRef::of_entry(resource, owner, Access::Read);
+            self.release_in_background(reader.following(Some(up_to)));
+        }
+        Ok(Ended { held_for, rest })
+    }
+
+    fn send_release(
+        self: &Arc<Self>,
+        release: &Arc<Release>,
+        up_to: u64,
+        now: Moment,
+        trace: Option<&Arc<dyn Trace>>,
+    ) -> Driver {
+        let (late, inner) = (Arc::clone(release), Arc::clone(self));
+        let on_late = move |node: usize, reply: Reply| {
+            let is_dropped = late.awaited.load(Ordering::Acquire) == up_to;
+            let highest = if is_dropped { up_to.max(late.bounds.at_once) } else { up_to };
+            match reply.vote {
+                Vote::Released { .. } => late.deleted[node].store(true, Ordering::Release),
+                Vote::Failed(_) => {
+                    inner.cleanup.send_again(node, late.command(highest), RETRY_FOR);
+                }
+                Vote::Newer { number } if number <= highest => {
+                    inner.cleanup.send(node, late.command(highest), RETRY_FOR, None);
+                }
+                _ => {}
+            }
+        };
+        release.awaited.store(up_to, Ordering::Release);
+        let driver = Driver::with_late(now + self.settings.node_timeout, on_late).traced(trace);
+        driver.send(&self.nodes, &release.command(up_to));
+        driver
+    }
+
+    /// Counts the replies to one round until they decide it, or call for another one.
+    async fn await_release(
+        self: &Arc<Self>,
+        release: &Release,
+        mut driver: Driver,
+        up_to: u64,
+        sent: Moment,
+    ) -> Replies {
+        let mut queue = self.waiting.queue(&release.held.resource);
+        let mut replies = Replies::new(self.nodes.len(), sent);
+        let verdict = |replies: &mut Replies, node: usize, _| {
+            let reply = replies.of(node)?;
+            if let Some(subscribers @ 1..) = reply.subscribers {
+                // Other processes wait for the lock. The queue remembers it.
+                let open = || with_queue(self, &release.held.resource, Arc::clone);
+                queue.get_or_insert_with(open).published_to(node, subscribers);
+            }
+            match reply.vote {
+                Vote::Released { .. } => release.deleted[node].store(true, Ordering::Release),
+                Vote::Failed(_) => self.cleanup.send_again(node, release.command(up_to), RETRY_FOR),
+                Vote::Newer { number } if release.bounds.next(up_to, Some(number)).is_some() => {
+                    return Some(());
+                }
+                _ => {}
+            }
+            release.outcome(replies).map(drop)
+        };
+        if driver.decide(&*self.clock, &mut replies, verdict).await.is_none() {
+            replies.time_out();
+        }
+        release.awaited.store(0, Ordering::Release);
+        replies
+    }
+
+    /// The outcome of a release after this step if nodes have kept later values, and the step that ends these.
+    ///
+    /// Only the caller knows whether it has acquired the lock again. So the release never goes on by itself.
+    async fn find_later_step(
+        &self,
+        release: &Release,
+        step: u64,
+    ) -> Result<(HoldOutcome, Option<Step>), Error> {
+        let LockRef { resource, owner, .. } = &release.held;
+        let (seen, inspection) = self.look((resource, owner), step, Sighting::is_decided).await;
+        if seen.is_unclear() {
+            return Err(Error::unavailable(quorum::report(&self.nodes, inspection.votes())));
+        }
+        let deleted = release.deleted.iter().filter(|it| it.load(Ordering::Acquire)).count();
+        if seen.may_be_held(deleted) == Some(false) {
+            return Ok((HoldOutcome::NotHeld, None));
+        }
+        if seen.highest <= step {
+            return Ok((if deleted > 0 { HoldOutcome::Done } else { HoldOutcome::NotHeld }, None));
+        }
+        let step = self.record_step(resource, seen.highest).await?;
+        if seen.may_be_held(0) == Some(true) {
+            return Err(Error::StepOutdated { step });
+        }
+        Ok((HoldOutcome::Done, Some(step)))
+    }
+}
+
+/// When the deleted lock was first taken.
+fn first_since(replies: &Replies) -> Option<u64> {
+    let all = replies.votes().filter_map(|vote| match vote {
+        Some(Vote::Released { since }) => *since,
+        _ => None,
+    });
+    all.min()
+}

@@ -1,0 +1,157 @@
+//! Finds out what has become of the acquisition that a request [names](crate::core::holding::step).
+
+use std::sync::Arc;
+
+use crate::clock::Moment;
+use crate::core::command::Command;
+use crate::core::holding::step::{Sighting, Step};
+use crate::core::names::{OwnerId, Resource};
+use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
+use crate::core::quorum::replies::Replies;
+use crate::core::shared::Access;
+use crate::core::vote::Vote;
+use crate::error::Error;
+use crate::observer::Event;
+use crate::redlock::grant::lock_ref::Part;
+use crate::redlock::{Grant, Inner, LockRef, quorum};
+
+/// No owner id is this long, so a release by this owner deletes nothing.
+const NOBODY: &str = "everlock: no client has this owner id, since it is too long for one; its release \
+    records a number as the highest one of the lock, and deletes nothing";
+
+impl Grant {
+    /// The step of this grant. This is for the proxy, and not part of the stable interface.
+    #[doc(hidden)]
+    pub fn step(&self) -> Step {
+        if self.parts.is_empty() {
+            return Step::one(self.number);
+        }
+        let locks = self.parts.iter().filter(|part| !part.stays);
+        Step::of_all(locks.map(|part| (&part.held.resource, part.number)))
+    }
+}
+
+impl LockRef {
+    /// Names the step that an extension or a release follows. It must come after [`LockRef::also`]. This is for the
+    /// proxy, and not part of the stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after(self, step: &Step) -> Self {
+        let count = self.parts.len();
+        let part = |part: &Part| {
+            let index =
+                self.parts.iter().filter(|it| it.held.resource < part.held.resource).count();
+            Part { held: part.held.clone().following(Some(step.number(index, count))), ..*part }
+        };
+        let parts: Arc<[_]> = self.parts.iter().map(part).collect();
+        if parts.is_empty() {
+            self.following(Some(step.only_number()))
+        } else {
+            self.with_parts(parts)
+        }
+    }
+
+    /// Gives the lock and all of its parts the number of this step.
+    pub(crate) fn following(self, follows: Option<u64>) -> Self {
+        if follows.is_none() {
+            return self;
+        }
+        let part = |part: &Part| Part { held: part.held.clone().following(follows), ..*part };
+        Self { follows, parts: self.parts.iter().map(part).collect(), ..self }
+    }
+}
+
+impl Inner {
+    /// Inspects the owner's lock or entry on all nodes, until the replies are `enough`.
+    pub(crate) async fn look(
+        &self,
+        (key, owner): (&Resource, &OwnerId),
+        step: u64,
+        enough: impl Fn(&Sighting) -> bool,
+    ) -> (Sighting, Replies) {
+        let (mut replies, mut driver) =
+            (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
+        driver.send(&self.nodes, &Command::inspect(key, owner));
+        let is_done = |replies: &Replies| {
+            (replies.pending() == 0 || enough(&Sighting::of(replies, owner, step))).then_some(())
+        };
+        driver.outcome(&*self.clock, &mut replies, is_done).await;
+        (Sighting::of(&replies, owner, step), replies)
+    }
+
+    /// Fails if the owner has acquired the lock again after this step, so that an extension must leave it as it is.
+    pub(crate) async fn check_step(
+        &self,
+        held: &LockRef,
+        step: u64,
+        started: Moment,
+    ) -> Result<(), Error> {
+        let enough = |seen: &Sighting| seen.is_replaced().is_some();
+        let (seen, replies) = self.look((&held.resource, &held.owner), step, enough).await;
+        let failed = replies.votes().filter(|vote| matches!(vote, Some(Vote::Failed(_))));
+        let outcome = if failed.count() >= self.quorum() {
+            HoldOutcome::Unavailable
+        } else if seen.is_replaced() == Some(true) {
+            HoldOutcome::NotHeld
+        } else {
+            return Ok(());
+        };
+        self.event(&Event::Extended { outcome, took: self.clock.now().saturating_since(started) });
+        Err(self.hold_error("extend", outcome, &replies))
+    }
+
+    /// The step for a number that nodes have shown. Only one of them may know it, so a quorum records it first.
+    pub(crate) async fn record_step(&self, key: &Resource, number: u64) -> Result<Step, Error> {
+        let (mut replies, mut driver) =
+            (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
+        let (resource, owner) = (key.whole(), OwnerId::unchecked(NOBODY));
+        driver.send(
+            &self.nodes,
+            &Command::Release { resource, owner, up_to: number, publish: false },
+        );
+        let is_recorded = |replies: &Replies| {
+            let counts = Counts::of(replies.votes());
+            counts.absent + counts.other >= self.quorum()
+        };
+        let is_done =
+            |replies: &Replies| (is_recorded(replies) || replies.pending() == 0).then_some(());
+        driver.outcome(&*self.clock, &mut replies, is_done).await;
+        if !is_recorded(&replies) {
+            return Err(Error::unavailable(quorum::report(&self.nodes, replies.votes())));
+        }
+        Ok(Step::one(number))
+    }
+
+    /// The error of a downgrade after this step that found no lock. The owner may have it with a later step.
+    pub(crate) async fn error_of_downgrade(
+        &self,
+        (key, owner): (&Resource, &OwnerId),
+        step: u64,
+        not_held: Error,
+    ) -> Error {
+        for key in [key.whole(), LockRef::of_entry(key, owner, Access::Upgrade).resource] {
+            let (seen, replies) = self.look((&key, owner), step, Sighting::is_decided).await;
+            if seen.is_unclear() {
+                return Error::unavailable(quorum::report(&self.nodes, replies.votes()));
+            }
+            if seen.highest > step && seen.is_replaced() != Some(true) {
+                return match self.record_step(&key, seen.highest).await {
+                    Ok(step) => Error::StepOutdated { step },
+                    Err(error) => error,
+                };
+            }
+        }
+        not_held
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::NOBODY;
+    use crate::core::names::MAX_OWNER_BYTES;
+
+    #[test]
+    fn no_owner_id_can_be_that_of_nobody() {
+        assert!(NOBODY.len() > MAX_OWNER_BYTES);
+    }
+}

@@ -1,0 +1,124 @@
+//! Refers to one grant of a lock by its name, its owner and its token.
+//!
+//! The nodes don't report tokens, but they report when the owner acquired the lock. A token is at least that
+//! number, rounded down to a multiple of 64. So a number beyond the token's range belongs to a later grant.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::release::Ended;
+use crate::clock::Moment;
+use crate::core::command::Command;
+use crate::core::names::{OwnerId, Resource};
+use crate::core::operator::lock_state::LockState;
+use crate::core::token::FencingToken;
+use crate::error::Error;
+use crate::redlock::grant::lock_ref::Part;
+use crate::redlock::grant::shared_validity::Validity;
+use crate::redlock::{LockRef, Redlock, quorum};
+
+impl LockRef {
+    /// The lock as this owner acquired it with this token. If the owner has lost it and acquired it again,
+    /// a release or an extension fails and leaves it as it is. This takes one more round trip.
+    ///
+    /// Prefer the [`Grant`](crate::Grant) itself: this compares the token with the time of the later acquire.
+    /// So it can't distinguish grants that follow each other within the error of the clocks, or while tokens
+    /// are ahead of the clocks. It ignores the token of a permit on nodes of format 2.
+    pub fn under(resource: &Resource, owner: &OwnerId, token: FencingToken) -> Self {
+        Self { token: Some(token), ..Self::from((resource, owner)) }
+    }
+
+    /// Whether it is one lock with a token, and without a grant.
+    pub(crate) fn is_under_token(&self) -> bool {
+        self.named && self.token.is_some() && self.parts.is_empty()
+    }
+
+    /// Like the release of an expired grant, this leaves a lock that is acquired after this number.
+    fn up_to(self, number: u64) -> Self {
+        let part = |part: &Part| Part { held: part.held.clone().up_to(number), ..*part };
+        let parts = self.parts.iter().map(part).collect();
+        Self { validity: Some(Validity::new(Moment::default(), number)), parts, ..self }
+    }
+}
+
+/// A release that continues in the background if this is dropped.
+struct Unsent<'a>(&'a Redlock, Option<(LockRef, u64)>);
+
+impl Drop for Unsent<'_> {
+    fn drop(&mut self) {
+        let Some((held, number)) = self.1.take() else { return };
+        let task = Arc::new((self.0.clone(), held));
+        self.0.inner.background.spawn(move || {
+            let task = Arc::clone(&task);
+            async move {
+                let (redlock, held) = &*task;
+                drop(redlock.check_and_release(held.clone(), number, None).await);
+            }
+        });
+    }
+}
+
+impl Redlock {
+    /// Releases a lock that was given by its token.
+    pub(crate) async fn release_under_token(
+        &self,
+        held: LockRef,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        let number =
+            self.inner.number().max(held.token.unwrap_or_default().last_of_grant().as_u64());
+        let mut unsent = Unsent(self, Some((held.clone(), number)));
+        let released = self.check_and_release(held, number, age).await;
+        unsent.1 = None;
+        released
+    }
+
+    async fn check_and_release(
+        &self,
+        named: LockRef,
+        number: u64,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        let found = self.find(named.clone(), true).await?;
+        self.check_token(&found, named.token.unwrap_or_default(), true).await?;
+        let released = self.release_found(found.clone().up_to(number), age).await;
+        if let Err(error) = &released
+            && let Some(other) = self.find_elsewhere((named, &found), error, true).await
+            && let ended @ Ok(_) = self.release_found(other.up_to(number), age).await
+        {
+            return ended;
+        }
+        released
+    }
+
+    /// Fails if the lock's owner holds a grant after that with this token. `held` has the keys on the nodes.
+    pub(crate) async fn check_token(
+        &self,
+        held: &LockRef,
+        token: FencingToken,
+        is_release: bool,
+    ) -> Result<(), Error> {
+        // A permit of format 2 is taken some time after its token, so its number shows nothing.
+        if !held.parts.is_empty() {
+            return Ok(());
+        }
+        let group = self.group(&held.resource);
+        let replies = group.ask(&Command::inspect(&held.resource, &held.owner)).await;
+        let votes = || replies.iter().map(|reply| &reply.vote);
+        let report = quorum::report(&group.nodes, votes().map(Some));
+        match LockState::of(votes()) {
+            LockState::Unknown => Err(Error::unavailable(report)),
+            LockState::Held { owner, since, remaining }
+                if *owner == *held.owner.as_str()
+                    && since > Some(token.last_of_grant().as_u64()) =>
+            {
+                Err(if is_release {
+                    Error::NotHeld { report }
+                } else {
+                    Error::HeldByAnother { retry_after: remaining, report }
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Lists the held locks, page by page.
+//!
+//! Each held lock is on a node of any quorum. So the list scans the index of a quorum of nodes, one after another, and
+//! takes from each the locks that the earlier ones lack. It reads these on the same quorum, and on the other nodes
+//! only if those differ.
+//!
+//! Invariant: a page is complete or an error, and the memory does not grow with the number of locks.
+
+mod cursor;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use self::cursor::{Cursor, hash, unknown};
+use super::survey::ListedHolder;
+use crate::core::members::marker::stored::Marked;
+use crate::core::names::Resource;
+use crate::core::operator::survey::{ListedKind, Seen, is_unanimous, owners};
+use crate::core::vote::Vote;
+use crate::error::{ConfigError, Error};
+use crate::redlock::{Inner, Redlock};
+
+/// A page ends when it has this many locks, or after this many steps of about 500 names each.
+const PAGE: usize = 500;
+const MAX_STEPS: usize = 100;
+/// The least timeout for the nodes that are scanned. If one fails, the list must begin again.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// One page of a [list](Redlock::list).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LockPage {
+    /// Up to about 1,000 locks, in no order. It may be empty although more pages follow.
+    pub locks: Vec<ListedLock>,
+    /// The cursor for the next page; `None` on the last one.
+    pub cursor: Option<String>,
+}
+
+/// A held lock in a [list](Redlock::list).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListedLock {
+    /// The name, without the client's global prefix and identity.
+    pub name: Resource,
+    /// How it is held.
+    pub kind: ListedKind,
+    /// The holders, the earliest first. While nodes are down, this includes owners that may have the lock there.
+    pub holders: Vec<ListedHolder>,
+    /// At least this many requests wait. Each one with [`fifo`](crate::AcquireOptions::fifo) counts. Of the others,
+    /// the nodes know one for each client.
+    pub waiters: u32,
+}
+
+impl Redlock {
+    /// Returns a page of the held locks whose names begin with `prefix`. For the next page, pass the same prefix and
+    /// the page's cursor, within ten minutes. It changes nothing, and the future can be dropped at any time.
+    ///
+    /// The pages are no snapshot: a lock that is acquired, released or copied to a node meanwhile may be missing, or
+    /// appear twice. Fails with [`Error::Unavailable`] if no quorum of nodes votes, and with
+    /// [`ConfigError::BadCursor`] if the list must begin again.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), everlock::Error> {
+    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
+    /// let _guard = redlock.mutex("jobs:import").note("web-1").lock().await?;
+    /// let mut page = redlock.list("jobs:", None).await?;
+    /// let mut locks = page.locks;
+    /// while let Some(cursor) = page.cursor {
+    ///     page = redlock.list("jobs:", Some(&cursor)).await?;
+    ///     locks.extend(page.locks);
+    /// }
+    /// assert_eq!(locks[0].holders[0].note.as_deref(), Some("web-1"));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn list(&self, prefix: &str, cursor: Option<&str>) -> Result<LockPage, Error> {
+        let start = [self.inner.namespace.prefix(), prefix].concat();
+        let parse = |text| Cursor::parse(text, &start, self.inner.number());
+        let mut at = cursor.map(parse).transpose()?.unwrap_or_default();
+        if at.group >= self.groups.len() {
+            return Err(unknown().into());
+        }
+        let (mut locks, mut steps) = (Vec::new(), 0);
+        while let Some(group) = self.groups.get(at.group) {
+            group.open(&mut at).await?;
+            while at.pass < group.quorum() {
+                if locks.len() >= PAGE || steps == MAX_STEPS {
+                    let cursor = Some(at.text(&start, group.number()));
+                    return Ok(LockPage { locks, cursor });
+                }
+                steps += 1;
+                let keys = group.next_keys(&start, &mut at).await?;
+                locks.extend(group.listed(keys, &mut at).await?);
+            }
+            at = Cursor { group: at.group + 1, ..Cursor::default() };
+        }
+        Ok(LockPage { locks, cursor: None })
+    }
+}
+
+/// A hash that changes if one of these servers restarts, loses its data or is replaced.
+fn servers<'a>(markers: impl Iterator<Item = &'a Marked>) -> String {
+    let server = |it: &Marked| format!("{} {:?}", it.run.id, it.generations().map(|it| it.own));
+    hash(&markers.map(server).collect::<Vec<_>>().join(" "))
+}
+
+impl Inner {
+    fn scan_timeout(&self) -> Duration {
+        self.settings.node_timeout.max(PATIENCE)
+    }
+
+    /// Chooses the nodes of this group, or checks that those of the cursor are unchanged.
+    async fn open(&self, at: &mut Cursor) -> Result<(), Error> {
+        let quorum = self.quorum();
+        if at.voters.is_empty() {
+            let voters = self.voters().await?;
+            *at = Cursor {
+                group: at.group,
+                servers: servers(voters[..quorum].iter().map(|(_, marked)| marked)),
+                voters: voters.iter().map(|(node, _)| *node).collect(),
+                ..Cursor::default()
+            };
+            return Ok(());
+        }
+        let is_valid = at.voters.len() >= quorum
+            && at.voters.is_sorted_by(|one, next| one < next)
+            && at.voters.last() < Some(&self.nodes.len());
+        if !is_valid {
+            return Err(unknown().into());
+        }
+        let scanned = at.voters[..quorum].iter();
+        let markers = join_all(scanned.map(|node| self.voter(*node, self.scan_timeout()))).await;
+        if servers(markers.iter().flatten()) != at.servers {
+            let problem = "is outdated, since a node has failed or restarted";
+            return Err(ConfigError::BadCursor { problem }.into());
+        }
+        Ok(())
+    }
+
+    /// Scans on. Returns the keys that no earlier node has shown.
+    async fn next_keys(&self, start: &str, at: &mut Cursor) -> Result<Arc<[Resource]>, Error> {
+        let failed = |node| move |fault| self.too_few([(node, Vote::Failed(fault))]);
+        let (node, timeout) = (at.voters[at.pass], self.scan_timeout());
+        let found = self.reader(node, timeout).find(start, at.place).await;
+        let (keys, next) = found.map_err(failed(node))?;
+        let mut keys: Arc<[_]> = keys.into_iter().filter(|key| !key.is_reserved()).collect();
+        for earlier in at.voters[..at.pass].iter().copied() {
+            if !keys.is_empty() {
+                let lacking = self.reader(earlier, timeout).lacking(&keys).await;
+                keys = lacking.map_err(failed(earlier))?.into();
+            }
+        }
+        at.pass += usize::from(next.is_none());
+        at.place = next.unwrap_or_default();
+        Ok(keys)
+    }
+
+    /// Those of the locks that may be held.
+    async fn listed(
+        &self,
+        keys: Arc<[Resource]>,
+        at: &mut Cursor,
+    ) -> Result<Vec<ListedLock>, Error> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (scanned, others) = at.voters.split_at(self.quorum());
+        let (mut answers, failures) = self.survey(scanned, &keys, self.scan_timeout()).await;
+        if !failures.is_empty() {
+            return Err(self.too_few(failures));
+        }
+        if !(0..keys.len()).all(|index| is_unanimous(&of_lock(&answers, index))) {
+            let (more, failures) = self.survey(others, &keys, self.settings.node_timeout).await;
+            answers.extend(more);
+            // A node that hangs must not delay each page.
+            at.voters.retain(|node| failures.iter().all(|(failed, _)| failed != node));
+        }
+        let (now, prefix) = (self.number(), self.namespace.prefix());
+        let listed = |(index, key): (usize, &Resource)| {
+            let seen = of_lock(&answers, index);
+            let owners = Some(owners(&seen, self.nodes.len())).filter(|all| !all.is_empty())?;
+            Some(ListedLock {
+                name: Resource::new(key.as_str().strip_prefix(prefix)?).ok()?,
+                kind: owners[0].copies[0].kind,
+                holders: owners.iter().map(|owner| ListedHolder::of(owner, now)).collect(),
+                waiters: seen.iter().map(|node| node.waiters).max().unwrap_or_default(),
+            })
+        };
+        Ok(keys.iter().enumerate().filter_map(listed).collect())
+    }
+}
+
+/// One lock in the answers of all nodes.
+pub(crate) fn of_lock(answers: &[Vec<Seen>], index: usize) -> Vec<&Seen> {
+    answers.iter().map(|locks| &locks[index]).collect()
+}

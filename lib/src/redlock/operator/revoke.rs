@@ -1,0 +1,243 @@
+//! Revokes the holders of a lock: reads them, stores a revocation for each, and reads them again.
+//!
+//! `core/stored/revocation.rs` has the rule of the nodes.
+//!
+//! Invariant: a revocation is confirmed only if a quorum of nodes refuses the holder until its lease ends there, or has
+//! no lock of that acquisition any more.
+
+mod minimum;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::list::of_lock;
+use super::survey::ListedHolder;
+use crate::core::command::Command;
+use crate::core::names::{OwnerId, Resource};
+use crate::core::operator::survey::{Acquisition, ListedKind, Owner, Seen, owners};
+use crate::core::stored::revocation;
+use crate::core::stored::revocation::life;
+use crate::core::vote::{Report, Vote};
+use crate::error::{ConfigError, Error};
+use crate::observer::Event;
+use crate::redlock::{Inner, Redlock, quorum};
+
+/// A revocation is stored again if the holder has extended its lease meanwhile, at most this often.
+const MAX_ROUNDS: u32 = 3;
+/// The most revocations that are stored at once. A lock may have thousands of readers.
+const AT_ONCE: usize = 250;
+
+/// The result of [`Redlock::revoke`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Revocation {
+    /// The revoked holders. Each keeps the lock until it releases it, or for its `remaining` time at most.
+    pub holders: Vec<ListedHolder>,
+}
+
+/// The revocation of one holder.
+struct Target<'a> {
+    owner: &'a str,
+    kind: ListedKind,
+    /// The lowest and the highest `since` of the acquisition.
+    since: u64,
+    number: u64,
+    /// The rest of its lease, by the last reading.
+    remaining: Duration,
+    is_confirmed: bool,
+}
+
+/// A lock on the nodes that vote.
+struct Reading<'a> {
+    group: &'a Inner,
+    key: Resource,
+    voters: Vec<usize>,
+    /// No holder relies on a lock for longer. `None` in format 2, where nodes keep no minimum holds.
+    longest_validity: Option<Duration>,
+    answers: Vec<Vec<Seen>>,
+}
+
+impl Redlock {
+    /// Revokes a lock whose holder is stuck: its extensions and repeated acquires fail with [`Error::Revoked`]. The lock
+    /// stays held until the holder releases it or its lease ends, so no other owner gets it while the holder may rely
+    /// on it. A guard [reports the loss](crate::Held::is_revoked) at its next renewal.
+    ///
+    /// It also ends a [minimum hold](crate::AcquireOptions::min_hold). If the job has finished, the lock is free at once.
+    ///
+    /// With an `acquisition` from [`Redlock::list`], only that one is revoked, and never a later holder. Without one, all
+    /// present holders are.
+    ///
+    /// [`Error::NotHeld`] means that the lock is free, and [`Error::HeldByAnother`] that this acquisition has ended.
+    /// Nothing was changed then. After [`Error::Unavailable`], or if the future is dropped, the revocation may be in
+    /// effect. It is safe to repeat it with the same `acquisition`.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), everlock::Error> {
+    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
+    /// # let _guard = redlock.mutex("import").lock().await?;
+    /// let stuck = redlock.list("import", None).await?.locks.remove(0);
+    /// let revoked = redlock.revoke(&stuck.name, stuck.holders[0].acquisition).await?;
+    /// println!("free in {:?} at the latest", revoked.holders[0].remaining);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn revoke<R>(
+        &self,
+        resource: R,
+        acquisition: Option<Acquisition>,
+    ) -> Result<Revocation, Error>
+    where
+        R: TryInto<Resource, Error: Into<Error>>,
+    {
+        self.revoke_linked(&resource.try_into().map_err(Into::into)?, None, acquisition).await
+    }
+
+    /// Like [`Redlock::revoke`], and revokes the same owners under a second name, too. This is for the proxy, and not
+    /// part of the stable interface.
+    #[doc(hidden)]
+    pub async fn revoke_linked(
+        &self,
+        name: &Resource,
+        second: Option<&Resource>,
+        acquisition: Option<Acquisition>,
+    ) -> Result<Revocation, Error> {
+        let reading = self.read_holders(name).await?;
+        let mut chosen = reading.owners();
+        let (retry_after, report) = (chosen.first().map(Owner::remaining), Report::default());
+        let Some(retry_after) = retry_after else { return Err(Error::NotHeld { report }) };
+        chosen.retain(|owner| acquisition.is_none_or(|it| owner.numbers().any(|one| one == it.0)));
+        if chosen.is_empty() {
+            return Err(Error::HeldByAnother { retry_after, report });
+        }
+        chosen.retain(|owner| owner.numbers().next().is_some());
+        if chosen.is_empty() {
+            return Err(ConfigError::ForeignLock.into());
+        }
+        let second = match second {
+            Some(name) => Some(self.read_holders(name).await?),
+            None => None,
+        };
+        let holders = reading.revoke(self, &chosen).await?;
+        if let Some(second) = &second {
+            let mut same = second.owners();
+            same.retain(|owner| chosen.iter().any(|first| first.id == owner.id));
+            second.revoke(self, &same).await?;
+        }
+        Ok(Revocation { holders })
+    }
+
+    async fn read_holders(&self, name: &Resource) -> Result<Reading<'_>, Error> {
+        let key = self.inner.namespace.key(name)?;
+        let group = &**self.group(&key);
+        let (voters, markers): (_, Vec<_>) = group.voters().await?.into_iter().unzip();
+        let longest_validity = minimum::longest_validity(&markers);
+        Ok(Reading { longest_validity, ..Reading::of(group, key, voters).await? })
+    }
+}
+
+impl<'a> Reading<'a> {
+    async fn of(group: &'a Inner, key: Resource, voters: Vec<usize>) -> Result<Self, Error> {
+        let keys = Arc::from([key.clone()]);
+        let (answers, failures) = group.survey(&voters, &keys, group.settings.node_timeout).await;
+        if answers.len() < group.quorum() {
+            return Err(group.too_few(failures));
+        }
+        Ok(Self { group, key, voters, longest_validity: None, answers })
+    }
+
+    fn owners(&self) -> Vec<Owner<'_>> {
+        owners(&of_lock(&self.answers, 0), self.group.nodes.len())
+    }
+
+    /// Revokes the acquisitions that this reading has shown of these owners.
+    async fn revoke(
+        &self,
+        redlock: &Redlock,
+        owners: &[Owner<'_>],
+    ) -> Result<Vec<ListedHolder>, Error> {
+        let (group, now) = (self.group, self.group.number());
+        let mut targets: Vec<_> = owners.iter().map(Target::of).collect();
+        for Target { since, .. } in &targets {
+            group.event(&Event::Revoking {
+                acquisition: Acquisition(*since),
+                held: group.age(*since),
+            });
+        }
+        for some in targets.chunks_mut(AT_ONCE) {
+            let mut rounds = 1;
+            while let Some(report) = self.round(some).await? {
+                if rounds == MAX_ROUNDS {
+                    return Err(Error::unavailable(report));
+                }
+                rounds += 1;
+            }
+        }
+        for target in &mut targets {
+            self.end_minimum(redlock, target).await?;
+        }
+        let holder = |(owner, target): (&Owner<'_>, &Target<'_>)| ListedHolder {
+            remaining: Some(target.remaining),
+            is_revoked: true,
+            ..ListedHolder::of(owner, now)
+        };
+        Ok(owners.iter().zip(&targets).map(holder).collect())
+    }
+
+    /// Stores the revocations that are not confirmed, and reads the lock again. If any is left, returns the responses
+    /// to it.
+    async fn round(&self, targets: &mut [Target<'_>]) -> Result<Option<Report>, Error> {
+        let (group, started) = (self.group, self.group.clock.now());
+        let open: Vec<_> = targets.iter_mut().filter(|target| !target.is_confirmed).collect();
+        let commands: Vec<_> = open.iter().map(|target| target.command(&self.key)).collect();
+        let replies = join_all(commands.iter().map(|command| group.ask(command))).await;
+        let after = Self::of(group, self.key.clone(), self.voters.clone()).await?;
+        let present: HashMap<_, _> = after.owners().into_iter().map(|it| (it.id, it)).collect();
+        let mut report = None;
+        for (target, replies) in open.into_iter().zip(replies) {
+            let stored = replies.iter().filter(|reply| reply.vote == Vote::Granted).count();
+            let lasts_for = group.remaining(started + life(target.remaining));
+            let left =
+                present.get(target.owner).filter(|it| it.numbers().min() <= Some(target.number));
+            target.remaining = left.and_then(Owner::remaining).unwrap_or_default();
+            target.is_confirmed = left.is_none_or(|left| {
+                let refusing = left.copies.iter().filter(|copy| copy.is_revoked).count();
+                stored.min(refusing) >= group.quorum() && lasts_for > target.remaining
+            });
+            if !target.is_confirmed {
+                report =
+                    Some(quorum::report(&group.nodes, replies.iter().map(|it| Some(&it.vote))));
+            }
+        }
+        Ok(report)
+    }
+}
+
+impl<'a> Target<'a> {
+    fn of(owner: &Owner<'a>) -> Self {
+        let kind = owner.copies[0].kind;
+        Self {
+            owner: owner.id,
+            kind,
+            since: owner.numbers().min().unwrap_or_default(),
+            number: owner.numbers().max().unwrap_or_default(),
+            remaining: owner.remaining().unwrap_or_default(),
+            // A finished job extends nothing.
+            is_confirmed: kind == ListedKind::Finished,
+        }
+    }
+
+    /// The command that stores the revocation.
+    fn command(&self, lock: &Resource) -> Command {
+        Command::Repair {
+            resource: revocation::key(lock, self.owner),
+            owner: OwnerId::unchecked(revocation::OWNER),
+            number: self.number,
+            since: self.since,
+            lease: life(self.remaining),
+        }
+    }
+}

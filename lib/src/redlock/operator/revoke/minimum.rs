@@ -1,0 +1,85 @@
+//! Ends the minimum hold of a revoked lock, whose key may otherwise last for a month.
+//!
+//! Invariant: only the key of a finished job is deleted. Any other lasts for as long as its holder may rely on it.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::{Reading, Target};
+use crate::core::members::marker::stored::Marked;
+use crate::core::members::settings::LONGEST_MAX_LEASE;
+use crate::core::names::OwnerId;
+use crate::core::operator::survey::ListedKind;
+use crate::core::stored::minimum::{FINISHED, finished_owner};
+use crate::core::vote::{Fault, FaultKind, Vote};
+use crate::error::Error;
+use crate::redlock::{LockRef, Redlock};
+
+/// The longest time for which a holder may rely on a lock from now on. If the settings have changed, the lock may have
+/// been granted under any maximum lease.
+pub(super) fn longest_validity(markers: &[Marked]) -> Option<Duration> {
+    let of = |marked: &Marked| {
+        let settings = marked.stored.as_ref()?.settings()?;
+        Some(if settings.version == 1 { settings.max_lease } else { LONGEST_MAX_LEASE })
+    };
+    markers.iter().filter_map(of).max()
+}
+
+impl Reading<'_> {
+    pub(super) async fn end_minimum(
+        &self,
+        redlock: &Redlock,
+        target: &mut Target<'_>,
+    ) -> Result<(), Error> {
+        let Some(most) = self.longest_validity else { return Ok(()) };
+        match target.kind {
+            ListedKind::Finished => {
+                target.remaining = Duration::ZERO;
+                // The nodes log it.
+                self.group.ask(&target.command(&self.key)).await;
+                self.delete_finished(redlock, target).await
+            }
+            // The job may have finished just before the revocation.
+            ListedKind::Exclusive if target.remaining.is_zero() => {
+                self.delete_finished(redlock, target).await
+            }
+            ListedKind::Exclusive if target.remaining > most => self.shorten(target, most).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// A release under the owner of the finished entry can't delete the lock of a job that runs. It names the
+    /// revoked acquisition, since the owner's next job may have finished by now.
+    async fn delete_finished(&self, redlock: &Redlock, target: &Target<'_>) -> Result<(), Error> {
+        let job = finished_owner(target.owner).unwrap_or(target.owner);
+        let owner = OwnerId::unchecked(&format!("{FINISHED}{job}"));
+        let finished = LockRef::by_key(self.key.clone(), owner);
+        let released =
+            match redlock.release_step(finished.clone().following(Some(target.number))).await {
+                Ok((_, Some(step))) | Err(Error::StepOutdated { step }) => {
+                    redlock.release_step(finished.after(&step)).await
+                }
+                released => released,
+            };
+        match released {
+            Ok(_) | Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(()),
+            Err(Error::StepOutdated { .. }) => Err(Error::lost_early()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn shorten(&self, target: &mut Target<'_>, most: Duration) -> Result<(), Error> {
+        let (group, owner) = (self.group, target.owner);
+        let reader = |node: &usize| group.reader(*node, group.settings.node_timeout);
+        let all = self.voters.iter().map(|node| reader(node).shorten(&self.key, owner, most));
+        let done = join_all(all).await;
+        if done.iter().filter(|is_done| **is_done).count() < group.quorum() {
+            let fault = Fault::maybe_executed(FaultKind::Unexpected, "the minimum hold stays");
+            let failed = self.voters.iter().zip(done).filter(|(_, is_done)| !is_done);
+            return Err(group.too_few(failed.map(|(node, _)| (*node, Vote::Failed(fault.clone())))));
+        }
+        target.remaining = most;
+        Ok(())
+    }
+}

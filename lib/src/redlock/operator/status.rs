@@ -1,0 +1,159 @@
+//! The state of a lock, without acquiring it.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::core::command::Command;
+use crate::core::names::{Resource, note};
+use crate::core::operator::lock_state::LockState;
+use crate::core::operator::share_state;
+use crate::core::operator::share_state::ShareHolder;
+use crate::core::shared::{Part, SHARED_SINCE};
+use crate::core::stored::minimum::finished_owner;
+use crate::core::vote::{Reply, Vote};
+use crate::error::Error;
+use crate::node::RecoveryClient;
+use crate::redlock::{Inner, Redlock, quorum};
+
+/// The state of a lock at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LockStatus {
+    /// The holder; `None` if the lock is free, or shared by readers or permits.
+    pub holder: Option<Holder>,
+    /// The number of requests that wait with [`fifo`](crate::AcquireOptions::fifo). Other waiters are not counted.
+    pub queue_length: u32,
+    /// The number of owners that hold the lock with [`permits`](crate::AcquireOptions::permits) or
+    /// [`shared`](crate::AcquireOptions::shared).
+    pub permits_held: u32,
+    /// These owners, the one that has held the lock longest first.
+    pub holders: Vec<Holder>,
+    /// The number of writers that wait for them, and keep new readers and permits out. Of the waiters of one client,
+    /// only the first is counted.
+    pub writers_waiting: u32,
+}
+
+/// The holder of a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Holder {
+    /// The holder's [note](crate::OwnerId::with_note).
+    pub note: Option<String>,
+    /// The time since the lock was acquired, by the clocks of the nodes; `None` if another client wrote the key.
+    pub held_for: Option<Duration>,
+    /// The time until the lock is free, unless it is extended or released; `None` if it never expires.
+    pub remaining: Option<Duration>,
+    /// The numbers of its permits; empty if it holds the lock alone.
+    pub permits: Vec<u32>,
+    /// Whether the holder has released the lock, which stays for its [`min_hold`](crate::AcquireOptions::min_hold).
+    pub finished: bool,
+}
+
+impl Redlock {
+    /// Returns the state of a lock. It changes nothing, and the future can be dropped at any time.
+    ///
+    /// The lock may change before the response arrives, so use this for people and dashboards, and not to
+    /// decide whether a lock can be acquired. Nodes that have just lost their data report it as free. Fails with [`Error::Unavailable`] if too few nodes respond to know the state.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
+    /// use everlock::{AcquireOptions, OwnerId};
+    ///
+    /// let owner = OwnerId::fresh().with_note("web-1, nightly import")?;
+    /// let _guard = redlock.lock("import", AcquireOptions::new().owner(owner)).await?;
+    /// let holder = redlock.status("import").await?.holder.expect("it is held");
+    /// assert_eq!(holder.note.as_deref(), Some("web-1, nightly import"));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn status<R>(&self, resource: R) -> Result<LockStatus, Error>
+    where
+        R: TryInto<Resource, Error: Into<Error>>,
+    {
+        let name = resource.try_into().map_err(Into::into)?;
+        let resource = self.inner.namespace.key(&name)?;
+        let group = self.group(&resource);
+        let inspect = Command::Inspect { resource: resource.clone() };
+        let (replies, queue_length, old_permits) = tokio::join!(
+            group.ask(&inspect),
+            self.queue_length(&name),
+            self.old_permits_held(&resource)
+        );
+        let votes = || replies.iter().map(|reply| &reply.vote);
+        let report = || quorum::report(&group.nodes, votes().map(Some));
+        if votes().filter(|vote| **vote != Vote::NotALock).count() < group.quorum() {
+            return Err(Error::NotALock { attempts: 0, report: report() });
+        }
+        let is_shared =
+            votes().any(|vote| matches!(vote, Vote::Holder { since: Some(SHARED_SINCE), .. }));
+        let (mut holders, writers_waiting) = if is_shared {
+            tokio::join!(group.holders_of_shared(&resource), group.writers_waiting(&resource))
+        } else {
+            (Vec::new(), 0)
+        };
+        let upgraded = holders.extract_if(.., |holder| holder.permits.is_empty()).next();
+        let holder = match LockState::of(votes()) {
+            LockState::Held { since: Some(SHARED_SINCE), .. } => upgraded,
+            LockState::Unknown => return Err(Error::unavailable(report())),
+            state => group.holder(state, Vec::new()),
+        };
+        let old_permits = old_permits?.into_iter();
+        holders.extend(old_permits.filter_map(|(number, state)| group.holder(state, vec![number])));
+        holders.sort_by_key(|holder| Reverse(holder.held_for));
+        let permits_held = u32::try_from(holders.len()).unwrap_or(u32::MAX);
+        Ok(LockStatus {
+            holder,
+            queue_length: queue_length?,
+            permits_held,
+            holders,
+            writers_waiting,
+        })
+    }
+}
+
+impl Inner {
+    fn holder(&self, state: LockState, permits: Vec<u32>) -> Option<Holder> {
+        let LockState::Held { owner, since, remaining } = state else { return None };
+        Some(Holder {
+            // Other clients may use `#` in secrets.
+            note: since.and_then(|_| note(&owner)).map(str::to_owned),
+            held_for: since.map(|since| self.age(since)),
+            remaining,
+            finished: finished_owner(&owner).is_some(),
+            permits,
+        })
+    }
+
+    /// The owners whose entries are on a quorum of nodes.
+    pub(crate) async fn share_holders(&self, key: &Resource) -> Vec<ShareHolder> {
+        let (names, timeout) = (&Arc::from([key.clone()]), self.settings.node_timeout);
+        let read = self.nodes.iter().map(async |node| {
+            let locks = RecoveryClient { node: &**node, timeout, run_id: None }.read(names).await;
+            locks.ok()?.pop()??.shares
+        });
+        let nodes = join_all(read).await;
+        share_state::holders(nodes.iter().flatten().map(Vec::as_slice), self.quorum())
+    }
+
+    async fn holders_of_shared(&self, key: &Resource) -> Vec<Holder> {
+        let holder = |ShareHolder { owner, slots, since, remaining }| {
+            let state = LockState::Held { owner, since: Some(since), remaining: Some(remaining) };
+            self.holder(state, slots.numbers.into_iter().map(u32::from).collect())
+        };
+        self.share_holders(key).await.into_iter().filter_map(holder).collect()
+    }
+
+    /// The highest number of marks of writers on any node. The lock must be a shared one.
+    pub(crate) async fn writers_waiting(&self, key: &Resource) -> u32 {
+        let replies =
+            self.ask(&Command::Queue { resource: key.with_part(Part::Mark { limit: 0 }) }).await;
+        let length =
+            |reply: Reply| if let Vote::Queue { length } = reply.vote { length } else { 0 };
+        replies.into_iter().map(length).max().unwrap_or_default()
+    }
+}

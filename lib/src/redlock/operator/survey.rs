@@ -1,0 +1,121 @@
+//! Reads the holders of locks from the nodes that vote, for lists and revocations.
+//!
+//! Invariant: a node that does not vote is not read, since it may have lost locks.
+
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::core::members::marker::NotVoting;
+use crate::core::members::marker::change::Change;
+use crate::core::members::marker::stored::Marked;
+use crate::core::names::{Resource, note};
+use crate::core::operator::survey::{Acquisition, Owner, Seen};
+use crate::core::vote::{Fault, FaultKind, Vote};
+use crate::error::{ConfigError, Error};
+use crate::node::{RecoveryClient, serves};
+use crate::redlock::{Inner, quorum};
+
+impl FromStr for Acquisition {
+    type Err = ConfigError;
+
+    fn from_str(text: &str) -> Result<Self, ConfigError> {
+        let is_valid = text.len() == 16 && text.bytes().all(|digit| digit.is_ascii_digit());
+        // The text is not shown, since it may be an owner id.
+        let bounds = "the 16 digits that a list of locks shows";
+        let error = || ConfigError::out_of_bounds("acquisition", &"malformed", bounds);
+        text.parse().ok().filter(|_| is_valid).map(Self).ok_or_else(error)
+    }
+}
+
+/// A holder of a lock in a [list](crate::Redlock::list).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListedHolder {
+    /// The acquisition; `None` if another Redlock client wrote the key.
+    pub acquisition: Option<Acquisition>,
+    /// The holder's [note](crate::OwnerId::with_note).
+    pub note: Option<String>,
+    /// The time since the acquisition, by the clocks of the nodes; `None` if another client wrote the key.
+    pub held_for: Option<Duration>,
+    /// The rest of its lease; `None` if it never expires.
+    pub remaining: Option<Duration>,
+    /// Whether the acquisition is [revoked](crate::Redlock::revoke).
+    pub is_revoked: bool,
+}
+
+impl ListedHolder {
+    /// `now` is the token clock.
+    pub(crate) fn of(owner: &Owner<'_>, now: u64) -> Self {
+        let since = owner.numbers().min();
+        Self {
+            acquisition: since.map(Acquisition),
+            // Other clients may use `#` in secrets.
+            note: since.and_then(|_| note(owner.id)).map(str::to_owned),
+            held_for: since.map(|since| Duration::from_micros(now.saturating_sub(since))),
+            remaining: owner.remaining(),
+            is_revoked: owner.is_revoked(),
+        }
+    }
+}
+
+impl Inner {
+    pub(crate) fn reader(&self, node: usize, timeout: Duration) -> RecoveryClient<'_> {
+        RecoveryClient { node: &*self.nodes[node], timeout, run_id: None }
+    }
+
+    /// The marker of a node that votes, or else the reason why it does not.
+    pub(crate) async fn voter(&self, node: usize, timeout: Duration) -> Result<Marked, Vote> {
+        if !serves(&*self.nodes[node]) {
+            return Err(Vote::Failed(Fault::unsent(FaultKind::Unreachable, "not in use")));
+        }
+        let marked = self.reader(node, timeout).mark(Change::READ).await.map_err(Vote::Failed)?;
+        match marked.not_voting() {
+            None => Ok(marked),
+            Some(NotVoting::Guarded(left)) => {
+                Err(Vote::Guarded { remaining: Some(left), taken: false })
+            }
+            Some(_) => Err(Vote::Guarded { remaining: None, taken: false }),
+        }
+    }
+
+    /// The nodes that vote, with their markers. Fails unless they are a quorum.
+    pub(crate) async fn voters(&self) -> Result<Vec<(usize, Marked)>, Error> {
+        let all = (0..self.nodes.len()).map(|node| self.voter(node, self.settings.node_timeout));
+        let all = join_all(all).await;
+        if all.iter().flatten().count() < self.quorum() {
+            let failures = all.into_iter().enumerate();
+            return Err(self.too_few(failures.filter_map(|(node, it)| Some((node, it.err()?)))));
+        }
+        Ok(all.into_iter().enumerate().filter_map(|(node, it)| Some((node, it.ok()?))).collect())
+    }
+
+    /// The error if too few nodes are left after these failures.
+    pub(crate) fn too_few(&self, failures: impl IntoIterator<Item = (usize, Vote)>) -> Error {
+        let mut votes = vec![Vote::Pong; self.nodes.len()];
+        for (node, vote) in failures {
+            votes[node] = vote;
+        }
+        Error::unavailable(quorum::report(&self.nodes, votes.iter().map(Some)))
+    }
+
+    /// Reads locks on these nodes. Returns the answers of those that gave one, and the failures of the others.
+    pub(crate) async fn survey(
+        &self,
+        nodes: &[usize],
+        keys: &Arc<[Resource]>,
+        timeout: Duration,
+    ) -> (Vec<Vec<Seen>>, Vec<(usize, Vote)>) {
+        let all = join_all(nodes.iter().map(|node| self.reader(*node, timeout).survey(keys))).await;
+        let (mut answers, mut failures) = (Vec::new(), Vec::new());
+        for (node, answer) in nodes.iter().zip(all) {
+            match answer {
+                Ok(seen) => answers.push(seen),
+                Err(fault) => failures.push((*node, Vote::Failed(fault))),
+            }
+        }
+        (answers, failures)
+    }
+}

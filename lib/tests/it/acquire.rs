@@ -1,0 +1,7 @@
+//! Acquiring locks.
+
+pub(crate) mod cancellation;
+pub(crate) mod min_validity;
+pub(crate) mod names;
+pub(crate) mod other_clients;
+pub(crate) mod several;

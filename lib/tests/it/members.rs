@@ -1,0 +1,13 @@
+//! Which servers are nodes, and whether their votes count.
+
+pub(crate) mod attacks_opening;
+pub(crate) mod attacks_redis;
+pub(crate) mod clock_guard;
+pub(crate) mod clock_monitor;
+pub(crate) mod eviction;
+pub(crate) mod failover;
+pub(crate) mod membership;
+pub(crate) mod one_server;
+pub(crate) mod power_loss;
+pub(crate) mod restart;
+pub(crate) mod spare_servers;

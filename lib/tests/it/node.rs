@@ -1,0 +1,17 @@
+//! One node: its rules, its server and its connection.
+
+pub(crate) mod conformance_differential;
+pub(crate) mod conformance_memory;
+pub(crate) mod conformance_redis;
+pub(crate) mod connecting;
+pub(crate) mod credentials;
+pub(crate) mod fuzz_seeds;
+pub(crate) mod idle;
+pub(crate) mod managed_servers;
+pub(crate) mod pools;
+pub(crate) mod prefix;
+pub(crate) mod redis_cluster;
+pub(crate) mod rotation;
+pub(crate) mod sentinel;
+pub(crate) mod tls;
+pub(crate) mod wrong_servers;

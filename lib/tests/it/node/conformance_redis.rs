@@ -1,0 +1,124 @@
+//! Runs the conformance suite of all nodes on the Redis node, with a real server.
+
+use std::sync::atomic::AtomicI64;
+
+use everlock::protocol::MarkerCommand;
+use everlock_testkit::nodes::conformance::{Subject, extend, open, redis_node, release, submit};
+
+use super::conformance_differential::submit_together;
+use crate::support::prelude::*;
+
+struct Redis {
+    node: Arc<dyn Node>,
+    server: RedisServer,
+    /// How many milliseconds the server's clock is ahead.
+    ahead: AtomicI64,
+}
+
+impl Redis {
+    fn set_clock(&self, by: i64) {
+        let ahead = self.ahead.fetch_add(by, Ordering::SeqCst) + by;
+        self.server.set_clock_offset(ahead);
+    }
+
+    /// Initialises the node, and returns its token clock.
+    async fn open(&self) -> u64 {
+        open(&*self.node, MINUTE, false).await;
+        let state = self.node.mark(MarkerCommand::Read).await.unwrap();
+        state.time.as_micros()
+    }
+
+    async fn vote(&self, command: Command) -> Vote {
+        submit(&*self.node, command).await.vote
+    }
+
+    /// Sends commands in one write, and returns the votes.
+    async fn votes(&self, commands: &[Command]) -> Vec<Vote> {
+        let replies = submit_together(&*self.node, commands).await;
+        replies.into_iter().map(|reply| reply.vote).collect()
+    }
+}
+
+fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap()
+}
+
+impl Subject for Redis {
+    fn node(&self) -> Arc<dyn Node> {
+        Arc::clone(&self.node)
+    }
+
+    fn restart(&self) {
+        self.server.restart();
+    }
+
+    fn forget(&self) {
+        self.server.command(&["FLUSHALL"]);
+    }
+
+    fn pass(&self, time: Duration) {
+        self.set_clock(millis(time));
+    }
+
+    fn step_back(&self, by: Duration) {
+        self.set_clock(-millis(by));
+    }
+}
+
+fn redis(durable: bool) -> Redis {
+    let mut builder = RedisServer::builder().durable().with_clock();
+    if !durable {
+        // The server keeps its data when it is killed, but clients must not rely on that. With `everysec`,
+        // a write can wait for the disk.
+        builder = builder.config("appendfsync", "no");
+    }
+    let server = builder.start();
+    Redis { node: redis_node(&server.url()).unwrap(), server, ahead: AtomicI64::new(0) }
+}
+
+everlock_testkit::node_conformance!(redis);
+
+/// A release by the owner `a`.
+fn released_by_a(name: &str, number: u64) -> Command {
+    let owner = OwnerId::new("a").unwrap();
+    release(Resource::new(name).unwrap(), owner, number, true)
+}
+
+/// A server without memory for new keys must go on extending and releasing locks.
+#[tokio::test]
+async fn a_full_server_extends_and_releases_locks() {
+    let subject = redis(false);
+    let now = subject.open().await;
+    let vote = subject.vote(acquire_command("r", "a", now)).await;
+    assert_eq!(vote, Vote::Granted);
+    let server = &subject.server;
+    server.command(&["SET", "filler~", &"x".repeat(2 << 20)]);
+    server.command(&["CONFIG", "SET", "maxmemory", "1mb"]);
+    for _ in 0..3 {
+        subject.pass(9 * SECOND);
+        subject.node.mark(MarkerCommand::Raise).await.unwrap();
+        let vote = subject.vote(acquire_command("another", "a", now)).await;
+        assert!(matches!(vote, Vote::Failed(_)), "{vote:?}");
+        let (name, owner) = (Resource::new("r").unwrap(), OwnerId::new("a").unwrap());
+        let extension = extend(name, owner, now + 1, NewLease::AtLeast(MINUTE));
+        let vote = subject.vote(extension).await;
+        assert!(matches!(vote, Vote::Extended { .. }), "{vote:?}");
+    }
+    let vote = subject.vote(released_by_a("r", now + 1)).await;
+    assert_eq!(vote, Vote::Released { since: Some(now) });
+}
+
+#[tokio::test]
+async fn a_forbidden_release_does_not_stop_others() {
+    let subject = redis(false);
+    let now = subject.open().await;
+    let vote = subject.vote(acquire_command("ours:1", "a", now)).await;
+    assert_eq!(vote, Vote::Granted);
+    let restrict = "ACL SETUSER default resetkeys ~everlock* ~ours:*";
+    let restrict: Vec<_> = restrict.split(' ').collect();
+    subject.server.command(&restrict);
+    let commands = [released_by_a("theirs", now), released_by_a("ours:1", now)];
+    let votes = subject.votes(&commands).await;
+    assert!(matches!(votes[0], Vote::Failed(_)), "{votes:?}");
+    assert_eq!(votes[1], Vote::Released { since: Some(now) });
+}
