@@ -1,6 +1,6 @@
 //! Hazard: a lease in Kubernetes that breaks the contract of leases, or requests that an API server refuses.
 //!
-//! These tests use a fake API server in this process, for faults and paused time. `lease_api_server.rs` uses a real
+//! These tests use a fake API server in this process, for faults and paused time. `api_server.rs` uses a real
 //! one.
 
 use everlock::lease::kubernetes::{KubernetesLease, KubernetesLeases};
