@@ -7,6 +7,7 @@ mod deployed;
 mod events;
 pub(crate) mod exposition;
 mod force_release;
+mod insights;
 mod metrics;
 mod pages;
 

@@ -1,6 +1,6 @@
 //! Hazard: malicious clients block other clients or use up the memory.
 //!
-//! Each test runs one attack against the real program. `requests.rs` and `limits.rs` test single
+//! Each test runs one attack against the real program. `routes/` has the tests of single
 //! requests.
 
 mod descriptors;

@@ -1,5 +1,6 @@
-//! Data that earlier releases have written, and `everlock cluster upgrade`.
+//! The data and the command lines of earlier releases, and `everlock cluster upgrade`.
 
+mod command_lines;
 mod data_set;
 mod interrupted;
 mod opening;

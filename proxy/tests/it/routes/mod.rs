@@ -1,11 +1,17 @@
-//! One file for each route, one for the kinds of locks, one for steps, and one for warnings.
+//! The HTTP API: one file for each route, and others for what all routes share.
 
 mod acquire;
+mod disconnect;
 mod extend;
+mod fencing;
 mod health;
 mod jobs;
 mod kinds;
+mod limits;
+mod openapi;
+mod outage;
 mod release;
+mod requests;
 mod status;
 mod steps;
 mod warnings;

@@ -1,11 +1,13 @@
 //! The program on the set-ups of docs/redis.md.
 
 mod certificates;
+mod node_acl;
 mod passwords;
 mod redis_cluster;
 mod sentinel;
 mod statistics;
 mod status;
+mod tls;
 
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ use crate::identity::Scratch;
 use crate::support::{SOON, run};
 
 /// What `everlock tune --json` of the first release printed for one group. Findings have no texts.
-const RECORDED: &str = include_str!("../tune/b389d16.json");
+const RECORDED: &str = include_str!("../../tune/b389d16.json");
 
 async fn tune(input: &str, flags: &[&str]) -> (Option<i32>, String) {
     let file = Scratch::with(input, "json");

@@ -7,7 +7,7 @@ use everlock_testkit::{PostgresServer, ProcessUnderTest, RedisCluster, TempDir};
 
 use crate::support::{BINARY, SOON, init, run, words};
 
-const PAGE: &str = include_str!("../../../docs/fencing.md");
+const PAGE: &str = include_str!("../../../../docs/fencing.md");
 
 /// Adds 10. It pauses until the file in `GATE` exists.
 const CALCULATE: &str = r#"#!/bin/sh

@@ -12,7 +12,7 @@ use crate::identity::licences::{LICENCE, delete, licence, licensed, made};
 use crate::identity::setup::Holder;
 use crate::support::{Proxy, SOON, cluster};
 
-const DOCUMENT: &str = include_str!("../../../docs/operations.md");
+const DOCUMENT: &str = include_str!("../../../../docs/operations.md");
 const PASSWORD: &str = "s3cret";
 /// Commands that the connection needs, besides those in scripts.
 const CONNECTION: [&str; 8] = [

@@ -189,8 +189,8 @@ async fn the_log_and_the_metrics_show_rebuilds_and_their_failures() {
 
 #[test]
 fn deployment_files_initialise_nodes_unattended() {
-    let kubernetes = include_str!("../../../deploy/kubernetes/proxy.yaml");
+    let kubernetes = include_str!("../../../../deploy/kubernetes/proxy.yaml");
     assert!(kubernetes.contains("args: [cluster, init, --unattended,"));
-    let compose = include_str!("../../../docker-compose.yml");
+    let compose = include_str!("../../../../docker-compose.yml");
     assert!(words(compose).join(" ").contains("- cluster - init - --unattended "));
 }

@@ -1,0 +1,7 @@
+//! The commands for operators, the help and the output. `locks/` has the commands that take locks.
+
+mod cluster;
+mod help;
+mod printing;
+mod recovery;
+mod tune;

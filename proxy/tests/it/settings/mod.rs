@@ -1,0 +1,5 @@
+//! Flags, variables and files.
+
+mod config;
+mod forms;
+mod variables;
