@@ -6,7 +6,9 @@
 
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use tokio::runtime::{Handle, Id};
 
 pub use crate::core::time::{Moment, WallTime};
 
@@ -75,6 +77,60 @@ impl Clock for ManualClock {
     }
 }
 
+/// The time of one tokio runtime, which a test may pause and advance. Outside of that runtime, also after its end, time
+/// goes on from the last reading at the speed of the machine's clock.
+///
+/// It stops while the machine is suspended. So it is only for nodes in memory, which use the same clock as their client.
+#[derive(Debug)]
+pub(crate) struct RuntimeClock {
+    runtime: Id,
+    origin: (Moment, WallTime, Instant),
+    readings: Mutex<Readings>,
+}
+
+#[derive(Debug)]
+struct Readings {
+    /// The last reading within the runtime, and the machine's time then.
+    within: (Instant, Instant),
+    /// The highest reading, below which the clock never falls.
+    highest: Instant,
+}
+
+#[allow(clippy::disallowed_methods, reason = "like tokio's time, it must stop during a suspension")]
+impl RuntimeClock {
+    /// The clock of the present runtime. It begins with the readings of [`SystemClock`].
+    pub(crate) fn current() -> Self {
+        let now = tokio::time::Instant::now().into_std();
+        Self {
+            runtime: Handle::current().id(),
+            origin: (SystemClock.now(), SystemClock.wall(), now),
+            readings: Mutex::new(Readings { within: (now, Instant::now()), highest: now }),
+        }
+    }
+
+    fn passed(&self) -> Duration {
+        let is_within = Handle::try_current().is_ok_and(|current| current.id() == self.runtime);
+        let mut readings = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
+        let machine = Instant::now();
+        if is_within {
+            readings.within = (tokio::time::Instant::now().into_std(), machine);
+        }
+        let (last, then) = readings.within;
+        readings.highest = readings.highest.max(last + machine.duration_since(then));
+        readings.highest.duration_since(self.origin.2)
+    }
+}
+
+impl Clock for RuntimeClock {
+    fn now(&self) -> Moment {
+        self.origin.0 + self.passed()
+    }
+
+    fn wall(&self) -> WallTime {
+        self.origin.1.plus(self.passed())
+    }
+}
+
 #[cfg(unix)]
 fn since_boot() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
@@ -90,7 +146,7 @@ fn since_boot() -> Duration {
     Duration::new(seconds, nanos)
 }
 
-/// On Windows, [`Instant`](std::time::Instant) reads the performance counter, which counts
+/// On Windows, [`Instant`] reads the performance counter, which counts
 /// suspended time.
 #[cfg(any(not(unix), test))]
 #[allow(
@@ -99,7 +155,6 @@ fn since_boot() -> Duration {
 )]
 fn since_first_call() -> Duration {
     use std::sync::LazyLock;
-    use std::time::Instant;
 
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
     ORIGIN.elapsed()

@@ -62,6 +62,8 @@ pub const DEFAULT_PATIENCE: Duration = Duration::from_secs(1);
 
 /// How long to hold a lock, and how long to wait for it.
 ///
+/// **Low-level.** The [handles](crate::sync) have their own setters.
+///
 /// The bounds are checked by the operation that is given the options. Its error names the option and
 /// the bounds.
 #[derive(Clone, Debug, Setters)]
@@ -90,6 +92,9 @@ pub struct AcquireOptions {
     /// The owner id; by default a new UUID of version 7. If this owner holds the lock already, the
     /// acquire succeeds with a new, higher token.
     pub(crate) owner: Option<OwnerId>,
+    /// The note of a new owner id. Its length has been checked.
+    #[setters(skip)]
+    pub(crate) note: Option<Arc<str>>,
     /// How long a [`Guard`](crate::Guard) renews the lock; after that, the lock expires. By default
     /// there is no limit. Locks without a guard ignore this.
     pub(crate) max_hold: Option<Duration>,
@@ -188,6 +193,7 @@ impl Default for AcquireOptions {
             jitter: DEFAULT_JITTER,
             min_validity: Duration::ZERO,
             owner: None,
+            note: None,
             max_hold: None,
             min_hold: Duration::ZERO,
             kept_by_nodes: Duration::ZERO,

@@ -260,7 +260,8 @@ pub enum ConfigError {
     /// [`RedlockBuilder::initialise`](crate::RedlockBuilder::initialise).
     #[error(
         "the nodes are not initialised: run `everlock cluster init` with all of them. If they have lost \
-         their data, add `--unattended`, so that they wait until earlier leases have ended"
+         their data, add `--unattended`, so that they wait until earlier leases have ended. In Rust, the \
+         builder's `initialise` does the same"
     )]
     NotInitialised,
     /// Nodes that don't answer are needed to initialise the cluster.

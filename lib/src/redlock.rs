@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 pub use self::attempt::tentative::Tentative;
 pub use self::grant::lock_ref::LockRef;
 pub use self::holding::extend::Extension;
-pub use self::holding::guard::{Guard, Held};
+pub use self::holding::guard::{Guard, Held, UpgradeError};
 pub use self::holding::release::Released;
 pub use self::holding::with_lock::Outcome;
 pub use self::operator::list::{ListedLock, LockPage};
@@ -57,6 +57,9 @@ use quorum::Driver;
 use waiting::Waiting;
 
 /// A client for locks on a quorum of independent Redis nodes.
+///
+/// To lock something, get a handle from [`mutex`](Self::mutex), [`rw_lock`](Self::rw_lock) or
+/// [`semaphore`](Self::semaphore). The methods that take [`AcquireOptions`](crate::AcquireOptions) are low-level.
 ///
 /// Clones are cheap and share all state. The future of any operation may be dropped at any await point. A
 /// dropped acquire is undone in the background. A release or an extension that was sent still takes effect.

@@ -1,5 +1,7 @@
 //! Renews a lock or a lease until it is lost.
 //!
+//! **Low-level.** The [handles](crate::sync) and [leases](crate::lease) renew themselves.
+//!
 //! Invariant: a loss is reported when the validity that this process knows ends, also while a
 //! renewal is under way; and a validity that has ended is never extended. This module starts no
 //! task: the caller polls the future, and drops it to end the renewals.

@@ -31,7 +31,7 @@
 //!   [`patience`](crate::RedlockBuilder::patience).
 //! - [`Error::Contended`](crate::Error::Contended): `max_wait` is over.
 //! - [`Error::Config`](crate::Error::Config): the name or a setting of the handle is invalid.
-//! - [`Error::Lost`](crate::Error::Lost), from `release` and the `with_` methods: the lock was lost while it was held.
+//! - [`Error::Lost`](crate::Error::Lost), from `release`, conversions and the `with_` methods: the lock was lost while it was held.
 //!
 //! The others are those of [`Redlock::acquire`](crate::Redlock::acquire).
 //!
@@ -40,6 +40,7 @@
 //! A guard renews its lock in the background, and releases it when it is dropped. It borrows nothing, so it can move
 //! to another task. Unlike a lock in memory, this one can be lost, for example if the process is cut off from the nodes.
 //! Each guard dereferences to a [`Held`](crate::Held), which has the fencing token and signals a loss.
+//! The signal, `min_hold` and `max_hold` belong to the acquisition, so they last through upgrades and downgrades.
 //! [`Guard`](crate::Guard) describes what happens at the end of the program.
 
 mod guard;

@@ -3,10 +3,11 @@
 //! Invariant: a guard that is dropped waits for its release wherever it may block, since the process may end next.
 
 use std::ops::Deref;
+use std::time::Duration;
 
 use super::executor::block_on;
 use crate::error::Error;
-use crate::redlock::{Guard, Held};
+use crate::redlock::{Guard, Held, UpgradeError};
 use crate::sync::handle;
 
 /// A guard that blocks when it is dropped.
@@ -29,11 +30,21 @@ impl BlockingGuard {
         handle::unless_lost(value, &self.release())
     }
 
-    fn convert(
-        mut self,
-        convert: impl AsyncFnOnce(Guard) -> Result<Guard, Error>,
-    ) -> Result<Self, Error> {
-        block_on(convert(self.guard.take().ok_or(Error::Lost)?))?.map(Self::new)
+    fn downgrade(mut self) -> Result<Self, Error> {
+        block_on(self.guard.take().ok_or(Error::Lost)?.downgrade())?.map(Self::new)
+    }
+
+    /// Keeps the guard unless it has become a writer's, also if this thread must not block.
+    fn upgrade(&mut self, max_wait: Option<Duration>) -> Result<Self, Error> {
+        block_on(async {
+            let reader = self.guard.take().ok_or(Error::Lost)?;
+            let max_wait = max_wait.unwrap_or_else(|| reader.max_wait());
+            reader.upgrade_within(max_wait).await.map(Self::new).map_err(|error| {
+                let cause = error.cause().clone();
+                self.guard = Some(error.into_reader());
+                cause
+            })
+        })?
     }
 
     fn release(&mut self) -> Result<(), Error> {
@@ -102,14 +113,28 @@ guard! {
 
 impl RwLockUpgradableReadGuard {
     /// Blocks until it is the writer, like [`crate::sync::RwLockUpgradableReadGuard::upgrade`].
-    pub fn upgrade(self) -> Result<RwLockWriteGuard, Error> {
-        self.0.convert(Guard::upgrade).map(RwLockWriteGuard)
+    pub fn upgrade(mut self) -> Result<RwLockWriteGuard, Error> {
+        self.0.upgrade(None).map(RwLockWriteGuard)
+    }
+
+    /// Blocks for this time at most, like [`crate::sync::RwLockUpgradableReadGuard::upgrade_within`].
+    pub fn upgrade_within(
+        mut self,
+        max_wait: Duration,
+    ) -> Result<RwLockWriteGuard, UpgradeError<Self>> {
+        let writer = self.0.upgrade(Some(max_wait));
+        writer.map(RwLockWriteGuard).map_err(|cause| UpgradeError::new(self, cause))
+    }
+
+    /// Becomes the writer if no other reader has the lock. The error has this guard.
+    pub fn try_upgrade(self) -> Result<RwLockWriteGuard, UpgradeError<Self>> {
+        self.upgrade_within(Duration::ZERO)
     }
 }
 
 impl RwLockWriteGuard {
     /// Becomes a reader, like [`crate::sync::RwLockWriteGuard::downgrade`].
     pub fn downgrade(self) -> Result<RwLockReadGuard, Error> {
-        self.0.convert(Guard::downgrade).map(RwLockReadGuard)
+        self.0.downgrade().map(RwLockReadGuard)
     }
 }

@@ -35,7 +35,7 @@ pub struct Mutex {
 }
 
 impl Mutex {
-    setters!(min_hold);
+    setters!(also);
 
     /// Blocks until the lock is acquired.
     pub fn lock(&self) -> Result<MutexGuard, Error> {

@@ -28,6 +28,8 @@ use crate::observer::{AcquireOutcome, Event};
 impl Redlock {
     /// Acquires the lock. While another owner holds it, the request waits and retries as the options say.
     ///
+    /// **Low-level.** Nothing renews or releases this lock. The [handles](crate::sync) do both.
+    ///
     /// If the [owner](AcquireOptions::owner) of the options holds the lock already, the request succeeds with
     /// a higher token, and the lease is extended if it is shorter than requested.
     ///
@@ -142,6 +144,8 @@ impl Redlock {
     }
 
     /// Makes one attempt to acquire the lock, like [`Redlock::acquire`] without retries.
+    ///
+    /// **Low-level.** Prefer [`Mutex::try_lock`](crate::sync::Mutex::try_lock).
     pub async fn try_acquire<R>(&self, resource: R, options: AcquireOptions) -> Result<Grant, Error>
     where
         R: TryInto<Resource, Error: Into<Error>>,

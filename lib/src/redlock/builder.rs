@@ -59,8 +59,10 @@ pub struct RedlockBuilder {
     /// How `connect` initialises new nodes, if it does.
     #[setters(skip)]
     initialise: Option<InitOptions>,
-    /// The source of time, for tests.
+    #[setters(skip)]
     clock: Arc<dyn Clock>,
+    #[setters(skip)]
+    has_own_clock: bool,
     /// The source of random numbers, for tests.
     entropy: Arc<dyn Entropy>,
     /// Receives events.
@@ -82,6 +84,7 @@ impl Default for RedlockBuilder {
             identity: DEFAULT_IDENTITY.to_owned(),
             initialise: None,
             clock: Arc::new(SystemClock),
+            has_own_clock: false,
             entropy: Arc::new(SystemEntropy),
             observer: None,
         }
@@ -97,9 +100,17 @@ impl RedlockBuilder {
 
     /// Adds nodes in this process's memory, for development and tests. `connect` initialises them. Other
     /// processes can't use them.
+    ///
+    /// If all nodes are in memory, they and the client follow the time of the runtime that calls `connect`. So a test can
+    /// pause that time.
     pub fn memory_nodes(mut self, count: usize) -> Self {
         self.sources.extend((0..count).map(|_| Source::Memory));
         self
+    }
+
+    /// The source of time, for tests.
+    pub fn clock(self, value: Arc<dyn Clock>) -> Self {
+        Self { clock: value, has_own_clock: true, ..self }
     }
 
     /// Makes `connect` initialise new nodes, as `everlock cluster init` does. `max_lease` must be the maximum lease

@@ -10,14 +10,14 @@ use self::lock_ref::{LockRef, Part};
 use self::shared_validity::Validity;
 use super::request::Request;
 use crate::clock::{Clock, Moment};
-use crate::core::names::{OwnerId, Resource};
+use crate::core::names::{OwnerId, Resource, note};
 use crate::core::shared;
 use crate::core::token::FencingToken;
 use crate::core::waiting::token_range::TokenRange;
 
 /// An acquired lock: its name, owner id, fencing token and validity.
 ///
-/// Dropping a grant does not release the lock. Use [`Redlock::lock`](super::Redlock::lock) for a guard that does.
+/// Dropping a grant does not release the lock. The guards of the [handles](crate::sync) do.
 /// Clones share the validity: extending or releasing one of them changes all. The validity is computed locally,
 /// without a request to the nodes.
 #[derive(Clone, derive_more::Debug)]
@@ -133,7 +133,9 @@ impl Grant {
     pub(super) fn passed_on(&self, request: &Request, asked: u64) -> Option<Self> {
         let (lease, left) = (request.options.lease_time(), self.remaining());
         let token = self.next_tokens?.next(self.token, asked, lease, left)?;
-        if left <= request.options.min_validity {
+        // The nodes keep showing the note of the first section.
+        let has_same_note = note(self.owner.as_str()) == request.options.note.as_deref();
+        if left <= request.options.min_validity || !has_same_note {
             return None;
         }
         let (validity, attempts) = (self.validity.pass_on(), request.attempts());

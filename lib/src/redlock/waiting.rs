@@ -17,6 +17,7 @@ mod task;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -134,6 +135,10 @@ pub(super) async fn wait(
         let polled = Event::Polled { position: place.position, deadline };
         if let Some(Action::Return(exit)) = place.queue.handle(polled) {
             return result_of(exit, request);
+        }
+        if request.is_revoked.load(Ordering::Relaxed) {
+            // No later attempt can succeed.
+            return Some(Err(request.error()));
         }
         // The task makes the last attempt at the end of the plan, and responds after that.
         let mut time = if left.is_zero() { RENEW_EVERY } else { left };

@@ -1,10 +1,11 @@
 //! The guards of the handles. Each kind has its own type, so that a function can require the right one.
 
 use std::ops::Deref;
+use std::time::Duration;
 
 use super::handle;
 use crate::error::Error;
-use crate::redlock::{Guard, Held};
+use crate::redlock::{Guard, Held, UpgradeError};
 
 macro_rules! guard {
     ($(#[$doc:meta])* $name:ident) => {
@@ -70,11 +71,50 @@ impl RwLockUpgradableReadGuard {
     /// meanwhile, and no other writer gets in between.
     /// [`RwLock::upgradable_read`](super::RwLock::upgradable_read) has an example.
     ///
+    /// It waits for the handle's [`max_wait`](super::RwLock::max_wait) at most. To keep the read lock if it fails, use
+    /// [`upgrade_within`](Self::upgrade_within).
+    ///
     /// # Cancel safety
     ///
     /// If the future is dropped or fails, the lock is released.
     pub async fn upgrade(self) -> Result<RwLockWriteGuard, Error> {
-        self.0.upgrade().await.map(RwLockWriteGuard)
+        let max_wait = self.0.max_wait();
+        Ok(self.upgrade_within(max_wait).await?)
+    }
+
+    /// Like [`upgrade`](Self::upgrade), but waits for this time at most. The error has this guard.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), everlock::Error> {
+    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
+    /// use std::time::Duration;
+    ///
+    /// let page = redlock.rw_lock("page:7");
+    /// let (reader, _other) = (page.upgradable_read().await?, page.read().await?);
+    /// let refused = reader.upgrade_within(Duration::from_millis(50)).await.unwrap_err();
+    /// assert!(refused.into_reader().is_valid());
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the lock is released.
+    pub async fn upgrade_within(
+        self,
+        max_wait: Duration,
+    ) -> Result<RwLockWriteGuard, UpgradeError<Self>> {
+        self.0.upgrade_within(max_wait).await.map(RwLockWriteGuard).map_err(|error| error.map(Self))
+    }
+
+    /// Becomes the writer if no other reader has the lock. The error has this guard.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the lock is released.
+    pub async fn try_upgrade(self) -> Result<RwLockWriteGuard, UpgradeError<Self>> {
+        self.upgrade_within(Duration::ZERO).await
     }
 }
 

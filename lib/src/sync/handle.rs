@@ -1,11 +1,9 @@
 //! The common part of all handles, also the blocking ones: their settings, and how they acquire and release.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::AcquireOptions;
 use crate::core::names::{MAX_OWNER_BYTES, Resource, bounded};
-use crate::entropy;
 use crate::error::Error;
 use crate::redlock::{Guard, Held, Redlock};
 
@@ -18,8 +16,9 @@ pub(crate) struct Handle {
     redlock: Redlock,
     /// Each request reports an invalid name, as it does for invalid settings.
     name: Result<Resource, Error>,
+    /// The names of the locks that are acquired together with it.
+    also: Vec<Result<Resource, Error>>,
     pub(crate) options: AcquireOptions,
-    pub(crate) note: Option<Arc<str>>,
 }
 
 /// The kind of hold that a request asks for.
@@ -40,18 +39,24 @@ impl Handle {
         Self {
             redlock: redlock.clone(),
             name: name.try_into().map_err(Into::into),
+            also: Vec::new(),
             options: AcquireOptions::new().wait(Duration::MAX),
-            note: None,
         }
     }
 
+    pub(crate) fn add_name<R>(&mut self, name: R)
+    where
+        R: TryInto<Resource, Error: Into<Error>>,
+    {
+        self.also.push(name.try_into().map_err(Into::into));
+    }
+
     pub(crate) async fn lock(&self, access: Access) -> Result<Guard, Error> {
-        self.redlock.lock(self.name.clone()?, self.options(access)?).await
+        self.lock_with(self.options(access)?).await
     }
 
     pub(crate) async fn try_lock(&self, access: Access) -> Result<Option<Guard>, Error> {
-        let once = self.options(access)?.wait(Duration::ZERO);
-        match self.redlock.lock(self.name.clone()?, once).await {
+        match self.lock_with(self.options(access)?.wait(Duration::ZERO)).await {
             Err(Error::Contended { .. } | Error::QueueFull { .. }) => Ok(None),
             result => result.map(Some),
         }
@@ -62,18 +67,30 @@ impl Handle {
         access: Access,
         work: impl AsyncFnOnce(Held) -> T,
     ) -> Result<T, Error> {
+        if !self.also.is_empty() {
+            let guard = self.lock(access).await?;
+            let value = work(guard.held()).await;
+            return unless_lost(value, &release(guard).await);
+        }
         let (name, options) = (self.name.clone()?, self.options(access)?);
         let outcome = self.redlock.with_lock(name, options, work).await?;
         unless_lost(outcome.value, &ending(outcome.valid_to_the_end, outcome.release))
     }
 
-    /// The options of one request. Each has its own owner id, or requests would not exclude each other.
+    async fn lock_with(&self, options: AcquireOptions) -> Result<Guard, Error> {
+        if self.also.is_empty() {
+            return self.redlock.lock(self.name.clone()?, options).await;
+        }
+        let names = std::iter::once(&self.name).chain(&self.also).cloned();
+        let names: Vec<_> = names.collect::<Result<_, _>>()?;
+        Box::pin(self.redlock.lock_all(names, options)).await
+    }
+
+    /// The options of one request. They have no owner id, or requests would not exclude each other.
     fn options(&self, access: Access) -> Result<AcquireOptions, Error> {
-        let mut options = self.options.clone();
-        if let Some(note) = self.note.as_deref().filter(|note| !note.is_empty()) {
+        let options = self.options.clone();
+        if let Some(note) = &options.note {
             bounded("note", note, MAX_NOTE_BYTES)?;
-            let (entropy, now) = (&**self.redlock.entropy(), self.redlock.clock().wall());
-            options = options.owner(entropy::owner_id(entropy, now).with_note(note)?);
         }
         Ok(match access {
             Access::Lock => options,
@@ -106,7 +123,7 @@ pub(crate) fn unless_lost<T>(value: T, released: &Result<(), Error>) -> Result<T
     if matches!(released, Err(Error::Lost)) { Err(Error::Lost) } else { Ok(value) }
 }
 
-/// The setters of a type with the field `handle`. `min_hold` adds the one that only a mutex has.
+/// The setters of a type with the field `handle`. `also` adds the one that only a mutex has.
 macro_rules! setters {
     () => {
         /// How long the lock outlives a holder that dies. The guard renews it after a third of this time.
@@ -118,8 +135,8 @@ macro_rules! setters {
             self
         }
 
-        /// How long a request waits before it fails with [`Error::Contended`](crate::Error::Contended). With zero,
-        /// it makes one attempt. By default there is no limit.
+        /// How long a request or an upgrade waits before it fails with [`Error::Contended`](crate::Error::Contended).
+        /// With zero, it makes one attempt. By default there is no limit.
         pub const fn max_wait(mut self, max_wait: std::time::Duration) -> Self {
             self.handle.options.wait = Some(max_wait);
             self
@@ -128,6 +145,14 @@ macro_rules! setters {
         /// How long a guard renews the lock. Then its lease runs out, and it is lost. By default there is no limit.
         pub const fn max_hold(mut self, max_hold: std::time::Duration) -> Self {
             self.handle.options.max_hold = Some(max_hold);
+            self
+        }
+
+        /// The shortest time for which the lock stays held, even after a release: see
+        /// [`AcquireOptions::min_hold`](crate::AcquireOptions::min_hold). With a method that tries once, a short job
+        /// that several machines start at about the same time runs once.
+        pub const fn min_hold(mut self, min_hold: std::time::Duration) -> Self {
+            self.handle.options.min_hold = min_hold;
             self
         }
 
@@ -141,18 +166,24 @@ macro_rules! setters {
         /// A text that [`Redlock::status`](crate::Redlock::status) shows to others while the lock is held, such as the
         /// host and the purpose. At most 91 bytes.
         pub fn note(mut self, note: impl Into<String>) -> Self {
-            self.handle.note = Some(note.into().into());
+            let note = Some(note.into()).filter(|note| !note.is_empty());
+            self.handle.options.note = note.map(Into::into);
             self
         }
     };
-    (min_hold) => {
+    (also) => {
         $crate::sync::handle::setters!();
 
-        /// The shortest time for which the lock stays held, even after a release: see
-        /// [`AcquireOptions::min_hold`](crate::AcquireOptions::min_hold). With [`try_lock`](Self::try_lock), a short
-        /// job that several machines start at about the same time runs once.
-        pub const fn min_hold(mut self, min_hold: std::time::Duration) -> Self {
-            self.handle.options.min_hold = min_hold;
+        /// Adds another lock. Requests then acquire all locks or none, and the loss of one is the loss of all.
+        /// [`tokens`](crate::Grant::tokens) has the fencing token of each.
+        ///
+        /// The order of the names does not matter. A handle takes up to [`MAX_TOGETHER`](crate::config::MAX_TOGETHER),
+        /// and only one with [`fifo`](Self::fifo).
+        pub fn also<R>(mut self, name: R) -> Self
+        where
+            R: TryInto<$crate::core::names::Resource, Error: Into<$crate::error::Error>>,
+        {
+            self.handle.add_name(name);
             self
         }
     };

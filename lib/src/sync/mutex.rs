@@ -24,7 +24,7 @@ pub struct Mutex {
 }
 
 impl Mutex {
-    setters!(min_hold);
+    setters!(also);
 
     /// Waits until the lock is acquired.
     ///
@@ -78,7 +78,7 @@ impl Mutex {
     /// returned, and the release is repeated in the background.
     ///
     /// Between waiting calls of one client, the lock is [passed on](Redlock::with_lock)
-    /// without a request to the nodes, unless the handle has `fifo`, `min_hold` or a note.
+    /// without a request to the nodes, unless the handle has `fifo`, `min_hold` or `also`.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

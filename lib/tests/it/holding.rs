@@ -1,6 +1,8 @@
 //! Extending, keeping and releasing locks.
 
+pub(crate) mod applications;
 pub(crate) mod blocking;
+pub(crate) mod converting;
 pub(crate) mod copies;
 pub(crate) mod ending;
 pub(crate) mod handles;

@@ -40,6 +40,8 @@ impl Redlock {
     /// Acquires several locks, all or none, and renews them like [`Redlock::lock`]. If one of them is lost, the guard
     /// reports the loss of all.
     ///
+    /// **Low-level.** A handle does the same with [`also`](crate::sync::Mutex::also).
+    ///
     /// It takes one round trip if all are free. While it waits for one of them, the request holds none, unless others
     /// keep taking them in turn: then it keeps those that it has for up to three seconds. The order of the
     /// names does not matter. [`Grant::tokens`] has a fencing token for each lock.
@@ -71,6 +73,8 @@ impl Redlock {
     }
 
     /// Acquires several locks, all or none, without a guard. The grant extends and releases all of them.
+    ///
+    /// **Low-level.** Nothing renews or releases these locks.
     ///
     /// It takes 1 to [`MAX_TOGETHER`] names. The options `fifo`, `exclusive`, `shared` and `permits` are not supported.
     /// The other errors are those of [`Redlock::acquire`]. If the future is dropped, locks that were acquired are released in the

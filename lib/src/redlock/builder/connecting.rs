@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use super::RedlockBuilder;
 use super::sources::{Source, not_alone};
 use crate::background::Background;
+use crate::clock::RuntimeClock;
 use crate::cluster::{
     Admissions, Cluster, Group, InitOptions, Maintenance, Opener, SlotGroups, agree_on_lease,
 };
@@ -56,10 +57,13 @@ impl RedlockBuilder {
     /// Must be called within a tokio runtime, which then runs the connections. When it shuts down, they move
     /// to a thread of the library. So a client in a `static` can be used in several runtimes, such as those
     /// of `#[tokio::test]` functions. Connections of other [`nodes`](Self::nodes) may end with the runtime.
-    pub async fn connect(self) -> Result<Redlock, ConfigError> {
+    pub async fn connect(mut self) -> Result<Redlock, ConfigError> {
         let namespace = Arc::new(Namespace::new(&self.global_prefix, &self.identity)?);
-        let opener = self.opener()?;
         let in_memory = self.sources.iter().all(|source| matches!(source, Source::Memory));
+        if in_memory && !self.sources.is_empty() && !self.has_own_clock {
+            self.clock = Arc::new(RuntimeClock::current());
+        }
+        let opener = self.opener()?;
         let mut options = self.initialise.or(in_memory.then(InitOptions::new));
         let groups = if let Some(slot_groups) = self.slot_groups(&opener)? {
             let groups = Box::pin(slot_groups.open(options)).await?;

@@ -21,6 +21,8 @@ pub struct Outcome<T> {
 impl Redlock {
     /// Acquires the lock, runs `work`, and releases the lock.
     ///
+    /// **Low-level.** Prefer [`Mutex::with_lock`](crate::sync::Mutex::with_lock), which makes a loss an error.
+    ///
     /// The lock is renewed while the work runs, for `max_hold` at most. If the lock is lost, the work is not
     /// stopped: use [`Held::lost`] to react. If the work panics or the future is dropped, the lock is
     /// released in the background, as by a dropped [`Guard`](crate::redlock::Guard). The errors are those of
@@ -38,7 +40,8 @@ impl Redlock {
     ///
     /// - after eight sections in a row, or after 20 to 100 ms if that is longer, so that other processes get the
     ///   lock;
-    /// - if the next call began to wait after the lock was requested from the nodes, or has another lease;
+    /// - if the next call began to wait after the lock was requested from the nodes, or has another lease or
+    ///   [note](crate::sync::Mutex::note);
     /// - if less than two thirds of the lease are left.
     ///
     /// On the nodes, the lock keeps the owner id and the token of the first section. So

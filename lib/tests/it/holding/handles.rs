@@ -207,19 +207,27 @@ async fn cancelling_a_lost_token_reports_no_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn settings_reach_the_nodes_and_requests_with_one_note_exclude_each_other() {
+async fn requests_with_one_note_exclude_each_other() {
     let (_world, client) = simulated(3).await;
-    let name = String::from("r");
-    let mutex = client.mutex(&name).note("web-1").lease(SECOND).min_hold(MINUTE).fifo(true);
-    let guard = mutex.lock().await.unwrap();
+    let mutex = client.mutex("r").note("web-1");
+    let _guard = mutex.lock().await.unwrap();
     assert!(mutex.try_lock().await.unwrap().is_none());
-    guard.release().await.unwrap();
-    sleep(SECOND * 30).await;
-    let holder = client.status(&name).await.unwrap().holder.unwrap();
-    assert_eq!(holder.note.as_deref(), Some("web-1"));
-    let mut waiting = pin!(mutex.lock());
-    until_it_waits(waiting.as_mut()).await;
-    assert_eq!(client.queue_length(&name).await.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mutex_with_several_names_takes_all_of_them_or_none() {
+    let (world, client) = simulated(3).await;
+    let both = client.mutex("r").also("s");
+    let rival = client.mutex("s").lock().await.unwrap();
+    assert!(both.try_lock().await.unwrap().is_none());
+    assert!(client.mutex("r").try_lock().await.unwrap().is_some());
+    drop(rival);
+    assert_eq!(both.with_lock(async |held| held.tokens().len()).await.unwrap(), 2);
+    let lose_one = async |held: Held| {
+        client.release((&Resource::new("s").unwrap(), held.owner())).await.unwrap();
+    };
+    assert_lost(&both.with_lock(lose_one).await);
+    world.is_clean(&client).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -227,6 +235,7 @@ async fn an_invalid_handle_fails_at_once_and_names_the_cause() {
     let (_world, client) = simulated(3).await;
     let errors = [
         (client.mutex("").lock().await.err(), "resource is empty"),
+        (client.mutex("r").also("").lock().await.err(), "resource is empty"),
         (client.mutex("r").lease(ms(1)).try_lock().await.err(), "lease is 1 ms"),
         (client.rw_lock("r").note("x".repeat(92)).read().await.err(), "note has 92 bytes"),
         (client.semaphore("r", 0).acquire().await.err(), "permits is 0"),

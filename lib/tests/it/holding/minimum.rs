@@ -113,6 +113,21 @@ async fn a_loss_is_noticed_as_soon_as_without_a_minimum() {
     assert_contended(&client.acquire("r", once()).await);
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_maximum_hold_does_not_wait_for_the_minimum_with_any_kind_of_lock() {
+    let (_world, client) = in_format_3(3).await;
+    let plain = || job(4 * MINUTE).max_hold(20 * SECOND);
+    let kinds = [plain(), plain().permits(2), plain().shared(), plain().exclusive()];
+    for (name, options) in ["lock", "permit", "read", "write"].into_iter().zip(kinds) {
+        let guard = client.lock(name, options).await.unwrap();
+        assert!(timeout(20 * SECOND, guard.lost()).await.is_err(), "{name}");
+        assert_eq!(timeout(15 * SECOND, guard.lost()).await, Ok(LossReason::HeldTooLong), "{name}");
+        assert_lost(&guard.release().await);
+        sleep(MINUTE).await;
+        assert_contended(&client.acquire(name, once()).await);
+    }
+}
+
 #[tokio::test]
 async fn a_finished_job_survives_the_loss_of_each_node_in_turn() {
     let (cluster, client) = real(3).await;

@@ -2,101 +2,190 @@
 //!
 //! Invariant: the owner has one of the two locks on a quorum at all times, so no other writer gets in between.
 
-use super::Guard;
-use crate::config::{AcquireOptions, Conversion};
-use crate::core::names::{OwnerId, Resource};
-use crate::core::shared::Access;
-use crate::error::{ConfigError, Error};
-use crate::redlock::{LockRef, Redlock};
+use std::fmt;
+use std::time::Duration;
 
-/// Releases what a downgrade leaves if it fails or is dropped.
-struct Leftovers<'a> {
-    redlock: &'a Redlock,
-    lock: Option<(Resource, OwnerId)>,
+use super::Guard;
+use super::held::Loss;
+use crate::config::{AcquireOptions, Conversion};
+use crate::error::{ConfigError, Error};
+use crate::redlock::Tentative;
+use crate::renewing::sleep_until;
+
+/// An upgrade that has failed, with the guard of its reader.
+///
+/// The reader still has its lock, unless the cause is [`Error::Lost`] or [`Error::Revoked`]. `?` turns this into its
+/// cause, and releases the lock.
+pub struct UpgradeError<G>(Box<(G, Error)>);
+
+impl<G> UpgradeError<G> {
+    /// Why the upgrade has failed: [`Error::Contended`] if other readers have stayed.
+    pub fn cause(&self) -> &Error {
+        &self.0.1
+    }
+
+    /// The guard of the reader, which may upgrade again.
+    pub fn into_reader(self) -> G {
+        self.0.0
+    }
+
+    pub(crate) fn new(reader: G, cause: Error) -> Self {
+        Self(Box::new((reader, cause)))
+    }
+
+    pub(crate) fn map<H>(self, wrap: impl FnOnce(G) -> H) -> UpgradeError<H> {
+        let (reader, cause) = *self.0;
+        UpgradeError::new(wrap(reader), cause)
+    }
 }
 
-impl Drop for Leftovers<'_> {
-    fn drop(&mut self) {
-        if let Some((key, owner)) = self.lock.take() {
-            let group = self.redlock.group(&key);
-            group.release_exclusive(&key, &owner, None);
-            group.release_in_background(LockRef::of_entry(&key, &owner, Access::Read));
-        }
+impl<G> fmt::Debug for UpgradeError<G> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self.cause(), f)
+    }
+}
+
+impl<G> fmt::Display for UpgradeError<G> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self.cause(), f)
+    }
+}
+
+impl<G> std::error::Error for UpgradeError<G> {}
+
+impl<G> From<UpgradeError<G>> for Error {
+    fn from(error: UpgradeError<G>) -> Self {
+        error.0.1
     }
 }
 
 impl Guard {
     /// Waits until the other readers have left, and makes this [upgradable](AcquireOptions::upgradable) reader the
-    /// writer. New readers wait meanwhile, and no other writer gets the lock in between. The new guard has a higher
-    /// token. The wait has no limit.
+    /// writer. New readers wait meanwhile, and no other writer gets the lock in between. The wait has no limit.
+    ///
+    /// The new guard has a higher token. The signals of a loss, `min_hold` and `max_hold` stay those of the
+    /// acquisition.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped or fails, the lock is released.
     pub async fn upgrade(self) -> Result<Self, Error> {
-        if !self.options.upgradable {
-            let bounds = "true for a guard that upgrades";
-            return Err(ConfigError::out_of_bounds("upgradable", &false, bounds).into());
-        }
-        let options = self.options_for(Conversion::UpgradeOfGuard).exclusive();
-        let options = options.wait(std::time::Duration::MAX);
-        tokio::select! {
-            biased;
-            _ = self.lost() => Err(Error::Lost),
-            writer = self.redlock.lock(self.resource(), options) => writer.map_err(as_loss),
+        Ok(self.upgrade_within(Duration::MAX).await?)
+    }
+
+    /// Like [`upgrade`](Self::upgrade), but waits for `max_wait` at most. With zero, it makes one attempt. The error
+    /// has this guard.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the lock is released.
+    pub async fn upgrade_within(mut self, max_wait: Duration) -> Result<Self, UpgradeError<Self>> {
+        match self.become_writer(max_wait).await {
+            Ok(()) => Ok(self),
+            Err(cause) => Err(UpgradeError::new(self, cause)),
         }
     }
 
-    /// Makes this writer a reader. No other writer gets the lock in between. The new guard has a higher token.
+    /// Makes this writer a reader. No other writer gets the lock in between.
+    ///
+    /// The new guard has a higher token. The signals of a loss, `min_hold` and `max_hold` stay those of the
+    /// acquisition.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped or fails, the lock is released.
     pub async fn downgrade(mut self) -> Result<Self, Error> {
-        let (key, owner) = (self.held.grant.key.clone(), self.owner().clone());
         if self.permit().is_some() || self.tokens().len() > 1 {
-            let bounds = "one exclusive lock";
-            return Err(ConfigError::out_of_bounds(
-                "the lock to downgrade",
-                &"another kind",
-                bounds,
-            )
-            .into());
+            let (field, bounds) = ("the lock to downgrade", "one exclusive lock");
+            return Err(ConfigError::out_of_bounds(field, &"another kind", bounds).into());
         }
-        let options = self.options_for(Conversion::Downgrade).shared();
-        self.renewal = None;
-        let inner = &self.redlock.inner;
-        // The number of the lock may be ahead of the clock, which numbers the releases of the leftovers.
-        inner.tokens.lock().pass(inner.clock.now(), self.held.grant.validity.number());
-        let valid_until = self.valid_until();
-        let is_held = self.end() && self.is_valid();
+        let (hold, inner) = (&self.hold, &self.hold.redlock.inner);
+        let writer = hold.term().ok_or(Error::Lost)?;
+        hold.begin_conversion(&writer)?;
+        // The number of the lock may be ahead of the clock, which numbers the releases after a failure.
+        inner.tokens.lock().pass(inner.clock.now(), writer.grant.validity.number());
+        let valid_until = writer.grant.valid_until();
         // Readers may get the lock as soon as the request is sent.
-        self.held.expire();
-        self.note_released(None);
-        let mut leftovers = Leftovers { redlock: &self.redlock, lock: Some((key, owner)) };
-        if !is_held {
-            return Err(Error::Lost);
+        writer.grant.expire();
+        let options = self.options_for(Conversion::Downgrade).shared();
+        let granted = tokio::select! {
+            biased;
+            () = sleep_until(&*inner.clock, valid_until) => None,
+            granted = self.request(options) => Some(granted),
+        };
+        // After the validity, the nodes may have converted keys that were left of a lock that has expired.
+        let (error, loss) = match granted.filter(|_| !inner.remaining(valid_until).is_zero()) {
+            Some(Ok(reader)) => {
+                self.held = hold.finish_conversion(reader.take());
+                return Ok(self);
+            }
+            Some(Err(error)) => with_loss(error)?,
+            None => (Error::Lost, Loss::EXPIRED),
+        };
+        hold.fail_conversion(loss);
+        Err(error)
+    }
+
+    /// The longest wait of the request that has acquired the lock.
+    pub(crate) fn max_wait(&self) -> Duration {
+        self.hold.options.longest_wait()
+    }
+
+    /// The reader is renewed until the nodes have granted the upgrade, and goes on if they don't.
+    async fn become_writer(&mut self, max_wait: Duration) -> Result<(), Error> {
+        if !self.may_upgrade {
+            let bounds = "true for a guard that upgrades";
+            return Err(ConfigError::out_of_bounds("upgradable", &false, bounds).into());
         }
-        let reader = self.redlock.lock(self.resource(), options).await.map_err(as_loss)?;
-        if self.redlock.inner.remaining(valid_until).is_zero() {
-            // The nodes may have converted keys that were left of a lock that has expired.
-            return Err(Error::Lost);
+        let hold = &self.hold;
+        let reader = hold.term().ok_or(Error::Lost)?;
+        // Only the reader's lease covers a minimum hold, so the writer must take that lease over.
+        let takes_over = hold.is_within_minimum();
+        let conversion = if takes_over { Conversion::Upgrade } else { Conversion::UpgradeOfGuard };
+        let options = self.options_for(conversion).exclusive().wait(max_wait);
+        let granted = tokio::select! {
+            biased;
+            _ = self.lost() => return Err(Error::Lost),
+            granted = self.request(options) => granted,
+        };
+        let writer = match granted {
+            Ok(writer) => writer,
+            Err(error) => {
+                let (error, loss) = with_loss(error)?;
+                hold.lose(&reader, loss);
+                return Err(error);
+            }
+        };
+        hold.begin_conversion(&reader)?;
+        self.held = hold.finish_conversion(writer.take());
+        self.may_upgrade = false;
+        if takes_over {
+            reader.grant.expire();
+        } else {
+            hold.redlock.release_in_background(&reader.grant);
         }
-        leftovers.lock = None;
-        Ok(reader)
+        Ok(())
     }
 
     fn options_for(&self, conversion: Conversion) -> AcquireOptions {
         AcquireOptions {
-            lease: self.options.lease,
-            max_hold: self.options.max_hold,
+            lease: self.hold.options.lease,
             owner: Some(self.owner().clone()),
             conversion: Some(conversion),
             ..AcquireOptions::default()
         }
     }
+
+    async fn request(&self, options: AcquireOptions) -> Result<Tentative, Error> {
+        Box::pin(self.hold.redlock.acquire_tentatively(self.resource().clone(), options)).await
+    }
 }
 
-fn as_loss(error: Error) -> Error {
-    if matches!(error, Error::NotHeld { .. }) { Error::Lost } else { error }
+/// The error for the caller of a conversion, and the loss that it shows. `Err` if it shows none.
+fn with_loss(error: Error) -> Result<(Error, Loss), Error> {
+    match error {
+        Error::NotHeld { .. } => Ok((Error::Lost, Loss::GONE)),
+        Error::Revoked { .. } => Ok((error, Loss::REVOKED)),
+        error => Err(error),
+    }
 }

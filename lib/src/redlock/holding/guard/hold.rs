@@ -1,0 +1,274 @@
+//! One acquisition of a lock, from its grant to its release: a state machine that owns the renewals, the conversions,
+//! the signal and the clean-up.
+//!
+//! ```text
+//! Held ── begin_conversion ──▶ Converting ── finish_conversion ──▶ Held
+//! Held ── lose ──▶ Revoked, or else Ended
+//! any  ── release, abandon ──▶ Ended
+//! ```
+//!
+//! Invariants:
+//! - Only the present term is renewed, and only while it is `Held`.
+//! - A loss is reported once, after the validity has ended, and no later than this process knows that it does.
+//! - The state names all that is left to release, so it does not matter where the guard is dropped.
+//! - The state is not locked while commands are sent or handlers run.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+#[cfg(feature = "tracing")]
+use tracing::{Instrument as _, Span};
+
+use super::held::{Held, Loss, Signal};
+use super::renewal;
+use crate::clock::Moment;
+use crate::compat::deprecated::events::guard_released;
+use crate::config::AcquireOptions;
+use crate::core::quorum::hold_outcome::HoldOutcome;
+use crate::core::shared::Access;
+use crate::error::Error;
+use crate::observer::Event;
+use crate::redlock::{Grant, LockRef, Redlock};
+
+/// One acquisition.
+pub(super) struct Hold {
+    pub(super) redlock: Redlock,
+    /// The options of the acquisition, which also apply after a conversion.
+    pub(super) options: AcquireOptions,
+    /// The minimum and the maximum hold count from here.
+    since: Moment,
+    signal: Arc<Signal>,
+    state: Mutex<State>,
+}
+
+/// The time from one grant to the next conversion.
+pub(super) struct Term {
+    pub(super) grant: Grant,
+    since: Moment,
+    /// Ends the renewals.
+    over: CancellationToken,
+}
+
+enum State {
+    Held(Arc<Term>),
+    /// The owner may have the lock of this term, or that of the next one.
+    Converting(Arc<Term>),
+    /// The lock is lost, but keeps others out while the work ends.
+    Revoked(Arc<Term>),
+    /// Nothing is left to release.
+    Ended,
+}
+
+impl Hold {
+    /// Begins to hold a lock. The caller must end that with [`Self::release`] or [`Self::abandon`].
+    pub(super) fn begin(
+        redlock: &Redlock,
+        grant: Grant,
+        options: AcquireOptions,
+    ) -> (Arc<Self>, Held) {
+        let (since, state) = (redlock.now(), Mutex::new(State::Ended));
+        let hold = Self { redlock: redlock.clone(), options, since, signal: Arc::default(), state };
+        let hold = Arc::new(hold);
+        (Arc::clone(&hold), hold.begin_term(grant, since))
+    }
+
+    /// The present term; `None` if the lock is lost.
+    pub(super) fn term(&self) -> Option<Arc<Term>> {
+        let State::Held(term) = &*self.state.lock() else { return None };
+        Some(Arc::clone(term))
+    }
+
+    /// Whether the minimum hold is not over yet.
+    pub(super) fn is_within_minimum(&self) -> bool {
+        self.age(self.since) < self.options.min_hold
+    }
+
+    /// Ends the acquisition, since this term has lost the lock. Does nothing if the term is over.
+    pub(super) fn lose(&self, term: &Arc<Term>, loss: Loss) {
+        let mut state = self.state.lock();
+        if !state.holds(term) {
+            return;
+        }
+        *state = if loss.is_revoked { State::Revoked(Arc::clone(term)) } else { State::Ended };
+        term.over.cancel();
+        term.grant.expire();
+        self.signal.end(Some(loss));
+        drop(state);
+        self.signal.notify();
+        self.event(&Event::Lost { reason: loss.reason, held: self.age(term.since) });
+        if !loss.is_revoked && !self.must_stay(term) {
+            // Nodes may have executed an extension whose response was lost.
+            self.redlock.finish_in_background(&term.grant);
+        }
+    }
+
+    /// Ends this term and its renewals, so that another one can follow. Fails if the lock is lost.
+    pub(super) fn begin_conversion(&self, term: &Arc<Term>) -> Result<(), Error> {
+        if !term.grant.is_valid() {
+            self.lose(term, Loss::EXPIRED);
+        }
+        let mut state = self.state.lock();
+        if !state.holds(term) {
+            return Err(Error::Lost);
+        }
+        *state = State::Converting(Arc::clone(term));
+        term.over.cancel();
+        drop(state);
+        self.report_guard_released(term);
+        self.report_released(term, None);
+        Ok(())
+    }
+
+    /// Begins the term of a lock that a conversion has granted.
+    pub(super) fn finish_conversion(self: &Arc<Self>, grant: Grant) -> Held {
+        self.begin_term(grant, self.redlock.now())
+    }
+
+    /// Reports that a conversion has found the lock lost. What it has left is released with the guard.
+    pub(super) fn fail_conversion(&self, loss: Loss) {
+        self.signal.end(Some(loss));
+        self.signal.notify();
+    }
+
+    /// Ends the acquisition, and waits for the nodes.
+    pub(super) async fn release(&self) -> Result<(), Error> {
+        match self.end() {
+            State::Held(term) if self.needs_release(&term) => {
+                let (lock, age) = (term.grant.with_minimum(), self.age(term.since));
+                self.redlock.release_with_age(lock, Some(age)).await.map(drop)
+            }
+            State::Held(term) => {
+                self.report_released(&term, Some(HoldOutcome::Done));
+                Ok(())
+            }
+            State::Revoked(term) => {
+                // If this fails, it is repeated in the background.
+                let _ = self.redlock.release(&term.grant).await;
+                Err(Error::Lost)
+            }
+            state => {
+                self.clean_up(state);
+                Err(Error::Lost)
+            }
+        }
+    }
+
+    /// Ends the acquisition in the background. Does nothing after [`Self::release`].
+    pub(super) fn abandon(&self) {
+        self.clean_up(self.end());
+    }
+
+    fn begin_term(self: &Arc<Self>, grant: Grant, since: Moment) -> Held {
+        let held = Held { grant: grant.clone(), signal: Arc::clone(&self.signal) };
+        let term = Arc::new(Term { grant, since, over: CancellationToken::new() });
+        *self.state.lock() = State::Held(Arc::clone(&term));
+        let (this, inner) = (Arc::clone(self), &self.redlock.inner);
+        // The caller's span shows which lock was renewed or lost.
+        #[cfg(feature = "tracing")]
+        let span = inner.observer.as_ref().map_or_else(Span::none, |_| Span::current());
+        inner.background.spawn(move || {
+            let renewing = Arc::clone(&this).renew(Arc::clone(&term));
+            #[cfg(feature = "tracing")]
+            let renewing = renewing.instrument(span.clone());
+            renewing
+        });
+        held
+    }
+
+    async fn renew(self: Arc<Self>, term: Arc<Term>) {
+        // A short section ends before this runs, and then needs no memory for renewals.
+        if term.over.is_cancelled() {
+            return;
+        }
+        let lost = renewal::until_lost(&self.redlock, &term.grant, &self.options, self.since);
+        if let Some(loss) = term.over.run_until_cancelled(Box::pin(lost)).await {
+            self.lose(&term, loss);
+        }
+    }
+
+    /// Ends the renewals and the signal. Returns the last state, which names what is left to release.
+    fn end(&self) -> State {
+        let last = std::mem::replace(&mut *self.state.lock(), State::Ended);
+        if let State::Held(term) | State::Converting(term) = &last {
+            term.over.cancel();
+            self.signal.end(None);
+            self.signal.notify();
+        }
+        if let State::Held(term) = &last {
+            self.report_guard_released(term);
+        }
+        last
+    }
+
+    /// Releases in the background what is left in this state. A revocation ends the minimum hold.
+    fn clean_up(&self, last: State) {
+        match last {
+            State::Held(term) => {
+                self.report_released(&term, None);
+                if self.needs_release(&term) {
+                    self.redlock.finish_in_background(&term.grant);
+                }
+            }
+            State::Revoked(term) => self.redlock.release_in_background(&term.grant),
+            State::Converting(term) if self.signal.is_revoked() || !self.is_within_minimum() => {
+                let Grant { key, owner, .. } = &term.grant;
+                let group = self.redlock.group(key);
+                group.release_exclusive(key, owner, None);
+                group.release_in_background(LockRef::of_entry(key, owner, Access::Read));
+            }
+            State::Converting(term) if term.grant.has_minimum() => {
+                self.redlock.finish_in_background(&term.grant);
+            }
+            State::Converting(_) | State::Ended => {}
+        }
+    }
+
+    /// Whether the nodes must get a release. If not, the lock has gone to the next section of this process, or stays
+    /// for its minimum hold, and this term is no longer valid.
+    fn needs_release(&self, term: &Term) -> bool {
+        let grant = &term.grant;
+        let queue = || self.redlock.group(&grant.key).waiting.queue(&grant.key);
+        let queue = grant.next_tokens.and_then(|_| queue());
+        if queue.is_some_and(|queue| queue.pass_on_locally(grant)) {
+            return false;
+        }
+        let must_stay = self.must_stay(term);
+        if must_stay {
+            grant.expire();
+        }
+        !must_stay
+    }
+
+    /// Whether the lock must stay until its lease ends. That covers a minimum hold that the nodes don't keep.
+    fn must_stay(&self, term: &Term) -> bool {
+        !term.grant.has_minimum() && self.is_within_minimum()
+    }
+
+    fn age(&self, since: Moment) -> Duration {
+        self.redlock.now().saturating_since(since)
+    }
+
+    /// Reports a release without the nodes' responses.
+    fn report_released(&self, term: &Term, outcome: Option<HoldOutcome>) {
+        let held = Some(self.age(term.since));
+        self.event(&Event::Released { outcome, held, took: Duration::ZERO });
+    }
+
+    fn report_guard_released(&self, term: &Term) {
+        if let Some(observer) = &self.redlock.inner.observer {
+            observer.event(&guard_released(self.age(term.since)));
+        }
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        self.redlock.inner.event(event);
+    }
+}
+
+impl State {
+    fn holds(&self, term: &Arc<Term>) -> bool {
+        matches!(self, Self::Held(present) if Arc::ptr_eq(present, term))
+    }
+}
