@@ -212,7 +212,11 @@ export class Hold {
       granted = await this.#sendConversion(term, { upgrade: true, wait, signal: either(term.over.signal, signal) });
     } catch (error) {
       this.#require(term);
-      // `not_held` also means that this reader is not upgradable.
+      if (error instanceof NotHeldError && error.code === "not_held") {
+        // The lock may still be held, so this is no loss.
+        const cause = "it was acquired without that option, was downgraded, or has ended";
+        throw new NotHeldError("not_held", `the lock to upgrade is no read lock with \`upgradable\`: ${cause}`, error);
+      }
       if (error instanceof EverlockError && error.code === "revoked" && signal?.aborted !== true) {
         this.#loseIfGone(error);
       }

@@ -1,9 +1,9 @@
-// Upgrades and downgrades that are aborted or get no response, and options that last through them.
+// Upgrades and downgrades that are aborted or get no response.
 
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Everlock, type Lock, LockLostError, NotHeldError, UnavailableError } from "@everlock/client";
+import { Everlock, type Lock, NotHeldError, UnavailableError } from "@everlock/client";
 import { type FaultProxy, PASS, faultProxy } from "./faults.js";
 import { type Server, devProxy, eventually, isFree } from "./servers.js";
 
@@ -118,17 +118,6 @@ test("a release ends an upgrade that waits", async () => {
   await eventually("the lock is free", () => isFree(server.url, "waiting"));
 });
 
-test("withLock releases the result of a conversion", async () => {
-  const writer = await everlock.withLock({ key: "with", upgradable: true, lease: LONG }, (lock) => lock.upgrade());
-  assert.deepEqual([writer.isHeld, await isFree(server.url, "with")], [false, true]);
-  const failing = everlock.withLock({ key: "with", lease: LONG }, async (lock) => {
-    await lock.downgrade();
-    throw new RangeError();
-  });
-  await assert.rejects(failing, RangeError);
-  assert.ok(await isFree(server.url, "with"));
-});
-
 test("the release of a lock that was replaced does nothing", async () => {
   const reader = await everlock.lock({ key: "replaced", upgradable: true, lease: LONG });
   const writer = await reader.upgrade();
@@ -139,18 +128,6 @@ test("the release of a lock that was replaced does nothing", async () => {
   await writer.release();
 });
 
-test("the signal of a reader reports the loss of its write lock", async () => {
-  const run = everlock.withLock({ key: "signal", upgradable: true, lease: LEASE }, async (reader) => {
-    const { signal } = reader;
-    const writer = await reader.upgrade();
-    await direct.revoke({ key: "signal" });
-    await eventually("the write lock is lost", () => !writer.isHeld);
-    return signal.aborted;
-  });
-  await assert.rejects(run, (error) => error instanceof LockLostError && error.result === true);
-  assert.ok(await isFree(server.url, "signal"));
-});
-
 test("a revocation ends an upgrade that waits, at the next renewal", async () => {
   const reader = await everlock.lock({ key: "revoked", upgradable: true, lease: LEASE });
   await direct.acquire({ key: "revoked", shared: true, lease: LONG });
@@ -159,21 +136,4 @@ test("a revocation ends an upgrade that waits, at the next renewal", async () =>
   await direct.revoke({ key: "revoked" });
   await upgrading;
   assert.match(String(reader.signal.reason), /LockLostError: .*revoked/);
-});
-
-test("`minHold` lasts through conversions", async () => {
-  const options = { lease: LEASE, minHold: LONG };
-  await everlock.withLock({ ...options, key: "up", upgradable: true }, async (lock) => (await lock.upgrade()).release());
-  await everlock.withLock({ ...options, key: "down" }, async (lock) => (await lock.downgrade()).release());
-  const { locks } = await direct.list();
-  const kept = new Set(locks.filter(({ holders }) => holders[0]!.remaining! > LONG / 2).map(({ key }) => key));
-  assert.ok(kept.has("up") && kept.has("down"), JSON.stringify(locks));
-});
-
-test("`maxHold` lasts through conversions", async () => {
-  const reader = await everlock.lock({ key: "longest", upgradable: true, lease: LEASE, maxHold: 500 });
-  const { signal } = reader;
-  await (await reader.upgrade()).downgrade();
-  await eventually("the lock is lost", () => signal.aborted);
-  assert.match(signal.reason.message, /maxHold/);
 });

@@ -79,8 +79,3 @@ test("a reader upgrades, and the writer downgrades", async () => {
   await again.release();
   await everlock.withLock({ key: "doc", wait: 5_000 }, () => {});
 });
-
-test("a lock stays for `minHold`", async () => {
-  await everlock.withLock({ key: "job", minHold: 60_000 }, () => {});
-  assert.equal((await everlock.status({ key: "job" })).locked, true);
-});

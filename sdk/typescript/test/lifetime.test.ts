@@ -29,22 +29,6 @@ function forEachKind(name: string, check: (everlock: Everlock, options: { key: s
   });
 }
 
-forEachKind("`maxHold` does not wait for `minHold`", async (everlock, options) => {
-  const lock = await everlock.lock({ ...options, lease: LEASE, minHold: LONG, maxHold: LEASE / 2 });
-  await eventually(`${options.key} is lost`, () => lock.signal.aborted);
-  assert.match(lock.signal.reason.message, /maxHold/);
-  await assert.rejects(lock.release(), LockLostError);
-  await assert.rejects(everlock.acquire({ key: options.key, wait: 0 }), { code: "contended" });
-});
-
-forEachKind("a revocation ends `minHold`", async (everlock, options) => {
-  const lock = await everlock.lock({ ...options, lease: LEASE, minHold: LONG });
-  await everlock.revoke({ key: options.key });
-  await eventually(`${options.key} is lost`, () => lock.signal.aborted);
-  await assert.rejects(lock.release(), /revoked/);
-  await everlock.acquire({ ...options, permits: undefined, shared: undefined, wait: 5_000 });
-});
-
 forEachKind("without renewal, a lock is held for `minHold`", async (everlock, options) => {
   await everlock.withLock({ ...options, lease: LEASE / 2, minHold: LONG, renew: false }, () => sleep(LEASE * 0.6));
 });

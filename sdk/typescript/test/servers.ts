@@ -55,7 +55,7 @@ export interface Cluster extends Server {
 }
 
 // A proxy over five redis-servers.
-export async function clusterProxy(): Promise<Cluster> {
+export async function clusterProxy(...proxyFlags: string[]): Promise<Cluster> {
   const ports = await freePorts(NODES);
   const nodes = ports.map(redis);
   const urls = ports.map((port) => `redis://127.0.0.1:${port}`);
@@ -64,7 +64,7 @@ export async function clusterProxy(): Promise<Cluster> {
   if (init.status !== 0) {
     throw new Error(`cluster init failed: ${init.stdout}${init.stderr}`);
   }
-  const served = await proxy(flags);
+  const served = await proxy([...flags, ...proxyFlags]);
   return {
     url: served.url,
     nodes: urls,
@@ -75,6 +75,11 @@ export async function clusterProxy(): Promise<Cluster> {
       await Promise.all(nodes.map((node) => end(node, "SIGKILL")));
     },
   };
+}
+
+// Another proxy over the nodes of a cluster.
+export async function proxyBeside({ nodes }: Cluster, ...flags: string[]): Promise<Server> {
+  return proxy([...nodes.flatMap((url) => ["--node", url]), ...flags]);
 }
 
 function redis(port: number): ChildProcess {

@@ -13,6 +13,7 @@
 //! - [`history`]: the locks that clients held, and the specification that checks them.
 //! - [`workload`]: clients that use the whole HTTP API through several proxies.
 //! - [`FakePolar`]: the part of Polar's API that licences need, over TLS, with faults.
+//! - [`scenarios`]: plays the table of scenarios with a client.
 //! - [`schedules`]: runs many seeded schedules, and counts their events.
 //! - [`replay_seeds`]: runs the seeds of the fuzzers, and mutations of them, in an ordinary test.
 //! - [`ManualClock`] and [`TokioClock`]: a clock that is set by calls, and one on tokio's time.
@@ -39,6 +40,7 @@ mod port;
 mod postgres;
 mod process;
 mod redis;
+pub mod scenarios;
 pub mod schedules;
 mod seeds;
 mod temp_dir;

@@ -36,15 +36,6 @@ fn fifty_threads_of_two_clients_take_turns_while_a_node_is_dead() {
 }
 
 #[test]
-fn a_lock_is_renewed_while_the_caller_works() {
-    let mutex = in_memory().mutex("r").lease(SECOND * 2);
-    let guard = mutex.lock().unwrap();
-    thread::sleep(ms(2_200));
-    assert_contended(&mutex.max_wait(ms(20)).lock());
-    guard.release().unwrap();
-}
-
-#[test]
 fn a_loss_during_the_work_is_an_error() {
     let cluster = RedisCluster::start(1);
     let delete = |_| drop(cluster.servers()[0].command(&["DEL", "r"]));
