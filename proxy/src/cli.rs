@@ -17,10 +17,14 @@ mod http;
 mod keys;
 mod listing;
 mod lock;
+mod nesting;
 mod output;
 mod serve;
+mod signals;
+mod status;
 mod steps;
 mod tune;
+mod waiting;
 
 use std::num::NonZero;
 use std::path::PathBuf;
@@ -94,7 +98,7 @@ enum Commands {
     #[command(after_help = STEP_AFTER)]
     Release(Box<steps::HeldArgs>),
     /// Show whether a lock is held, by which holder and for how long
-    Status(Box<steps::StatusArgs>),
+    Status(Box<status::StatusArgs>),
     /// Show the held locks, with their holders and waiters
     #[command(after_help = listing::LIST_AFTER)]
     List(Box<listing::ListArgs>),

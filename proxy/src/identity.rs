@@ -12,7 +12,6 @@ mod licences;
 mod limits;
 mod links;
 mod notice;
-mod polar;
 mod prefixes;
 mod restore;
 mod revocations;

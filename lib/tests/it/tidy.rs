@@ -79,8 +79,14 @@ fn each_dependency_is_used_only_where_it_belongs() {
 
 #[test]
 fn no_modules_import_each_other_in_a_circle() {
-    let circles = imports::circles(&files("src", "rs"));
-    assert!(circles.is_empty(), "{}", circles.join("\n"));
+    for root in ["", "../proxy"] {
+        let mut files = files(&Path::new(root).join("src").to_string_lossy(), "rs");
+        for (path, _) in &mut files {
+            *path = path.strip_prefix(root).unwrap().to_owned();
+        }
+        let circles = imports::circles(&files);
+        assert!(circles.is_empty(), "{}", circles.join("\n"));
+    }
 }
 
 #[test]

@@ -6,9 +6,7 @@ mod descendants;
 mod job;
 mod leftovers;
 mod link;
-mod nesting;
 mod processes;
-mod signals;
 mod supervise;
 mod warden;
 
@@ -25,11 +23,13 @@ use everlock::config::MAX_MIN_HOLD;
 use everlock::{Error, OwnerId};
 
 use self::processes::Program;
-pub(super) use self::signals::{Signals, end_by, wait_for};
 use self::supervise::{HeldLock, supervise};
 pub(super) use self::warden::{STAGE, WARDEN, run as warden, stage};
 use super::client::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, Options, Owner, RetryArgs, note};
+use super::nesting;
 use super::output::{Result, print_stderr};
+use super::signals::{OF_USERS, Signals, end_by};
+use super::waiting::wait_for;
 use crate::config::{duration, shown};
 
 const DEFAULT_LEASE: Duration = Duration::from_secs(15);
@@ -118,7 +118,7 @@ impl LockArgs {
             self.client.open_to_acquire(matches, &self.keys, Owner::own(uuid), &mut options);
         let client = opening.await?;
         let mut signals = Signals::listen()?;
-        signals.add(&signals::OF_USERS)?;
+        signals.add(&OF_USERS)?;
         let mut acquired = match wait_for(&client, &options, &mut signals).await {
             Ok(Ok(acquired)) => acquired,
             Ok(Err(failure)) if failure.is_contended() && self.if_held == Some(IfHeld::Skip) => {

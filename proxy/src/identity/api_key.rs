@@ -14,7 +14,6 @@ use ring::hmac;
 use subtle::ConstantTimeEq as _;
 use uuid::Uuid;
 
-use super::notice::Subject;
 use super::{Identity, is_name};
 
 const PREFIX: &str = "everlock_";
@@ -49,6 +48,9 @@ pub(crate) struct KeyId(pub(super) [u8; 16]);
 
 /// The first bytes of the ids of an identity's API keys.
 pub(super) type Owner = [u8; 6];
+
+/// A keyed hash of the name of an identity or a licence.
+pub(super) type Subject = [u8; 6];
 
 impl KeyId {
     fn new(owner: Owner) -> Self {

@@ -10,10 +10,10 @@ use super::api_key::{Secrets, Verified};
 use super::caller::{Caller, Namespaces};
 use super::endings::Endings;
 use super::licences::{Licence, Licences, Unlicensed};
-use super::links::Links;
+use super::links::{Link, Links};
 use super::revocations::Revocations;
 use super::store::Store;
-use super::usage::{Metered, UsageCounters, store};
+use super::usage::{Metered, UsageCounters, report};
 use crate::config::{AuthMode, Settings};
 use crate::problem::{Code, Problem};
 
@@ -62,7 +62,7 @@ impl Authenticator {
             let usage = UsageCounters::start(prefix, store.clone());
             super::restore::keep_usage(prefix, &store);
             let (counters, reported) = (Arc::clone(&usage), Arc::clone(&licences));
-            let reporting = store::report_all(prefix.clone(), redlock.clone(), counters, reported);
+            let reporting = report::report_all(prefix.clone(), redlock.clone(), counters, reported);
             tokio::spawn(reporting);
             let is_polar = matches!(*licences, Licences::Polar(_));
             let links = is_polar.then(|| Links::new(prefix, store.clone(), redlock.clone()));
@@ -155,7 +155,7 @@ impl Authenticator {
         let licence = licences.described(licence).await?;
         let link = match links.exchange(&licence, caller.link(&licence)).await {
             Ok(link) => link,
-            Err(_) if licence.is_described && !caller.has_user_id => licence.link(),
+            Err(_) if licence.is_described && !caller.has_user_id => Link::of(&licence),
             Err(_) => return Err(unlinked()),
         };
         if link.is_in_doubt && link.customer.is_none() {
@@ -176,7 +176,7 @@ impl Authenticator {
         match links.exchange(licence, caller.link(licence)).await {
             Ok(link) => Ok(caller.namespaces(link)),
             Err(_) if caller.has_user_id => Err(unlinked()),
-            Err(_) => Ok(caller.namespaces(licence.link())),
+            Err(_) => Ok(caller.namespaces(Link::of(licence))),
         }
     }
 
@@ -192,7 +192,7 @@ impl Authenticator {
         let licence = licensing.licences.validate(key).await?;
         if let Some(links) = &licensing.links {
             // If this fails, the first use of the API key tries again.
-            let _ = links.exchange(&licence, licence.link()).await;
+            let _ = links.exchange(&licence, Link::of(&licence)).await;
         }
         let created_from = (licence.reference.as_str(), key);
         Ok(keys.secrets.issue(&licence.identity, Some(created_from)))

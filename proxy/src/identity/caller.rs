@@ -55,7 +55,7 @@ impl Caller {
 
     /// The identities of the client's licence, as far as its API key and Polar's description show them.
     pub(super) fn link(&self, licence: &Licence) -> Link {
-        let mut link = licence.link();
+        let mut link = Link::of(licence);
         if self.has_user_id {
             link.user = Some(self.identity.clone());
         }

@@ -4,6 +4,7 @@
 
 mod cache;
 mod file;
+mod polar;
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -13,10 +14,9 @@ use hyper::header::RETRY_AFTER;
 
 use self::cache::Cache;
 use self::file::LicenceFile;
+use self::polar::Polar;
 use super::Identity;
 use super::endings::Endings;
-use super::links::Link;
-use super::polar::Polar;
 use crate::config::{Auth, Period};
 use crate::problem::{Code, Problem};
 
@@ -152,12 +152,6 @@ impl Licence {
             used_elsewhere: 0,
             limits: LicenceLimits::default(),
         }
-    }
-
-    /// The identities that Polar has described.
-    pub(super) fn link(&self) -> Link {
-        let customer = self.is_described.then(|| self.identity.clone());
-        Link { user: self.user.clone(), customer, is_in_doubt: false }
     }
 
     /// The name of the current period, by the wall clock.

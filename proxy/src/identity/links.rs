@@ -36,6 +36,12 @@ pub(super) struct Link {
 }
 
 impl Link {
+    /// The identities that Polar has described.
+    pub(super) fn of(licence: &Licence) -> Self {
+        let customer = licence.is_described.then(|| licence.identity.clone());
+        Self { user: licence.user.clone(), customer, is_in_doubt: false }
+    }
+
     /// Whether the nodes have nothing to learn from `own`, and nothing to add to it.
     fn covers(&self, own: &Self) -> bool {
         let has_user = self.user.is_some() || (own.user.is_none() && !self.is_in_doubt);

@@ -3,12 +3,9 @@
 //! It has the length of a key's id, so proxies of earlier releases copy it between nodes, and otherwise ignore it.
 //! An id that happens to begin like a notice does no harm, since it has no subject that exists.
 
-use super::api_key::KeyId;
+use super::api_key::{KeyId, Subject};
 
 const START: [u8; 3] = *b"\xff\x00n";
-
-/// A keyed hash of the name of an identity or a licence.
-pub(super) type Subject = [u8; 6];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Notice {

@@ -28,8 +28,8 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::pace::{Found, Pace, READ_EVERY};
-use super::api_key::{KeyId, Owner};
-use super::notice::{Notice, Subject};
+use super::api_key::{KeyId, Owner, Subject};
+use super::notice::Notice;
 use super::script::{Call, Script, script};
 use super::store::{Node, Store, Unavailable, Unconfirmed};
 use crate::millis::millis;

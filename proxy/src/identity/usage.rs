@@ -8,6 +8,7 @@
 
 mod fields;
 pub(super) mod reindex;
+pub(super) mod report;
 pub(super) mod store;
 
 use std::collections::HashMap;

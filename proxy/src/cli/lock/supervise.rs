@@ -19,10 +19,10 @@ use rustix::process::Signal;
 use super::job::Job;
 use super::leftovers::Leftovers;
 use super::processes::{Processes, Program, TERMINATE};
-use super::signals::{ENDING, OF_COMMAND, Signals};
 use super::warden::{KILL_EVERY, KILLED_WITHIN, READ_CLOCK_EVERY};
 use crate::cli::client::{Acquired, LockClient};
 use crate::cli::output::{Failure, Result};
+use crate::cli::signals::{ENDING, OF_COMMAND, Signals};
 use crate::config::shown;
 
 /// After a longer time between two readings, everlock or the machine was suspended.

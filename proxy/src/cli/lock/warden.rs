@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 
 use super::descendants;
 use super::link::Link;
-use super::signals::{OF_USERS, Signals};
 use crate::cli::output::{FAILED, Failure, Result, print_stderr};
+use crate::cli::signals::{OF_USERS, Signals};
 
 /// The hidden commands that [`run`] and [`stage`] implement.
 pub(in crate::cli) const WARDEN: &str = "lock-warden";

@@ -20,9 +20,9 @@ use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use tokio::sync::{Notify, mpsc};
 
+use super::polar::Polar;
 use super::{Licence, Unlicensed, UsageEvent};
 use crate::identity::Identity;
-use crate::identity::polar::Polar;
 
 /// The time between two look-ups: 240 per minute, of the 500 requests that Polar allows all proxies.
 const LOOK_UP_EVERY: Duration = Duration::from_millis(250);

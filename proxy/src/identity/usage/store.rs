@@ -1,4 +1,4 @@
-//! Stores usage on the nodes, in one hash for each licence, and reports it to the licence backend.
+//! Stores usage on the nodes, in one hash for each licence.
 //!
 //! Each [`Counter`](super::Counter) writes its own field for each day, `c:<day>:<counter>`, to all
 //! nodes. A majority has to confirm it. A reader takes the highest value of each field, and then writes
@@ -14,24 +14,23 @@
 //! Invariant: values only grow, so they can be written twice, late or in any order.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::sync::LazyLock;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock::{AcquireOptions, Redlock, Resource};
 use futures_util::StreamExt as _;
-use futures_util::future::join_all;
 use parking_lot::Mutex;
 
-use super::fields::{Fields, attempts, day_of, sum_of_earlier_days};
-use super::reindex::with_customers;
-use super::{CONCURRENT, IDLE, UsageCounters};
-use crate::identity::licences::{Licences, UsageEvent, UsageRecord};
+use super::fields::{Fields, day_of};
+use super::{CONCURRENT, IDLE};
+use crate::identity::licences::UsageRecord;
 use crate::identity::script::{Script, script};
 use crate::identity::store::{Store, Unavailable};
 
 /// The most records that one read of the index returns from each node.
 const INDEX_PAGE: usize = 1_000;
+/// Fields of a record: the total of the last report that was started, and of the last one that was confirmed.
+pub(super) const PLANNED: &str = "planned";
+pub(super) const REPORTED: &str = "reported";
 
 static MERGE: LazyLock<Script> = LazyLock::new(|| script(include_str!("../scripts/usage.lua")));
 static INDEX: LazyLock<Script> =
@@ -46,7 +45,7 @@ pub(in crate::identity) fn key(prefix: &str, record: &UsageRecord) -> String {
 
 pub(super) struct UsageStore {
     prefix: String,
-    store: Store,
+    pub(super) store: Store,
     /// The fields that this process must be able to write again, with the time of their last use.
     remembered: Mutex<HashMap<UsageRecord, (Moment, Fields)>>,
 }
@@ -153,96 +152,4 @@ fn raise<'a>(fields: &mut Fields, others: impl IntoIterator<Item = (&'a String, 
         let highest = fields.entry(field.clone()).or_default();
         *highest = (*highest).max(*value);
     }
-}
-
-/// The time between two reports.
-const REPORT_EVERY: Duration = Duration::from_secs(5);
-/// A proxy without usage of its own looks this often for usage that others have left.
-const LOOK_IDLE_EVERY: Duration = Duration::from_mins(2);
-/// The longest time of one report, and the lease of its lock.
-const LEASE: Duration = Duration::from_secs(30);
-/// Events in one request.
-const EVENTS: usize = 100;
-/// Fields of a record: the total of the last report that was started, and of the last one that was confirmed.
-const PLANNED: &str = "planned";
-const REPORTED: &str = "reported";
-
-/// Reports usage from the nodes to the licence backend. Never completes.
-///
-/// One proxy at a time reports for all, while it holds a lock. For each record, it first stores the total
-/// number of attempts that the report will cover. Then it sends an event with the attempts since the last
-/// report. The event's id contains the total.
-///
-/// Each attempt is counted once. If a response is lost, this or another proxy sends the same event again
-/// before any other, and the backend counts each id once. If a proxy is suspended for longer than its lock
-/// lasts, two proxies may report. So each checks that the nodes have its own total before it sends an event.
-pub(crate) async fn report_all(
-    prefix: String,
-    redlock: Redlock,
-    counters: Arc<UsageCounters>,
-    licences: Arc<Licences>,
-) {
-    // No identity has a dot, so no client can hold this lock.
-    let resource = Resource::new(format!("{prefix}:.everlock:report"));
-    let resource = resource.expect("the prefix is bounded, and has no '~'");
-    let (mut losses, mut rests_until) = (counters.store.store.losses(), Moment::default());
-    loop {
-        tokio::time::sleep(REPORT_EVERY).await;
-        let now = SystemClock.now();
-        let has_lost = losses.has_changed().unwrap_or(false);
-        if now < rests_until && !has_lost && !counters.is_used_within(2 * REPORT_EVERY, now) {
-            continue;
-        }
-        losses.mark_unchanged();
-        // The lock would cost an idle proxy more than all of its other commands.
-        if counters.store.unreported().await.is_ok_and(|records| records.is_empty()) {
-            rests_until = now + LOOK_IDLE_EVERY;
-            continue;
-        }
-        rests_until = now;
-        let lease = redlock.max_lease().map_or(LEASE, |most| most.min(LEASE));
-        let options = AcquireOptions::new().lease(lease);
-        // If another proxy holds the lock, that one reports.
-        if let Ok(grant) = redlock.try_acquire(&resource, options).await {
-            let reporting = report(&counters.store, &licences);
-            let _ = tokio::time::timeout(grant.remaining(), reporting).await;
-            let _ = redlock.release(&grant).await;
-        }
-    }
-}
-
-async fn report(store: &UsageStore, licences: &Licences) -> Result<(), Unavailable> {
-    let unreported = with_customers(store, licences, store.unreported().await?).await?;
-    for records in unreported.chunks(EVENTS) {
-        let planned = join_all(records.iter().map(|record| plan(store, record))).await;
-        let events = planned.into_iter().flatten().flatten().collect();
-        let confirmed = licences.report(events).await;
-        let written = confirmed.iter().map(async |event| {
-            let reported = Fields::from([(REPORTED.to_owned(), event.up_to)]);
-            store.merge(&event.record, reported).await
-        });
-        join_all(written).await;
-    }
-    Ok(())
-}
-
-/// The event to send for a record, if there is one.
-async fn plan(store: &UsageStore, record: &UsageRecord) -> Result<Option<UsageEvent>, Unavailable> {
-    let marks =
-        |fields: &Fields| [PLANNED, REPORTED].map(|field| fields.get(field).copied().unwrap_or(0));
-    let fields = store.merge(record, Fields::new()).await?;
-    let [mut planned, reported] = marks(&fields);
-    if planned <= reported {
-        planned = attempts(&fields);
-        if planned <= reported {
-            return Ok(None);
-        }
-        let mut written = Fields::from([(PLANNED.to_owned(), planned)]);
-        written.extend(sum_of_earlier_days(&fields));
-        if marks(&store.merge(record, written).await?) != [planned, reported] {
-            // Another proxy reports at the same time.
-            return Ok(None);
-        }
-    }
-    Ok(Some(UsageEvent { record: record.clone(), up_to: planned, attempts: planned - reported }))
 }

@@ -3,7 +3,7 @@
 use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 
-use crate::cli::client::Lock;
+use super::client::Lock;
 
 /// Lists the locks of all `everlock lock` around a process. It has hashes, since a variable has a size limit.
 pub(super) const VARIABLE: &str = "EVERLOCK_ENCLOSING";

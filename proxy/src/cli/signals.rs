@@ -2,26 +2,15 @@
 //!
 //! Invariant: signals that were ignored when everlock started (`nohup`) stay ignored, also in the command.
 
-use std::convert::Infallible;
-use std::io::{IsTerminal as _, stderr};
 use std::process::ExitCode;
 use std::task::Poll;
-use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use rustix::process::{Signal, getpid};
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 
-use super::nesting;
-use crate::cli::client::{Acquired, LockClient, Options};
-use crate::cli::output::{Failure, Result, print_stderr};
-use crate::cli::steps::describe;
+use super::output::{Failure, Result};
 
-/// A shorter wait is not shown.
-const SHOW_AFTER: Duration = Duration::from_millis(700);
-/// While a wait is shown, the holder is read this often. It is shown without one if that takes too long.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-const LOOK_WITHIN: Duration = Duration::from_secs(1);
 /// The signals that end the wait for a lock.
 pub(super) const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 /// The signals that are meant for the command. They must not end everlock while it waits for the lock.
@@ -30,11 +19,11 @@ pub(super) const OF_USERS: [Signal; 2] = [Signal::USR1, Signal::USR2];
 pub(super) const OF_COMMAND: [Signal; 4] =
     [Signal::WINCH, Signal::TSTP, Signal::CONT, Signal::CHILD];
 
-pub(in crate::cli) struct Signals(Vec<(Signal, Stream)>);
+pub(super) struct Signals(Vec<(Signal, Stream)>);
 
 impl Signals {
     /// Handles the signals that end everlock. Must be called within a runtime.
-    pub(in crate::cli) fn listen() -> Result<Self> {
+    pub(super) fn listen() -> Result<Self> {
         let mut signals = Self(Vec::new());
         signals.add(&ENDING)?;
         Ok(signals)
@@ -55,7 +44,7 @@ impl Signals {
     }
 
     /// The next signal that ends a wait. Others are ignored.
-    async fn next_ending(&mut self) -> Signal {
+    pub(super) async fn next_ending(&mut self) -> Signal {
         loop {
             let signal = self.next().await;
             if ENDING.contains(&signal) {
@@ -85,63 +74,6 @@ impl Signals {
     }
 }
 
-/// Waits for the lock. The outer error is the signal that ended the wait. In that case the lock is released.
-pub(in crate::cli) async fn wait_for(
-    client: &LockClient,
-    options: &Options,
-    signals: &mut Signals,
-) -> Result<Result<Acquired>, Signal> {
-    let signal = tokio::select! {
-        biased;
-        signal = signals.next_ending() => signal,
-        acquired = client.acquire(options) => return Ok(acquired),
-        never = show_wait(client) => match never {},
-    };
-    client.abandon().await;
-    Err(signal)
-}
-
-/// Shows on a terminal that the command waits. A wait for itself is shown everywhere.
-async fn show_wait(client: &LockClient) -> Infallible {
-    let lock = &client.lock;
-    tokio::time::sleep(SHOW_AFTER).await;
-    // The quotes escape characters that control terminals.
-    if let Some(key) = nesting::conflict(lock) {
-        print_stderr(&format!(
-            "warning: this command runs under `everlock lock` with the key {key:?}. If that is the \
-             same lock, it waits for itself: remove one of the two, or set --wait"
-        ));
-    } else if stderr().is_terminal() {
-        return show_holders(client).await;
-    }
-    std::future::pending().await
-}
-
-/// Shows who holds the lock, and again when another holder has it.
-async fn show_holders(client: &LockClient) -> Infallible {
-    let waiting = format!("waiting for the lock {:?}", client.lock.key);
-    let (mut is_first, mut last) = (true, None);
-    loop {
-        let status = tokio::time::timeout(LOOK_WITHIN, client.status()).await;
-        let status = status.ok().and_then(Result::ok);
-        if let Some(status) = status.filter(|it| it.locked || it.permits_held > 0) {
-            let holder = (status.note.clone(), status.finished);
-            let is_same = last
-                .as_ref()
-                .is_some_and(|(known, held_for)| *known == holder && status.held_for >= *held_for);
-            if !is_same {
-                let state = describe(&status);
-                print_stderr(&format!("{waiting}: {}", state.lines().next().unwrap_or_default()));
-            }
-            last = Some((holder, status.held_for));
-        } else if is_first {
-            print_stderr(&waiting);
-        }
-        is_first = false;
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
-}
-
 /// The signals that this process ignores, as a bit mask. Always 0 on systems other than Linux.
 fn ignored() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -152,7 +84,7 @@ fn ignored() -> u64 {
 
 /// Ends everlock by this signal. Shells stop their scripts only if a process was ended by a signal. For
 /// signals that would write a core file, returns the exit code of shells instead.
-pub(in crate::cli) fn end_by(signal: i32) -> ExitCode {
+pub(super) fn end_by(signal: i32) -> ExitCode {
     let ends = [Signal::INT, Signal::TERM, Signal::HUP].map(Signal::as_raw);
     // The first process of a container can't end itself by a signal.
     if ends.contains(&signal) && !getpid().is_init() {

@@ -22,11 +22,11 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::endings::Endings;
-use super::licences::{Licence, LicenceLimits, Unlicensed, UsageEvent, parse_time};
-use super::{Identity, is_name};
+use super::{Licence, LicenceLimits, Unlicensed, UsageEvent, parse_time};
 use crate::config::{Auth, Period};
 use crate::http_client::{HttpClient, HttpResponse};
+use crate::identity::endings::Endings;
+use crate::identity::{Identity, is_name};
 
 /// The timeout of a request. A client of the proxy waits for the response.
 const TIMEOUT: Duration = Duration::from_secs(2);

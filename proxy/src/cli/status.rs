@@ -1,0 +1,81 @@
+//! `everlock status`, and the description of a lock for people.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{ArgMatches, Args};
+use everlock::OwnerId;
+use serde_json::json;
+
+use super::client::{ClientArgs, KeyArgs, Owner};
+use super::output::{JsonArg, Result, show_result};
+use crate::api::StatusResponse;
+use crate::config::shown;
+use crate::printable;
+
+/// How long the command waits for nodes that do not answer.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+#[derive(Args)]
+pub(super) struct StatusArgs {
+    /// Name of the lock
+    key: String,
+    #[command(flatten)]
+    json: JsonArg,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl StatusArgs {
+    pub(super) async fn status(self, matches: &ArgMatches) -> Result<ExitCode> {
+        let (keys, owner) = (KeyArgs::new(self.key), Owner::own(OwnerId::fresh()));
+        let client = self.client.open(matches, &keys, owner, PATIENCE).await?;
+        let status = client.status().await?;
+        Ok(show_result(&json!(status), &describe(&status)))
+    }
+}
+
+/// The state of a lock in one line, such as `held by web-1 import for 2.3s, free in 27.7s at most`. Each
+/// reader or holder of permits has another line.
+pub(super) fn describe(status: &StatusResponse) -> String {
+    // Milliseconds of long times would only distract.
+    let time = |millis: u64| {
+        let unit = if millis < 10_000 { 1 } else { 1_000 };
+        shown(Duration::from_millis(millis / unit * unit))
+    };
+    let state = match (status.locked, status.permits_held) {
+        (true, _) => "held".to_owned(),
+        (false, 0) => "free".to_owned(),
+        (false, owners) => format!("held by {owners} with permits or shared"),
+    };
+    let note = status.note.as_ref();
+    let note = note.map(|note| format!(" by {}", printable::line(note)));
+    let held_for = status.held_for.map(time);
+    let remaining = status.remaining.map(time);
+    let queue = Some(status.queue_length).filter(|length| *length > 0);
+    let parts = [
+        Some(state),
+        note,
+        held_for.map(|time| format!(" for {time}")),
+        remaining.map(|time| {
+            if status.finished {
+                format!(", finished, free in {time} when its minimum hold is over")
+            } else {
+                format!(", free in {time} unless it is extended")
+            }
+        }),
+        queue.map(|length| format!("; {length} wait in the queue")),
+        status.writers_waiting.map(|count| format!("; writers waiting: {count}")),
+    ];
+    let holders = status.holders.iter().map(|holder| {
+        let numbers: Vec<_> = holder.permit_numbers.iter().map(u32::to_string).collect();
+        let note = holder.note.as_ref().map(|note| format!(" by {}", printable::line(note)));
+        format!(
+            "\n  permit {}: held{} for {}",
+            numbers.join(", "),
+            note.unwrap_or_default(),
+            time(holder.held_for)
+        )
+    });
+    parts.into_iter().flatten().chain(holders).collect()
+}
