@@ -13,6 +13,7 @@ macro_rules! println {
 
 mod client;
 mod cluster;
+mod endpoints;
 mod http;
 mod keys;
 mod listing;

@@ -70,12 +70,14 @@ impl HttpResponse {
     }
 }
 
-/// No usable response arrived. The server may have executed the request.
+/// No usable response arrived.
 #[derive(Clone, Debug, Error)]
 #[error("{url} does not answer: {reason}")]
 pub(crate) struct HttpError {
     /// `timeout`, `unavailable` or `unexpected_response`.
     pub(crate) code: &'static str,
+    /// Whether no connection was made. Otherwise the server may have executed the request.
+    pub(crate) is_unsent: bool,
     url: String,
     reason: String,
 }
@@ -155,31 +157,30 @@ impl HttpClient {
         if let Some(body) = body {
             request = request.json(body);
         }
-        let response = tokio::time::timeout(timeout, send(request, self.max_body)).await;
-        let response = response.unwrap_or_else(|_| Err(("timeout", "no response in time".into())));
-        response.map_err(|(code, reason)| HttpError { code, url: self.url.clone(), reason })
+        let response = tokio::time::timeout(timeout, self.send(request)).await;
+        response.unwrap_or_else(|_| Err(self.error("timeout", "no response in time")))
     }
-}
 
-/// Returns the response, or the code and the reason of an error.
-async fn send(
-    request: RequestBuilder,
-    max_body: usize,
-) -> Result<HttpResponse, (&'static str, String)> {
-    let response = request.send().await.map_err(|error| {
-        // The first cause is clear, such as "connection refused".
-        let error = error.without_url();
-        let causes = std::iter::successors(Some(&error as &dyn StdError), |&error| error.source());
-        let first = causes.last().map(ToString::to_string);
-        ("unavailable", first.unwrap_or_default())
-    })?;
-    let (status, headers) = (response.status(), response.headers().clone());
-    let body = Limited::new(Body::from(response), max_body).collect().await;
-    let body = body.map_err(|_| {
-        let reason = "the response is too large or incomplete";
-        ("unexpected_response", reason.to_owned())
-    })?;
-    Ok(HttpResponse { status, headers, body: body.to_bytes() })
+    async fn send(&self, request: RequestBuilder) -> Result<HttpResponse, HttpError> {
+        let response = request.send().await.map_err(|error| {
+            // The first cause is clear, such as "connection refused".
+            let error = error.without_url();
+            let causes =
+                std::iter::successors(Some(&error as &dyn StdError), |&error| error.source());
+            let first = causes.last().map(ToString::to_string).unwrap_or_default();
+            HttpError { is_unsent: error.is_connect(), ..self.error("unavailable", &first) }
+        })?;
+        let (status, headers) = (response.status(), response.headers().clone());
+        let body = Limited::new(Body::from(response), self.max_body).collect().await;
+        let body = body.map_err(|_| {
+            self.error("unexpected_response", "the response is too large or incomplete")
+        })?;
+        Ok(HttpResponse { status, headers, body: body.to_bytes() })
+    }
+
+    fn error(&self, code: &'static str, reason: &str) -> HttpError {
+        HttpError { code, is_unsent: false, url: self.url.clone(), reason: reason.to_owned() }
+    }
 }
 
 fn parse(base: &str) -> Result<Url, String> {

@@ -23,17 +23,18 @@ pub(super) fn client(flag: &str, url: &str, ca: Option<&[u8]>) -> Result<HttpCli
 }
 
 /// Adds a token to all requests, and warns if that is not safe.
-pub(super) fn with_token(mut client: HttpClient, token: Option<String>, name: &str) -> HttpClient {
+pub(super) fn set_token(clients: &mut [HttpClient], token: Option<&str>, name: &str) {
     if token.is_some() {
-        warn_about_plain(&client, name);
+        warn_about_plain(clients, name);
     }
-    client.token = token;
-    client
+    for client in clients {
+        client.token = token.map(str::to_owned);
+    }
 }
 
 /// Prints a warning if this secret would be sent to another machine without TLS.
-pub(super) fn warn_about_plain(client: &HttpClient, secret: &str) {
-    if client.is_insecure() {
+pub(super) fn warn_about_plain(clients: &[HttpClient], secret: &str) {
+    if clients.iter().any(HttpClient::is_insecure) {
         print_stderr(&format!("warning: {secret} is sent without TLS"));
     }
 }

@@ -19,6 +19,7 @@ use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::client::ProxyArgs;
+use super::endpoints::Endpoints;
 use super::http::{refusal, warn_about_plain};
 use super::output::{FAILED, Failure, JsonArg, Result, is_json, print, print_stderr, show_result};
 use crate::config::{self, NodeAccess, SECRETS_ENV};
@@ -202,8 +203,9 @@ pub(super) struct DeleteArgs {
 
 impl CreateArgs {
     pub(super) async fn run(self) -> Result<ExitCode> {
-        let (server, mut body) = self.open()?;
-        let response = request(&server, Method::POST, &body).await?;
+        let (endpoints, mut body) = self.open()?;
+        let server = endpoints.ready().await;
+        let response = request(server, Method::POST, &body).await?;
         let answer = response.json();
         let Some(key) = answer["apiKey"].as_str().filter(|key| !key.is_empty()) else {
             let message = format!("{} answered without an API key", server.url);
@@ -215,15 +217,15 @@ impl CreateArgs {
             return Ok(ExitCode::SUCCESS);
         };
         // The user could never delete a key that was not printed.
-        let deleted = request(&server, Method::DELETE, &body).await;
+        let deleted = request(server, Method::DELETE, &body).await;
         let outcome = deleted.map_or("could not be deleted", |_| "was deleted");
         let message = format!("the API key can't be printed, and {outcome}: {error}");
         Err(Failure::internal(message))
     }
 
-    /// The proxy, and the body of a request with the licence key. Without a licence key, ends the program like
+    /// The proxies, and the body of a request with the licence key. Without a licence key, ends the program like
     /// Evermind's client.
-    fn open(self) -> Result<(HttpClient, Value)> {
+    fn open(self) -> Result<(Endpoints, Value)> {
         let licence = self.licence_key.unwrap_or_default();
         let licence = config::text::trim(&licence);
         if licence.is_empty() {
@@ -234,17 +236,18 @@ impl CreateArgs {
             }
             std::process::exit(FAILED.into());
         }
-        let server = self.proxy.server()?;
-        warn_about_plain(&server, "the licence key");
-        Ok((server, json!({"licenceKey": licence})))
+        let endpoints = self.proxy.endpoints()?;
+        warn_about_plain(endpoints.all(), "the licence key");
+        Ok((endpoints, json!({"licenceKey": licence})))
     }
 }
 
 impl DeleteArgs {
     pub(super) async fn run(self) -> Result<ExitCode> {
-        let (server, mut body) = self.licence.open()?;
+        let (endpoints, mut body) = self.licence.open()?;
         body["apiKey"] = read_key(self.key)?.into();
-        let response = request(&server, Method::DELETE, &body).await?;
+        let server = endpoints.ready().await;
+        let response = request(server, Method::DELETE, &body).await?;
         // Some servers return status 200 for unknown paths.
         if response.status != StatusCode::NO_CONTENT {
             let (url, status) = (&server.url, response.status.as_u16());

@@ -15,7 +15,7 @@ use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::http::{client, with_token};
+use super::http::{client, set_token};
 use super::output::{Failure, JsonArg, Result, is_json};
 use crate::advisor::{DEFAULT_FAILURE, Goals, Group, Samples, advise};
 use crate::config::{self, ADMIN_TOKEN_ENV};
@@ -93,10 +93,11 @@ impl TuneArgs {
     async fn fetch(&self) -> Result<(Value, Report)> {
         let (flag, file) = ("admin-token-file", self.admin_token_file.as_ref());
         let token = config::command_secret(flag, file, ADMIN_TOKEN_ENV)?;
-        let token = token.map(|token| token.trim().to_owned());
+        let token = token.as_deref().map(config::text::trim);
         let url = self.url.trim_end_matches('/');
         let url = url.strip_suffix(PATH).unwrap_or(url);
-        let server = with_token(client("url", url, None)?, token, "the admin token");
+        let mut server = client("url", url, None)?;
+        set_token(std::slice::from_mut(&mut server), token, "the admin token");
         let response = server.request(Method::GET, PATH, None, TIMEOUT).await?;
         let url = &server.url;
         if response.status == StatusCode::UNAUTHORIZED {

@@ -13,11 +13,11 @@ use tokio::time::Instant;
 
 use super::{Failure, ListClient, Lock, LockClient, Options, Owner, Proxy, Result, Server};
 use crate::api::MAX_KEY_BYTES;
-use crate::cli::http::{client, read_file, with_token};
+use crate::cli::endpoints::Endpoints;
+use crate::cli::http::{read_file, set_token};
 use crate::cli::output::print_stderr;
 use crate::config::{self, ClientSettings, GLOBAL_PREFIX_ENV, NodeAccess, text};
 use crate::deprecated::settings::is_ignored;
-use crate::http_client::HttpClient;
 use crate::identity::Identity;
 
 /// With a UUID and the mark before it, a note makes an owner id of the longest size.
@@ -27,7 +27,7 @@ const NO_PREFIX: &str = ":none";
 /// A page of a list may have a thousand long keys, each with many holders.
 const MAX_PAGE_BYTES: usize = 64 << 20;
 const DEFAULT_URL: &str = "http://127.0.0.1:8080";
-/// The variables with the URL of the proxy. The first one that is set is used.
+/// The variables with the URLs of the proxies. The first one that is set is used.
 const URL_ENV: [&str; 2] = ["EVERLOCK_ENDPOINT", "EVERMIND_BASE_URL"];
 const API_KEY_ENV: [&str; 2] = ["EVERLOCK_API_KEY", "EVERMIND_API_KEY"];
 
@@ -77,10 +77,11 @@ struct ApiArgs {
 
 #[derive(Args)]
 pub(in crate::cli) struct ProxyArgs {
-    /// Address of the proxy: an http:// or https:// URL, or unix:/path/to.sock [env:
+    /// Address of the proxy: an http:// or https:// URL, or unix:/path/to.sock. With several
+    /// (repeat the flag, or separate them by commas), the next one is used when one fails [env:
     /// EVERLOCK_ENDPOINT or EVERMIND_BASE_URL] [default: http://127.0.0.1:8080]
     #[arg(long, value_name = "URL", visible_alias = "url")]
-    base_url: Option<String>,
+    base_url: Vec<String>,
     /// Trust these authorities (PEM) for a proxy at an https:// URL, instead of the public ones
     #[arg(long, value_name = "FILE", env = "EVERLOCK_PROXY_CA")]
     proxy_ca: Option<PathBuf>,
@@ -191,8 +192,10 @@ impl ClientArgs {
             .into());
         }
         let mut server = self.server(matches, patience, &mut Duration::default()).await?;
-        if let Server::Proxy(Proxy(client)) = &mut server {
-            client.max_body = MAX_PAGE_BYTES;
+        if let Server::Proxy(Proxy(endpoints)) = &mut server {
+            for proxy in endpoints.all_mut() {
+                proxy.max_body = MAX_PAGE_BYTES;
+            }
         }
         Ok(ListClient { server, start, prefix: prefix.len() })
     }
@@ -227,7 +230,7 @@ impl ClientArgs {
     fn uses_nodes(&self, matches: &ArgMatches) -> Result<bool> {
         let is_given = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         let has_nodes = !self.direct.nodes.node.is_empty();
-        match (is_given("node"), self.api.proxy.base_url.is_some()) {
+        match (is_given("node"), !self.api.proxy.base_url.is_empty()) {
             (true, true) => Err("--node and --base-url can't be combined".to_owned().into()),
             (false, false) if has_nodes && first_of(&URL_ENV).is_some() => {
                 let names = URL_ENV.join(" or ");
@@ -325,18 +328,20 @@ impl ApiArgs {
             }
             None => first_of(&API_KEY_ENV).unwrap_or_default(),
         };
-        let api_key = Some(text::trim(&api_key).to_owned()).filter(|key| !key.is_empty());
-        let server = self.proxy.server()?;
-        Ok(Proxy(with_token(server, api_key, "the API key")))
+        let api_key = Some(text::trim(&api_key)).filter(|key| !key.is_empty());
+        let mut endpoints = self.proxy.endpoints()?;
+        set_token(endpoints.all_mut(), api_key, "the API key");
+        Ok(Proxy(endpoints))
     }
 }
 
 impl ProxyArgs {
-    pub(in crate::cli) fn server(self) -> Result<HttpClient> {
-        let url = self.base_url.or_else(|| first_of(&URL_ENV));
-        let url = url.unwrap_or_else(|| DEFAULT_URL.to_owned());
+    pub(in crate::cli) fn endpoints(mut self) -> Result<Endpoints> {
+        if self.base_url.is_empty() {
+            self.base_url.push(first_of(&URL_ENV).unwrap_or_else(|| DEFAULT_URL.to_owned()));
+        }
         let ca = read_file("proxy-ca", self.proxy_ca.as_ref())?;
-        client("base-url", &url, ca.as_deref())
+        Endpoints::new(&self.base_url, ca.as_deref())
     }
 }
 

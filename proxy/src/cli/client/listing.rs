@@ -55,7 +55,9 @@ impl LockClient {
             }
             Server::Proxy(proxy) => {
                 let acquisition = acquisition.map(|acquisition| acquisition.to_string());
-                proxy.ask(Operation::Revoke, &json!({"key": key, "acquisition": acquisition})).await
+                proxy
+                    .ask_once(Operation::Revoke, &json!({"key": key, "acquisition": acquisition}))
+                    .await
             }
         }
     }

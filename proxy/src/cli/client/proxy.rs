@@ -4,6 +4,9 @@
 //! and cached responses to other clients don't count. Without a response, the request may have been
 //! executed. It is sent again with the same uuid. If that fails, too, a lock that may have been acquired
 //! is released, unless the user has given its uuid.
+//!
+//! After a failure of a proxy, the next request goes to the next one. A request that can't be repeated is sent
+//! once, to a proxy that is ready.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -16,8 +19,9 @@ use serde_json::{Value, json};
 use super::owner::step_of;
 use super::{Acquired, Extended, Failure, Lock, MAX_LATER_STEPS, Options, Place, Result, support};
 use crate::api::StatusResponse;
+use crate::cli::endpoints::{Endpoints, PROBE_WITHIN};
 use crate::cli::http::refusal;
-use crate::http_client::{HttpClient, HttpResponse};
+use crate::http_client::{HttpClient, HttpError, HttpResponse};
 use crate::millis::millis;
 use crate::routes::Operation;
 
@@ -28,7 +32,6 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
 /// How often `/healthz` is requested while an acquire waits. Otherwise a proxy that hangs would look
 /// like one whose lock is busy.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
-const PROBE_WITHIN: Duration = Duration::from_secs(1);
 const RELEASE_WITHIN: Duration = Duration::from_secs(5);
 const ABANDON_WITHIN: Duration = Duration::from_secs(2);
 /// The pause before a retry, unless `Retry-After` is longer.
@@ -38,13 +41,28 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The longest pause while no quorum votes. A rebuild or an operator may end a long wait at any time.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
 
-pub(in crate::cli) struct Proxy(pub(super) HttpClient);
+pub(in crate::cli) struct Proxy(pub(super) Endpoints);
 
 struct Refused {
     failure: Failure,
-    /// The pause before a retry. `None` if a retry can't succeed. Otherwise the request may already have
-    /// been executed.
+    /// The pause before a retry. `None` if a retry can't succeed.
     retry_after: Option<Duration>,
+    /// Whether the request may have been executed.
+    is_unclear: bool,
+    /// Whether another proxy may serve the request at once.
+    is_of_proxy: bool,
+}
+
+impl From<HttpError> for Refused {
+    fn from(error: HttpError) -> Self {
+        let is_unclear = !error.is_unsent;
+        Self {
+            failure: error.into(),
+            retry_after: Some(RETRY_AFTER),
+            is_unclear,
+            is_of_proxy: true,
+        }
+    }
 }
 
 /// The response to a request that succeeded.
@@ -77,15 +95,18 @@ impl Proxy {
         let wait_until = SystemClock.now() + wait;
         let mut lease = Some(options.lease);
         let mut give_up_at = None;
-        let is_served = Cell::new(false);
+        let (is_served, mut failures) = (Cell::new(false), 0);
+        let is_alone = self.0.all().len() == 1;
+        let may_hang_for = if is_alone { retry.patience() } else { Duration::ZERO };
         let failure = loop {
+            let proxy = self.0.current();
             let left = wait_until.saturating_since(SystemClock.now());
             let mut body = options.request(lock, lease, wait.min(left));
             if retry.fifo {
                 place.add_to(&mut body, wait == whole_wait);
             }
             let mut refused = tokio::select! {
-                acquired = self.send(Operation::Acquire, &body, wait + RESPONSE_WITHIN) => match acquired {
+                acquired = self.send(proxy, Operation::Acquire, &body, wait + RESPONSE_WITHIN) => match acquired {
                     Ok(done) => {
                         *is_unclear = true;
                         support::check(&body, &done.config)?;
@@ -93,13 +114,17 @@ impl Proxy {
                     }
                     Err(refused) => refused,
                 },
-                failure = self.until_unresponsive(retry.patience(), &is_served) => {
+                late = until_unresponsive(proxy, may_hang_for, &is_served) => {
                     *is_unclear = true;
-                    break failure;
+                    if is_alone {
+                        break late.into();
+                    }
+                    self.0.avoid(proxy);
+                    Refused::from(late)
                 }
             };
             place.take_from(&mut refused.failure);
-            *is_unclear |= refused.retry_after.is_some();
+            *is_unclear |= refused.is_unclear;
             let is_invalid = refused.failure.code() == "invalid_request";
             let now = SystemClock.now();
             if is_served.take() {
@@ -107,6 +132,7 @@ impl Proxy {
                 give_up_at = None;
             }
             match refused.retry_after {
+                _ if self.has_next(&refused, &mut failures) => {}
                 Some(pause) if now < *give_up_at.get_or_insert(now + retry.patience()) => {
                     tokio::time::sleep(pause).await;
                 }
@@ -137,29 +163,6 @@ impl Proxy {
         Ok(Acquired { answer, lease, min_hold, valid_until })
     }
 
-    /// Completes with an error when the proxy has not responded to health checks for this time. Sets `is_served`
-    /// after a successful one.
-    async fn until_unresponsive(&self, patience: Duration, is_served: &Cell<bool>) -> Failure {
-        loop {
-            tokio::time::sleep(PROBE_EVERY).await;
-            let started = SystemClock.now();
-            loop {
-                let probe = self.0.request(Method::GET, "/healthz", None, PROBE_WITHIN);
-                let probe = probe.await;
-                let is_healthy = |response: &HttpResponse| response.status == StatusCode::OK;
-                is_served.set(is_served.get() || probe.as_ref().is_ok_and(is_healthy));
-                // A proxy that shuts down may refuse connections, but still responds to waiting
-                // requests. So only timeouts count.
-                let Some(late) = probe.err().filter(|error| error.code == "timeout") else {
-                    break;
-                };
-                if SystemClock.now().saturating_since(started) >= patience {
-                    return late.into();
-                }
-            }
-        }
-    }
-
     pub(super) async fn extend(
         &self,
         lock: &Lock,
@@ -170,11 +173,15 @@ impl Proxy {
     ) -> Result<Extended> {
         let mut body = lock.request_with(min_hold);
         body["lease"] = json!(millis(lease));
-        if let Some(end) = valid_until {
-            body["validFor"] = json!(millis(end.saturating_since(SystemClock.now())));
-        }
+        let body = || {
+            let mut body = body.clone();
+            if let Some(end) = valid_until {
+                body["validFor"] = json!(millis(end.saturating_since(SystemClock.now())));
+            }
+            body
+        };
         let until = SystemClock.now() + within;
-        self.repeat(Operation::Extend, &body, until, &mut false).await.map(Extended::from)
+        self.repeat(Operation::Extend, body, until, &mut false).await.map(Extended::from)
     }
 
     /// Sends one request, since a second one could add the time twice.
@@ -186,7 +193,7 @@ impl Proxy {
     ) -> Result<Extended> {
         let mut body = lock.request();
         body["extendBy"] = json!(millis(by));
-        let extended = self.send(Operation::Extend, &body, within).await;
+        let extended = self.send(self.0.ready().await, Operation::Extend, &body, within).await;
         extended.map(Extended::from).map_err(|refused| refused.failure)
     }
 
@@ -205,7 +212,8 @@ impl Proxy {
         let (mut body, until) = (lock.request_with(min_hold), SystemClock.now() + within);
         let (mut outcome, mut may_be_released) = (None, false);
         for _ in 0..=MAX_LATER_STEPS {
-            let released = self.repeat(Operation::Release, &body, until, &mut may_be_released);
+            let released =
+                self.repeat(Operation::Release, || body.clone(), until, &mut may_be_released);
             let (result, step) = match released.await {
                 Ok(done) => (Ok(()), step_of(&done.answer)),
                 // An earlier request released the lock.
@@ -228,16 +236,28 @@ impl Proxy {
         self.ask(Operation::Status, &json!({"key": lock.key})).await
     }
 
-    /// Sends one request, and reads its response.
+    /// Sends a request that changes nothing to each proxy in turn, until one serves it.
     pub(super) async fn ask<T: DeserializeOwned>(
         &self,
         operation: Operation,
         body: &Value,
     ) -> Result<T> {
-        let asked = self.send(operation, body, RESPONSE_WITHIN);
-        let response = asked.await.map_err(|refused| refused.failure)?;
-        serde_json::from_value(response.answer)
-            .map_err(|error| Failure::new("unexpected_response", error))
+        let (within, mut failures) = (self.0.share_of(RESPONSE_WITHIN), 0);
+        loop {
+            match self.send(self.0.current(), operation, body, within).await {
+                Err(refused) if self.has_next(&refused, &mut failures) => {}
+                response => return read(response),
+            }
+        }
+    }
+
+    /// Sends a request that can't be repeated.
+    pub(super) async fn ask_once<T: DeserializeOwned>(
+        &self,
+        operation: Operation,
+        body: &Value,
+    ) -> Result<T> {
+        read(self.send(self.0.ready().await, operation, body, RESPONSE_WITHIN).await)
     }
 
     /// Releases a lock that may have been acquired. Errors are ignored, since it may not have been.
@@ -245,31 +265,42 @@ impl Proxy {
         let _ = self.release_within(lock, Duration::ZERO, ABANDON_WITHIN).await;
     }
 
-    /// Retries until the outcome is known, and sets `is_repeated` if it does. Extensions to a lease and releases
-    /// can be repeated.
+    /// Retries until the outcome is known. Sets `was_unclear` if an earlier request may have been executed.
+    /// Extensions to a lease and releases can be repeated.
     async fn repeat(
         &self,
         operation: Operation,
-        body: &Value,
+        body: impl Fn() -> Value,
         until: Moment,
-        is_repeated: &mut bool,
+        was_unclear: &mut bool,
     ) -> Result<Done> {
         let left = || until.saturating_since(SystemClock.now());
+        let (share, mut failures) = (self.0.share_of(left()), 0);
         loop {
-            let refused = match self.send(operation, body, left()).await {
+            let (proxy, within) = (self.0.current(), share.min(left()));
+            let refused = match self.send(proxy, operation, &body(), within).await {
                 Ok(done) => return Ok(done),
                 Err(refused) => refused,
             };
             match refused.retry_after {
+                _ if self.has_next(&refused, &mut failures) && !left().is_zero() => {}
                 Some(pause) if pause < left() => tokio::time::sleep(pause).await,
                 _ => return Err(refused.failure),
             }
-            *is_repeated = true;
+            *was_unclear |= refused.is_unclear;
         }
     }
 
+    /// Counts the failures of proxies. Returns whether another proxy gets the request without a pause.
+    fn has_next(&self, refused: &Refused, failures: &mut usize) -> bool {
+        *failures += usize::from(refused.is_of_proxy);
+        refused.is_of_proxy && !self.0.is_round_over(*failures)
+    }
+
+    /// Sends one request. If the proxy fails, later requests go to the next one.
     async fn send(
         &self,
+        proxy: &HttpClient,
         operation: Operation,
         body: &Value,
         within: Duration,
@@ -277,10 +308,8 @@ impl Proxy {
         let name: &str = operation.into();
         let path = format!("/lock/{name}");
         let sent = SystemClock.now();
-        let response = self.0.request(Method::POST, &path, Some(body), within);
-        let response = response
-            .await
-            .map_err(|error| Refused { failure: error.into(), retry_after: Some(RETRY_AFTER) })?;
+        let response = proxy.request(Method::POST, &path, Some(body), within).await;
+        let response = response.inspect_err(|_| self.0.avoid(proxy))?;
         let mut answer = response.json();
         let config = answer.as_object_mut().and_then(|answer| answer.remove("config"));
         let config = config.unwrap_or_default();
@@ -294,17 +323,51 @@ impl Proxy {
         if response.status == StatusCode::OK && is_done && is_ours {
             return Ok(Done { valid_until: valid_until(sent, &response, &answer), answer, config });
         }
-        let failure = refusal(&self.0, &response, answer);
-        let is_temporary = response.status.is_server_error()
-            || matches!(
-                failure.code(),
-                "unexpected_response" | "too_many_requests" | "request_timeout"
-            );
+        let failure = refusal(proxy, &response, answer);
+        let is_of_proxy = response.status.is_server_error()
+            || matches!(failure.code(), "unexpected_response" | "request_timeout");
+        if is_of_proxy {
+            self.0.avoid(proxy);
+        }
+        let is_temporary = is_of_proxy || failure.code() == "too_many_requests";
         let pause = response.retry_after().unwrap_or(RETRY_AFTER);
         let most = if failure.code() == "unavailable" { OUTAGE_PAUSE } else { MAX_RETRY_AFTER };
         let pause = pause.clamp(RETRY_AFTER, most);
-        Err(Refused { failure, retry_after: is_temporary.then_some(pause) })
+        let retry_after = is_temporary.then_some(pause);
+        Err(Refused { failure, retry_after, is_unclear: is_temporary, is_of_proxy })
     }
+}
+
+/// Completes with an error when the proxy has not responded to health checks for this time. Sets `is_served`
+/// after a successful one.
+async fn until_unresponsive(
+    proxy: &HttpClient,
+    patience: Duration,
+    is_served: &Cell<bool>,
+) -> HttpError {
+    loop {
+        tokio::time::sleep(PROBE_EVERY).await;
+        let started = SystemClock.now();
+        loop {
+            let probe = proxy.request(Method::GET, "/healthz", None, PROBE_WITHIN);
+            let probe = probe.await;
+            let is_healthy = |response: &HttpResponse| response.status == StatusCode::OK;
+            is_served.set(is_served.get() || probe.as_ref().is_ok_and(is_healthy));
+            // A proxy that shuts down may refuse connections, but still responds to waiting
+            // requests. So only timeouts count.
+            let Some(late) = probe.err().filter(|error| error.code == "timeout") else {
+                break;
+            };
+            if SystemClock.now().saturating_since(started) >= patience {
+                return late;
+            }
+        }
+    }
+}
+
+fn read<T: DeserializeOwned>(response: Result<Done, Refused>) -> Result<T> {
+    let answer = response.map_err(|refused| refused.failure)?.answer;
+    serde_json::from_value(answer).map_err(|error| Failure::new("unexpected_response", error))
 }
 
 /// Proxies of earlier releases warn of the field `step`.

@@ -355,7 +355,8 @@ async fn the_command_line_supports_sockets_and_deletes_unprinted_keys() {
     let folder = TempDir::new("keys");
     let socket = format!("unix:{}", folder.path().join("api.sock").display());
     let proxy = licensed(&nodes.urls(), &polar, &["--listen", &socket]).await;
-    let env = [("EVERLOCK_ENDPOINT", socket.as_str())];
+    let second = format!("unix:{},{socket}", folder.path().join("absent.sock").display());
+    let env = [("EVERLOCK_ENDPOINT", second.as_str())];
     let (status, key) = run(&["keys", "create", "-l", LICENCE], &env).await;
     assert!(status.success(), "{key}");
     let holder = Holder::new(proxy.client(), key.trim());

@@ -14,6 +14,7 @@ mod losses;
 mod names;
 mod nested;
 mod outages;
+mod proxies;
 mod relay;
 mod renewals;
 mod steps;
