@@ -157,7 +157,7 @@ impl AdminState {
             }
             "/config" => Answer::json(StatusCode::OK, &self.settings),
             "/insights" => {
-                Answer::json(StatusCode::OK, &advice::response(&app.insights, self.drift_factor))
+                Answer::json(StatusCode::OK, &advice::with_holders(app, self.drift_factor).await)
             }
             "/events" => file(EVENTS, ""),
             _ => return Err(Problem::no_such_path()),

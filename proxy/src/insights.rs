@@ -10,6 +10,8 @@ mod activity;
 mod busiest;
 mod group_name;
 mod groups;
+mod long_waits;
+mod occupancy;
 mod samples;
 mod troubles;
 
@@ -29,6 +31,8 @@ use serde::{Deserialize, Serialize};
 use self::activity::{Activity, Counts};
 use self::busiest::Busiest;
 use self::groups::{Groups, group_of};
+use self::long_waits::LongWaits;
+use self::occupancy::Occupancy;
 use self::samples::Window;
 use self::troubles::Troubles;
 use crate::advisor::{Group, Setting};
@@ -55,7 +59,8 @@ pub struct Insights(Option<Mutex<State>>);
 #[derive(Debug)]
 struct State {
     load: Window,
-    keys: Busiest<Name, (Window, Counts)>,
+    keys: Busiest<Name, Key>,
+    long_waits: LongWaits,
     groups: Groups,
     activity: Activity,
     troubles: Troubles,
@@ -65,6 +70,22 @@ struct State {
     /// The same acquires by key, each with the time of the first release since its start.
     waiters: HashMap<Name, BTreeMap<u64, Option<Moment>>>,
     next_number: u64,
+}
+
+/// The records of a busy key.
+#[derive(Debug)]
+struct Key {
+    window: Window,
+    counts: Counts,
+    occupancy: Occupancy,
+}
+
+impl Key {
+    /// Records that the key has been held for this time, until `now`.
+    fn occupy(&mut self, held: Duration, now: Moment) {
+        let from = (now - held).max(self.window.start(now));
+        self.window.occupy(self.occupancy.add(from, now), now);
+    }
 }
 
 /// The response to `/insights`.
@@ -116,6 +137,8 @@ pub(crate) struct PendingAcquire<'a> {
     grant_id: u64,
     setting: Setting,
     attempts: AttemptCounter,
+    /// The earlier requests of the same wait.
+    earlier: Option<Box<EndedAcquire>>,
     pub(crate) outcome: Outcome,
 }
 
@@ -154,7 +177,11 @@ impl Drop for PendingAcquire<'_> {
         if waiters.is_empty() {
             state.waiters.remove(&self.name);
         }
-        state.acquire_ended(&self.name, &end, now);
+        state.activity.acquire_ended(&self.name.0, &end, now);
+        let end = end.after(self.earlier.as_deref());
+        if let Some(end) = state.long_waits.pause(&self.name, end, now) {
+            state.acquire_ended(&self.name, &end, now);
+        }
     }
 }
 
@@ -164,6 +191,7 @@ impl Insights {
         Arc::new(Self(Some(Mutex::new(State {
             load: Window::new(LOAD_PERIOD, SystemClock.now()),
             keys: Busiest::new(MAX_KEYS),
+            long_waits: LongWaits::default(),
             groups: Groups::new(),
             activity: Activity::new(),
             troubles: Troubles::default(),
@@ -191,8 +219,10 @@ impl Insights {
         locked.waiting.insert(number, SystemClock.now());
         locked.waiters.entry(name.clone()).or_default().insert(number, None);
         let grant_id = locked.groups.grant_id(&name, owner);
+        locked.end_long_waits(SystemClock.now());
+        let earlier = locked.long_waits.resume(grant_id).map(Box::new);
         let (attempts, outcome) = (attempts.clone(), Outcome::Cancelled);
-        Some(PendingAcquire { state, number, name, grant_id, setting, attempts, outcome })
+        Some(PendingAcquire { state, number, name, grant_id, setting, attempts, earlier, outcome })
     }
 
     /// Records a release, and for how long the lock was held if that is known.
@@ -202,10 +232,11 @@ impl Insights {
             // Only the newest waiters have not seen a release.
             waiters.rev().take_while(|freed| freed.is_none()).for_each(|freed| *freed = Some(now));
             state.groups.released(name, owner, held, now);
-            if let Some(held_ms) = held.map(millis) {
+            if let Some(held) = held {
+                let held_ms = millis(held);
                 let longest_hold_ms = Highest(held_ms);
                 let samples = Samples { holds: 1, held_ms, longest_hold_ms, ..Samples::default() };
-                state.record(name, samples, now);
+                state.record(name, samples, now).occupy(held, now);
             }
         });
     }
@@ -216,6 +247,19 @@ impl Insights {
             state.record(name, Samples { late: 1, ..Samples::default() }, now);
             state.not_held(name, owner, now);
         });
+    }
+
+    /// Records that the nodes show a holder of the key, which has had it for `held`. Returns for how long the key
+    /// was held within the window of its samples.
+    pub(crate) fn occupied(&self, identity: &str, key: &str, held: Option<Duration>) -> Duration {
+        let mut total = Duration::ZERO;
+        self.update(identity, key, |state, name, now| {
+            if let Some(key) = state.keys.get(name) {
+                key.occupy(held.unwrap_or_default(), now);
+                total = key.window.occupied(now);
+            }
+        });
+        total
     }
 
     pub(crate) fn extended(&self, identity: &str, key: &str) {
@@ -247,7 +291,8 @@ impl Insights {
     pub fn report(&self) -> Option<Report> {
         let state = &mut *self.0.as_ref()?.lock();
         let now = SystemClock.now();
-        let keys = state.keys.sorted().into_iter().map(|(name, _, (window, _))| {
+        state.end_long_waits(now);
+        let keys = state.keys.sorted().into_iter().map(|(name, _, Key { window, .. })| {
             let samples = window.samples(now);
             BusyKey {
                 identity: name.0.to_string(),
@@ -272,12 +317,21 @@ impl Insights {
 
     /// The busiest groups without their advice, and how often a group was replaced by another one.
     pub(crate) fn groups(&self) -> Option<(Vec<Group>, u64)> {
-        let groups = &mut self.0.as_ref()?.lock().groups;
-        Some((groups.samples(SystemClock.now()), groups.busiest.replaced))
+        let state = &mut *self.0.as_ref()?.lock();
+        let now = SystemClock.now();
+        state.end_long_waits(now);
+        Some((state.groups.samples(now), state.groups.busiest.replaced))
     }
 }
 
 impl State {
+    /// Records the waits that were not continued.
+    fn end_long_waits(&mut self, now: Moment) {
+        while let Some((name, end)) = self.long_waits.next_given_up(now) {
+            self.acquire_ended(&name, &end, now);
+        }
+    }
+
     fn acquire_ended(&mut self, name: &Name, end: &EndedAcquire, now: Moment) {
         let samples = Samples {
             acquires: 1,
@@ -288,9 +342,8 @@ impl State {
             lease_ms: Highest(end.setting.lease_ms),
             ..Samples::default()
         };
-        self.record(name, samples, now).count(end);
+        self.record(name, samples, now).counts.count(end);
         self.groups.acquire_ended(name, end, now);
-        self.activity.acquire_ended(&name.0, end, now);
     }
 
     fn not_held(&mut self, name: &Name, owner: &str, now: Moment) {
@@ -301,8 +354,8 @@ impl State {
         }
     }
 
-    /// Adds to the samples of a key and of the whole load. Returns the counts of the key.
-    fn record(&mut self, name: &Name, samples: Samples, now: Moment) -> &mut Counts {
+    /// Adds to the samples of a key and of the whole load. Returns the records of the key.
+    fn record(&mut self, name: &Name, samples: Samples, now: Moment) -> &mut Key {
         self.requests += 1;
         if self.requests.is_multiple_of(HALVE_AFTER) {
             self.keys.halve();
@@ -312,10 +365,14 @@ impl State {
         // A key is recorded from the start of its first request, so that no hold is longer than the window.
         let began = now - Duration::from_millis(samples.wait_ms + samples.held_ms);
         *self.load.present(now) += samples;
-        let new = || (Window::new(KEY_PERIOD, began), Counts::default());
-        let (window, counts) = self.keys.count(name, 1, new);
-        *window.present(now) += samples;
-        counts
+        let new = || Key {
+            window: Window::new(KEY_PERIOD, began),
+            counts: Counts::default(),
+            occupancy: Occupancy::default(),
+        };
+        let key = self.keys.count(name, 1, new);
+        *key.window.present(now) += samples;
+        key
     }
 }
 

@@ -1,19 +1,27 @@
 //! `GET /insights`: the load, the busiest keys, and the advice for groups of keys.
 
+use std::time::Duration;
+
 use everlock::protocol::DEFAULT_DRIFT_MARGIN;
+use futures_util::future::join_all;
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use crate::advisor::{Goals, Group, advise};
-use crate::insights::{Insights, Report};
+use crate::app::App;
+use crate::identity::Identity;
+use crate::insights::{BusyKey, Insights, Report};
 use crate::millis::millis;
 
 /// `everlock tune` of every release reads a response of this size. The least busy groups are left out of a
 /// larger one.
 const MAX_BYTES: usize = 250 * 1024;
+/// The response does not wait longer for the present holders of the keys.
+const STATUS_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Response {
+struct Response {
     #[serde(flatten)]
     report: Report,
     scope: &'static str,
@@ -22,8 +30,31 @@ pub(super) struct Response {
     groups: Vec<Group>,
 }
 
+/// The response, in which each key has its `occupiedMs`. Null if nothing is recorded.
+pub(super) async fn with_holders(app: &App, drift_factor: f64) -> Value {
+    let Some(response) = response(&app.insights, drift_factor) else { return Value::Null };
+    let occupied = join_all(response.report.keys.iter().map(|key| occupied(app, key))).await;
+    let mut json = json!(response);
+    for (index, millis) in occupied.into_iter().enumerate() {
+        json["keys"][index]["occupiedMs"] = millis.into();
+    }
+    json
+}
+
+/// The milliseconds for which a key was held: by the releases that this proxy has seen, and by its present holders.
+async fn occupied(app: &App, busy: &BusyKey) -> u64 {
+    let held = async {
+        let name = app.resource(&Identity::new(&busy.identity)?, &busy.key);
+        let status =
+            tokio::time::timeout(STATUS_WITHIN, app.redlock.status(name)).await.ok()?.ok()?;
+        status.holder.iter().chain(&status.holders).filter_map(|holder| holder.held_for).max()
+    };
+    let occupied = app.insights.occupied(&busy.identity, &busy.key, held.await);
+    millis(occupied).min(busy.samples.window_ms)
+}
+
 /// The response; `None` if nothing is recorded.
-pub(super) fn response(insights: &Insights, drift_factor: f64) -> Option<Response> {
+fn response(insights: &Insights, drift_factor: f64) -> Option<Response> {
     let (groups, groups_forgotten) = insights.groups()?;
     let (report, scope) = (insights.report()?, "this replica only");
     let mut response = Response { report, scope, groups_forgotten, groups: Vec::new() };
@@ -50,8 +81,6 @@ fn size(value: &impl Serialize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use everlock::AttemptCounter;
 
     use super::*;

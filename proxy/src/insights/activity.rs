@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::busiest::Busiest;
 use super::troubles::Trouble;
-use super::{EndedAcquire, Insights, MAX_KEYS, Outcome, REPORTED_KEYS};
+use super::{EndedAcquire, Insights, Key, MAX_KEYS, Outcome, REPORTED_KEYS};
 use crate::advisor::Histogram;
 use crate::millis::millis;
 
@@ -156,8 +156,9 @@ impl Insights {
     pub(crate) fn recent(&self) -> Option<Recent> {
         let state = &mut *self.0.as_ref()?.lock();
         let now = SystemClock.now();
+        state.end_long_waits(now);
         let keys = state.keys.sorted().into_iter().take(REPORTED_KEYS);
-        let keys = keys.map(|(name, weight, (_, counts))| HotKey {
+        let keys = keys.map(|(name, weight, Key { counts, .. })| HotKey {
             identity: name.0.to_string(),
             key: name.1.to_string(),
             weight,

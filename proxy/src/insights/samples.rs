@@ -20,6 +20,8 @@ pub(super) struct Window {
     since: Moment,
     present: Samples,
     past: Samples,
+    /// The time for which the key was held, in the current period and in the previous one.
+    occupied: [Duration; 2],
 }
 
 /// The recorded requests for one key, or for all keys.
@@ -87,7 +89,13 @@ impl Samples {
 
 impl Window {
     pub(super) fn new(period: Duration, now: Moment) -> Self {
-        Self { period, since: now, present: Samples::default(), past: Samples::default() }
+        Self {
+            period,
+            since: now,
+            present: Samples::default(),
+            past: Samples::default(),
+            occupied: [Duration::ZERO; 2],
+        }
     }
 
     /// The samples of the current period.
@@ -96,12 +104,33 @@ impl Window {
         if age >= self.period {
             self.past = std::mem::take(&mut self.present);
             self.past.window_ms = millis_up(age);
+            self.occupied = [Duration::ZERO, self.occupied[0]];
             if age >= 2 * self.period {
-                self.past = Samples::default();
+                (self.past, self.occupied) = Default::default();
             }
             self.since = now;
         }
         &mut self.present
+    }
+
+    /// The beginning of both periods.
+    pub(super) fn start(&mut self, now: Moment) -> Moment {
+        self.present(now);
+        self.since - Duration::from_millis(self.past.window_ms)
+    }
+
+    /// Adds to the time for which the key was held, until `now`.
+    pub(super) fn occupy(&mut self, held: Duration, now: Moment) {
+        self.present(now);
+        let of_present = held.min(now.saturating_since(self.since));
+        self.occupied[0] += of_present;
+        self.occupied[1] += held.saturating_sub(of_present);
+    }
+
+    /// The time for which the key was held in both periods.
+    pub(super) fn occupied(&mut self, now: Moment) -> Duration {
+        let length = now.saturating_since(self.start(now));
+        length.min(self.occupied.iter().sum())
     }
 
     /// The samples of both periods.

@@ -6,6 +6,7 @@ mod console;
 mod deployed;
 mod events;
 pub(crate) mod exposition;
+mod figures;
 mod force_release;
 mod insights;
 mod metrics;

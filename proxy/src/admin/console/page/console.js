@@ -66,7 +66,7 @@ function showInsights({ load, waiting, longestWaitMs, keys, version }) {
   byId('load').replaceChildren(...Object.entries(figures)
     .map(([name, value]) => element('div', {}, element('dt', {}, name), element('dd', {}, value))));
   table('keys', keys.map((row) => [row.key, row.identity, number(row.acquires), row.waiting,
-    average(row.attempts, row.acquires), percent(row.acquires - row.acquired, row.acquires), duration(wait(row)), percent(row.heldMs, row.windowMs),
+    average(row.attempts, row.acquires), percent(row.acquires - row.acquired, row.acquires), duration(wait(row)), percent(row.occupiedMs, row.windowMs),
     ...row.suggestion ? [duration(row.suggestion.leaseMs), duration(row.suggestion.retryDelayMs)] : ['–', '–']]));
   byId('version').textContent = `everlock ${version}`;
 }
