@@ -72,7 +72,7 @@ pub(super) struct LockArgs {
     #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, super::MAX_WAIT))]
     wait: Option<Duration>,
     /// What to do if another owner still holds the lock after the wait [default: fail]
-    #[arg(long, value_name = "WHAT")]
+    #[arg(long, value_name = "WHAT", ignore_case = true)]
     if_held: Option<IfHeld>,
     /// Time between SIGTERM and SIGKILL for the command if the lock can't be renewed; up to half of
     /// the lease [default: 5s, or a third of the lease]
@@ -148,7 +148,7 @@ impl LockArgs {
         // A command that can't run here may run on another machine.
         let has_run = match &ended {
             Ok(status) => !matches!(status.code(), Some(126 | 127)),
-            Err(_) => held.is_held_too_long(),
+            Err(_) => held.is_held_too_long() || held.has_lost_a_key(),
         };
         // Only the lease covers a minimum that the nodes don't keep.
         let must_stay = acquired.min_hold.is_zero()

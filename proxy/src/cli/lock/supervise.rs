@@ -55,12 +55,18 @@ impl<'a> HeldLock<'a> {
         max_hold: Option<Duration>,
     ) -> Self {
         let max_hold = max_hold.map(|time| (time, SystemClock.now() + time));
+        let mut renewal =
+            Renewal::new(acquired.valid_until).not_after(max_hold.map(|(_, end)| end));
+        if acquired.valid_until > SystemClock.now() + acquired.lease {
+            // The first lease covers a minimum hold. That must not delay the news of a revocation or a loss.
+            renewal = renewal.interval(acquired.lease / 3);
+        }
         Self {
             client,
             lease: acquired.lease,
             min_hold: acquired.min_hold,
             max_hold,
-            renewal: Renewal::new(acquired.valid_until).not_after(max_hold.map(|(_, end)| end)),
+            renewal,
             failure: RefCell::default(),
             is_renewing: Cell::new(false),
         }
@@ -73,6 +79,11 @@ impl<'a> HeldLock<'a> {
     /// Whether `--max-hold` is over.
     pub(super) fn is_held_too_long(&self) -> bool {
         self.max_hold.is_some_and(|(_, end)| SystemClock.now() >= end)
+    }
+
+    /// Whether a renewal has found that one of the keys is not held any more, and not because it was revoked.
+    pub(super) fn has_lost_a_key(&self) -> bool {
+        self.failure.borrow().as_ref().is_some_and(|it| it.is_not_held() && it.code() != "revoked")
     }
 
     /// Renews the lock until it is lost.
