@@ -157,6 +157,10 @@ pub(crate) struct StatusResponse {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     pub(crate) finished: bool,
+    /// Only if it is true: the holder is revoked, and can't extend the lock.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub(crate) revoked: bool,
     /// These owners, the one that has held the lock longest first. Only if there are any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
@@ -180,6 +184,10 @@ pub(crate) struct PermitHolder {
     pub(crate) remaining: u64,
     /// The numbers of its permits.
     pub(crate) permit_numbers: Vec<u32>,
+    /// Only if it is true: it is revoked, and can't extend the lock.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub(crate) revoked: bool,
 }
 
 impl From<LockStatus> for StatusResponse {
@@ -190,10 +198,12 @@ impl From<LockStatus> for StatusResponse {
             held_for: millis(holder.held_for.unwrap_or_default()),
             remaining: millis_up(holder.remaining.unwrap_or_default()),
             permit_numbers: holder.permits,
+            revoked: holder.is_revoked,
         };
         Self {
             locked: holder.is_some(),
             finished: holder.is_some_and(|holder| holder.finished),
+            revoked: holder.is_some_and(|holder| holder.is_revoked),
             held_for: holder.and_then(|holder| holder.held_for).map(millis),
             remaining: holder.and_then(|holder| holder.remaining).map(millis_up),
             note: status.holder.and_then(|holder| holder.note),

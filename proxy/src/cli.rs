@@ -32,6 +32,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 
@@ -171,13 +172,17 @@ pub fn run() -> ExitCode {
         Some(lock::WARDEN) => return finish(Some(1), lock::warden(arguments)),
         _ => {}
     }
-    let matches = command().try_get_matches().unwrap_or_else(|error| output::exit_with(&error));
+    let mut command = command();
+    let matches = command.try_get_matches_from_mut(std::env::args_os());
+    let matches =
+        matches.unwrap_or_else(|error| output::exit_with(&with_nested_commands(error, &command)));
     if wants_json(&matches) {
         output::use_json();
     }
     let code = match matches.subcommand() {
         Some(("serve", matches)) => serve::run(matches),
         Some((_, arguments)) => {
+            warn_about_months(&command, &matches);
             let command = Commands::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
             // A single thread needs no synchronisation.
             finish(Some(1), command.run(arguments))
@@ -221,6 +226,41 @@ impl Commands {
 /// Adds the field that the HTTP API uses for the result, such as `"acquired": false`, to an error.
 async fn with_field(field: &str, command: impl Future<Output = Outcome>) -> Outcome {
     command.await.map_err(|failure| failure.with(field, false))
+}
+
+/// Suggests `everlock cluster init` for `everlock init`. clap only suggests commands of the same level.
+fn with_nested_commands(mut error: clap::Error, everlock: &Command) -> clap::Error {
+    let name = std::env::args_os().nth(1).unwrap_or_default();
+    let parents = everlock.get_subcommands().filter(|it| it.get_name() != "help");
+    let parents = parents.filter(|parent| parent.find_subcommand(&name).is_some());
+    let nested: Vec<_> =
+        parents.map(|it| format!("{} {}", it.get_name(), name.display())).collect();
+    let is_unknown =
+        error.kind() == ErrorKind::InvalidSubcommand && everlock.find_subcommand(&name).is_none();
+    if is_unknown && !nested.is_empty() {
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(nested));
+    }
+    error
+}
+
+/// Warns about each time with the unit `M`, which people type for minutes.
+fn warn_about_months(command: &Command, matches: &ArgMatches) {
+    if let Some((name, matches)) = matches.subcommand() {
+        return command
+            .find_subcommand(name)
+            .into_iter()
+            .for_each(|it| warn_about_months(it, matches));
+    }
+    let times = command
+        .get_arguments()
+        .filter(|arg| arg.get_value_names().is_some_and(|it| it == ["TIME"]));
+    for arg in times {
+        let values = matches.get_raw(arg.get_id().as_str()).into_iter().flatten();
+        for warning in values.filter_map(|value| config::months_warning(value.to_str()?)) {
+            let flag = arg.get_long().unwrap_or_default();
+            output::print_stderr(&format!("warning: --{flag} {warning}"));
+        }
+    }
 }
 
 /// Whether `--json` was given.

@@ -21,6 +21,7 @@ mod redacted;
 pub(crate) mod secrets;
 mod sources;
 pub(crate) mod text;
+mod time;
 
 pub(crate) use self::auth::Period;
 pub use self::auth::{Auth, AuthMode};
@@ -30,12 +31,13 @@ pub use self::limits::Limits;
 pub use self::listen::Listen;
 pub use self::nodes::{ClientSettings, NodeAccess};
 pub(crate) use self::parse::{
-    duration, is_blank, is_word, prefix as global_prefix, shown, toml_problem, with_switch_value,
+    is_blank, is_word, number, prefix as global_prefix, toml_problem, with_switch_value,
 };
 pub(crate) use self::sources::{
     ADMIN_TOKEN_ENV, GLOBAL_PREFIX_ENV, SECRETS_ENV, command_secret, read_file,
 };
 pub use self::sources::{ReadFile, ShownSetting, Sources};
+pub(crate) use self::time::{any_duration, duration, months_warning, shown};
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -44,7 +46,6 @@ use std::time::Duration;
 
 use clap::{Arg, Args, Command, ValueEnum};
 
-use self::parse::number;
 use self::sources::Reader;
 
 /// More than any machine has cores.

@@ -89,17 +89,28 @@ fn read(path: &Path) -> Result<Credentials, ConfigError> {
 }
 
 /// The only line of a file, without what editors add to it.
-fn password_in(bytes: &[u8]) -> Result<&str, &'static str> {
+fn password_in(bytes: &[u8]) -> Result<String, &'static str> {
     if bytes.len() > MAX_FILE_BYTES {
         return Err("has more than 64 KiB: it takes only the password");
     }
-    let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ => String::from_utf8(bytes.to_vec()).ok(),
+    };
+    let text = text.filter(|text| !text.contains('\0'));
     let text = text.ok_or("is not text in UTF-8: save it with that encoding")?;
     match text.trim_start_matches('\u{feff}').trim_matches(['\r', '\n']) {
         "" => Err("is empty: it takes the password"),
         text if text.contains(['\r', '\n']) => Err("has several lines: it takes only the password"),
-        password => Ok(password),
+        password => Ok(password.to_owned()),
     }
+}
+
+/// Windows PowerShell saves files as UTF-16.
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
+    let (pairs, []) = bytes.as_chunks() else { return None };
+    char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }
 
 #[cfg(test)]
@@ -109,13 +120,19 @@ mod tests {
     #[test]
     fn a_password_file_has_one_line() {
         for text in ["a ä#", "a ä#\n", "\u{feff}a ä#\r\n", "\na ä#\n\n"] {
-            assert_eq!(password_in(text.as_bytes()), Ok("a ä#"), "{text:?}");
+            let marked = format!("\u{feff}{text}");
+            let utf16 = |unit: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(unit).collect();
+            for bytes in
+                [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
+            {
+                assert_eq!(password_in(&bytes).as_deref(), Ok("a ä#"), "{bytes:?}");
+            }
         }
         let long = vec![b'a'; MAX_FILE_BYTES + 1];
         for (bytes, problem) in [
             (&b"\n"[..], "empty"),
             (b"user\npassword", "several lines"),
-            (b"\xff\xfea\0", "UTF-8"),
+            (b"\xff\xfea\0b", "UTF-8"),
             (b"a\0b\0", "UTF-8"),
             (&long, "64 KiB"),
         ] {

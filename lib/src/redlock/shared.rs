@@ -181,6 +181,20 @@ impl Redlock {
         }
         Some(other.following(follows))
     }
+
+    /// The error for a permit that was given by its name. Nodes only report that the owner has no entry. If others have
+    /// permits, the error is that of a plain lock with another holder.
+    pub(super) async fn error_of_permit(&self, named: LockRef, error: Error) -> Error {
+        let is_semaphore = named.permits.is_some_and(|count| count < MAX_PERMITS);
+        let held = named.with_key(&self.inner.namespace).ok().filter(|_| is_semaphore);
+        let (Some(held), Error::NotHeld { report }) = (held, &error) else { return error };
+        let holders = self.group(&held.resource).share_holders(&held.resource).await;
+        let others = holders.iter().filter(|holder| *holder.owner != *held.owner.as_str());
+        match others.map(|holder| holder.remaining).min() {
+            None => error,
+            retry_after => Error::HeldByAnother { retry_after, report: report.clone() },
+        }
+    }
 }
 
 impl Inner {

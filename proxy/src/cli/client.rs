@@ -6,6 +6,7 @@
 
 mod args;
 mod listing;
+mod messages;
 mod nodes;
 mod owner;
 mod place;
@@ -28,15 +29,19 @@ use self::place::Place;
 use self::proxy::Proxy;
 use super::output::{Failure, Result, print_stderr};
 use crate::api::StatusResponse;
-use crate::config::duration;
+use crate::config::{duration, number};
 use crate::millis::{millis, millis_up};
 
 /// The field of a response with the number of attempts.
 const ATTEMPTS: &str = "lockAcquisitionAttempts";
 /// Proxies and nodes that restart are back within this time.
 const DEFAULT_PATIENCE: Duration = Duration::from_secs(5);
+/// The pause between two attempts while no quorum of nodes answers.
+const OUTAGE_PAUSE: Duration = Duration::from_millis(200);
 /// The highest `--patience`.
 const MAX_PATIENCE: Duration = Duration::from_hours(1);
+/// How long an error waits for the state of the lock.
+const EXPLAIN_WITHIN: Duration = Duration::from_secs(2);
 /// How often a release is repeated with the step of its response.
 const MAX_LATER_STEPS: usize = 4;
 
@@ -72,7 +77,7 @@ pub(super) struct RetryArgs {
     exclusive: bool,
     /// How many of the --permits to take, all or none [default: 1]
     #[arg(long, value_name = "NUMBER", requires = "permits")]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_PERMITS)))]
+    #[arg(value_parser = number(1, MAX_PERMITS))]
     take: Option<u32>,
     /// The field that `everlock acquire` sets for an upgrade or a downgrade.
     #[arg(skip)]
@@ -185,13 +190,20 @@ impl LockClient {
             };
             // A request may end before the whole wait is over, for example if the queue is full.
             let left = left();
+            let has_patience =
+                SystemClock.now().saturating_since(started) < options.retry.patience();
+            if failure.is_outage() && has_patience && matches!(self.server, Server::Nodes(_)) {
+                // The library's patience ends with the wait.
+                tokio::time::sleep(OUTAGE_PAUSE).await;
+                continue;
+            }
             let is_outage = failure.is_outage() && options.retry.patience.is_none();
             if !(failure.is_contended() || is_outage) || left.is_zero() {
                 // Only now, since a delayed release could end the lock that a later request acquires.
                 if is_unclear {
                     self.abandon().await;
                 }
-                return Err(failure.with(ATTEMPTS, attempts));
+                return Err(messages::with_flags(failure).with(ATTEMPTS, attempts));
             }
             if is_outage && !was_outage {
                 print_stderr(&format!("{failure}; still waiting (--patience limits this)"));
@@ -246,6 +258,18 @@ impl LockClient {
             Server::Nodes(redlock) => Ok(redlock.status(self.lock.key.as_str()).await?.into()),
             Server::Proxy(proxy) => proxy.status(&self.lock).await,
         }
+    }
+
+    /// Explains the failure of an extension or a release for which the user has given the uuid.
+    pub(super) async fn explain(&self, failure: Failure) -> Failure {
+        let may_lack_note = matches!(failure.code(), "not_held" | "held_by_another")
+            && !self.lock.owner.uuid.as_str().contains('#');
+        if may_lack_note
+            && let Ok(Ok(status)) = tokio::time::timeout(EXPLAIN_WITHIN, self.status()).await
+        {
+            return messages::with_note(failure, &status);
+        }
+        messages::with_flags(explain_step(failure))
     }
 
     pub(super) async fn release(&self) -> Result<()> {

@@ -5,14 +5,14 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{ArgMatches, Args, value_parser};
+use clap::{ArgMatches, Args};
 use everlock::{Acquisition, OwnerId};
 use serde_json::json;
 
 use super::client::{ClientArgs, KeyArgs, ListClient, Owner};
 use super::output::{JsonArg, Result, is_json, print, print_stderr, show_result};
 use crate::api::{ListedHolder, ListedLock, keep_first};
-use crate::config::shown;
+use crate::config::{number, shown};
 use crate::printable;
 
 /// How long the commands wait for a Redis Cluster that does not answer.
@@ -44,7 +44,7 @@ pub(super) struct ListArgs {
     #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
     start: String,
     /// Show this many locks at most [default: 50; with --json, all of them, one in each line]
-    #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "NUMBER", value_parser = number(1, u32::MAX))]
     limit: Option<u32>,
     /// Show all locks, in no order
     #[arg(long, conflicts_with = "limit")]

@@ -60,6 +60,8 @@ pub(super) fn describe(status: &StatusResponse) -> String {
         remaining.map(|time| {
             if status.finished {
                 format!(", finished, free in {time} when its minimum hold is over")
+            } else if status.revoked {
+                format!(", revoked, free in {time} at most")
             } else {
                 format!(", free in {time} unless it is extended")
             }
@@ -71,10 +73,11 @@ pub(super) fn describe(status: &StatusResponse) -> String {
         let numbers: Vec<_> = holder.permit_numbers.iter().map(u32::to_string).collect();
         let note = holder.note.as_ref().map(|note| format!(" by {}", printable::line(note)));
         format!(
-            "\n  permit {}: held{} for {}",
+            "\n  permit {}: held{} for {}{}",
             numbers.join(", "),
             note.unwrap_or_default(),
-            time(holder.held_for)
+            time(holder.held_for),
+            if holder.revoked { ", revoked" } else { "" }
         )
     });
     parts.into_iter().flatten().chain(holders).collect()

@@ -147,6 +147,9 @@ pub(super) struct HeldArgs {
     #[arg(long, value_name = "ID", env = "EVERLOCK_UUID")]
     #[arg(value_parser = |id: &str| OwnerId::new(id))]
     uuid: OwnerId,
+    /// The --note of `acquire`. The uuid that `acquire` prints has it already
+    #[arg(long, value_name = "TEXT", value_parser = note)]
+    note: Option<String>,
     /// The step in the last output of `acquire --json` or `extend --json`. A late request then can't
     /// affect a later lock of the uuid
     #[arg(long, value_name = "STEP", value_parser = step)]
@@ -176,9 +179,13 @@ impl ExtendArgs {
     pub(super) async fn extend(self, matches: &ArgMatches) -> Result<ExitCode> {
         let client = self.held.open(matches).await?;
         let extended = match (self.lease, self.by) {
-            (Some(lease), _) => client.extend(lease, EXTEND_WITHIN).await?,
-            (None, Some(by)) => client.extend_by(by, EXTEND_WITHIN).await?,
+            (Some(lease), _) => client.extend(lease, EXTEND_WITHIN).await,
+            (None, Some(by)) => client.extend_by(by, EXTEND_WITHIN).await,
             (None, None) => unreachable!("clap requires one of them"),
+        };
+        let extended = match extended {
+            Ok(extended) => extended,
+            Err(failure) => return Err(client.explain(failure).await),
         };
         let validity = left(extended.valid_until);
         let mut object = json!({"extended": true, "message": null, "validity": validity});
@@ -192,13 +199,19 @@ impl ExtendArgs {
 
 impl HeldArgs {
     async fn open(self, matches: &ArgMatches) -> Result<LockClient> {
-        let opening =
-            self.client.open(matches, &self.keys, Owner::given(self.uuid, self.step), PATIENCE);
-        opening.await
+        let lacks = |note: &String| !self.uuid.as_str().ends_with(&format!("#{note}"));
+        let uuid = match self.note.filter(lacks) {
+            Some(note) => self.uuid.with_note(&note).map_err(Error::from)?,
+            None => self.uuid,
+        };
+        self.client.open(matches, &self.keys, Owner::given(uuid, self.step), PATIENCE).await
     }
 
     pub(super) async fn release(self, matches: &ArgMatches) -> Result<ExitCode> {
-        self.open(matches).await?.release().await.map_err(explain_step)?;
+        let client = self.open(matches).await?;
+        if let Err(failure) = client.release().await {
+            return Err(client.explain(failure).await);
+        }
         let object = json!({"released": true, "message": null});
         Ok(show_result(&object, "released"))
     }

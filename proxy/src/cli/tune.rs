@@ -47,7 +47,7 @@ pub(super) struct TuneArgs {
     #[arg(long, value_name = "SHARE", value_parser = share, default_value_t = DEFAULT_FAILURE)]
     failure: f64,
     /// Timeout of the clients' function or load balancer. Warns if their retries take longer
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = config::any_duration)]
     timeout: Option<Duration>,
     #[command(flatten)]
     json: JsonArg,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::sources::{POLAR_TOKEN_ENV, Reader, SECRETS_ENV, read_file};
-use super::{parse, secrets};
+use super::{parse, secrets, time};
 
 /// The longest grace period that can be configured.
 const MAX_GRACE: Duration = Duration::from_hours(24 * 30);
@@ -21,6 +21,7 @@ pub enum AuthMode {
     /// Clients with an API key.
     Keys,
     /// Clients with an API key. They can create API keys from a valid licence.
+    #[value(alias = "license")]
     Licence,
 }
 
@@ -39,8 +40,12 @@ pub struct Auth {
     /// Which clients may use locks: none (all clients), keys (clients with an API key) or licence
     /// (clients with an API key that they create from a valid licence)
     #[arg(id = "auth", long, value_name = "MODE")]
-    #[arg(default_value = "none", hide_possible_values = true)]
+    #[arg(default_value = "none", ignore_case = true, hide_possible_values = true)]
     pub(crate) mode: AuthMode,
+    /// Refuse /lock/revoke with status 403. Operators can still revoke locks with --node, or in the
+    /// console
+    #[arg(long)]
+    pub(crate) forbid_revoke: bool,
     /// Secrets that sign API keys, one per line. The first signs new keys, and keys signed by any of
     /// them are valid. Can be given in EVERLOCK_API_KEY_SECRETS instead
     #[arg(long, value_name = "FILE")]
@@ -70,7 +75,13 @@ pub struct Auth {
     pub(crate) polar_benefit: Vec<String>,
     /// The period for the usage limit of a licence at Polar: month (a calendar month in UTC), or
     /// total (it is never renewed)
-    #[arg(long, value_name = "PERIOD", default_value = "total", hide_possible_values = true)]
+    #[arg(
+        long,
+        value_name = "PERIOD",
+        default_value = "total",
+        ignore_case = true,
+        hide_possible_values = true
+    )]
     pub(crate) polar_period: Period,
     /// Base URL of Polar's API
     #[arg(long, value_name = "URL", default_value = "https://api.polar.sh/v1")]
@@ -83,12 +94,12 @@ pub struct Auth {
     pub(crate) polar_authorities: Option<Vec<u8>>,
     /// How often a licence in use is checked again with Polar
     #[arg(long, value_name = "TIME", default_value = "60s")]
-    #[arg(value_parser = parse::duration(Duration::from_secs(1), Duration::from_hours(1)))]
+    #[arg(value_parser = time::duration(Duration::from_secs(1), Duration::from_hours(1)))]
     pub(crate) licence_refresh: Duration,
     // The default leaves a night and a working day to repair the backend.
     /// How long a licence stays valid while it can't be checked with Polar
     #[arg(long, value_name = "TIME", default_value = "24h")]
-    #[arg(value_parser = parse::duration(Duration::ZERO, MAX_GRACE))]
+    #[arg(value_parser = time::duration(Duration::ZERO, MAX_GRACE))]
     pub(crate) licence_grace: Duration,
 }
 

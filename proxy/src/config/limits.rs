@@ -6,7 +6,8 @@ use clap::Args;
 use everlock::cluster::LONGEST_MAX_LEASE;
 use everlock::config::MIN_LEASE;
 
-use super::parse::{Parser, duration, number, origin, size};
+use super::parse::{Parser, number, origin, size};
+use super::time::duration;
 
 /// The highest `--max-wait`.
 const MAX_MAX_WAIT: Duration = Duration::from_hours(24);

@@ -9,7 +9,7 @@ use everlock::protocol::MAX_DRIFT_FACTOR;
 use everlock::{NodeTls, Redlock, RedlockBuilder};
 
 use super::sources::{ReadFile, Wrong, read_file};
-use super::{lists, parse, pem};
+use super::{lists, parse, pem, time};
 
 /// The nodes and their certificates.
 #[derive(Args, Clone)]
@@ -45,7 +45,7 @@ pub struct NodeAccess {
 pub struct ClientSettings {
     /// How long to wait for the response of a node
     #[arg(long, env = "EVERLOCK_NODE_TIMEOUT", value_name = "TIME")]
-    #[arg(default_value = "300ms", value_parser = parse::duration(MIN_NODE_TIMEOUT, MAX_NODE_TIMEOUT))]
+    #[arg(default_value = "300ms", value_parser = time::duration(MIN_NODE_TIMEOUT, MAX_NODE_TIMEOUT))]
     pub node_timeout: Duration,
     /// Fraction of each lease that is reserved for clock drift
     #[arg(long, env = "EVERLOCK_DRIFT_FACTOR", value_name = "NUMBER")]

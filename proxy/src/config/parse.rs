@@ -4,7 +4,6 @@ use std::ffi::OsStr;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::str::FromStr;
-use std::time::Duration;
 
 use clap::{Arg, ArgAction};
 
@@ -26,56 +25,35 @@ pub(super) fn address(text: &str) -> Parsed<SocketAddr> {
         .map_err(|_| format!("{text:?} is not an address to listen on: write 127.0.0.1:8080"))
 }
 
-/// Returns a parser of durations within these bounds.
-pub(crate) fn duration(least: Duration, most: Duration) -> impl Parser<Duration> {
-    move |text: &str| {
-        let bounds = format!("it takes {} to {}", shown(least), shown(most));
-        match humantime::parse_duration(trim(text)) {
-            Ok(parsed) if (least..=most).contains(&parsed) => Ok(parsed),
-            Ok(_) => Err(format!("{text} is out of bounds: {bounds}")),
-            Err(_) => Err(format!("{text:?} is not a duration, write 3s or 250ms: {bounds}")),
-        }
-    }
-}
-
-/// Formats a duration as [`duration`] parses it.
-pub(crate) fn shown(duration: Duration) -> String {
-    const DAY: u64 = 24 * 60 * 60;
-    // humantime would write 31 days as `1month 13h 26m 24s`.
-    let days = Some(duration.as_secs() / DAY).filter(|days| *days >= 30).unwrap_or(0);
-    let rest = duration.saturating_sub(Duration::from_secs(days * DAY));
-    match (days, humantime::format_duration(rest)) {
-        (0, rest) => rest.to_string(),
-        _ if rest.is_zero() => format!("{days}days"),
-        (_, rest) => format!("{days}days {rest}"),
-    }
-}
-
 /// Returns a parser of numbers within these bounds.
 pub(crate) fn number<T>(least: T, most: T) -> impl Parser<T>
 where
     T: Copy + FromStr + PartialOrd + Display + Send + Sync + 'static,
 {
     move |text: &str| {
-        let parsed = trim(text).parse().ok();
-        let parsed = parsed.filter(|number| (&least..=&most).contains(&number));
-        parsed.ok_or_else(|| {
-            format!("{text:?} is out of bounds: it takes a number from {least} to {most}")
-        })
+        let problem = match trim(text).replace('_', "").parse() {
+            Ok(number) if (least..=most).contains(&number) => return Ok(number),
+            // It may separate thousands or decimals.
+            Err(_) if text.contains(',') => "has a comma",
+            _ => "is out of bounds",
+        };
+        Err(format!("{text:?} {problem}: it takes a number from {least} to {most}"))
     }
 }
 
-/// Returns a parser of a number of bytes: `16KiB`, `1MiB` or `16384`.
+/// Returns a parser of a number of bytes: `16KiB`, `1 MB`, `16k` or `16384`. All units are powers of 1024.
 pub(super) fn size(least: usize, most: usize) -> impl Parser<usize> {
     move |text: &str| {
+        let text = trim(text);
         let digits = text.trim_end_matches(|char: char| !char.is_ascii_digit());
-        let unit = match &text[digits.len()..] {
-            "" | "B" => Some(1),
-            "KiB" => Some(1024),
-            "MiB" => Some(1024 * 1024),
+        let unit = match text[digits.len()..].trim_start().to_ascii_lowercase().as_str() {
+            "" | "b" => Some(1),
+            "kib" | "kb" | "k" | "ki" => Some(1024),
+            "mib" | "mb" | "m" | "mi" => Some(1024 * 1024),
             _ => None,
         };
-        let bytes = unit.and_then(|unit| digits.parse::<usize>().ok()?.checked_mul(unit));
+        let bytes =
+            unit.and_then(|unit| digits.replace('_', "").parse::<usize>().ok()?.checked_mul(unit));
         let bytes = bytes.filter(|bytes| (least..=most).contains(bytes));
         bytes.ok_or_else(|| {
             format!("{text:?} is out of bounds: it takes {least} to {most} bytes, written 16384 or 16KiB")
@@ -164,7 +142,10 @@ mod tests {
         {
             assert_eq!(size(1, 2_000_000)(text), Ok(bytes), "{text}");
         }
-        for text in ["", "KiB", "2 KiB", "-1", "1.5KiB", "99999999999999999999MiB", "2kb"] {
+        for text in ["2 KiB", "2kb", "2K", " 2_048\r"] {
+            assert_eq!(size(1, 2_000_000)(text), Ok(2048), "{text}");
+        }
+        for text in ["", "KiB", "-1", "1.5KiB", "99999999999999999999MiB", "2kg"] {
             assert!(size(1, 2_000_000)(text).is_err(), "{text}");
         }
     }
@@ -197,6 +178,8 @@ mod tests {
 
     #[test]
     fn numbers_that_are_none_are_refused() {
+        assert_eq!(number(1, 20_000)("10_000"), Ok(10_000));
+        assert!(number(1, 20_000)("10,000").unwrap_err().contains("has a comma"));
         for text in ["NaN", "inf", "-0.1", "0.51", "", "1/100"] {
             assert!(number(0.0, 0.5)(text).is_err(), "{text}");
         }

@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::file::SettingsFile;
 use super::redacted::{self, REDACTED};
-use super::{COMMAND, CONFIG, Problems, lists, parse, text};
+use super::{COMMAND, CONFIG, Problems, lists, parse, text, time};
 use crate::deprecated::settings::IGNORED_VARIABLES;
 
 /// The variables with secrets. A blank one counts as not set.
@@ -101,6 +101,7 @@ pub(super) struct Reader<'a> {
     /// Whether the settings in the file are unknown, since it is not readable or not TOML.
     pub(super) has_broken_file: bool,
     problems: Vec<String>,
+    warnings: Vec<String>,
     shown: Vec<ShownSetting>,
 }
 
@@ -112,6 +113,7 @@ impl<'a> Reader<'a> {
             given: BTreeMap::new(),
             has_broken_file: false,
             problems: Vec::new(),
+            warnings: Vec::new(),
             shown: Vec::new(),
         }
     }
@@ -143,6 +145,9 @@ impl<'a> Reader<'a> {
                     Err(error) => self.problem_at(&source, &reason(&error)),
                 }
             }
+            let times = values.iter().filter(|_| value_name(arg) == Some("TIME"));
+            let warnings = times.filter_map(|value| time::months_warning(value));
+            self.warnings.extend(warnings.map(|warning| format!("{source}: {warning}")));
             let is_switch = arg.is_require_equals_set();
             if !(is_switch && parse::switch(&values[0]) == Ok(false)) {
                 self.given.insert(flag, source.clone());
@@ -257,6 +262,7 @@ impl<'a> Reader<'a> {
         let mut warnings: Vec<_> = unknown
             .map(|name| format!("variable {name} is not a setting of everlock and is ignored"))
             .collect();
+        warnings.extend_from_slice(&self.warnings);
         for (name, reason) in IGNORED_VARIABLES {
             if self.sources.variable(name).is_some() {
                 warnings.push(format!("variable {name} is ignored: {reason}"));

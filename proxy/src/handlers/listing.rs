@@ -41,6 +41,11 @@ pub(crate) async fn list(app: &App, caller: &Caller, request: ListRequest) -> Ha
 
 /// `POST /lock/revoke`
 pub(crate) async fn revoke(app: &App, caller: &Caller, request: RevokeRequest) -> Handled {
+    if !app.authenticator.allows_revoke {
+        let message = "this proxy has --forbid-revoke: an operator can revoke the lock with \
+                       `everlock revoke --node`, or in the console";
+        return Err(Problem::new(Code::Forbidden, message));
+    }
     let (key, acquisition) = request.check()?;
     let (identity, second) = identities(app, caller).await;
     revoke_key(app, (&identity, second.as_ref()), &key, acquisition, "the API").await

@@ -18,7 +18,11 @@ use crate::config::{AuthMode, Settings};
 use crate::problem::{Code, Problem};
 
 /// Verifies API keys, if they are required.
-pub struct Authenticator(Option<Keys>);
+pub struct Authenticator {
+    keys: Option<Keys>,
+    /// Whether clients may revoke the locks of their identity.
+    pub(crate) allows_revoke: bool,
+}
 
 struct Keys {
     secrets: Arc<Secrets>,
@@ -38,15 +42,16 @@ struct Licensing {
 impl Authenticator {
     /// Requires no API keys: all clients have the same identity.
     pub const fn open() -> Self {
-        Self(None)
+        Self { keys: None, allows_revoke: true }
     }
 
     /// Creates the authenticator for these settings. The error says which setting is wrong. Starts tasks that
     /// run as long as the runtime.
     pub fn new(settings: &Settings, redlock: &Redlock) -> Result<Self, String> {
         let auth = &settings.auth;
+        let allows_revoke = !auth.forbid_revoke;
         if auth.mode == AuthMode::None {
-            return Ok(Self::open());
+            return Ok(Self { keys: None, allows_revoke });
         }
         let store = Store::new(redlock.data_nodes());
         if store.nodes().is_empty() && !settings.dev {
@@ -72,12 +77,13 @@ impl Authenticator {
             tracing::warn!("{warning}");
         }
         revocations.watch();
-        Ok(Self(Some(Keys { secrets, revocations, endings, licensing: licensing.transpose()? })))
+        let keys = Keys { secrets, revocations, endings, licensing: licensing.transpose()? };
+        Ok(Self { keys: Some(keys), allows_revoke })
     }
 
     /// Whether valid API keys are accepted at the moment.
     pub(crate) fn is_ready(&self) -> bool {
-        let keys = self.0.as_ref();
+        let keys = self.keys.as_ref();
         keys.is_none_or(|keys| keys.revocations.is_ready())
     }
 
@@ -92,7 +98,7 @@ impl Authenticator {
     /// Missing, malformed, unknown and deleted keys cause the same error, which does not reveal whether a
     /// key exists.
     pub(crate) async fn authenticate(&self, key: Option<&str>) -> Result<Caller, Problem> {
-        let Some(keys) = &self.0 else {
+        let Some(keys) = &self.keys else {
             return Ok(Caller::anonymous());
         };
         let verified = key.and_then(|key| keys.secrets.verify(key));
@@ -265,7 +271,7 @@ impl Authenticator {
     }
 
     fn licensing(&self) -> Option<(&Keys, &Licensing)> {
-        let keys = self.0.as_ref()?;
+        let keys = self.keys.as_ref()?;
         Some((keys, keys.licensing.as_ref()?))
     }
 }

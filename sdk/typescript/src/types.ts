@@ -292,9 +292,12 @@ export interface StatusResponse {
     readonly heldFor: number;
     readonly remaining: number;
     readonly permitNumbers: readonly number[];
+    readonly revoked?: boolean;
   }[];
   /** The number of writers that wait for them; at most one for each proxy. Only if there are any. */
   readonly writersWaiting?: number;
   /** Whether the holder has released the lock, which stays for the rest of its `minHold`. */
   readonly finished?: boolean;
+  /** Whether the holder is revoked, and can't extend the lock. */
+  readonly revoked?: boolean;
 }

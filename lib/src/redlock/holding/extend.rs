@@ -100,8 +100,9 @@ impl Redlock {
         let stated_end = held.stated_end;
         let found = LockRef { stated_end, ..self.find(held, false).await? };
         let extended = self.extend_found(&found, lease).await;
-        if let (Err(error), Some(named)) = (&extended, named)
-            && let Some(other) = Box::pin(self.find_elsewhere((named, &found), error, false)).await
+        let (Err(error), Some(named)) = (&extended, named) else { return extended };
+        if let Some(other) =
+            Box::pin(self.find_elsewhere((named.clone(), &found), error, false)).await
         {
             let other = LockRef { stated_end, ..other };
             return match Box::pin(self.extend_found(&other, lease)).await {
@@ -109,7 +110,7 @@ impl Redlock {
                 other => other,
             };
         }
-        extended
+        Err(Box::pin(self.error_of_permit(named, error.clone())).await)
     }
 
     async fn extend_found(&self, held: &LockRef, lease: NewLease) -> Result<Extension, Error> {

@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use crate::config::AcquireOptions;
 use crate::error::ConfigError;
 use crate::redlock::{Grant, LockRef, Redlock};
@@ -22,6 +24,21 @@ impl Redlock {
     pub(crate) fn finish_in_background(&self, grant: &Grant) {
         for held in grant.with_minimum().take_apart() {
             self.group(&held.resource).release_in_background(held);
+        }
+    }
+
+    /// Takes the minimum hold from locks that are released together, if one of them is revoked. Its nodes know that,
+    /// but not those of the others.
+    pub(crate) async fn end_minimum_if_revoked(&self, parts: &mut [LockRef]) {
+        let is_revoked = async |part: &LockRef| {
+            let Ok(part) = part.clone().with_key(&self.inner.namespace) else { return false };
+            let revoked = self.group(&part.resource).revoked_owners(&part.resource).await;
+            revoked.contains(part.owner.as_str())
+        };
+        if join_all(parts.iter().map(is_revoked)).await.contains(&true) {
+            for part in parts {
+                part.owner = part.owner.clone().with_minimum(Duration::ZERO);
+            }
         }
     }
 

@@ -60,15 +60,16 @@ impl Redlock {
         let found = self.find(held, true).await?;
         let named = named.map(|named| (named, found.clone()));
         let released = self.release_found(found, age).await;
-        if let (Err(error), Some((named, found))) = (&released, named)
-            && let Some(other) = Box::pin(self.find_elsewhere((named, &found), error, true)).await
+        let (Err(error), Some((named, found))) = (&released, named) else { return released };
+        if let Some(other) =
+            Box::pin(self.find_elsewhere((named.clone(), &found), error, true)).await
         {
             return match Box::pin(self.release_found(other, age)).await {
                 Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => released,
                 other => other,
             };
         }
-        released
+        Err(Box::pin(self.error_of_permit(named, error.clone())).await)
     }
 
     pub(crate) async fn release_found(
@@ -79,7 +80,10 @@ impl Redlock {
         if held.parts.is_empty() {
             return self.group(&held.resource).release_key(held, age).await;
         }
-        let parts = held.take_apart();
+        let mut parts = held.take_apart();
+        if !held.owner.minimum().is_zero() {
+            Box::pin(self.end_minimum_if_revoked(&mut parts)).await;
+        }
         let all = parts.iter().map(|part| Box::pin(self.release_with_age(part.clone(), age)));
         // All are sent, also if one fails.
         let released = join_all(all).await;

@@ -1,6 +1,7 @@
 //! The state of a lock, without acquiring it.
 
 use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,6 +51,8 @@ pub struct Holder {
     pub permits: Vec<u32>,
     /// Whether the holder has released the lock, which stays for its [`min_hold`](crate::AcquireOptions::min_hold).
     pub finished: bool,
+    /// Whether the holder is [revoked](Redlock::revoke).
+    pub is_revoked: bool,
 }
 
 impl Redlock {
@@ -79,10 +82,11 @@ impl Redlock {
         let resource = self.inner.namespace.key(&name)?;
         let group = self.group(&resource);
         let inspect = Command::Inspect { resource: resource.clone() };
-        let (replies, queue_length, old_permits) = tokio::join!(
+        let (replies, queue_length, old_permits, revoked) = tokio::join!(
             group.ask(&inspect),
             self.queue_length(&name),
-            self.old_permits_held(&resource)
+            self.old_permits_held(&resource),
+            group.revoked_owners(&resource)
         );
         let votes = || replies.iter().map(|reply| &reply.vote);
         let report = || quorum::report(&group.nodes, votes().map(Some));
@@ -92,7 +96,10 @@ impl Redlock {
         let is_shared =
             votes().any(|vote| matches!(vote, Vote::Holder { since: Some(SHARED_SINCE), .. }));
         let (mut holders, writers_waiting) = if is_shared {
-            tokio::join!(group.holders_of_shared(&resource), group.writers_waiting(&resource))
+            tokio::join!(
+                group.holders_of_shared(&resource, &revoked),
+                group.writers_waiting(&resource)
+            )
         } else {
             (Vec::new(), 0)
         };
@@ -100,10 +107,12 @@ impl Redlock {
         let holder = match LockState::of(votes()) {
             LockState::Held { since: Some(SHARED_SINCE), .. } => upgraded,
             LockState::Unknown => return Err(Error::unavailable(report())),
-            state => group.holder(state, Vec::new()),
+            state => group.holder(state, Vec::new(), &revoked),
         };
         let old_permits = old_permits?.into_iter();
-        holders.extend(old_permits.filter_map(|(number, state)| group.holder(state, vec![number])));
+        holders.extend(
+            old_permits.filter_map(|(number, state)| group.holder(state, vec![number], &revoked)),
+        );
         holders.sort_by_key(|holder| Reverse(holder.held_for));
         let permits_held = u32::try_from(holders.len()).unwrap_or(u32::MAX);
         Ok(LockStatus {
@@ -117,7 +126,12 @@ impl Redlock {
 }
 
 impl Inner {
-    fn holder(&self, state: LockState, permits: Vec<u32>) -> Option<Holder> {
+    fn holder(
+        &self,
+        state: LockState,
+        permits: Vec<u32>,
+        revoked: &HashSet<String>,
+    ) -> Option<Holder> {
         let LockState::Held { owner, since, remaining } = state else { return None };
         Some(Holder {
             // Other clients may use `#` in secrets.
@@ -125,6 +139,7 @@ impl Inner {
             held_for: since.map(|since| self.age(since)),
             remaining,
             finished: finished_owner(&owner).is_some(),
+            is_revoked: revoked.contains(&*owner),
             permits,
         })
     }
@@ -140,10 +155,10 @@ impl Inner {
         share_state::holders(nodes.iter().flatten().map(Vec::as_slice), self.quorum())
     }
 
-    async fn holders_of_shared(&self, key: &Resource) -> Vec<Holder> {
+    async fn holders_of_shared(&self, key: &Resource, revoked: &HashSet<String>) -> Vec<Holder> {
         let holder = |ShareHolder { owner, slots, since, remaining }| {
             let state = LockState::Held { owner, since: Some(since), remaining: Some(remaining) };
-            self.holder(state, slots.numbers.into_iter().map(u32::from).collect())
+            self.holder(state, slots.numbers.into_iter().map(u32::from).collect(), revoked)
         };
         self.share_holders(key).await.into_iter().filter_map(holder).collect()
     }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a node that does not vote is not read, since it may have lost locks.
 
+use std::collections::HashSet;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::core::members::marker::NotVoting;
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::Marked;
 use crate::core::names::{Resource, note};
-use crate::core::operator::survey::{Acquisition, Owner, Seen};
+use crate::core::operator::survey::{Acquisition, Owner, Seen, owners};
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::error::{ConfigError, Error};
 use crate::node::{RecoveryClient, serves};
@@ -90,6 +91,15 @@ impl Inner {
             return Err(self.too_few(failures.filter_map(|(node, it)| Some((node, it.err()?)))));
         }
         Ok(all.into_iter().enumerate().filter_map(|(node, it)| Some((node, it.ok()?))).collect())
+    }
+
+    /// The owners of a lock that are revoked, as far as the nodes that answer show it.
+    pub(crate) async fn revoked_owners(&self, key: &Resource) -> HashSet<String> {
+        let (nodes, keys): (Vec<_>, _) =
+            ((0..self.nodes.len()).collect(), Arc::from([key.clone()]));
+        let (answers, _) = self.survey(&nodes, &keys, self.settings.node_timeout).await;
+        let all = owners(&answers.iter().flatten().collect::<Vec<_>>(), nodes.len());
+        all.iter().filter(|owner| owner.is_revoked()).map(|owner| owner.id.to_owned()).collect()
     }
 
     /// The error if too few nodes are left after these failures.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args, Command, value_parser};
+use clap::{Arg, ArgMatches, Args, Command};
 use everlock::config::MAX_PERMITS;
 use everlock::{ConfigError, MAX_OWNER_BYTES, Redlock};
 use tokio::time::Instant;
@@ -52,7 +52,7 @@ pub(in crate::cli) struct KeyArgs {
     also: Vec<String>,
     /// How many owners can hold the lock at the same time
     #[arg(long, value_name = "NUMBER")]
-    #[arg(value_parser = value_parser!(u32).range(1..=i64::from(MAX_PERMITS)))]
+    #[arg(value_parser = config::number(1, MAX_PERMITS))]
     permits: Option<u32>,
     /// Share the lock with others that use --shared, but not with a writer
     #[arg(long, conflicts_with = "permits")]

@@ -24,12 +24,12 @@ pub(in crate::cli) struct InitArgs {
     /// The longest lease that clients can request, up to 7d. `cluster set` changes it later
     /// [default: 5m for a new cluster]
     #[arg(long, value_name = "TIME", env = "EVERLOCK_CLUSTER_MAX_LEASE")]
-    #[arg(value_parser = humantime::parse_duration)]
+    #[arg(value_parser = crate::config::any_duration)]
     max_lease: Option<Duration>,
     /// How long a node of a new cluster does not vote if it has lost its data and can't be rebuilt.
     /// Only leases up to this length are protected then [default: the maximum lease]
     #[arg(long, value_name = "TIME", env = "EVERLOCK_CLUSTER_RECOVERY_WAIT")]
-    #[arg(value_parser = humantime::parse_duration)]
+    #[arg(value_parser = crate::config::any_duration)]
     recovery_wait: Option<Duration>,
     /// The format of a new cluster. Release bc491ef needs 2, which has no rebuilds and no
     /// `cluster set` [default: 3]

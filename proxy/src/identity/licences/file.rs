@@ -18,9 +18,10 @@ use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio_util::task::AbortOnDropHandle;
+use toml::value::{Datetime, Offset};
 
 use super::{Licence, LicenceLimits, Period, Unlicensed, parse_time};
-use crate::config::{text, toml_problem};
+use crate::config::{any_duration, months_warning, text, toml_problem};
 use crate::identity::Identity;
 
 const READ_EVERY: Duration = Duration::from_secs(2);
@@ -50,6 +51,7 @@ struct Document {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct Entry {
+    #[serde(alias = "key_sha256")]
     key_sha256: String,
     identity: String,
     /// A string, or a time of TOML.
@@ -57,8 +59,11 @@ struct Entry {
     allowance: Option<u64>,
     period: Option<String>,
     rate: Option<u32>,
+    #[serde(alias = "max_waiters")]
     max_waiters: Option<usize>,
+    #[serde(alias = "max_lease")]
     max_lease: Option<String>,
+    #[serde(alias = "max_wait")]
     max_wait: Option<String>,
 }
 
@@ -167,6 +172,11 @@ fn parse(text: &str) -> Result<Listed, String> {
     let mut listed = Listed::new();
     for (index, entry) in document.licence.into_iter().enumerate() {
         let at = |problem: &str| format!("licence {}: {problem}", index + 1);
+        for time in [&entry.max_lease, &entry.max_wait].into_iter().flatten() {
+            if let Some(warning) = months_warning(time) {
+                tracing::warn!("the licence file, {}", at(&warning));
+            }
+        }
         let (hash, licence) = entry.check().map_err(at)?;
         if listed.insert(licence.reference.clone(), (hash, Arc::new(licence))).is_some() {
             return Err(at("its key-sha256 is given twice"));
@@ -175,10 +185,23 @@ fn parse(text: &str) -> Result<Listed, String> {
     Ok(listed)
 }
 
+/// A date or a time as TOML writes it, in microseconds since 1970. A date is its beginning, and the default zone is UTC.
+fn expiry(text: &str) -> Option<u64> {
+    let Datetime { date, time, offset } = text::trim(text).parse().ok()?;
+    let (hour, minute, second, nanos) = time.map_or((0, 0, 0, 0), |time| {
+        (time.hour, time.minute, time.second.unwrap_or(0), time.nanosecond.unwrap_or(0))
+    });
+    let local = parse_time(&format!("{}T{hour:02}:{minute:02}:{second:02}.{nanos:09}Z", date?))?;
+    let minutes = if let Some(Offset::Custom { minutes }) = offset { minutes } else { 0 };
+    local.checked_add_signed(-i64::from(minutes) * 60_000_000)
+}
+
 impl Entry {
     /// The hash of the licence key, and the licence.
     fn check(self) -> Result<(String, Licence), &'static str> {
-        let hash = self.key_sha256.to_ascii_lowercase();
+        // `sha256sum` prints a dash after the hash.
+        let hash =
+            text::trim(self.key_sha256.trim_end().trim_end_matches('-')).to_ascii_lowercase();
         if !HEXLOWER.decode(hash.as_bytes()).is_ok_and(|bytes| bytes.len() == SHA256_OUTPUT_LEN) {
             return Err("key-sha256 takes 64 hexadecimal digits: printf %s \"$KEY\" | sha256sum");
         }
@@ -187,10 +210,10 @@ impl Entry {
             .ok_or("identity takes 1 to 64 of A-Z a-z 0-9 _ - and is not anonymous")?;
         let expires = self.expires.map(|value| {
             let text = value.as_datetime().map(ToString::to_string);
-            let time = text.as_deref().or(value.as_str()).and_then(parse_time);
-            time.ok_or("expires takes a time in UTC, written 2027-01-01T00:00:00Z")
+            let time = text.as_deref().or(value.as_str()).and_then(expiry);
+            time.ok_or("expires takes a time or a date, written 2027-01-01T00:00:00Z or 2027-01-01")
         });
-        let period = match self.period.as_deref() {
+        let period = match self.period.map(|period| period.to_ascii_lowercase()).as_deref() {
             None | Some("month") => Period::Month,
             Some("total") => Period::Total,
             Some(_) => return Err("period takes month or total"),
@@ -199,7 +222,7 @@ impl Entry {
             return Err("rate and max-waiters take numbers from 1");
         }
         let duration = |text: Option<String>, problem: &'static str| {
-            text.map(|text| humantime::parse_duration(&text).map_err(|_| problem)).transpose()
+            text.map(|text| any_duration(&text).map_err(|_| problem)).transpose()
         };
         let limits = LicenceLimits {
             rate: self.rate,
@@ -240,6 +263,8 @@ mod tests {
             (entry("").replace("\"a\"", "\"anonymous\""), "is not anonymous"),
             (entry("expires = \"soon\""), "licence 1: expires takes a time"),
             (entry("expires = 2027"), "licence 1: expires takes a time"),
+            (entry("expires = \"01/02/2027\""), "licence 1: expires takes a time"),
+            (entry("expires = 12:00:00"), "licence 1: expires takes a time"),
             (entry("period = \"week\""), "licence 1: period takes month or total"),
             (entry("max-lease = \"x\""), "licence 1: max-lease takes a duration"),
             (entry("max-wait = \"x\""), "licence 1: max-wait takes a duration"),
@@ -260,6 +285,13 @@ mod tests {
         for other in [
             entry("expires = 2027-01-01T00:00:00Z"),
             entry("expires = \"2027-01-01T00:00:00+00:00\""),
+            entry("expires = \"2027-01-01T05:30:00+05:30\""),
+            entry("expires = 2026-12-31T16:00:00.000-08:00"),
+            entry("expires = \"2027-01-01 00:00\""),
+            entry("expires = 2027-01-01"),
+            entry("expires = \"2027-01-01\"\nperiod = \"Month\""),
+            text.replace("key-sha256", "key_sha256"),
+            text.replace(&hash("L"), &format!("{}  -", hash("L"))),
             text.replace('\n', "\r\n"),
             text.replace("licence", "license"),
             text.replace(&hash("L"), &hash("L").to_uppercase()),

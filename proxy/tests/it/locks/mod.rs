@@ -11,6 +11,7 @@ mod gateway;
 mod jobs;
 mod late;
 mod losses;
+mod messages;
 mod names;
 mod nested;
 mod outages;

@@ -1,6 +1,6 @@
 //! A wait for a lock continues through an outage of the nodes or the proxy.
 
-use everlock_testkit::{ProcessUnderTest, ReservedPort, Signal};
+use everlock_testkit::{Door, FaultProxy, ProcessUnderTest, ReservedPort, Signal, eventually};
 
 use super::{Bench, Mode};
 use crate::support::{BINARY, Proxy, SOON, words};
@@ -75,4 +75,17 @@ async fn the_default_lease_fits_the_maximum_of_nodes_that_were_down_at_the_start
     until_waiting(&mut waiting).await;
     (0..3).for_each(|node| nodes.resume(node));
     succeeds(waiting).await;
+}
+
+#[tokio::test]
+async fn a_command_that_does_not_wait_retries_the_nodes_within_its_patience() {
+    let bench = Bench::with_nodes(1, Mode::Nodes).await;
+    let link = FaultProxy::in_front_of(&bench.nodes[0]).await;
+    link.door(Door::Reset).await;
+    let flags = format!("--node {} --if-held skip --patience 1m", link.url());
+    let mut job = bench.lock(&words(&flags), "echo ran");
+    assert!(eventually(SOON, async || link.connections() > 3).await, "{}", job.output());
+    link.heal().await;
+    let status = job.wait_exit(SOON).await;
+    assert_eq!((status.code(), &*job.stdout()), (Some(0), "ran\n"), "{}", job.output());
 }

@@ -62,7 +62,7 @@ async fn a_holder_and_a_waiter_outlast_their_proxy() {
         let script = "sleep 200 & trap 'exit 0' USR1; echo in; wait";
         let mut holder = lock("lock k --lease 9s --kill-after 0s", script);
         holder.wait_for_line(|line| line == "in", SOON).await;
-        let mut waiter = lock("lock k --fifo", "echo ran");
+        let waiter = lock("lock k --fifo", "echo ran");
         let client = second.client();
         let status =
             async || client.post("/lock/status", json!({"key": "k"}).to_string()).await.json;

@@ -108,7 +108,7 @@ async fn each_outcome_has_its_own_exit_code() {
         }
         let (code, out, _) = bench.run(&words("acquire l --lease 11h --json")).await;
         assert_eq!(code, Some(2), "{mode:?} {out}");
-        assert!(out.contains("lease") && out.contains("300000"), "{out}");
+        assert!(out.contains("--lease is 11h: it takes 10ms to 5m"), "{out}");
         assert_eq!(json(&out)["code"], "invalid_request", "{mode:?} {out}");
         (0..3).for_each(|node| bench.nodes.kill(node));
         let (code, out, _) = bench.run(&words("acquire l --patience 300ms --json")).await;

@@ -81,3 +81,32 @@ async fn a_waiter_keeps_its_place_from_one_proxy_to_the_next() {
         assert!(answer.status == 400 && answer.message().contains(text), "{answer:?}");
     }
 }
+
+#[tokio::test]
+async fn a_revocation_of_one_key_ends_the_minimum_of_all() {
+    let nodes = RedisCluster::start(3);
+    let proxy = Proxy::over(&nodes, &[]).await.ready().await;
+    let client = proxy.client();
+    for revoked in ["k", "b"] {
+        let job = client
+            .acquire(json!({"key": "k", "also": ["b"], "minHold": DAY, "lease": 60_000}))
+            .await;
+        assert_eq!(job.status, 200, "after a revocation, both keys are free: {job:?}");
+        assert_eq!(
+            client.post("/lock/revoke", json!({"key": revoked}).to_string()).await.status,
+            200
+        );
+        assert_eq!(client.post("/lock/release", job.json["config"].to_string()).await.status, 200);
+    }
+    assert_eq!(client.acquire(json!({"key": "k", "also": ["b"]})).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_setting_forbids_clients_to_revoke() {
+    let proxy = Proxy::dev("--forbid-revoke", &[]).await;
+    let client = proxy.client();
+    assert_eq!(client.acquire(json!({"key": "k", "uuid": "u", "lease": 60_000})).await.status, 200);
+    let refused = client.post("/lock/revoke", json!({"key": "k"}).to_string()).await;
+    assert_eq!((refused.status, refused.code()), (403, "forbidden"));
+    assert_eq!(client.extend("k", "u", 1).await.status, 200);
+}

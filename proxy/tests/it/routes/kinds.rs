@@ -1,9 +1,9 @@
 //! Locks with several keys, several owners, or readers and writers.
 
-use everlock_testkit::RedisCluster;
+use everlock_testkit::{RedisCluster, eventually};
 use serde_json::{Value, json};
 
-use crate::support::{Client, Proxy};
+use crate::support::{Client, Proxy, SOON};
 
 /// Acquires a lock without waiting. Returns the status and the response.
 async fn acquire(client: &Client, uuid: &str, fields: Value) -> (u16, Value) {
@@ -131,7 +131,23 @@ async fn the_limit_of_waiters_counts_keys() {
         while acquire(&waiter, "v", json!({"also": ["b", "c"], "wait": 60_000})).await.0 == 429 {}
     });
     let is_full = async || acquire(&client, "w", json!({"key": "x", "also": ["y"]})).await.0 == 429;
-    assert!(everlock_testkit::eventually(everlock_testkit::SETTLED, is_full).await);
+    assert!(eventually(everlock_testkit::SETTLED, is_full).await);
     assert_eq!(acquire(&client, "w", json!({"key": "z"})).await.0, 200);
     waiting.abort();
+}
+
+#[tokio::test]
+async fn the_permit_of_another_owner_is_held_by_another() {
+    let nodes = RedisCluster::start(3);
+    let proxy = Proxy::over(&nodes, &[]).await.ready().await;
+    let client = proxy.client();
+    let stranger = json!({"key": "k", "uuid": "stranger", "permits": 2, "lease": 60_000});
+    let (_, holder) = acquire(&client, "u", json!({"permits": 2})).await;
+    for route in ["extend", "release"] {
+        assert_eq!(with_config(&client, route, &stranger).await, 409, "{route}");
+    }
+    assert_eq!(with_config(&client, "release", &holder["config"]).await, 200);
+    assert!(
+        eventually(SOON, async || with_config(&client, "release", &stranger).await == 404).await
+    );
 }

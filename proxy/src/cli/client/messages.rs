@@ -1,0 +1,57 @@
+//! Rewrites errors of the HTTP API with the flags and the units that the user has typed.
+
+use std::time::Duration;
+
+use super::Failure;
+use crate::api::StatusResponse;
+use crate::config::shown;
+
+/// The fields for times that the maximum lease bounds, as errors name them, and their flags.
+const TIMES: [(&str, &str); 4] = [
+    ("lease", "--lease"),
+    ("extendBy", "--by"),
+    ("minHold in format 2", "--min-hold on nodes of format 2"),
+    (
+        "minHold with permits, shared or exclusive",
+        "--min-hold with --permits, --shared or --exclusive",
+    ),
+];
+
+/// Turns `lease is 600000: it takes a whole number from 10 to 300000` into `--lease is 10m: it takes 10ms to 5m`.
+/// Only the proxy or the nodes know these bounds. Other errors stay as they are.
+pub(super) fn with_flags(failure: Failure) -> Failure {
+    match of_time(&failure.to_string()).filter(|_| failure.code() == "invalid_request") {
+        Some(message) => failure.with("message", message),
+        None => failure,
+    }
+}
+
+fn of_time(message: &str) -> Option<String> {
+    let (field, rest) = message.split_once(" is ")?;
+    let (_, flag) = TIMES.iter().find(|(name, _)| *name == field)?;
+    let (given, rest) = rest.split_once(": it takes a whole number from ")?;
+    let (least, rest) = rest.split_once(" to ")?;
+    let (most, remedy) = rest.split_at(rest.find(';').unwrap_or(rest.len()));
+    let time = |millis: &str| Some(shown(Duration::from_millis(millis.parse().ok()?)));
+    Some(format!(
+        "{flag} is {}: it takes {} to {}{remedy}",
+        time(given)?,
+        time(least)?,
+        time(most)?
+    ))
+}
+
+/// Adds to the error for a uuid without a note that a holder has one.
+pub(super) fn with_note(failure: Failure, status: &StatusResponse) -> Failure {
+    let cause = match &status.note {
+        Some(note) => format!("its holder has the note {note:?}"),
+        None if status.holders.iter().any(|it| it.note.is_some()) => {
+            "its holders have notes".to_owned()
+        }
+        None => return failure,
+    };
+    let message = format!(
+        "{failure}; {cause}. A note is a part of the uuid: if you gave --note to `acquire`, give it here, too"
+    );
+    failure.with("message", message)
+}
