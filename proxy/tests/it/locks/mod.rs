@@ -18,6 +18,7 @@ mod outages;
 mod proxies;
 mod relay;
 mod renewals;
+mod scenarios;
 mod steps;
 mod stuck;
 mod terminal;
