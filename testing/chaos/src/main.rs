@@ -42,6 +42,7 @@ mod processes;
 mod programs;
 mod record;
 mod register;
+mod run;
 mod servers;
 mod verdict;
 mod world;
@@ -88,11 +89,12 @@ fn main() -> ExitCode {
             Ok(()) => match options.handover {
                 Some(names) => on_runtime(handover::run(options, names)),
                 None if options.balanced => on_runtime(balanced::run(options)),
-                None => on_runtime(world::run(options)),
+                None => on_runtime(run::run(options)),
             },
             Err(problem) => Cli::command().error(ErrorKind::ArgumentConflict, problem).exit(),
         },
         Command::Client { settings } => {
+            processes::end_with_parent();
             on_runtime(client::run(serde_json::from_str(&settings).unwrap()))
         }
         Command::Work { millis } => balanced::be_command(millis),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use everlock::cluster::{InitOptions, Limits};
 
-use crate::programs::Programs;
+use crate::programs::{Programs, built_sdk};
 use crate::{LONG_LEASE, LONGEST_LEASE};
 
 /// A deployment in which Redis replaces servers.
@@ -68,7 +68,7 @@ pub(crate) struct RunOptions {
     #[arg(long, conflicts_with_all = ["majority", "format", "rolling", "on", "handover", "short_rivals", "light"])]
     pub(crate) balanced: bool,
     /// With --balanced: the directory of another version of the SDK, which must be built
-    #[arg(long, value_name = "DIRECTORY", requires = "balanced", value_parser = crate::balanced::built_sdk)]
+    #[arg(long, value_name = "DIRECTORY", requires = "balanced", value_parser = built_sdk)]
     pub(crate) sdk: Option<PathBuf>,
     /// Acquires this many names on one proxy and releases each at once on another, without faults. No key may stay
     #[arg(

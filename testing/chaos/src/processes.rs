@@ -17,6 +17,7 @@ use crate::client::{self, Api};
 use crate::options::RunOptions;
 use crate::pauses::Target;
 use crate::probes::Probes;
+use crate::programs::this_program;
 
 pub(crate) const PROXIES: usize = 2;
 
@@ -122,10 +123,6 @@ impl Launcher {
         self.probes.watch(running.pid(), target);
         Process { running, role, target }
     }
-}
-
-pub(crate) fn this_program() -> PathBuf {
-    std::env::current_exe().unwrap()
 }
 
 pub(crate) fn start_proxy(

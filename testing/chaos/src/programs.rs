@@ -1,12 +1,10 @@
-//! Chooses the `everlock` programs of a run, so that it can test another version, alone or beside this one.
+//! Chooses the programs and the SDK of a run, so that it can test another version, alone or beside this one.
 
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
 use clap::Args;
-
-use crate::processes::this_program;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Programs {
@@ -74,4 +72,15 @@ impl Program {
         let has_formats = String::from_utf8_lossy(&help.stdout).contains("--format");
         Ok(Self { path, format: if has_formats { 3 } else { 2 } })
     }
+}
+
+pub(crate) fn this_program() -> PathBuf {
+    std::env::current_exe().unwrap()
+}
+
+/// Checks the directory of an SDK before the run begins.
+pub(crate) fn built_sdk(directory: &str) -> Result<PathBuf, String> {
+    let directory = fs::canonicalize(directory).map_err(|error| error.to_string())?;
+    let is_built = directory.join("dist/esm/index.js").is_file();
+    is_built.then_some(directory).ok_or_else(|| "it has no build: run `npm run build` there".into())
 }

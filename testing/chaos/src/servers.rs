@@ -2,16 +2,52 @@
 
 use std::sync::Arc;
 
-use everlock_testkit::{ClusterMode, RedisCluster, RedisServer, Sentinels};
+use everlock_testkit::{ClusterMode, RedisBuilder, RedisCluster, RedisServer, Sentinels};
 
 use crate::options::{Deployment, RunOptions};
-use crate::world::{NODES, PERSISTENCE};
+
+/// The number of independent servers in a run with all kinds of faults.
+pub(crate) const NODES: usize = 5;
 
 /// The number of nodes, or of nodes in a group, in runs that expect availability.
 pub(crate) const FEW_NODES: usize = 3;
 
 /// On a node, the key of a lock of a proxy is this and its name.
 pub(crate) const LOCK_PREFIX: &str = "Evermind:anonymous:";
+
+/// The data that a node keeps over a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Persistence {
+    Nothing,
+    /// Synced each second: a crash loses nothing, but a power loss can lose the last writes.
+    EverySecond,
+    /// Synced before each reply.
+    Always,
+}
+
+impl Persistence {
+    pub(crate) fn configure(self, server: RedisBuilder) -> RedisBuilder {
+        // The servers rewrite their append-only files several times during a run.
+        let server = server.config("auto-aof-rewrite-min-size", "1mb");
+        let server = server.config("repl-diskless-sync-delay", "0");
+        match self {
+            Self::Nothing => server,
+            Self::EverySecond => {
+                server.config("appendonly", "yes").config("appendfsync", "everysec")
+            }
+            Self::Always => server.durable(),
+        }
+    }
+}
+
+/// In the order of the nodes.
+pub(crate) const PERSISTENCE: [Persistence; NODES] = [
+    Persistence::Nothing,
+    Persistence::Nothing,
+    Persistence::EverySecond,
+    Persistence::Always,
+    Persistence::Always,
+];
 
 pub(crate) enum Servers {
     Independent(Arc<RedisCluster>),

@@ -1,68 +1,29 @@
 //! The servers, their network links, the proxies and the clients of one run.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use everlock::Redlock;
 use everlock::cluster::Cluster;
-use everlock_testkit::{FaultProxy, RedisBuilder, RedisCluster, Signal};
+use everlock_testkit::{FaultProxy, RedisCluster, Signal};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use crate::client::Api;
-use crate::nemesis::Nemesis;
+use crate::now;
 use crate::options::{Deployment, RunOptions};
 use crate::pauses::Target;
 use crate::probes::Probes;
 use crate::processes::{Launcher, PROXIES, Process, Role, START, until_listening};
-use crate::register::Service;
 use crate::servers::Servers;
-use crate::{now, verdict};
 
-pub(crate) const NODES: usize = 5;
 /// The number of processes that use the library. As many processes use HTTP.
 const CLIENTS: usize = 2;
 
 /// By then, a node with `appendfsync everysec` has synced.
 const SYNCED: Duration = Duration::from_secs(3);
-
-/// The data that a node keeps over a restart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Persistence {
-    Nothing,
-    /// Synced each second: a crash loses nothing, but a power loss can lose the last writes.
-    EverySecond,
-    /// Synced before each reply.
-    Always,
-}
-
-impl Persistence {
-    pub(crate) fn configure(self, server: RedisBuilder) -> RedisBuilder {
-        // The servers rewrite their append-only files several times during a run.
-        let server = server.config("auto-aof-rewrite-min-size", "1mb");
-        let server = server.config("repl-diskless-sync-delay", "0");
-        match self {
-            Self::Nothing => server,
-            Self::EverySecond => {
-                server.config("appendonly", "yes").config("appendfsync", "everysec")
-            }
-            Self::Always => server.durable(),
-        }
-    }
-}
-
-/// In the order of the nodes.
-pub(crate) const PERSISTENCE: [Persistence; NODES] = [
-    Persistence::Nothing,
-    Persistence::Nothing,
-    Persistence::EverySecond,
-    Persistence::Always,
-    Persistence::Always,
-];
 
 /// All targets of faults.
 pub(crate) struct World {
@@ -78,57 +39,16 @@ pub(crate) struct World {
     pub(crate) operator: Cluster,
     pub(crate) proxies: Vec<Mutex<Process>>,
     pub(crate) clients: Vec<Mutex<Process>>,
-    launcher: Launcher,
-}
-
-/// Starts the processes, injects faults and checks the results.
-pub(crate) async fn run(options: RunOptions) -> ExitCode {
-    let seed = options.seed.unwrap_or_else(|| now() % 1_000_000);
-    println!("chaos: {options}, seed {seed}");
-    options.programs.announce();
-    let service = Service::default();
-    let notes = std::env::temp_dir().join(format!("everlock-chaos-{}", std::process::id()));
-    fs::create_dir(&notes).unwrap();
-    let register = service.start().await;
-    let world = Arc::new(World::start(seed, notes.clone(), register, &options).await);
-    let probes = Arc::clone(&world.launcher.probes);
-    let nemesis = Nemesis::new(Arc::clone(&world), Arc::clone(&probes), seed, options.clone());
-
-    let from = now();
-    tokio::select! {
-        () = nemesis.run() => {}
-        _ = tokio::signal::ctrl_c() => println!("chaos: ended early"),
-    }
-    let until = now();
-    let crashed = world.end().await;
-    let facts = verdict::Facts {
-        seed,
-        from,
-        until,
-        majority: options.majority,
-        quorum: if options.expects_availability() { 2 } else { NODES / 2 + 1 },
-        takes_free_names: options.expects_availability(),
-        allows_outages: options.allows_outages(),
-        pauses: probes.pauses(),
-        crashed,
-        tallies: service.tallies(),
-        journal: nemesis.journal(),
-    };
-    let code = verdict::pass(&facts, &notes);
-    if code == ExitCode::SUCCESS {
-        fs::remove_dir_all(&notes).unwrap();
-    } else {
-        world.launcher.keep_log(&world.servers.logs());
-        println!(
-            "the records of the clients and the log of the proxies and servers are in {}",
-            notes.display()
-        );
-    }
-    code
+    pub(crate) launcher: Launcher,
 }
 
 impl World {
-    async fn start(seed: u64, folder: PathBuf, register: SocketAddr, options: &RunOptions) -> Self {
+    pub(crate) async fn start(
+        seed: u64,
+        folder: PathBuf,
+        register: SocketAddr,
+        options: &RunOptions,
+    ) -> Self {
         let has_links = !options.expects_availability();
         let for_servers = options.clone();
         let starting = tokio::task::spawn_blocking(move || Servers::start(&for_servers));
@@ -199,7 +119,7 @@ impl World {
     }
 
     /// Kills all clients and proxies. Returns the output of those that had ended unexpectedly.
-    async fn end(&self) -> Vec<String> {
+    pub(crate) async fn end(&self) -> Vec<String> {
         let mut crashed = Vec::new();
         for process in self.clients.iter().chain(&self.proxies) {
             let mut process = process.lock().await;

@@ -77,7 +77,7 @@ fn resolve(modules: &BTreeMap<Path, Module>, from: &Path, path: &[String]) -> Op
 fn read(file: &std::path::Path, text: &str) -> Option<(Path, Module)> {
     let file = file.with_extension("");
     let name = file.iter().skip(1).map(|part| part.to_string_lossy().into_owned());
-    let name: Path = name.filter(|part| part != "mod" && part != "lib").collect();
+    let name: Path = name.filter(|part| !["mod", "lib", "main"].contains(&part.as_str())).collect();
     if name.last().is_some_and(|last| last == "tests") {
         return None;
     }

@@ -15,7 +15,8 @@ use tokio::time::{sleep, timeout};
 use super::deployment::PROXIES;
 use super::{Run, key_sets_at};
 use crate::pauses::{Cause, Shares, Target};
-use crate::processes::{start_bound, this_program};
+use crate::processes::start_bound;
+use crate::programs::this_program;
 use crate::{micros, now};
 
 pub(super) const COMMAND: &str = "runs of `everlock lock`";

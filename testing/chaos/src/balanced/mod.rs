@@ -26,7 +26,6 @@ pub(crate) use self::command::be_command;
 use self::deployment::Deployment;
 use self::recorder::Recorder;
 use self::report::Verdict;
-pub(crate) use self::sdk::built_sdk;
 use crate::options::RunOptions;
 use crate::{micros, now};
 

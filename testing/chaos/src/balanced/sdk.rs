@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
@@ -23,13 +23,6 @@ const THIS_VERSION: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sdk/types
 const END_WITHIN: Duration = Duration::from_mins(3);
 /// The precision with which the SDK follows the keys of the workload, in microseconds.
 const TICK: usize = 100_000;
-
-/// Checks the directory of an SDK before the run begins.
-pub(crate) fn built_sdk(directory: &str) -> Result<PathBuf, String> {
-    let directory = fs::canonicalize(directory).map_err(|error| error.to_string())?;
-    let is_built = directory.join("dist/esm/index.js").is_file();
-    is_built.then_some(directory).ok_or_else(|| "it has no build: run `npm run build` there".into())
-}
 
 impl Run {
     /// Runs the client until it ends, and adds its events to the history.

@@ -158,7 +158,6 @@ pub(crate) trait Locks {
 }
 
 pub(crate) async fn run(config: Config) -> ExitCode {
-    crate::processes::end_with_parent();
     let notes = Notes::create(&config.notes);
     let ended = match config.api {
         Api::Library => work(&config, &notes, &library::Library::connect(&config.to).await).await,

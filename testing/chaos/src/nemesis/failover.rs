@@ -7,7 +7,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::{BACK_WITHIN, LONGEST_STOP, Nemesis, NodeFault};
-use crate::world::PERSISTENCE;
+use crate::servers::PERSISTENCE;
 
 impl Nemesis {
     pub(super) async fn fail_over(&self, node: usize, kind: NodeFault, dice: &Dice) {

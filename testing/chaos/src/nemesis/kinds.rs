@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::world::Persistence;
+use crate::servers::Persistence;
 use everlock_testkit::Dice;
 
 /// Defines an enum of faults with their weights and names. Short faults have higher weights, so that a run
@@ -161,7 +161,7 @@ fn pick<K: Copy>(dice: &Dice, all: &[(K, u64)]) -> K {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::world::PERSISTENCE;
+    use crate::servers::PERSISTENCE;
 
     #[test]
     fn every_fault_is_picked_and_applies_to_a_node() {
