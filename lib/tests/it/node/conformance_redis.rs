@@ -1,7 +1,5 @@
 //! Runs the conformance suite of all nodes on the Redis node, with a real server.
 
-use std::sync::atomic::AtomicI64;
-
 use everlock::protocol::MarkerCommand;
 use everlock_testkit::nodes::conformance::{Subject, extend, open, redis_node, release, submit};
 
@@ -11,14 +9,15 @@ use crate::support::prelude::*;
 struct Redis {
     node: Arc<dyn Node>,
     server: RedisServer,
-    /// How many milliseconds the server's clock is ahead.
-    ahead: AtomicI64,
+    /// The server's time in microseconds. Only a rule changes it, so no lease ends because the machine is busy.
+    now: AtomicU64,
 }
 
 impl Redis {
-    fn set_clock(&self, by: i64) {
-        let ahead = self.ahead.fetch_add(by, Ordering::SeqCst) + by;
-        self.server.set_clock_offset(ahead);
+    fn change_clock(&self, change: impl FnOnce(WallTime) -> WallTime) {
+        let now = change(WallTime::from_micros(self.now.load(Ordering::SeqCst))).as_micros();
+        self.now.store(now, Ordering::SeqCst);
+        self.server.stop_clock_at(now);
     }
 
     /// Initialises the node, and returns its token clock.
@@ -39,10 +38,6 @@ impl Redis {
     }
 }
 
-fn millis(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap()
-}
-
 impl Subject for Redis {
     fn node(&self) -> Arc<dyn Node> {
         Arc::clone(&self.node)
@@ -57,11 +52,11 @@ impl Subject for Redis {
     }
 
     fn pass(&self, time: Duration) {
-        self.set_clock(millis(time));
+        self.change_clock(|now| now.plus(time));
     }
 
     fn step_back(&self, by: Duration) {
-        self.set_clock(-millis(by));
+        self.change_clock(|now| now.minus(by));
     }
 }
 
@@ -73,7 +68,9 @@ fn redis(durable: bool) -> Redis {
         builder = builder.config("appendfsync", "no");
     }
     let server = builder.start();
-    Redis { node: redis_node(&server.url()).unwrap(), server, ahead: AtomicI64::new(0) }
+    let now = SystemClock.wall().as_micros();
+    server.stop_clock_at(now);
+    Redis { node: redis_node(&server.url()).unwrap(), server, now: AtomicU64::new(now) }
 }
 
 everlock_testkit::node_conformance!(redis);

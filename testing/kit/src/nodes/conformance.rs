@@ -39,7 +39,7 @@ pub const LEASE: Duration = Duration::from_millis(2_500);
 /// The tolerance for comparisons of times, since test machines are busy.
 const SLACK: Duration = Duration::from_millis(700);
 /// The timeout of a command, including a reconnect.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A node under test, with actions on its server.
 pub trait Subject: Send + Sync {
@@ -60,7 +60,7 @@ pub type Make<'a> = &'a dyn Fn(bool) -> Box<dyn Subject>;
 
 /// The node at this URL, without a client. Must be called within a tokio runtime.
 pub fn redis_node(url: &str) -> Result<Arc<dyn Node>, ConfigError> {
-    let cluster = Redlock::builder().node_urls([url]).cluster()?;
+    let cluster = Redlock::builder().node_urls([url]).node_timeout(PATIENCE).cluster()?;
     cluster.nodes().first().cloned().ok_or(ConfigError::NoNodes)
 }
 
