@@ -1,40 +1,72 @@
-# Functions for the other scripts. On Debian, they install missing packages as root or with sudo.
+# Functions for the other scripts. On Debian, they install missing packages as root or with sudo. Tools that
+# Debian lacks are installed in target/tools.
 # shellcheck shell=bash
 
 policy=/usr/sbin/policy-rc.d
 policy_is_ours=
+tools=$PWD/target/tools
+PATH=$tools/bin:$PATH
 
 # prepare TOOL…: installs missing tools, or prints their names and exits.
 prepare() {
-    local tool missing=() packages=()
+    local tool packages=()
     find_cargo
     for tool in "$@"; do
-        usable "$tool" || missing+=("$tool")
+        usable "$tool" && continue
+        case $tool in
+            cc) packages+=(gcc libc6-dev) ;;
+            luacheck) packages+=(lua-check) ;;
+            node) packages+=(nodejs) ;;
+            promtool) packages+=(prometheus) ;;
+            musl-gcc) packages+=(musl-tools) ;;
+            *) packages+=("$tool") ;;
+        esac
     done
-    if ((${#missing[@]})); then
-        for tool in "${missing[@]}"; do
-            case $tool in
-                cc) packages+=(gcc libc6-dev) ;;
-                node) packages+=(nodejs) ;;
-                promtool) packages+=(prometheus) ;;
-                musl-gcc) packages+=(musl-tools) ;;
-                *) packages+=("$tool") ;;
-            esac
-        done
-        install "${packages[@]}"
-    fi
+    if ((${#packages[@]})); then install "${packages[@]}"; fi
 }
 
-# prepare_from_conda TOOL…: installs tools that Debian lacks, if micromamba is available. The checks that need them
-# are skipped otherwise.
+# prepare_optional TOOL…: installs missing tools where that is possible. The checks that need them are skipped
+# otherwise.
+prepare_optional() {
+    if may_install; then prepare "$@"; fi
+}
+
+# prepare_from_conda PACKAGE PROGRAM…: installs programs from conda-forge. Fails without micromamba.
 prepare_from_conda() {
-    local tool tools=$PWD/target/tools
-    have micromamba || return 0
-    micromamba create -y -q -p "$tools/conda" -c conda-forge "$@" >/dev/null || return 0
-    # The environment may have other programs, which must not replace those of the system.
+    # A program's path must not contain `=`, which `env` takes for a variable.
+    local package=$1 prefix=$tools/${1/=/-} program
+    shift
+    have micromamba && micromamba create -y -q -p "$prefix" -c conda-forge "$package" >/dev/null || return
+    # The environment has other programs, which must not replace those of the system.
     mkdir -p "$tools/bin"
-    for tool in "$@"; do ln -sf "$tools/conda/bin/$tool" "$tools/bin/$tool"; done
-    PATH=$PATH:$tools/bin
+    for program in "$@"; do ln -sf "$prefix/bin/$program" "$tools/bin/$program"; done
+    hash -r
+}
+
+# prepare_from_crates CRATE@VERSION: builds a program without optimisation, which is quicker.
+prepare_from_crates() {
+    echo "==> installing $1"
+    CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --locked --debug --root "$tools" "$1"
+}
+
+# Installs cargo-nextest, unless its version is new enough for .config/nextest.toml.
+prepare_nextest() {
+    # Most tests wait for servers, so more tests than cores run at once.
+    export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$(($(nproc) * 3))}
+    cargo nextest show-config version >/dev/null 2>&1 ||
+        prepare_from_conda cargo-nextest cargo-nextest ||
+        prepare_from_crates cargo-nextest@0.9.143
+}
+
+# Installs node and npm where that is possible. The node of Debian 12 is too old for the SDK's tests.
+prepare_node() {
+    have_node || prepare_from_conda nodejs=22 node npm npx || prepare_optional node npm
+}
+
+# Whether npm and at least node 20.10 are installed.
+have_node() {
+    have node && have npm &&
+        node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 20 || (a == 20 && b >= 10) ? 0 : 1)'
 }
 
 usable() {
@@ -72,7 +104,7 @@ install() {
     if ((EUID != 0)); then
         as_root=(sudo)
     fi
-    if ! { have apt-get && may_become_root; }; then
+    if ! may_install; then
         echo "missing: $*" >&2
         echo "Install them (on Debian: apt-get install $*) and run ${0##*/} again." >&2
         exit 1
@@ -91,7 +123,8 @@ install() {
 }
 
 # If sudo needs a password, it needs a terminal.
-may_become_root() {
+may_install() {
+    have apt-get || return
     ((EUID == 0)) || { have sudo && { sudo -n true 2>/dev/null || [[ -t 0 ]]; }; }
 }
 

@@ -90,12 +90,25 @@ fn no_modules_import_each_other_in_a_circle() {
 }
 
 #[test]
-fn there_are_no_ignored_tests() {
+fn no_modules_of_the_chaos_program_import_each_other_in_a_circle() {
+    let mut files = files("../testing/chaos/src", "rs");
+    for (path, _) in &mut files {
+        *path = path.strip_prefix("../testing/chaos").unwrap().to_owned();
+    }
+    let circles = imports::circles(&files);
+    assert!(circles.is_empty(), "{}", circles.join("\n"));
+}
+
+/// `scripts/test` runs such a test where that program is installed.
+#[test]
+fn a_test_is_ignored_only_if_it_needs_another_program() {
     // Split, so that this file does not match.
-    let skipped = concat!("#[ig", "nore");
-    for folder in ["src", "tests"] {
+    let ignored = concat!("#[ig", "nore");
+    for folder in ["src", "tests", "../proxy/src", "../proxy/tests/it", "../testing/kit"] {
         for (path, text) in files(folder, "rs") {
-            assert!(!text.contains(skipped), "{}", path.display());
+            for reason in text.split(ignored).skip(1) {
+                assert!(reason.starts_with(" = \"needs "), "{}", path.display());
+            }
         }
     }
 }

@@ -5,9 +5,10 @@
 //! still listen on it. Without such a server, connections are refused. So a server can restart on the same
 //! port, and a client that reconnects in the meantime cannot reach another server or itself.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::net::TcpSocket;
@@ -19,10 +20,16 @@ const DEFAULT_REDIS_PORT: u16 = 6379;
 /// ended, so another server must not get the same port.
 static USED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
 
-/// A loopback port that is reserved until this value is dropped.
+/// The last sockets of this process stay open until it ends. So the server of a test in another process does not
+/// get such a port either.
+static RECENT: Mutex<VecDeque<Arc<TcpSocket>>> = Mutex::new(VecDeque::new());
+/// Their number. It is well below the usual limit of 1,024 open files.
+const KEPT: usize = 128;
+
+/// A loopback port that is reserved at least until this value is dropped.
 #[derive(Debug)]
 pub struct ReservedPort {
-    _socket: TcpSocket,
+    socket: Arc<TcpSocket>,
     port: u16,
 }
 
@@ -70,7 +77,15 @@ impl ReservedPort {
         socket.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))?;
         socket.set_reuseaddr(true)?;
         let port = socket.local_addr()?.port();
-        Ok(Self { _socket: socket, port })
+        Ok(Self { socket: Arc::new(socket), port })
+    }
+}
+
+impl Drop for ReservedPort {
+    fn drop(&mut self) {
+        let mut recent = RECENT.lock();
+        recent.push_front(Arc::clone(&self.socket));
+        recent.truncate(KEPT);
     }
 }
 
@@ -88,6 +103,12 @@ mod tests {
         assert_eq!(distinct.len(), held.len());
         let error = TcpStream::connect(held[0].addr()).expect_err("no server listens");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+    }
+
+    #[test]
+    fn a_port_stays_reserved_after_its_drop() {
+        let port = ReservedPort::take().port();
+        assert_eq!(ReservedPort::bind(port).unwrap_err().kind(), io::ErrorKind::AddrInUse);
     }
 
     #[test]

@@ -20,10 +20,11 @@ struct Server {
     admin: kube::Client,
 }
 
-async fn client(variable: &str) -> Option<kube::Client> {
-    let file = Kubeconfig::read_from(std::env::var_os(variable)?).unwrap();
+async fn client(variable: &str) -> kube::Client {
+    let path = std::env::var_os(variable).expect("testing/kubernetes runs this test");
+    let file = Kubeconfig::read_from(path).unwrap();
     let config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await;
-    Some(config.unwrap().try_into().unwrap())
+    config.unwrap().try_into().unwrap()
 }
 
 fn lease(client: &kube::Client, namespace: &str, name: &str, owner: &str) -> KubernetesLease {
@@ -103,9 +104,10 @@ impl Server {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a Kubernetes API server: run testing/kubernetes"]
 async fn leases_work_on_the_server_of_testing_kubernetes() {
-    let Some(user) = client("TESTKIT_KUBECONFIG").await else { return };
-    let server = Server { user, admin: client("TESTKIT_KUBECONFIG_ADMIN").await.unwrap() };
+    let user = client("TESTKIT_KUBECONFIG").await;
+    let server = Server { user, admin: client("TESTKIT_KUBECONFIG_ADMIN").await };
     server.errors_name_their_cause().await;
     server.tokens_rise_after_a_deletion().await;
     tokio::join!(contract::run(&server), server.one_acquire_gets_an_abandoned_lease());

@@ -74,9 +74,7 @@ fn a_seed_gives_the_same_schedule_every_time() {
 
 #[test]
 fn one_seed() {
-    let Some(seed) = number_in("EVERLOCK_LEASE_SEED") else {
-        return;
-    };
+    let seed = number_in("EVERLOCK_LEASE_SEED").unwrap_or(0);
     for kept in [Kept::InMemory, Kept::OverAQuorum] {
         let outcome = run(kept, seed, false);
         println!("{kept:?}\n{}", outcome.trace.join("\n"));

@@ -76,7 +76,6 @@ async fn exposition() -> String {
 #[tokio::test]
 async fn the_dashboard_the_alerts_and_the_documentation_match_the_metrics() {
     let text = exposition().await;
-    check_with_promtool(&text);
     check_documentation(&text);
     let families = exported(&text);
     let files = ["grafana/everlock.json", "prometheus/alerts.yml"];
@@ -106,22 +105,17 @@ async fn the_dashboard_the_alerts_and_the_documentation_match_the_metrics() {
     assert!(hidden.is_empty(), "no panel shows {hidden:?}");
 }
 
-/// Checks the text with `promtool`. Outside CI, it may be missing.
-fn check_with_promtool(text: &str) {
-    let file = Scratch::with(text, "metrics");
+#[tokio::test]
+#[ignore = "needs promtool"]
+async fn promtool_accepts_the_metrics() {
+    let text = exposition().await;
+    let file = Scratch::with(&text, "metrics");
     let mut promtool = Command::new("promtool");
-    promtool.args(["check", "metrics"]);
-    match promtool.stdin(File::open(file.path()).unwrap()).output() {
-        Ok(output) => {
-            let said = String::from_utf8_lossy(&output.stderr);
-            assert!(output.status.success(), "{said}\n{text}");
-            assert!(said.trim().is_empty(), "{said}");
-        }
-        Err(error) => {
-            assert!(std::env::var_os("CI").is_none(), "promtool: {error}");
-            println!("skipped: promtool is not installed");
-        }
-    }
+    promtool.args(["check", "metrics"]).stdin(File::open(file.path()).unwrap());
+    let output = promtool.output().expect("promtool is installed");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{said}\n{text}");
+    assert!(said.trim().is_empty(), "{said}");
 }
 
 /// The names and types in the documented table of metrics.

@@ -22,6 +22,7 @@ fn block(language: &str) -> &'static str {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_paused_holder_cannot_change_the_row() {
     let (postgres, nodes) = (PostgresServer::start(), RedisCluster::start(3));
     init(&nodes.urls()).await;
