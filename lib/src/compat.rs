@@ -1,3 +1,4 @@
 //! The interfaces of earlier releases, as adapters around the present code.
 
+pub(crate) mod command;
 pub(crate) mod deprecated;

@@ -30,14 +30,14 @@ impl Environment {
         }
     }
 
-    /// The owner id of these options, or a new one. It carries their minimum hold.
+    /// The owner id of these options, or a new one.
     pub(crate) fn owner_id(&self, options: &AcquireOptions) -> OwnerId {
         let new = || {
             let id = entropy::owner_id(&*self.entropy, self.clock.wall());
             let Some(note) = &options.note else { return id };
             id.with_note(note).expect("the length of the note was checked")
         };
-        options.owner.clone().unwrap_or_else(new).with_minimum(options.kept_by_nodes)
+        options.owner.clone().unwrap_or_else(new)
     }
 
     /// Begins to trace an operation.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::core::holding::step::Step;
 use crate::core::names::{InvalidName, NodeId};
-use crate::core::shared::SHARED_SINCE;
+use crate::core::stored::codes::Blocker;
 use crate::core::vote::{Fault, FaultKind, Report, Vote};
 
 /// Why an operation failed.
@@ -167,7 +167,7 @@ impl Error {
     /// Whether a node has answered that readers or permits hold the lock.
     pub(crate) fn shows_shared_lock(&self) -> bool {
         let mut votes = self.report().into_iter().flat_map(|report| &report.nodes);
-        votes.any(|(_, vote)| matches!(vote, Some(Vote::Held { since: Some(SHARED_SINCE), .. })))
+        votes.any(|(_, vote)| vote.as_ref().and_then(Vote::blocker) == Some(Blocker::Shares))
     }
 
     /// The number of attempts of a failed acquire.

@@ -49,6 +49,7 @@ pub use crate::redlock::{ListedHolder, ListedLock, LockPage, Revocation, Upgrade
 /// They are for other implementations of [`Node`](node::Node), simulations and models. Applications use the API
 /// at the crate's root.
 pub mod protocol {
+    pub use crate::compat::command::Command;
     #[allow(deprecated, reason = "old names")]
     pub use crate::compat::deprecated::protocol::{ExtendOutcome, Register, ReleaseOutcome};
     #[allow(deprecated, reason = "old names")]
@@ -56,7 +57,6 @@ pub mod protocol {
     pub use crate::core::clocks::{
         Agreement, Baseline, ClockRecord, ClockStep, ClockUpdate, NodeClock, SHIFT_ALLOWANCE, Span,
     };
-    pub use crate::core::command::{Command, NewLease, Turn};
     pub use crate::core::members::admission::{ServerFacts, admit};
     pub use crate::core::members::clock_monitor::{ClockMonitor, ClockSample};
     pub use crate::core::members::marker::{
@@ -65,6 +65,7 @@ pub mod protocol {
     };
     pub use crate::core::node_state::NodeState;
     pub use crate::core::node_state::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
+    pub use crate::core::op::{NewLease, Turn};
     pub use crate::core::operator::lock_state::LockState;
     pub use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
     pub use crate::core::quorum::replies::Replies;

@@ -32,14 +32,22 @@ use std::future::Future;
 use std::pin::Pin;
 
 use crate::clock::Moment;
-use crate::core::command::Command;
+use crate::compat::command::Command;
 use crate::core::members::admission::ServerFacts;
 use crate::core::members::marker::{MarkerCommand, MarkerState};
 use crate::core::names::{NodeId, Resource};
+use crate::core::op::Op;
 use crate::core::vote::Fault;
 
 /// The future of a node's less frequent operations.
 pub type NodeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Fault>> + Send + 'a>>;
+
+mod sealed {
+    /// An operation, which other crates can neither name nor read.
+    #[derive(Debug)]
+    pub struct Sealed(pub(crate) super::Op);
+}
+pub(crate) use sealed::Sealed;
 
 /// One independent server that votes.
 pub trait Node: Send + Sync + fmt::Debug {
@@ -50,6 +58,13 @@ pub trait Node: Send + Sync + fmt::Debug {
     /// can't be sent before `not_after`, it fails. `sender` is always answered, possibly within this call.
     /// Commands of one caller for the same lock reach the node in order.
     fn submit(&self, command: Command, not_after: Moment, sender: ReplySender);
+
+    /// Submits an operation, like [`submit`](Self::submit). The client calls only this. Its own nodes execute the
+    /// operation directly, and others get it as a command.
+    #[doc(hidden)]
+    fn submit_op(&self, op: Sealed, not_after: Moment, sender: ReplySender) {
+        self.submit(op.0.into(), not_after, sender);
+    }
 
     /// Reads or changes the node's marker.
     ///

@@ -4,6 +4,8 @@ mod acquire;
 mod attempt;
 mod background;
 mod builder;
+mod compat;
+mod format;
 mod grant;
 mod holding;
 mod operator;
@@ -40,11 +42,12 @@ use self::shared::freed_slots::FreedSlots;
 use crate::clock::{Clock, Moment, WallTime};
 use crate::cluster::{Admissions, Cluster, Maintenance, NodeStatus, within};
 use crate::config::Namespace;
-use crate::core::command::Command;
 use crate::core::members::groups::group_of;
 use crate::core::members::marker::{Cause, MarkerCommand};
 use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::core::names::{InvalidName, NodeId, Resource};
+use crate::core::op::Op;
+use crate::core::quorum::replies::Replies;
 use crate::core::time::median;
 use crate::core::token::TokenClock;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
@@ -223,7 +226,7 @@ impl Redlock {
         let name = resource.try_into().map_err(Into::into)?;
         let resource = self.inner.namespace.key(&name)?;
         let group = self.group(&resource);
-        let replies = group.ask(&Command::Inspect { resource }).await;
+        let replies = group.ask(&Op::Inspect { lock: resource }).await;
         let votes = replies.into_iter().map(|reply| reply.vote);
         let nodes = group.nodes.iter().map(|node| node.id().clone());
         Ok(nodes.zip(votes).collect())
@@ -253,7 +256,7 @@ impl Inner {
     }
 
     async fn readiness(&self) -> Readiness {
-        let replies = self.ask(&Command::Ping).await;
+        let replies = self.ask(&Op::Ping).await;
         let nodes = self.nodes.iter().zip(replies);
         let nodes: Vec<_> = nodes.map(|(node, reply)| (node.id().clone(), reply.vote)).collect();
         Readiness {
@@ -266,7 +269,7 @@ impl Inner {
 
     async fn drained(&self) {
         // Nodes respond in order, so this waits for all earlier commands.
-        self.ask(&Command::Ping).await;
+        self.ask(&Op::Ping).await;
         while self.waiting.is_cancelling() || self.copies.is_busy() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -314,17 +317,30 @@ impl Inner {
 
     /// Sends a command to all nodes and waits for their responses, up to the node timeout. Nodes that this client
     /// has never connected to fail at once.
-    async fn ask(&self, command: &Command) -> Vec<Reply> {
+    async fn ask(&self, op: &Op) -> Vec<Reply> {
         let driver = self.driver();
         for (number, node) in self.nodes.iter().enumerate() {
             if node.admission().is_some() {
-                driver.send_to(&**node, number, command.clone());
+                driver.send_to(&**node, number, op.clone());
             } else {
                 let fault = Fault::unsent(FaultKind::Unreachable, "not connected yet");
                 driver.sender(number).fail(fault);
             }
         }
         driver.all(&*self.clock, self.nodes.len()).await
+    }
+
+    /// Sends an operation to all nodes, and waits until a quorum has given this vote, or all have replied.
+    async fn ask_for(&self, op: &Op, wanted: &Vote) -> Replies {
+        let (mut replies, mut driver) =
+            (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
+        driver.send(&self.nodes, op);
+        let verdict = |replies: &Replies| {
+            let count = replies.votes().filter(|vote| *vote == Some(wanted)).count();
+            (count >= self.quorum() || replies.pending() == 0).then_some(())
+        };
+        driver.outcome(&*self.clock, &mut replies, verdict).await;
+        replies
     }
 
     /// A driver for a command that is sent now, and whose late replies don't matter.
@@ -336,7 +352,7 @@ impl Inner {
     /// this machine may be wrong.
     async fn learn_time(&self) {
         let started = self.clock.now();
-        let replies = self.ask(&Command::Ping).await;
+        let replies = self.ask(&Op::Ping).await;
         let times = replies.into_iter().filter_map(|reply| Some(reply.clock?.time));
         if let Some(median) = median(times.collect()) {
             self.align(started, median);

@@ -6,15 +6,16 @@ use futures_util::future::join_all;
 
 use super::{Admissions, Cluster, STEP_TIMEOUT, within};
 use crate::core::clocks::Span;
-use crate::core::command::Command;
 use crate::core::members::admission::ServerFacts;
 use crate::core::members::clock_monitor::{ClockMonitor, ClockSample};
 use crate::core::members::marker::MarkerCommand;
 use crate::core::members::recovery::Markers;
 use crate::core::names::NodeId;
+use crate::core::op::Op;
 use crate::core::time::Moment;
 use crate::core::vote::{Fault, Vote, majority};
 use crate::error::ConfigError;
+use crate::node::Sealed;
 use crate::node::{Node, ReplyReceiver};
 
 /// The status of one node.
@@ -131,7 +132,7 @@ impl Cluster {
     async fn write_fault(&self, node: &dyn Node, time: Duration) -> Option<Fault> {
         let mut receiver = ReplyReceiver::new();
         let not_after = self.clock().now() + time;
-        node.submit(Command::Ping, not_after, receiver.sender(0));
+        node.submit_op(Sealed(Op::Ping), not_after, receiver.sender(0));
         match within(time, async { Ok(receiver.next().await.1.vote) }).await {
             Ok(Vote::Failed(fault)) | Err(fault) => Some(fault),
             Ok(_) => None,

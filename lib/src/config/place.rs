@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::core::command::Turn;
+use crate::core::op::Turn;
 use crate::core::token::FencingToken;
 
 /// The ticket of a waiter, from one request to the next. Clones share it. This is not part of the stable interface.

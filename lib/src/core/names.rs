@@ -4,15 +4,10 @@
 //! name, and an owner id is enough to release a lock.
 
 use std::borrow::Borrow;
-use std::cmp::Ordering;
 use std::fmt;
-use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use std::time::Duration;
 
-use super::time::millis_ceil;
-
-use super::shared::Part;
+use super::attachment::{Attached, Attachment};
 
 /// The longest resource name in bytes. That leaves room for a prefix, an identity and a name of 512 bytes.
 pub const MAX_RESOURCE_BYTES: usize = 1024;
@@ -71,62 +66,31 @@ pub(crate) fn bounded(field: &'static str, text: &str, max: usize) -> Result<(),
 /// [`Node`](crate::node::Node), it is the whole key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
 #[debug("Resource({} bytes)", _0.len())]
-pub struct Resource(Arc<str>, OfPart);
-
-/// The part of a shared lock that a command is about. It has no effect on comparisons: the commands for all parts of
-/// a lock have one order, and its waiters one queue.
-#[derive(Clone, Default, Eq)]
-struct OfPart(Option<Arc<Part>>);
-
-impl PartialEq for OfPart {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl PartialOrd for OfPart {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for OfPart {
-    fn cmp(&self, _: &Self) -> Ordering {
-        Ordering::Equal
-    }
-}
-
-impl Hash for OfPart {
-    fn hash<H: Hasher>(&self, _: &mut H) {}
-}
+pub struct Resource(Arc<str>, Attached);
 
 impl Resource {
     /// Checks a name. Returns an error if it is empty or too long.
     pub fn new(name: impl Into<Arc<str>>) -> Result<Self, InvalidName> {
         let name = name.into();
         bounded("resource", &name, MAX_RESOURCE_BYTES)?;
-        Ok(Self(name, OfPart::default()))
+        Ok(Self(name, Attached::default()))
     }
 
-    /// The same lock, for a command about this part of it.
-    pub(crate) fn with_part(&self, part: Part) -> Self {
-        Self(Arc::clone(&self.0), OfPart(Some(Arc::new(part))))
+    /// The resource of a public command.
+    pub(crate) fn attach(self, attachment: impl Into<Option<Attachment>>) -> Self {
+        Self(self.0, Attached(attachment.into().map(Arc::new)))
     }
 
-    /// The same lock, for a command about all of it.
-    pub(crate) fn whole(&self) -> Self {
-        Self(Arc::clone(&self.0), OfPart::default())
-    }
-
-    pub(crate) fn part(&self) -> Option<&Part> {
-        self.1.0.as_deref()
+    /// The name and the attachment of a public command's resource.
+    pub(crate) fn detach(&self) -> (Self, Option<Attachment>) {
+        (Self(Arc::clone(&self.0), Attached::default()), self.1.0.as_deref().cloned())
     }
 
     /// A name for one owner's entry of this shared lock, which differs from those of all locks.
     pub(crate) fn of_holder(&self, (owner, is_exclusive): &(Arc<str>, bool)) -> Self {
         Self(
             format!("~{is_exclusive} {} {} {owner}", self.0.len(), self.0).into(),
-            OfPart::default(),
+            Attached::default(),
         )
     }
 
@@ -187,73 +151,19 @@ impl Borrow<str> for Resource {
 /// It is enough to extend and release the lock.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
 #[debug("OwnerId({} bytes)", _0.len())]
-pub struct OwnerId(Arc<str>, Terms);
-
-/// The options of an owner's commands. Comparisons of owner ids ignore them.
-#[derive(Clone, Copy, Default)]
-struct Terms {
-    /// The minimum hold in milliseconds (`minimum.rs`).
-    minimum: u32,
-    leaves_tombstone: bool,
-}
-
-impl PartialEq for Terms {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for Terms {}
-
-impl PartialOrd for Terms {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Terms {
-    fn cmp(&self, _: &Self) -> std::cmp::Ordering {
-        std::cmp::Ordering::Equal
-    }
-}
-
-impl std::hash::Hash for Terms {
-    fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
-}
+pub struct OwnerId(Arc<str>);
 
 impl OwnerId {
     /// Checks an owner id. Returns an error if it is empty or too long.
     pub fn new(id: impl Into<Arc<str>>) -> Result<Self, InvalidName> {
         let id = id.into();
         bounded("owner", &id, MAX_OWNER_BYTES)?;
-        Ok(Self(id, Terms::default()))
+        Ok(Self(id))
     }
 
     /// The owner in a stored value, which may be that of a placeholder.
     pub(crate) fn unchecked(id: &str) -> Self {
-        Self(id.into(), Terms::default())
-    }
-
-    /// The same owner, for commands with this minimum hold.
-    pub(crate) fn with_minimum(mut self, minimum: Duration) -> Self {
-        self.1.minimum = u32::try_from(millis_ceil(minimum)).unwrap_or(u32::MAX);
-        self
-    }
-
-    /// The minimum hold of this owner's commands; zero for an ordinary lock.
-    pub(crate) const fn minimum(&self) -> Duration {
-        Duration::from_millis(self.1.minimum as u64)
-    }
-
-    /// The same owner, for a release that goes to all nodes. Only that may leave a tombstone (`tombstone.rs`).
-    pub(crate) const fn with_tombstone(mut self) -> Self {
-        self.1.leaves_tombstone = true;
-        self
-    }
-
-    /// Whether this owner's release of an extended lock leaves a tombstone. With a minimum hold, the key may stay.
-    pub(crate) const fn leaves_tombstone(&self) -> bool {
-        self.1.leaves_tombstone && self.1.minimum == 0
+        Self(id.into())
     }
 
     /// Adds a note, which [`Redlock::status`](crate::Redlock::status) shows to others: for example the host and

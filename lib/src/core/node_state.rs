@@ -1,12 +1,11 @@
 //! The rules of one node, as functions over its state.
 //!
 //! The in-memory node and the simulation run this code. A Redis node keeps the same rules with plain
-//! commands and scripts. The conformance suite and random commands check that both answer alike.
+//! commands and scripts. The conformance suite and random operations check that both answer alike.
 //!
 //! Invariant: a node grants a lock to one owner at a time, and only with a token higher than all before it.
 
 mod entries;
-mod finishing;
 mod holders;
 mod marks;
 mod reading;
@@ -27,18 +26,18 @@ use self::holders::Holders;
 use self::marks::Mark;
 use self::ticket_queue::{MAX_QUEUE, Queue, count};
 use self::tokens::Tokens;
-use super::command::{Command, NewLease, Turn};
 use super::members::marker::change::Change;
 use super::members::marker::stored::{ServerRun, StoredMarker};
 use super::members::marker::{HEADROOM, Marker, MarkerCommand};
 use super::names::{OwnerId, Resource};
-use super::shared::SHARED_OWNER;
+use super::op::{NewLease, Op, Turn};
 use super::stored::entry::{Call, Entry};
 use super::stored::minimum::rest;
 use super::stored::revocation;
 use super::time::WallTime;
 use super::token::FencingToken;
-use super::vote::{Reply, Vote};
+use super::vote::{Fault, FaultKind, Reply, Vote};
+use crate::core::stored::codes::StoredOwner;
 
 /// Expired entries are deleted after this many commands. Until then they are ignored.
 const CLEAN_UP_AFTER: u32 = 1_024;
@@ -152,13 +151,8 @@ impl NodeState {
         }
     }
 
-    /// Executes one command when the node's clock shows `now`.
-    pub fn apply(&mut self, now: WallTime, run_id: &str, command: &Command) -> Reply {
-        self.execute(now, &ServerRun::new(run_id), command)
-    }
-
-    /// Like [`NodeState::apply`].
-    pub(crate) fn execute(&mut self, now: WallTime, run: &ServerRun, command: &Command) -> Reply {
+    /// Executes one operation when the node's clock shows `now`.
+    pub(crate) fn execute(&mut self, now: WallTime, run: &ServerRun, op: &Op) -> Reply {
         self.clean_up(now);
         let mut marker = self.marker.take();
         // The marker is raised in the same step as the command, so no answer is discarded because of an
@@ -175,111 +169,112 @@ impl NodeState {
             highest_time: marker.as_ref().map_or(now, |stored| stored.marker.highest_time),
         };
         let (mut accepted, clock) = (false, reading.clock());
-        let vote = match command.resource().zip(command.part()) {
-            Some(part) => self.vote_on_part(&reading, command, part, &mut accepted),
-            None => self.vote(&reading, command, &mut accepted),
-        };
-        let vote = reading.limit(command, vote);
+        let vote = reading.limit(op, self.vote(&reading, op, &mut accepted));
         self.marker = marker;
         Reply { accepted, ..Reply::at(clock, vote) }
     }
 
-    fn vote(&mut self, reading: &Reading<'_>, command: &Command, accepted: &mut bool) -> Vote {
+    /// The rules for each operation.
+    fn vote(&mut self, reading: &Reading<'_>, op: &Op, accepted: &mut bool) -> Vote {
         let now = reading.time;
-        let Some(resource) = command.resource() else {
-            return reading.guarded(false).unwrap_or(Vote::Pong);
-        };
-        match command {
-            // The same rules as in `acquire.lua`. If it is plain, those of `SET … NX` and `ZADD … GT CH`.
-            Command::Acquire { owner, lease, call, token, plain, turn, .. } => {
-                if let Some(turn) = turn {
-                    let place = self.join(reading, resource, *turn, accepted);
-                    let Vote::Queued { position, .. } = place else {
-                        return place;
-                    };
-                    let holds = |lock: &Lock| lock.owner == *owner && !lock.is_of(*call);
-                    // An owner that holds the lock by another request does not wait.
-                    if position > 0 && !self.lock(resource, now).is_some_and(holds) {
-                        return reading.guarded(false).unwrap_or(place);
-                    }
-                }
-                let lease = owner.minimum().max(*lease);
-                let (mut entry, mut expires) = (Entry::Call(*call), now.plus(lease));
-                if let Some(lock) = self.lock(resource, now) {
-                    if *plain {
-                        self.tokens.raise(resource, *token);
-                        return reading.guarded(false).unwrap_or(Vote::Exists);
-                    }
-                    if lock.owner != *owner {
-                        let held = lock.held(now);
-                        return reading.guarded(false).unwrap_or(held);
-                    }
-                    if let Some(refusal) =
-                        self.if_revoked(resource, owner.as_str(), lock.entry, now)
-                    {
-                        return reading.guarded(false).unwrap_or(refusal);
-                    }
-                    if !lock.is_of(*call) || lock.entry.number() > call.number() {
-                        entry = lock.entry.held_at(call.number());
-                    }
-                    expires = expires.max(lock.expires);
-                }
-                self.set(resource, entry, owner, expires);
-                let floor = (!plain).then(|| {
-                    self.tokens.lower_if_too_high(resource, reading);
-                    self.tokens.highest(resource)
-                });
-                let is_highest = self.tokens.raise(resource, *token);
-                if is_highest && !plain && !self.stale.admits(resource, *call, *token) {
-                    return reading.taken(*token, false, Some(*token));
-                }
-                reading.taken(*token, is_highest, floor.filter(|_| !is_highest))
+        let Some(lock) = op.lock() else { return reading.guarded(false).unwrap_or(Vote::Pong) };
+        if op.opens_shares() {
+            return self.vote_on_shares(reading, lock, op, accepted);
+        }
+        match op {
+            Op::Acquire { .. } => self.acquire(reading, op, accepted),
+            Op::Extend { owner, number, lease, .. } => {
+                self.extend(reading, lock, owner, *number, *lease)
             }
-            Command::RenewTicket { turn, .. } => self.join(reading, resource, *turn, accepted),
-            Command::Extend { owner, number, lease, .. } => {
-                self.extend(reading, resource, owner, *number, *lease)
-            }
-            Command::Repair { owner, number, since, lease, .. } => {
+            Op::Copy { owner, number, since, lease, min_hold, .. } => {
                 let entry = Entry::Held { number: *number, since: *since };
-                let lease = rest(owner.minimum(), *since, *number).max(*lease);
-                let copy = Lock { entry, owner: owner.clone(), expires: now.plus(lease) };
-                self.repair(reading, resource, copy)
+                let expires = now.plus(rest(*min_hold, *since, *number).max(*lease));
+                self.copy(reading, lock, Lock { entry, owner: owner.clone(), expires })
             }
-            Command::Release { owner, up_to, .. } if !owner.minimum().is_zero() => {
-                self.finish(now, resource, owner, *up_to)
+            Op::Revoke { number, since, life, .. } => {
+                let entry = Entry::Held { number: *number, since: *since };
+                let owner = OwnerId::unchecked(revocation::OWNER);
+                self.copy(reading, lock, Lock { entry, owner, expires: now.plus(*life) })
             }
-            Command::Release { owner, up_to, .. } => self.release(now, resource, owner, *up_to),
-            // The same rules as in `undo.lua`.
-            Command::Undo { owner, call, .. } => {
-                let is_its = |lock: &Lock| lock.owner == *owner && lock.entry == Entry::Call(*call);
-                let deleted = self.lock(resource, now).is_some_and(is_its);
-                if deleted {
-                    self.locks.remove(resource);
-                }
-                Vote::Undone { deleted }
+            Op::Release { owner, up_to, tombstone, .. } => {
+                self.release(now, lock, owner, *up_to, *tombstone)
             }
-            Command::Inspect { .. } => {
-                let lock = self.lock(resource, now);
-                lock.map_or(Vote::Absent, |lock| Vote::Holder {
-                    owner: lock.owner.as_str().into(),
-                    remaining: Some(lock.expires.saturating_since(now)),
-                    since: Some(lock.entry.since()),
-                })
+            Op::Finish { owner, up_to, min_hold, .. } => {
+                self.finish(now, lock, owner, *up_to, *min_hold)
             }
-            Command::LeaveQueue { turn, .. } => {
-                let queue = self.queues.entry(resource.clone()).or_default();
+            Op::RecordStep { number, .. } => {
+                self.release(now, lock, &StoredOwner::Nobody.id(), *number, false)
+            }
+            Op::Undo { owner, call, .. } => self.undo(now, lock, owner, *call),
+            Op::Inspect { .. } => self.lock(lock, now).map_or(Vote::Absent, |held| Vote::Holder {
+                owner: held.owner.as_str().into(),
+                remaining: Some(held.expires.saturating_since(now)),
+                since: Some(held.entry.since()),
+            }),
+            Op::RenewTicket { turn, .. } => self.join(reading, lock, *turn, accepted),
+            Op::LeaveQueue { turn, .. } => {
+                let queue = self.queues.entry(lock.clone()).or_default();
                 queue.expire(now);
                 let is_first = queue.leave(turn.request);
                 let is_open =
-                    self.holder(resource, now).is_none_or(|it| it.as_str() == SHARED_OWNER);
+                    self.holder(lock, now).is_none_or(|it| StoredOwner::is_shares(it.as_str()));
                 Vote::LeftQueue { wakes: is_first && is_open }
             }
-            Command::Queue { .. } => {
-                let queue = self.queues.entry(resource.clone()).or_default();
+            Op::CountQueue { .. } => {
+                let queue = self.queues.entry(lock.clone()).or_default();
                 Vote::Queue { length: count(queue.expire(now)) }
             }
-            Command::Ping => Vote::Pong,
+            _ => unexpected(),
         }
+    }
+
+    /// The same rules as in `acquire.lua`. If it is plain, those of `SET … NX` and `ZADD … GT CH`.
+    fn acquire(&mut self, reading: &Reading<'_>, op: &Op, accepted: &mut bool) -> Vote {
+        let Op::Acquire { lock: resource, owner, lease, min_hold, call, token, plain, turn } = op
+        else {
+            return unexpected();
+        };
+        let now = reading.time;
+        if let Some(turn) = turn {
+            let place = self.join(reading, resource, *turn, accepted);
+            let Vote::Queued { position, .. } = place else {
+                return place;
+            };
+            let holds = |lock: &Lock| lock.owner == *owner && !lock.is_of(*call);
+            // An owner that holds the lock by another request does not wait.
+            if position > 0 && !self.lock(resource, now).is_some_and(holds) {
+                return reading.guarded(false).unwrap_or(place);
+            }
+        }
+        let lease = *min_hold.max(lease);
+        let (mut entry, mut expires) = (Entry::Call(*call), now.plus(lease));
+        if let Some(lock) = self.lock(resource, now) {
+            if *plain {
+                self.tokens.raise(resource, *token);
+                return reading.guarded(false).unwrap_or(Vote::Exists);
+            }
+            if lock.owner != *owner {
+                let held = lock.held(now);
+                return reading.guarded(false).unwrap_or(held);
+            }
+            if let Some(refusal) = self.if_revoked(resource, owner.as_str(), lock.entry, now) {
+                return reading.guarded(false).unwrap_or(refusal);
+            }
+            if !lock.is_of(*call) || lock.entry.number() > call.number() {
+                entry = lock.entry.held_at(call.number());
+            }
+            expires = expires.max(lock.expires);
+        }
+        self.set(resource, entry, owner, expires);
+        let floor = (!plain).then(|| {
+            self.tokens.lower_if_too_high(resource, reading);
+            self.tokens.highest(resource)
+        });
+        let is_highest = self.tokens.raise(resource, *token);
+        if is_highest && !plain && !self.stale.admits(resource, *call, *token) {
+            return reading.taken(*token, false, Some(*token));
+        }
+        reading.taken(*token, is_highest, floor.filter(|_| !is_highest))
     }
 
     /// The same rules as in `extend.lua`.
@@ -317,7 +312,7 @@ impl NodeState {
     }
 
     /// The same rules as in `repair.lua`.
-    fn repair(&mut self, reading: &Reading<'_>, resource: &Resource, mut copy: Lock) -> Vote {
+    fn copy(&mut self, reading: &Reading<'_>, resource: &Resource, mut copy: Lock) -> Vote {
         let base = match reading.marker {
             None => FencingToken::MAX,
             Some(StoredMarker { marker, recovery: None }) => marker.floor_base,
@@ -358,6 +353,11 @@ impl NodeState {
         }
         queue.join(reading.time, turn)
     }
+}
+
+/// The vote on an operation that was passed to the wrong rule.
+fn unexpected() -> Vote {
+    Vote::Failed(Fault::unsent(FaultKind::Unexpected, "no rule for this operation"))
 }
 
 impl Lock {

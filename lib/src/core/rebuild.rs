@@ -12,14 +12,10 @@ pub(crate) mod tombstone;
 use std::time::Duration;
 
 use self::shares::StoredShare;
-use super::shared::{SHARED_OWNER, SHARED_SINCE};
 use super::stored::entry::Entry;
-use super::stored::heir::{Heir, PLACEHOLDER};
-use super::stored::minimum::FINISHED;
+use super::stored::heir::Heir;
 use super::vote::majority;
-
-/// The `since` of a placeholder, by which votes show it. No call has this number.
-pub(crate) const PLACEHOLDER_SINCE: u64 = 0;
+use crate::core::stored::codes::{Blocker, StoredOwner};
 
 /// The value of a lock's key on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,14 +33,15 @@ impl StoredLock {
     pub(crate) fn may_have_shares(&self) -> bool {
         let entry = std::str::from_utf8(&self.value).ok().and_then(Entry::parse);
         entry.is_some_and(|(entry, owner)| {
-            entry.since() == PLACEHOLDER_SINCE || owner == SHARED_OWNER
+            Blocker::of(entry.since()) == Blocker::Placeholder || StoredOwner::is_shares(owner)
         })
     }
 }
 
 /// The value of a shared lock's key.
 pub(crate) fn shared_value() -> String {
-    Entry::Held { number: SHARED_SINCE, since: SHARED_SINCE }.head() + SHARED_OWNER
+    let since = Blocker::Shares.since();
+    format!("{}{}", Entry::Held { number: since, since }.head(), StoredOwner::Shares)
 }
 
 /// An owner that may hold the lock.
@@ -72,8 +69,9 @@ impl Candidate {
 
     pub(crate) fn of(lock: &StoredLock) -> Self {
         let entry = std::str::from_utf8(&lock.value).ok().and_then(Entry::parse);
-        let entry =
-            entry.map(|(entry, owner)| (entry, Heir::of(owner).map_or(owner, |_| PLACEHOLDER)));
+        let entry = entry.map(|(entry, owner)| {
+            (entry, Heir::of(owner).map_or(owner, |_| StoredOwner::PLACEHOLDER))
+        });
         Self {
             owner: entry.map_or(&*lock.value, |(_, owner)| owner.as_bytes()).to_vec(),
             // A client whose clock is behind may have written a copy with a number below its `since`.
@@ -83,7 +81,7 @@ impl Candidate {
     }
 
     pub(crate) fn is_placeholder(&self) -> bool {
-        self.owner == PLACEHOLDER.as_bytes()
+        self.owner == StoredOwner::PLACEHOLDER.as_bytes()
     }
 
     /// Whether another Redlock client wrote the value.
@@ -97,7 +95,7 @@ impl Candidate {
 
     /// A job stays the same owner when it finishes.
     fn job(&self) -> &[u8] {
-        self.owner.strip_prefix(FINISHED.as_bytes()).unwrap_or(&self.owner)
+        StoredOwner::job(&self.owner)
     }
 
     fn has_owner_of(&self, other: &Self) -> bool {
@@ -149,12 +147,12 @@ pub(crate) fn remaining(earlier: &[Candidate], mut later: Vec<Candidate>) -> Vec
 pub(crate) fn copy(candidates: &[Candidate]) -> Option<StoredLock> {
     let lease = candidates.iter().map(|candidate| candidate.lease).max()?;
     let with_heir = heir(candidates).map(|heir| heir.placeholder());
-    let placeholder = with_heir.as_deref().unwrap_or(PLACEHOLDER);
+    let placeholder = with_heir.as_deref().unwrap_or(StoredOwner::PLACEHOLDER);
     // Other Redlock clients ignore cutoffs, so their values are never stale.
     let highest = candidates.iter().map(|one| one.numbers.map_or(u64::MAX, |(_, it)| it)).max()?;
     let (owner, numbers) = match candidates {
         [one] => (&*one.owner, one.numbers),
-        _ => (placeholder.as_bytes(), Some((PLACEHOLDER_SINCE, highest))),
+        _ => (placeholder.as_bytes(), Some((Blocker::Placeholder.since(), highest))),
     };
     let head = numbers.map(|(since, number)| Entry::Held { number, since }.head());
     Some(StoredLock {
@@ -178,7 +176,6 @@ fn heir(candidates: &[Candidate]) -> Option<Heir<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::names::MAX_OWNER_BYTES;
     use crate::core::stored::entry::Call;
 
     fn lock(entry: Entry, owner: &str, seconds: u64) -> StoredLock {
@@ -195,12 +192,12 @@ mod tests {
     }
 
     fn placeholder(seconds: u64) -> StoredLock {
-        held(PLACEHOLDER, (0, 0), seconds)
+        held(StoredOwner::PLACEHOLDER, (0, 0), seconds)
     }
 
     /// The placeholder with this as the highest number of its owners.
     fn up_to(number: u64, mut placeholder: StoredLock) -> StoredLock {
-        let head = Entry::Held { number, since: PLACEHOLDER_SINCE }.head_bytes();
+        let head = Entry::Held { number, since: Blocker::Placeholder.since() }.head_bytes();
         placeholder.value[..head.len()].copy_from_slice(&head);
         placeholder
     }
@@ -231,17 +228,13 @@ mod tests {
 
     #[test]
     fn a_job_that_finishes_during_a_rebuild_keeps_its_lock() {
-        let (runs, finished) = (call("a", 5, 9), held(&format!("{FINISHED}a"), (5, 8), 9));
+        let (runs, finished) =
+            (call("a", 5, 9), held(&StoredOwner::Finished("a").to_string(), (5, 8), 9));
         let (one, other) = (Some(&runs), Some(&finished));
         let both = candidates(&[one, other, None, None], 5);
         assert_eq!(copy(&both), Some(finished.clone()));
         let later = remaining(&candidates(&[one, None], 3), candidates(&[other, None], 3));
         assert_eq!(copy(&later), Some(finished));
-    }
-
-    #[test]
-    fn no_owner_id_can_be_that_of_a_placeholder() {
-        assert!(PLACEHOLDER.len() > MAX_OWNER_BYTES);
     }
 
     #[test]

@@ -1,14 +1,14 @@
 //! Readers and permits: several owners share one lock, each with an entry of its own.
 //!
 //! Nodes that counted their holders could each admit other ones. So each entry has numbered *slots*, and votes count
-//! together only for the same slots. While any entry exists, the lock's key has the value [`SHARED_OWNER`].
+//! together only for the same slots. While any entry exists, the lock's key has the owner [`Shares`](super::stored::codes::StoredOwner::Shares).
 //!
 //! Invariant: two entries conflict if they have a slot in common, or if a slot of either is beyond the other's total.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
 use super::token::FencingToken;
+use crate::core::stored::codes::Blocker;
 
 /// The highest number of permits or readers.
 pub(crate) const MOST_PERMITS: u16 = 10_000;
@@ -16,16 +16,6 @@ pub(crate) const MOST_PERMITS: u16 = 10_000;
 pub(crate) const MOST_OLD_PERMITS: u16 = 100;
 /// The slot of the one reader that may upgrade. It is also the total of all readers.
 pub(crate) const UPGRADABLE_SLOT: u16 = MOST_PERMITS + 1;
-
-/// The owner in the key of a shared lock. It is too long for an owner id, so no client can extend or release it.
-pub(crate) const SHARED_OWNER: &str = "everlock shared: readers or permits hold this lock, and this key lasts \
-    as long as any of them does; the keys beside it have their entries";
-/// The `since` of that value, by which votes show it.
-pub(crate) const SHARED_SINCE: u64 = 1;
-/// The `since` of a refusal for the sake of an earlier waiter.
-pub(crate) const BEHIND_WAITER: u64 = 11;
-/// The `since` of a refusal because a holder has a slot beyond the request's total.
-pub(crate) const BEYOND_TOTAL: u64 = 12;
 
 /// Whether nodes record this token, so that it can count without being the highest one. Only rounds for
 /// [taken](Take::taken) slots need that, and they propose odd tokens. All others spare the nodes the record.
@@ -81,13 +71,13 @@ impl Access {
         range.start() + u16::try_from(random % range.len() as u64).unwrap_or_default()
     }
 
-    /// The highest slot that later requests may get while this one waits, after a refusal with this `since`.
+    /// The highest slot that later requests may get while this one waits, after a refusal for this reason.
     /// `None` if the next free slot will do, so that they can't starve it.
-    pub(crate) const fn limit_for_others(self, since: u64) -> Option<u16> {
+    pub(crate) const fn limit_for_others(self, blocker: Blocker) -> Option<u16> {
         match self {
             Self::Upgrade => Some(0),
             Self::Permits { count: count @ 2.., total } => Some(total - count),
-            Self::Permits { total, .. } if since == BEYOND_TOTAL => Some(total),
+            Self::Permits { total, .. } if matches!(blocker, Blocker::HigherSlot) => Some(total),
             _ => None,
         }
     }
@@ -152,46 +142,6 @@ impl Slots {
             || is_beyond(self, other)
             || is_beyond(other, self)
             || self.numbers.iter().any(|number| other.numbers.binary_search(number).is_ok())
-    }
-}
-
-/// The part of a shared lock that a command is about. Its [`Resource`](super::names::Resource) carries it, since
-/// the public commands can't get more variants or fields.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
-    /// For an acquire: the entry that the owner asks for.
-    Take(Take),
-    /// For an extension, a copy, a release and an undo: the owner's entry. Only a copy needs the slots.
-    Entry(Slots),
-    /// For a copy: the owner's entry has no other slots, unless its number is higher than the copy's.
-    Only(Slots),
-    /// The [stale](super::stored::stale) values in the way of the owner's slots, or else of its whole lock. An extension only
-    /// sets the cutoff, and a copy only deletes them. The number of both is the cutoff.
-    Stale(Option<Slots>),
-    /// For a copy: it only deletes the key of an attempt that a grant has overtaken. Its number is the grant's token.
-    Overtaken,
-    /// For an inspection: whether this owner has an entry.
-    Find { owner: Arc<str>, is_exclusive: bool },
-    /// For the commands of queues: a waiter's *mark*. Later requests get no slot above `limit` while it lasts.
-    Mark { limit: u16 },
-}
-
-impl Part {
-    /// The slots of an entry, if they are known.
-    pub(crate) const fn slots(&self) -> Option<&Slots> {
-        if let Self::Entry(slots) | Self::Only(slots) = self { Some(slots) } else { None }
-    }
-
-    /// Whether it is about the entry of an upgrade.
-    pub(crate) const fn is_exclusive(&self) -> bool {
-        match self {
-            Self::Take(take) => matches!(take.access, Access::Upgrade),
-            Self::Entry(slots) | Self::Only(slots) | Self::Stale(Some(slots)) => {
-                slots.is_exclusive()
-            }
-            Self::Find { is_exclusive, .. } => *is_exclusive,
-            Self::Mark { .. } | Self::Stale(None) | Self::Overtaken => false,
-        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! What a node stores for a lock, and for how long.
 
+pub(crate) mod codes;
 pub(crate) mod entry;
 pub(crate) mod heir;
 pub(crate) mod minimum;

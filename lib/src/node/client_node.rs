@@ -22,13 +22,14 @@ use super::{
     Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription, serves,
 };
 use crate::clock::Moment;
-use crate::core::command::Command;
+use crate::compat::command::Command;
 use crate::core::members::admission::{Admission, ServerFacts};
 use crate::core::members::marker::{MarkerCommand, MarkerState, NotVoting};
 use crate::core::names::{NodeId, Resource};
-use crate::core::shared::Part;
+use crate::core::op::Op;
 use crate::core::vote::{Fault, Reply, Vote};
 use crate::environment::Environment;
+use crate::node::Sealed;
 
 /// Attempts are deferred for at least this time.
 const DELAY: Duration = Duration::from_millis(5);
@@ -53,7 +54,7 @@ struct Shared {
 
 /// An attempt that was not passed to the node yet.
 struct Deferred {
-    command: Command,
+    op: Op,
     not_after: Moment,
     sender: ReplySender,
     since: Moment,
@@ -71,14 +72,14 @@ impl ClientNode {
 
 impl Shared {
     /// Passes a command to the node.
-    fn pass(&self, command: Command, not_after: Moment, mut sender: ReplySender) {
+    fn pass(&self, op: Op, not_after: Moment, mut sender: ReplySender) {
         if self.environment.observer.is_some() {
-            let operation = command.name();
+            let operation = op.name();
             let trace = sender.trace.take();
             let trace = trace.and_then(|trace| trace.command(self.node.id(), operation));
             sender.unanswered = Some(Unanswered::new(&self.reporter, operation, trace));
         }
-        self.node.submit(command, not_after, sender);
+        self.node.submit_op(Sealed(op), not_after, sender);
     }
 
     /// Sends the deferred attempts when they are due, until none is left.
@@ -93,32 +94,10 @@ impl Shared {
                 return;
             }
             deferred.replace(Some(attempts));
-            for (_, Deferred { command, not_after, sender, .. }) in due {
-                self.pass(command, not_after, sender);
+            for (_, Deferred { op, not_after, sender, .. }) in due {
+                self.pass(op, not_after, sender);
             }
         }
-    }
-}
-
-/// The answer to a command that ends a deferred attempt. `None` if the command does not end it.
-fn answer(attempt: &Command, command: &Command) -> Option<Vote> {
-    let Command::Acquire { owner, call, .. } = attempt else {
-        return None;
-    };
-    // An owner may have a lock and entries of it, with separate releases.
-    if attempt.part().map(Part::is_exclusive) != command.part().map(Part::is_exclusive) {
-        return None;
-    }
-    match command {
-        Command::Release { owner: releasing, up_to, .. }
-            if owner == releasing && call.number() <= *up_to && releasing.minimum().is_zero() =>
-        {
-            Some(Vote::Absent)
-        }
-        Command::Undo { call: undone, .. } if call == undone => {
-            Some(Vote::Undone { deleted: false })
-        }
-        _ => None,
     }
 }
 
@@ -139,31 +118,35 @@ impl Node for ClientNode {
     }
 
     fn submit(&self, command: Command, not_after: Moment, sender: ReplySender) {
+        self.submit_op(Sealed(command.into()), not_after, sender);
+    }
+
+    fn submit_op(&self, Sealed(op): Sealed, not_after: Moment, sender: ReplySender) {
         let Self(shared) = self;
         let deferred = shared.deferred.lock();
-        if command == Command::Ping {
+        if op == Op::Ping {
             // The reply to a ping shows that the node has executed all earlier commands.
             let attempts = deferred.borrow_mut().as_mut().map(std::mem::take);
             for attempt in attempts.unwrap_or_default().into_values() {
-                shared.pass(attempt.command, attempt.not_after, attempt.sender);
+                shared.pass(attempt.op, attempt.not_after, attempt.sender);
             }
         }
         let earlier = |lock: &Resource| deferred.borrow_mut().as_mut()?.remove(lock);
-        if let Some(attempt) = command.resource().and_then(earlier) {
-            if serves(&*shared.node)
-                && let Some(vote) = answer(&attempt.command, &command)
-            {
+        if let Some(attempt) = op.lock().and_then(earlier) {
+            if serves(&*shared.node) && op.cancels(&attempt.op) {
+                let is_undo = matches!(op, Op::Undo { .. } | Op::UndoShare { .. });
+                let vote = if is_undo { Vote::Undone { deleted: false } } else { Vote::Absent };
                 drop(deferred);
                 attempt.sender.reply(Reply::without_clock(Vote::Absent));
                 return sender.reply(Reply::without_clock(vote));
             }
-            shared.pass(attempt.command, attempt.not_after, attempt.sender);
+            shared.pass(attempt.op, attempt.not_after, attempt.sender);
         } else if sender.may_defer
-            && let Some(lock) = command.resource().cloned()
+            && let Some(lock) = op.lock().cloned()
         {
             let is_first = deferred.borrow().is_none();
             let since = shared.environment.clock.now();
-            let attempt = Deferred { command, not_after, sender, since };
+            let attempt = Deferred { op, not_after, sender, since };
             deferred.borrow_mut().get_or_insert_default().insert(lock, attempt);
             drop(deferred);
             if is_first {
@@ -174,7 +157,7 @@ impl Node for ClientNode {
             return;
         }
         drop(deferred);
-        shared.pass(command, not_after, sender);
+        shared.pass(op, not_after, sender);
     }
 
     fn mark(&self, command: MarkerCommand) -> NodeFuture<'_, MarkerState> {

@@ -22,16 +22,18 @@ use super::{
     Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription,
 };
 use crate::clock::{Clock, Moment, WallTime};
-use crate::core::command::Command;
+use crate::compat::command::Command;
 use crate::core::members::admission::{Admission, ServerFacts, admit_marked};
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::{Marked, ServerRun};
 use crate::core::members::marker::{MarkerCommand, MarkerState};
 use crate::core::names::{NodeId, Resource};
 use crate::core::node_state::NodeState;
+use crate::core::op::Op;
 use crate::core::operator::survey::Seen;
 use crate::core::quorum::replies::Details;
 use crate::core::vote::{Reply, Vote};
+use crate::node::Sealed;
 
 /// An in-memory node.
 #[derive(derive_more::Debug)]
@@ -50,12 +52,12 @@ struct State {
 
 impl State {
     /// The details of the reply to a command that was just executed.
-    fn details(&self, command: &Command) -> Details {
-        let marker = self.node.stored_marker().filter(|_| command.needs_marker());
+    fn details(&self, op: &Op) -> Details {
+        let marker = self.node.stored_marker().filter(|_| op.needs_marker());
         Details {
             generations: marker.and_then(|stored| stored.generations().cloned()),
-            slots: self.node.slots_of(command).map(Arc::new),
-            number: self.node.number_of(command),
+            slots: self.node.slots_of(op).map(Arc::new),
+            number: self.node.number_of(op),
         }
     }
 
@@ -115,25 +117,25 @@ impl MemoryNode {
 
     /// Executes one command, and calls the subscribers if it publishes a release.
     pub fn apply(&self, command: &Command) -> Reply {
-        self.execute(command).0
+        self.execute(&command.clone().into()).0
     }
 
     /// Delivers a reply of [`MemoryNode::apply`] together with the node's generations, as `submit` does.
     #[cfg(feature = "test-util")]
     #[doc(hidden)]
     pub fn deliver(&self, command: &Command, reply: Reply, sender: ReplySender) {
-        let details = self.state.lock().details(command);
+        let details = self.state.lock().details(&command.clone().into());
         sender.reply_with(reply, details);
     }
 
-    fn execute(&self, command: &Command) -> (Reply, Details) {
+    fn execute(&self, op: &Op) -> (Reply, Details) {
         let now = self.clock.wall();
         let mut state = self.state.lock();
         let State { node, run } = &mut *state;
-        let mut reply = node.execute(now, run, command);
-        let details = state.details(command);
+        let mut reply = node.execute(now, run, op);
+        let details = state.details(op);
         drop(state);
-        if let Some((resource, release)) = published(command, &reply.vote) {
+        if let Some((resource, release)) = published(op, &reply.vote) {
             let count = self.subscribers.notify(resource.as_str(), Some(release));
             reply.subscribers = u32::try_from(count).ok();
         }
@@ -179,18 +181,25 @@ impl MemoryNode {
 }
 
 /// The lock and the number of the release that a command publishes. `None` if it publishes none.
-fn published<'a>(command: &'a Command, vote: &Vote) -> Option<(&'a Resource, u64)> {
-    let number = match (command, vote) {
-        (Command::Release { up_to, publish: true, .. }, Vote::Released { .. } | Vote::Absent) => {
-            *up_to
-        }
-        (Command::Undo { call, publish: true, .. }, Vote::Undone { deleted: true }) => {
-            call.number()
-        }
-        (Command::LeaveQueue { turn, .. }, Vote::LeftQueue { wakes: true }) => turn.ticket.as_u64(),
+fn published<'a>(op: &'a Op, vote: &Vote) -> Option<(&'a Resource, u64)> {
+    let number = match (op, vote) {
+        (
+            Op::Release { up_to, publish: true, .. }
+            | Op::Finish { up_to, publish: true, .. }
+            | Op::ReleaseShare { up_to, publish: true, .. },
+            Vote::Released { .. } | Vote::Absent,
+        ) => *up_to,
+        (
+            Op::Undo { call, publish: true, .. } | Op::UndoShare { call, publish: true, .. },
+            Vote::Undone { deleted: true },
+        ) => call.number(),
+        (
+            Op::LeaveQueue { turn, .. } | Op::RemoveMark { turn, .. },
+            Vote::LeftQueue { wakes: true },
+        ) => turn.ticket.as_u64(),
         _ => return None,
     };
-    Some((command.resource()?, number))
+    Some((op.lock()?, number))
 }
 
 impl Node for MemoryNode {
@@ -198,8 +207,12 @@ impl Node for MemoryNode {
         &self.id
     }
 
-    fn submit(&self, command: Command, _not_after: Moment, sender: ReplySender) {
-        let (reply, details) = self.execute(&command);
+    fn submit(&self, command: Command, not_after: Moment, sender: ReplySender) {
+        self.submit_op(Sealed(command.into()), not_after, sender);
+    }
+
+    fn submit_op(&self, Sealed(op): Sealed, _not_after: Moment, sender: ReplySender) {
+        let (reply, details) = self.execute(&op);
         sender.reply_with(reply, details);
     }
 

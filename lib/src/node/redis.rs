@@ -39,7 +39,7 @@ pub(crate) use self::locate::endpoint::{Endpoint, Located};
 pub(crate) use self::locate::slots::Slots;
 use self::session::hints::Hints;
 use self::session::reconnect::{self, along_with};
-use self::session::task::{NodeTask, QueuedCommand, Status};
+use self::session::task::{NodeTask, QueuedOp, Status};
 pub(crate) use self::url::Target;
 use super::recovery::{Request, Response};
 use super::subscribers::Subscribers;
@@ -48,12 +48,13 @@ use super::{
     Subscription,
 };
 use crate::clock::Moment;
-use crate::core::command::Command;
+use crate::compat::command::Command;
 use crate::core::members::admission::ServerFacts;
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::{MarkerCommand, MarkerState};
 use crate::core::names::{NodeId, Resource};
 use crate::core::vote::{Fault, FaultKind};
+use crate::node::Sealed;
 
 /// The most commands that wait for one node. Further ones fail with [`FaultKind::Backlog`].
 const MAX_WAITING: usize = 4_096;
@@ -63,7 +64,7 @@ const MAX_WAITING: usize = 4_096;
 #[debug("RedisNode({id})")]
 pub struct RedisNode {
     id: NodeId,
-    requests: mpsc::Sender<QueuedCommand>,
+    requests: mpsc::Sender<QueuedOp>,
     /// The number of checks that were asked for.
     checks: watch::Sender<u64>,
     status: watch::Receiver<Status>,
@@ -140,7 +141,11 @@ impl Node for RedisNode {
     }
 
     fn submit(&self, command: Command, not_after: Moment, sender: ReplySender) {
-        let request = QueuedCommand { command, not_after, sender, is_repeated: false };
+        self.submit_op(Sealed(command.into()), not_after, sender);
+    }
+
+    fn submit_op(&self, Sealed(op): Sealed, not_after: Moment, sender: ReplySender) {
+        let request = QueuedOp { op, not_after, sender, is_repeated: false };
         if let Err(error) = self.requests.try_send(request) {
             let fault = match error {
                 TrySendError::Full(_) => Fault::unsent(FaultKind::Backlog, ""),

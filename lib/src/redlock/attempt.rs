@@ -1,7 +1,6 @@
 //! One attempt of a request: its rounds, and the lock that it has acquired.
 
 pub(crate) mod round;
-pub(crate) mod sequence;
 pub(crate) mod tentative;
 pub(crate) mod ticket;
 
@@ -14,10 +13,8 @@ use super::background::cleanup::RETRY_FOR;
 use super::grant::shared_validity::Validity;
 use super::request::{MAX_ROUNDS, Request};
 use super::{Grant, Inner, LockRef};
-use crate::core::command::Command;
 use crate::core::quorum::stragglers::Keep;
 use crate::core::quorum::vote_count::{Failure, Won};
-use crate::core::shared::Part;
 use crate::core::stored::revocation;
 use crate::core::waiting::progress::FailedAttempt;
 use crate::core::waiting::token_range::TokenRange;
@@ -91,8 +88,7 @@ impl Request {
 
     /// Undoes a round that was won. Nodes don't publish that, since it would wake this request itself.
     fn give_back(&self, round: &Round) {
-        let (resource, owner) = (round.undo.key.clone(), self.owner.clone());
-        let undo = Command::Undo { resource, owner, call: round.undo.call, publish: false };
+        let undo = round.undo.op(false);
         let retry_for = RETRY_FOR + self.options.lease_time();
         for node in 0..self.inner.nodes.len() {
             self.inner.cleanup.send(node, undo.clone(), retry_for, self.trace.as_ref());
@@ -118,10 +114,11 @@ impl Request {
         let lease = self.options.lease_time();
         let undo = Arc::clone(&round.undo);
         let (replies, slots) = (round.votes.replies(), round.votes.replies().agreed_slots());
-        let entry = slots.map(|slots| self.key.with_part(Part::Entry((**slots).clone())));
         let grant = Grant {
             resource: self.name.clone(),
-            key: entry.unwrap_or_else(|| self.key.clone()),
+            key: self.key.clone(),
+            share: slots.cloned(),
+            min_hold: self.min_hold(),
             owner: self.owner.clone(),
             token: won.token,
             number: undo.call.number(),

@@ -11,7 +11,8 @@ use self::shared_validity::Validity;
 use super::request::Request;
 use crate::clock::{Clock, Moment};
 use crate::core::names::{OwnerId, Resource, note};
-use crate::core::shared;
+use crate::core::op::Hold;
+use crate::core::shared::Slots;
 use crate::core::token::FencingToken;
 use crate::core::waiting::token_range::TokenRange;
 
@@ -29,6 +30,10 @@ pub struct Grant {
     /// Its key on the nodes.
     pub(super) key: Resource,
     pub(super) owner: OwnerId,
+    /// The owner's entry, if it shares the lock.
+    pub(super) share: Option<Arc<Slots>>,
+    /// The minimum hold that the nodes keep.
+    pub(super) min_hold: Duration,
     pub(super) token: FencingToken,
     /// The number of the call that acquired it.
     pub(super) number: u64,
@@ -46,6 +51,20 @@ pub struct Grant {
 }
 
 impl Grant {
+    pub(super) fn hold(&self) -> Hold<'_> {
+        Hold {
+            lock: &self.key,
+            owner: &self.owner,
+            share: self.share.as_ref(),
+            min_hold: self.min_hold,
+        }
+    }
+
+    /// The owner's whole lock, whichever acquisition has it.
+    pub(super) fn whole(&self) -> LockRef {
+        LockRef::by_key(self.key.clone(), self.owner.clone()).min_hold(self.min_hold)
+    }
+
     /// One grant for several locks, which are extended and released together. They are valid for as long as
     /// all of them are. `limit` is extended too, and never released.
     pub(super) fn of_all(self, others: &[Self], limit: Option<(LockRef, Moment)>) -> Self {
@@ -81,7 +100,7 @@ impl Grant {
 
     /// The numbers of all permits, if the request has [taken](crate::AcquireOptions::take) several.
     pub fn permits(&self) -> Vec<u32> {
-        match self.key.part().and_then(shared::Part::slots) {
+        match &self.share {
             Some(slots) => slots.numbers.iter().copied().map(u32::from).collect(),
             None => self.permit.into_iter().collect(),
         }
@@ -160,7 +179,9 @@ impl From<&Grant> for LockRef {
         Self {
             resource: grant.key.clone(),
             named: false,
-            owner: grant.owner.clone().with_minimum(Duration::ZERO),
+            owner: grant.owner.clone(),
+            share: grant.share.clone(),
+            min_hold: Duration::ZERO,
             validity: Some(grant.validity.clone()),
             stated_end: None,
             follows: None,

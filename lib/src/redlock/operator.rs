@@ -1,7 +1,6 @@
 //! What others than the holder do: they look at locks, list them and revoke them.
 
 pub(crate) mod list;
-pub(crate) mod rebuilds;
 pub(crate) mod revoke;
 pub(crate) mod status;
 pub(crate) mod survey;

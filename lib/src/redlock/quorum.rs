@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 use self::first_quorum::NodeSet;
 use crate::clock::{Clock, Moment};
-use crate::core::command::Command;
+use crate::core::op::Op;
 use crate::core::quorum::replies::{Details, Replies};
 use crate::core::quorum::vote_count::VoteCount;
 use crate::core::vote::{Reply, Report, Vote};
-use crate::node::{Node, ReplyReceiver, ReplySender};
+use crate::node::{Node, ReplyReceiver, ReplySender, Sealed};
 use crate::observer::Trace;
 
 /// Keeps the replies to one command.
@@ -80,14 +80,14 @@ impl Driver {
     }
 
     /// Submits the command to one node. Its reply has this index.
-    pub(super) fn send_to(&self, node: &dyn Node, index: usize, command: Command) {
-        node.submit(command, self.not_after, self.sender(index));
+    pub(super) fn send_to(&self, node: &dyn Node, index: usize, op: Op) {
+        node.submit_op(Sealed(op), self.not_after, self.sender(index));
     }
 
     /// Submits the command to every node. Each node sends it, even if the caller stops waiting after a quorum.
-    pub(super) fn send(&self, nodes: &[Arc<dyn Node>], command: &Command) {
+    pub(super) fn send(&self, nodes: &[Arc<dyn Node>], op: &Op) {
         for (index, node) in nodes.iter().enumerate() {
-            self.send_to(&**node, index, command.clone());
+            self.send_to(&**node, index, op.clone());
         }
     }
 
@@ -96,7 +96,7 @@ impl Driver {
     pub(super) fn send_deferring(
         &self,
         nodes: &[Arc<dyn Node>],
-        command: &Command,
+        op: &Op,
         begin: usize,
         first: Option<&NodeSet>,
         latest: Moment,
@@ -105,7 +105,7 @@ impl Driver {
             let mut sender = self.sender(node);
             sender.may_defer = first.is_some_and(|first| !first[node]);
             let not_after = if sender.may_defer { latest } else { self.not_after };
-            nodes[node].submit(command.clone(), not_after, sender);
+            nodes[node].submit_op(Sealed(op.clone()), not_after, sender);
         }
     }
 

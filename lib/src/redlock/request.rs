@@ -8,6 +8,7 @@ mod sharing;
 use std::iter::repeat;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -18,6 +19,7 @@ use crate::config::AcquireOptions;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::quorum::vote_count::{Failure, VoteCount};
 use crate::core::shared::Access;
+use crate::core::stored::minimum::whole_millis;
 use crate::core::vote::Vote;
 use crate::core::waiting::progress::{FailedAttempt, Progress};
 use crate::core::waiting::schedule::{Plan, Schedule};
@@ -27,6 +29,9 @@ use crate::observer::{Event, Trace};
 
 /// The most rounds of one attempt, besides one that was undone too soon.
 pub(super) const MAX_ROUNDS: u32 = 4;
+
+/// The name that the caller gave, and its key on the nodes.
+pub(super) type Names = (Resource, Resource);
 
 pub(super) struct Request {
     pub(super) inner: Arc<Inner>,
@@ -62,7 +67,7 @@ pub(super) struct Request {
 impl Request {
     pub(super) fn new(
         inner: &Arc<Inner>,
-        (name, key): (Resource, Resource),
+        (name, key): Names,
         mut options: AcquireOptions,
         is_section: bool,
     ) -> Arc<Self> {
@@ -103,6 +108,11 @@ impl Request {
             had_other_slots: AtomicBool::new(false),
             options,
         })
+    }
+
+    /// The minimum hold that the nodes keep.
+    pub(super) fn min_hold(&self) -> Duration {
+        whole_millis(self.options.kept_by_nodes)
     }
 
     /// Reports that the caller waits. Only the first call of an acquire has an effect.

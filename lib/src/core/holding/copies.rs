@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use crate::core::names::OwnerId;
-use crate::core::rebuild::PLACEHOLDER_SINCE;
+use crate::core::stored::codes::Blocker;
 use crate::core::vote::{Vote, majority};
 
 /// The time before the first try. Most locks are released sooner, and need no copies.
@@ -35,7 +35,7 @@ pub(crate) fn may_be_held<'a>(
         nodes += 1;
         match vote {
             Some(vote) if is_own(vote, owner) => own += 1,
-            Some(Vote::Holder { since: Some(PLACEHOLDER_SINCE), .. }) => hidden += 1,
+            Some(vote) if vote.found() == Some(Blocker::Placeholder) => hidden += 1,
             Some(Vote::Failed(_)) => failed += 1,
             None => pending += 1,
             Some(_) => {}
@@ -68,7 +68,7 @@ pub(crate) fn stray_copies<'a>(
                 left.push(node);
             }
             Vote::Failed(_) => left.extend(is_copy(node).then_some(node)),
-            Vote::Holder { since: Some(PLACEHOLDER_SINCE), .. } => {}
+            vote if vote.found() == Some(Blocker::Placeholder) => {}
             _ => without += 1,
         }
     }

@@ -12,8 +12,7 @@ use smallvec::SmallVec;
 
 use crate::core::names::OwnerId;
 use crate::core::quorum::replies::Replies;
-use crate::core::rebuild::PLACEHOLDER_SINCE;
-use crate::core::stored::minimum::finished_owner;
+use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::vote::{Vote, majority};
 
 /// In place of a number: the caller knows no step, so the request ends nothing.
@@ -121,8 +120,10 @@ pub(crate) struct Sighting {
 impl Sighting {
     pub(crate) fn of(replies: &Replies, owner: &OwnerId, step: u64) -> Self {
         let mut seen = Self { quorum: majority(replies.votes().count()), ..Self::default() };
-        let is_own =
-            |holder: &str| [Some(holder), finished_owner(holder)].contains(&Some(owner.as_str()));
+        let is_own = |holder: &str| {
+            holder == owner.as_str()
+                || StoredOwner::of(holder) == StoredOwner::Finished(owner.as_str())
+        };
         for (node, vote) in replies.votes().enumerate() {
             match vote {
                 None => seen.pending += 1,
@@ -134,9 +135,8 @@ impl Sighting {
                         seen.highest = seen.highest.max(replies.number_of(node).unwrap_or(0));
                     }
                 }
-                Some(Vote::Failed(_) | Vote::Holder { since: Some(PLACEHOLDER_SINCE), .. }) => {
-                    seen.unknown += 1;
-                }
+                Some(Vote::Failed(_)) => seen.unknown += 1,
+                Some(vote) if vote.found() == Some(Blocker::Placeholder) => seen.unknown += 1,
                 Some(_) => {}
             }
         }

@@ -8,11 +8,10 @@ use super::holders::Holder;
 use super::shares::Key;
 use super::stale::CUT_OFF;
 use super::{NodeState, Reading};
-use crate::core::names::{OwnerId, Resource};
-use crate::core::rebuild::PLACEHOLDER_SINCE;
+use crate::core::names::Resource;
 use crate::core::rebuild::shares::ShareId;
 use crate::core::rebuild::tombstone;
-use crate::core::shared::Part;
+use crate::core::stored::codes::Blocker;
 use crate::core::stored::entry::Entry;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
@@ -39,7 +38,7 @@ impl NodeState {
         }
         let mut remaining = holder.expires.saturating_since(now);
         if self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.slots)) {
-            return Vote::Held { remaining: Some(remaining), since: Some(PLACEHOLDER_SINCE) };
+            return Vote::blocked_by(Blocker::Placeholder, remaining);
         }
         // An upgrade takes over the read lock. Its response may have been lost, so it keeps that lease.
         let reader = (Arc::clone(&id.0), false);
@@ -61,8 +60,9 @@ impl NodeState {
         &mut self,
         reading: &Reading<'_>,
         (lock, key): (&Resource, Key),
-        (id, part): (ShareId, &Part),
+        id: ShareId,
         mut copy: Holder,
+        trims: bool,
     ) -> Vote {
         let released = self.releases.highest(&lock.of_holder(&id)).as_u64();
         if reading.marker.is_none() || released >= copy.entry.number() {
@@ -71,9 +71,7 @@ impl NodeState {
         let has_strays = |own: &Holder| {
             own.entry.number() <= copy.entry.number() && !copy.slots.contains(&own.slots)
         };
-        if matches!((part, key), (Part::Only(_), Key::Shared))
-            && self.entry_of(lock, &id).is_some_and(has_strays)
-        {
+        if trims && key == Key::Shared && self.entry_of(lock, &id).is_some_and(has_strays) {
             let holders = self.shares.entry(lock.clone()).or_default();
             holders.keep_slots(&id, &copy.slots.numbers);
             // Without other entries, the copy is stored.
@@ -99,8 +97,9 @@ impl NodeState {
         &mut self,
         now: WallTime,
         (lock, key): (&Resource, Key),
-        (id, owner): (&ShareId, &OwnerId),
+        id: &ShareId,
         up_to: u64,
+        leaves_tombstone: bool,
     ) -> Vote {
         let entry = self.entry_of(lock, id).map(|holder| holder.entry);
         if let Some(number) = entry.map(Entry::number).filter(|number| *number > up_to) {
@@ -116,7 +115,7 @@ impl NodeState {
             return self.held_by_another(lock, key, now).unwrap_or(Vote::Absent);
         };
         self.remove_entry(lock, id, now);
-        if owner.leaves_tombstone() {
+        if leaves_tombstone {
             self.tombstones.leave(lock, tombstone::Holder::of_entry(&id.0, id.1), entry, now);
         }
         Vote::Released { since: Some(entry.since()) }

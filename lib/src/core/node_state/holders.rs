@@ -5,7 +5,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use crate::core::rebuild::shares::ShareId;
-use crate::core::shared::{Access, BEYOND_TOTAL, Slots, is_recorded};
+use crate::core::shared::{Access, Slots, is_recorded};
+use crate::core::stored::codes::Blocker;
 use crate::core::stored::entry::Entry;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
@@ -79,12 +80,12 @@ impl Holders {
     }
 
     /// The `since` of a refusal. It is the same on nodes that have the same holders.
-    pub(super) fn digest(&self) -> u64 {
+    pub(super) fn digest(&self) -> Blocker {
         let mut hasher = DefaultHasher::new();
         for (id, holder) in &self.entries {
             (id, &holder.slots.numbers).hash(&mut hasher);
         }
-        BEYOND_TOTAL + 1 + (hasher.finish() >> 24)
+        Blocker::digest(hasher.finish())
     }
 
     /// Whether no other request can have got this token here.

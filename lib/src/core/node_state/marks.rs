@@ -1,7 +1,7 @@
 //! The marks of waiters for a shared lock on one node: the same rules as in `waiter.lua`.
 
 use super::ticket_queue::{TICKET_LIFE, count};
-use crate::core::command::{Command, Turn};
+use crate::core::op::{Op, Turn};
 use crate::core::time::WallTime;
 use crate::core::vote::Vote;
 
@@ -14,21 +14,15 @@ pub(super) struct Mark {
 }
 
 /// Sets, removes or counts marks. `is_open` says whether the lock is free or shared.
-pub(super) fn vote(
-    marks: &mut Vec<Mark>,
-    command: &Command,
-    limit: u16,
-    is_open: bool,
-    now: WallTime,
-) -> Vote {
+pub(super) fn vote(marks: &mut Vec<Mark>, op: &Op, is_open: bool, now: WallTime) -> Vote {
     marks.retain(|mark| mark.expires > now);
-    if let Command::RenewTicket { turn, .. } | Command::LeaveQueue { turn, .. } = command {
-        marks.retain(|mark| (mark.turn, mark.limit) != (*turn, limit));
+    if let Op::SetMark { turn, limit, .. } | Op::RemoveMark { turn, limit, .. } = op {
+        marks.retain(|mark| (mark.turn, mark.limit) != (*turn, *limit));
     }
-    match command {
-        Command::LeaveQueue { .. } => return Vote::LeftQueue { wakes: is_open },
-        Command::RenewTicket { turn, .. } => {
-            marks.push(Mark { turn: *turn, limit, expires: now.plus(TICKET_LIFE) });
+    match op {
+        Op::RemoveMark { .. } => return Vote::LeftQueue { wakes: is_open },
+        Op::SetMark { turn, limit, .. } => {
+            marks.push(Mark { turn: *turn, limit: *limit, expires: now.plus(TICKET_LIFE) });
         }
         _ => {}
     }

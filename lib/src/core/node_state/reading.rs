@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use crate::core::clocks::NodeClock;
-use crate::core::command::Command;
 use crate::core::members::marker::NotVoting;
 use crate::core::members::marker::evictions::EVICTED;
 use crate::core::members::marker::stored::{Phase, ServerRun, StoredMarker};
-use crate::core::rebuild::PLACEHOLDER_SINCE;
+use crate::core::op::Op;
+use crate::core::stored::codes::Blocker;
 use crate::core::stored::stale::lost_up_to;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
@@ -87,11 +87,11 @@ impl Reading<'_> {
 
     /// The vote as it counts in format 3. The maximum lease may have been lowered since the client read it, and a
     /// placeholder may stand for the owner of an extension. After an eviction, only a fault can give the reason.
-    pub(crate) fn limit(&self, command: &Command, vote: Vote) -> Vote {
+    pub(crate) fn limit(&self, op: &Op, vote: Vote) -> Vote {
         let Some(settings) = self.marker.and_then(StoredMarker::settings) else {
             // Clients of format 2 may still take permits without looking at the entries.
-            let is_void = command.can_grant()
-                && command.part().is_some()
+            let is_void = op.can_grant()
+                && op.opens_shares()
                 && !matches!(vote, Vote::Failed(_) | Vote::Guarded { .. });
             return if is_void {
                 Vote::Guarded { remaining: None, taken: vote.may_be_taken() }
@@ -99,34 +99,37 @@ impl Reading<'_> {
                 vote
             };
         };
-        match (command, vote) {
-            (Command::Acquire { lease, .. }, Vote::Granted) if *lease > settings.max_lease => {
+        match (op, vote) {
+            (Op::Acquire { lease, .. } | Op::AcquireShare { lease, .. }, Vote::Granted)
+                if *lease > settings.max_lease =>
+            {
                 Vote::Guarded { remaining: None, taken: true }
             }
-            (Command::Acquire { .. } | Command::Ping, Vote::Guarded { remaining, taken })
-                if self.not_voting().is_some()
-                    && self
-                        .marker
-                        .is_some_and(|stored| stored.evicted_keys(self.run) > Some(0)) =>
+            (
+                Op::Acquire { .. } | Op::AcquireShare { .. } | Op::Ping,
+                Vote::Guarded { remaining, taken },
+            ) if self.not_voting().is_some()
+                && self.marker.is_some_and(|stored| stored.evicted_keys(self.run) > Some(0)) =>
             {
                 let guarded = Vote::Guarded { remaining, taken };
                 let fault = Fault::unsent(FaultKind::OutOfMemory, format!("{guarded}: {EVICTED}"));
                 Vote::Failed(Fault { maybe_done: taken, ..fault })
             }
-            (Command::Acquire { call, token, .. }, Vote::Granted)
-                if self.may_be_cut_off(call.number()) =>
-            {
-                Vote::Unfenced { floor: Some(*token) }
-            }
-            (Command::Extend { number, .. }, Vote::Extended { .. })
-                if self.may_be_cut_off(*number) =>
+            (
+                Op::Acquire { call, token, .. } | Op::AcquireShare { call, token, .. },
+                Vote::Granted,
+            ) if self.may_be_cut_off(call.number()) => Vote::Unfenced { floor: Some(*token) },
+            (_, Vote::Extended { .. })
+                if op.confirms().is_some_and(|it| self.may_be_cut_off(it)) =>
             {
                 Vote::Guarded { remaining: Some(Duration::ZERO), taken: false }
             }
             (_, Vote::Extended { remaining, since }) => {
                 Vote::Extended { remaining: remaining.min(settings.max_lease), since }
             }
-            (Command::Extend { .. }, Vote::Held { remaining, since: Some(PLACEHOLDER_SINCE) }) => {
+            (_, vote @ Vote::Held { remaining, .. })
+                if op.confirms().is_some() && vote.blocker() == Some(Blocker::Placeholder) =>
+            {
                 Vote::Guarded { remaining, taken: false }
             }
             (_, vote) => vote,

@@ -5,7 +5,7 @@ use super::{Lock, NodeState};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::rebuild::StoredLock;
 use crate::core::rebuild::shares::{Ended, StoredShare};
-use crate::core::shared::SHARED_OWNER;
+use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::entry::Entry;
 use crate::core::stored::heir::Heir;
 use crate::core::time::WallTime;
@@ -56,7 +56,7 @@ impl NodeState {
     pub(super) fn inherit_shared(&mut self, name: &Resource, now: WallTime) {
         if let Some(lock) = self.lock(name, now)
             && let Some(heir) = Heir::of(lock.owner.as_str())
-            && heir.owner == SHARED_OWNER
+            && StoredOwner::is_shares(heir.owner)
             && heir.waits(lock.expires.saturating_since(now)).is_zero()
         {
             self.settle(name);
@@ -100,7 +100,7 @@ impl NodeState {
                 self.shares.insert(name.clone(), holders);
             }
             match std::str::from_utf8(value).ok().and_then(Entry::parse) {
-                Some((_, SHARED_OWNER)) => self.settle(name),
+                Some((_, owner)) if StoredOwner::is_shares(owner) => self.settle(name),
                 Some((entry, owner)) => {
                     self.set(name, entry, &OwnerId::unchecked(owner), now.plus(*lease));
                 }
@@ -137,7 +137,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::core::command::{Command, NewLease};
+    use crate::core::members::marker::stored::ServerRun;
+    use crate::core::op::{NewLease, Op};
 
     #[test]
     fn a_placeholder_stays_if_the_extension_of_its_heir_is_cut_off() {
@@ -150,7 +151,11 @@ mod tests {
         node.stale.cutoffs.raise(&name, FencingToken::new(10));
         for (number, holder) in [(10, &placeholder), (11, &owner)] {
             let (resource, owner, lease) = (name.clone(), owner.clone(), NewLease::AtLeast(time));
-            node.apply(now, "run", &Command::Extend { resource, owner, number, lease });
+            node.execute(
+                now,
+                &ServerRun::new("run"),
+                &Op::Extend { lock: resource, owner, number, lease },
+            );
             assert_eq!(node.holder(&name, now), Some(holder));
         }
     }

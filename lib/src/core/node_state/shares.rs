@@ -8,20 +8,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::holders::{Holder, Holders};
-use super::{NodeState, Reading, marks};
-use crate::core::command::Command;
+use super::{NodeState, Reading, marks, unexpected};
 use crate::core::members::marker::stored::StoredMarker;
 use crate::core::names::{OwnerId, Resource};
-use crate::core::rebuild::PLACEHOLDER_SINCE;
+use crate::core::op::Op;
 use crate::core::rebuild::shares::ShareId;
-use crate::core::shared::{
-    Access, BEHIND_WAITER, BEYOND_TOTAL, MOST_OLD_PERMITS, Part, SHARED_OWNER, SHARED_SINCE, Slots,
-    Take, UPGRADABLE_SLOT,
-};
+use crate::core::shared::{Access, MOST_OLD_PERMITS, Slots, Take, UPGRADABLE_SLOT};
+use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
-use crate::core::vote::{Fault, FaultKind, Vote};
+use crate::core::vote::Vote;
 
 /// The state of a lock's key.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,92 +40,84 @@ struct Asked<'a> {
     queued: Option<Vote>,
 }
 
-fn id_of(owner: &OwnerId, part: &Part) -> ShareId {
-    (owner.as_str().into(), part.is_exclusive())
+fn id_of(owner: &OwnerId, is_upgrade: bool) -> ShareId {
+    (owner.as_str().into(), is_upgrade)
 }
 
 impl NodeState {
-    /// The slots that go with the reply to a command that was just executed.
-    pub(crate) fn slots_of(&self, command: &Command) -> Option<Slots> {
-        let (Command::Acquire { resource, owner, .. } | Command::Extend { resource, owner, .. }) =
-            command
-        else {
-            return None;
+    /// The slots that go with the reply to an operation that was just executed.
+    pub(crate) fn slots_of(&self, op: &Op) -> Option<Slots> {
+        let id = match op {
+            Op::AcquireShare { owner, take, .. } => id_of(owner, take.access == Access::Upgrade),
+            Op::ExtendShare { owner, is_upgrade, .. } => id_of(owner, *is_upgrade),
+            _ => return None,
         };
-        let id = id_of(owner, resource.part()?);
-        Some(self.shares.get(resource)?.entries.get(&id)?.slots.clone())
+        Some(self.entry_of(op.lock()?, &id)?.slots.clone())
     }
 
     /// The number of the value that an extension or an inspection has just found.
-    pub(crate) fn number_of(&self, command: &Command) -> Option<u64> {
-        let entry = match (command, command.part()) {
-            (Command::Extend { resource, .. } | Command::Inspect { resource }, None) => {
-                self.locks.get(resource)?.entry
-            }
-            (Command::Extend { resource, owner, .. }, Some(part)) => {
-                self.entry_of(resource, &id_of(owner, part))?.entry
-            }
-            (Command::Inspect { resource }, Some(Part::Find { owner, is_exclusive })) => {
-                self.entry_of(resource, &(Arc::clone(owner), *is_exclusive))?.entry
+    pub(crate) fn number_of(&self, op: &Op) -> Option<u64> {
+        let entry = match op {
+            Op::Extend { lock, .. } | Op::Inspect { lock } => self.locks.get(lock)?.entry,
+            Op::ExtendShare { lock, owner, is_upgrade, .. }
+            | Op::InspectShare { lock, owner, is_upgrade } => {
+                self.entry_of(lock, &id_of(owner, *is_upgrade))?.entry
             }
             _ => return None,
         };
         Some(entry.number())
     }
 
-    /// The vote on a command for a part of a lock.
-    pub(super) fn vote_on_part(
+    /// The vote on an operation that [opens the shares](Op::opens_shares) of this lock.
+    pub(super) fn vote_on_shares(
         &mut self,
         reading: &Reading<'_>,
-        command: &Command,
-        (lock, part): (&Resource, &Part),
+        lock: &Resource,
+        op: &Op,
         accepted: &mut bool,
     ) -> Vote {
         let now = reading.time;
         let key = self.open(lock, now);
-        match (command, part) {
-            (Command::Acquire { owner, lease, call, token, turn, .. }, Part::Take(take)) => {
+        match op {
+            Op::AcquireShare { owner, take, lease, call, token, turn, .. } => {
                 let queued = match turn.map(|turn| self.join(reading, lock, turn, accepted)) {
                     Some(full @ Vote::QueueFull { .. }) => return full,
                     place => place.filter(|it| matches!(it, Vote::Queued { position: 1.., .. })),
                 };
-                let (id, expires) = (id_of(owner, part), now.plus(*lease));
+                let (id, expires) =
+                    (id_of(owner, take.access == Access::Upgrade), now.plus(*lease));
                 let asked = Asked { take, id, call: *call, token: *token, expires, queued };
                 let vote = self.take(reading, lock, key, &asked);
                 vote.unwrap_or_else(|refusal| reading.guarded(false).unwrap_or(refusal))
             }
-            (Command::Extend { owner, number, .. }, Part::Stale(slots)) => {
-                let vote = self.cut_off(reading, (lock, key), (owner, slots.as_ref()), *number);
-                reading.guarded(false).unwrap_or(vote)
-            }
-            (Command::Repair { owner, number, since, .. }, Part::Stale(slots)) => {
-                let (of, entry) =
-                    ((owner, slots.as_ref()), Entry::Held { number: *number, since: *since });
-                Vote::Undone { deleted: self.delete_stale(reading, (lock, key), of, entry) }
-            }
-            (Command::Repair { owner, number, .. }, Part::Overtaken) => {
-                Vote::Undone { deleted: self.delete_overtaken(reading, lock, owner, *number) }
-            }
-            (Command::Extend { owner, number, lease, .. }, _) => {
+            Op::ExtendShare { owner, is_upgrade, number, lease, .. } => {
                 let max_lease = reading.marker.map(StoredMarker::max_lease).unwrap_or_default();
                 let extend = |remaining| lease.apply_to(remaining, max_lease);
-                let vote =
-                    self.extend_entry(now, (lock, key), &id_of(owner, part), *number, extend);
+                let vote = self.extend_entry(
+                    now,
+                    (lock, key),
+                    &id_of(owner, *is_upgrade),
+                    *number,
+                    extend,
+                );
                 reading.guarded(false).unwrap_or(vote)
             }
-            (
-                Command::Repair { owner, number, since, lease, .. },
-                Part::Entry(slots) | Part::Only(slots),
-            ) => {
+            Op::CopyShare { owner, slots, trims, number, since, lease, .. } => {
                 let entry = Entry::Held { number: *number, since: *since };
-                let copy = Holder { entry, slots: slots.clone(), expires: now.plus(*lease) };
-                self.copy_entry(reading, (lock, key), (id_of(owner, part), part), copy)
+                let copy = Holder { entry, slots: Slots::clone(slots), expires: now.plus(*lease) };
+                self.copy_entry(
+                    reading,
+                    (lock, key),
+                    id_of(owner, slots.is_exclusive()),
+                    copy,
+                    *trims,
+                )
             }
-            (Command::Release { owner, up_to, .. }, _) => {
-                self.release_entry(now, (lock, key), (&id_of(owner, part), owner), *up_to)
+            Op::ReleaseShare { owner, is_upgrade, up_to, tombstone, .. } => {
+                self.release_entry(now, (lock, key), &id_of(owner, *is_upgrade), *up_to, *tombstone)
             }
-            (Command::Undo { owner, call, .. }, _) => {
-                let id = id_of(owner, part);
+            Op::UndoShare { owner, is_upgrade, call, .. } => {
+                let id = id_of(owner, *is_upgrade);
                 let deleted =
                     self.entry_of(lock, &id).is_some_and(|it| it.entry == Entry::Call(*call));
                 if deleted {
@@ -136,25 +125,31 @@ impl NodeState {
                 }
                 Vote::Undone { deleted }
             }
-            (Command::Inspect { .. }, Part::Find { owner, is_exclusive }) => {
-                let holder = self.entry_of(lock, &(Arc::clone(owner), *is_exclusive));
+            Op::InspectShare { owner, is_upgrade, .. } => {
+                let holder = self.entry_of(lock, &id_of(owner, *is_upgrade));
                 holder.map_or(Vote::Absent, |holder| Vote::Holder {
-                    owner: Arc::clone(owner),
+                    owner: owner.as_str().into(),
                     remaining: Some(holder.expires.saturating_since(now)),
                     since: Some(holder.entry.since()),
                 })
             }
-            (_, Part::Mark { limit }) => {
-                let is_open = matches!(key, Key::Free | Key::Shared);
-                marks::vote(
-                    self.marks.entry(lock.clone()).or_default(),
-                    command,
-                    *limit,
-                    is_open,
-                    now,
-                )
+            Op::CutOff { owner, slots, cutoff, .. } => {
+                let vote = self.cut_off(reading, (lock, key), (owner, slots.as_deref()), *cutoff);
+                reading.guarded(false).unwrap_or(vote)
             }
-            _ => Vote::Failed(Fault::unsent(FaultKind::Unexpected, "not a command for this part")),
+            Op::DeleteStale { owner, slots, cutoff, since, .. } => {
+                let (of, entry) =
+                    ((owner, slots.as_deref()), Entry::Held { number: *cutoff, since: *since });
+                Vote::Undone { deleted: self.delete_stale(reading, (lock, key), of, entry) }
+            }
+            Op::DeleteOvertaken { owner, token, .. } => Vote::Undone {
+                deleted: self.delete_overtaken(reading, lock, owner, token.as_u64()),
+            },
+            Op::SetMark { .. } | Op::RemoveMark { .. } | Op::CountMarks { .. } => {
+                let is_open = matches!(key, Key::Free | Key::Shared);
+                marks::vote(self.marks.entry(lock.clone()).or_default(), op, is_open, now)
+            }
+            _ => unexpected(),
         }
     }
 
@@ -163,8 +158,10 @@ impl NodeState {
         self.inherit_shared(lock, now);
         let key = match self.lock(lock, now) {
             None => Key::Free,
-            Some(held) if held.owner.as_str() == SHARED_OWNER => Key::Shared,
-            Some(held) if held.entry.since() == PLACEHOLDER_SINCE => Key::Placeholder,
+            Some(held) if StoredOwner::is_shares(held.owner.as_str()) => Key::Shared,
+            Some(held) if Blocker::of(held.entry.since()) == Blocker::Placeholder => {
+                Key::Placeholder
+            }
             Some(_) => Key::Exclusive,
         };
         if matches!(key, Key::Free | Key::Exclusive) {
@@ -178,8 +175,9 @@ impl NodeState {
     /// Gives a shared or free key the lease of its last entry.
     pub(super) fn settle(&mut self, lock: &Resource) {
         if let Some(expires) = self.shares.get(lock).and_then(|all| all.expiries().max()) {
-            let entry = Entry::Held { number: SHARED_SINCE, since: SHARED_SINCE };
-            self.set(lock, entry, &OwnerId::unchecked(SHARED_OWNER), expires);
+            let since = Blocker::Shares.since();
+            let entry = Entry::Held { number: since, since };
+            self.set(lock, entry, &StoredOwner::Shares.id(), expires);
         } else {
             self.locks.remove(lock);
             self.shares.remove(lock);
@@ -205,7 +203,7 @@ impl NodeState {
         if let Some(holders) = self.shares.get_mut(lock) {
             holders.keep_slots(id, numbers);
         }
-        if self.holder(lock, now).is_some_and(|owner| owner.as_str() == SHARED_OWNER) {
+        if self.holder(lock, now).is_some_and(|owner| StoredOwner::is_shares(owner.as_str())) {
             self.settle(lock);
         }
     }
@@ -320,11 +318,11 @@ impl NodeState {
         Ok(reading.taken(*token, counts, (!counts).then_some(floor)))
     }
 
-    fn refusal(&self, lock: &Resource, now: WallTime, since: Option<u64>) -> Vote {
+    fn refusal(&self, lock: &Resource, now: WallTime, blocker: Option<Blocker>) -> Vote {
         let holders = self.shares.get(lock);
         let ends = holders.and_then(|all| all.expiries().min()).unwrap_or(now);
-        let since = since.or(holders.map(Holders::digest)).or(Some(BEYOND_TOTAL));
-        Vote::Held { remaining: Some(ends.saturating_since(now)), since }
+        let blocker = blocker.or(holders.map(Holders::digest)).unwrap_or(Blocker::HigherSlot);
+        Vote::blocked_by(blocker, ends.saturating_since(now))
     }
 
     /// The slots for a new entry. The error is the vote of a refusal.
@@ -358,7 +356,7 @@ impl NodeState {
         }
         taken.extend(holders.iter().flat_map(|all| all.taken()));
         if taken.last().is_some_and(|highest| *highest > take.access.total()) {
-            return Err(self.refusal(lock, now, Some(BEYOND_TOTAL)));
+            return Err(self.refusal(lock, now, Some(Blocker::HigherSlot)));
         }
         let marks = self.marks.get(lock).into_iter().flatten();
         let marks = marks.filter(|it| it.expires > now && it.turn.ticket.as_u64() < take.priority);
@@ -378,10 +376,9 @@ impl NodeState {
         free.sort_unstable();
         match mark {
             _ if free.len() == needed => Ok(free),
-            Some(mark) => Err(Vote::Held {
-                remaining: Some(mark.expires.saturating_since(now)),
-                since: Some(BEHIND_WAITER),
-            }),
+            Some(mark) => {
+                Err(Vote::blocked_by(Blocker::EarlierWaiter, mark.expires.saturating_since(now)))
+            }
             None => Err(self.refusal(lock, now, None)),
         }
     }

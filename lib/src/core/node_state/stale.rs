@@ -7,16 +7,15 @@ use super::tokens::Tokens;
 use super::{Lock, NodeState, Reading};
 use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::names::{OwnerId, Resource};
-use crate::core::rebuild::PLACEHOLDER_SINCE;
 use crate::core::shared::Slots;
+use crate::core::stored::codes::Blocker;
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::stored::stale::is_timely;
 use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
 
 /// The vote on an extension that is cut off. It shows no more than a placeholder whether the owner has the lock.
-pub(super) const CUT_OFF: Vote =
-    Vote::Held { remaining: Some(Duration::ZERO), since: Some(PLACEHOLDER_SINCE) };
+pub(super) const CUT_OFF: Vote = Vote::blocked_by(Blocker::Placeholder, Duration::ZERO);
 
 fn takes(reading: &Reading<'_>, cutoff: u64) -> bool {
     let marker = reading.marker.filter(|stored| stored.recovery.is_some());

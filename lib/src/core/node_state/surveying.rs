@@ -8,10 +8,9 @@ use super::NodeState;
 use super::ticket_queue::count;
 use crate::core::names::Resource;
 use crate::core::operator::survey::{ListedKind, Seen, SeenHolder};
-use crate::core::shared::SHARED_OWNER;
+use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::stored::entry::Entry;
 use crate::core::stored::revocation;
-use crate::core::stored::revocation::REVOKED_SINCE;
 use crate::core::time::WallTime;
 use crate::core::vote::Vote;
 
@@ -31,7 +30,7 @@ impl NodeState {
         let key = self.has_revocations.then(|| revocation::key(name, owner))?;
         self.lock(&key, now).filter(|revocation| entry.since() <= revocation.entry.number())?;
         let remaining = Some(self.lock(name, now)?.expires.saturating_since(now));
-        Some(Vote::Held { remaining, since: Some(REVOKED_SINCE) })
+        Some(Vote::Held { remaining, since: Some(Blocker::Revocation.since()) })
     }
 
     /// The same for the lock's key and for any entry of this owner.
@@ -93,7 +92,7 @@ impl NodeState {
             is_revoked: self.if_revoked(name, owner, entry, now).is_some(),
         };
         let lock = self.lock(name, now);
-        if lock.is_none_or(|lock| lock.owner.as_str() != SHARED_OWNER) {
+        if lock.is_none_or(|lock| !StoredOwner::is_shares(lock.owner.as_str())) {
             let holder = lock.map(|lock| seen(lock.owner.as_str(), lock.entry, lock.expires, 0));
             return Seen::new(Vec::from_iter(holder), queued);
         }

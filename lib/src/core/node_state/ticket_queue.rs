@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::core::command::Turn;
+use crate::core::op::Turn;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 use crate::core::vote::Vote;

@@ -6,10 +6,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::core::rebuild::PLACEHOLDER_SINCE;
 use crate::core::shared::UPGRADABLE_SLOT;
+use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::stored::entry::Entry;
-use crate::core::stored::minimum::finished_owner;
 use crate::core::vote::majority;
 
 /// Identifies one acquisition of a lock, for [`Redlock::revoke`](crate::Redlock::revoke). It is no secret, and no
@@ -42,7 +41,7 @@ impl ListedKind {
     /// The kind of an entry with this owner and total, which is zero for an ordinary lock.
     pub(crate) fn of(owner: &str, total: u16) -> Self {
         match total {
-            0 if finished_owner(owner).is_some() => Self::Finished,
+            0 if StoredOwner::is_finished(owner) => Self::Finished,
             0 => Self::Exclusive,
             UPGRADABLE_SLOT => Self::Shared,
             _ => Self::Permits,
@@ -141,7 +140,8 @@ pub(crate) fn is_unanimous(seen: &[&Seen]) -> bool {
 pub(crate) fn owners<'a>(seen: &[&'a Seen], nodes: usize) -> Vec<Owner<'a>> {
     let mut all: Vec<_> = seen.iter().flat_map(|node| &node.holders).collect();
     // A placeholder stands for any owner.
-    let placeholders = all.extract_if(.., |one| one.since == Some(PLACEHOLDER_SINCE)).count();
+    let placeholders =
+        all.extract_if(.., |one| one.since.map(Blocker::of) == Some(Blocker::Placeholder)).count();
     let unknown = nodes - seen.len() + placeholders;
     all.sort_by_key(|one| &one.owner);
     let same = all.chunk_by(|one, other| one.owner == other.owner);
@@ -160,7 +160,9 @@ mod tests {
     /// Each character is a node that was read: `-` is free, `?` has a placeholder, and a digit is an owner.
     fn found(read: &str, nodes: usize) -> String {
         let node = |char: char| {
-            let since = Some(char.to_digit(10).map_or(PLACEHOLDER_SINCE, |it| 10 + u64::from(it)));
+            let since = Some(
+                char.to_digit(10).map_or(Blocker::Placeholder.since(), |it| 10 + u64::from(it)),
+            );
             let owner = char.to_string();
             let holder = SeenHolder {
                 owner,

@@ -94,7 +94,7 @@ pub(crate) fn without_released(
 mod tests {
     use super::*;
     use crate::core::shared::Slots;
-    use crate::core::stored::heir::PLACEHOLDER;
+    use crate::core::stored::codes::StoredOwner;
 
     const LAST: Entry = Entry::Held { number: 8, since: 5 };
 
@@ -134,7 +134,8 @@ mod tests {
     fn a_shared_lock_ends_with_its_last_entry_and_a_placeholder_stays() {
         let tombstones =
             [(Holder::of_entry("a", false), LAST), (Holder::of_entry("b", true), LAST)];
-        let placeholder = |owners| with_entries(whole(PLACEHOLDER, 0, 8).value, owners);
+        let placeholder =
+            |owners| with_entries(whole(StoredOwner::PLACEHOLDER, 0, 8).value, owners);
         for (lock, rest) in [
             (shared(&["a"]), None),
             (shared(&["a", "b"]), Some(shared(&["b"]))),

@@ -8,10 +8,7 @@
 use std::time::Duration;
 
 use super::entry::Entry;
-
-/// The owner of a placeholder. It is too long for an owner id, so no client can extend or release it.
-pub(crate) const PLACEHOLDER: &str = "everlock placeholder: other nodes had different owners of this lock while \
-    this node was rebuilt, so it is blocked until the longest of their leases ends";
+use crate::core::stored::codes::StoredOwner;
 
 const BEFORE_TIME: &str = "; the last ";
 const BEFORE_OWNER: &str = " ms are for ";
@@ -27,7 +24,8 @@ pub(crate) struct Heir<'a> {
 impl<'a> Heir<'a> {
     /// Reads the owner of a key. `None` unless it is a placeholder with an heir.
     pub(crate) fn of(placeholder: &'a str) -> Option<Self> {
-        let text = placeholder.strip_prefix(PLACEHOLDER)?.strip_prefix(BEFORE_TIME)?;
+        let StoredOwner::Placeholder(text) = StoredOwner::of(placeholder) else { return None };
+        let text = text.strip_prefix(BEFORE_TIME)?;
         let (time, value) = text.split_once(BEFORE_OWNER)?;
         let (entry, owner) = Entry::parse(value)?;
         Some(Self { entry, owner, time: Duration::from_millis(time.parse().ok()?) })
@@ -36,7 +34,8 @@ impl<'a> Heir<'a> {
     /// The owner of its placeholder.
     pub(crate) fn placeholder(&self) -> String {
         let (time, head) = (self.time.as_millis(), self.entry.head());
-        format!("{PLACEHOLDER}{BEFORE_TIME}{time}{BEFORE_OWNER}{head}{}", self.owner)
+        let heir = format!("{BEFORE_TIME}{time}{BEFORE_OWNER}{head}{}", self.owner);
+        StoredOwner::Placeholder(&heir).to_string()
     }
 
     /// The rest of the other leases, if the placeholder has this rest of its own.
@@ -55,6 +54,6 @@ mod tests {
         let (entry, time) = (Entry::Held { number: 8, since: 5 }, Duration::from_millis(70));
         let heir = Heir { entry, owner, time };
         assert_eq!(Heir::of(&heir.placeholder()), Some(heir));
-        assert_eq!([owner, PLACEHOLDER].map(Heir::of), [None, None]);
+        assert_eq!([owner, StoredOwner::PLACEHOLDER].map(Heir::of), [None, None]);
     }
 }

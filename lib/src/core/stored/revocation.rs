@@ -10,14 +10,13 @@ use std::time::Duration;
 use sha1_smol::Sha1;
 
 use crate::core::names::Resource;
+use crate::core::stored::codes::Blocker;
 use crate::core::vote::Vote;
 
 /// The beginning of the keys of all revocations.
 pub(crate) const KEY_PREFIX: &str = "everlock~revoked:";
 /// The owner in the value of a revocation.
 pub(crate) const OWNER: &str = "revoked";
-/// The `since` by which a vote shows that the owner is revoked. No call has this number.
-pub(crate) const REVOKED_SINCE: u64 = 1_000_000_000;
 /// A revocation lasts this much longer than the lease, for the time that storing it takes.
 const MARGIN: Duration = Duration::from_secs(10);
 
@@ -35,9 +34,9 @@ pub(crate) fn life(remaining: Duration) -> Duration {
 
 /// Whether more nodes have refused a request because its owner is revoked than because another owner has the lock.
 pub(crate) fn is_refused<'a>(votes: impl IntoIterator<Item = Option<&'a Vote>>) -> bool {
-    let weight = |vote| match vote {
-        Some(&Vote::Held { since: Some(REVOKED_SINCE), .. }) => 1,
-        Some(&Vote::Held { .. }) => -1,
+    let weight = |vote: Option<&Vote>| match vote {
+        Some(vote) if vote.blocker() == Some(Blocker::Revocation) => 1,
+        Some(Vote::Held { .. }) => -1,
         _ => 0,
     };
     votes.into_iter().map(weight).sum::<i32>() > 0

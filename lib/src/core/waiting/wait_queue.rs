@@ -28,7 +28,7 @@ use self::waiters::{Phase, Waiter, Waiters};
 use super::fairness::Fairness;
 use super::progress::{FailedAttempt, Progress};
 use super::release_quorum::ReleaseQuorum;
-use crate::core::command::Command;
+use crate::core::op::Op;
 use crate::core::time::Moment;
 
 /// A caller must take its lock within this time. Even on a busy machine, a future that is polled needs far
@@ -60,7 +60,7 @@ pub(crate) struct WaitQueue<W, L> {
     last_release: u64,
     /// A release that was sent without `PUBLISH`, since an attempt was sent right behind it. If that fails, the
     /// release is sent again, with `PUBLISH`.
-    withheld: Option<Command>,
+    withheld: Option<Op>,
     fairness: Fairness,
     /// Until then, new requests leave the lock to other processes.
     paused_until: Moment,

@@ -11,8 +11,8 @@ use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::node_state::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
 use crate::core::rebuild::shared_value;
 use crate::core::rebuild::tombstone;
-use crate::core::shared::{BEHIND_WAITER, BEYOND_TOTAL, UPGRADABLE_SLOT};
-use crate::core::stored::minimum::FINISHED;
+use crate::core::shared::UPGRADABLE_SLOT;
+use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::stored::revocation;
 use crate::core::stored::stale::{GREATEST_AGE, MOST_AHEAD};
 
@@ -62,14 +62,14 @@ fn code(text: &str) -> String {
         .replace("TOKEN_LEAD", &TOKEN_LEAD.as_millis().to_string())
         .replace("MOST_AHEAD", &MOST_AHEAD.as_millis().to_string())
         .replace("GREATEST_AGE", &GREATEST_AGE.as_millis().to_string())
-        .replace("FINISHED", FINISHED)
+        .replace("FINISHED", &StoredOwner::Finished("").to_string())
         .replace("MAX_QUEUE", &MAX_QUEUE.to_string())
         .replace("TICKET_LIFE", &TICKET_LIFE.as_millis().to_string())
         .replace("CHANNEL", CHANNEL)
         .replace("SHARED_VALUE", &shared_value())
         .replace("UPGRADABLE_SLOT", &UPGRADABLE_SLOT.to_string())
-        .replace("BEHIND_WAITER", &BEHIND_WAITER.to_string())
-        .replace("BEYOND_TOTAL", &BEYOND_TOTAL.to_string())
+        .replace("BEHIND_WAITER", &Blocker::EarlierWaiter.since().to_string())
+        .replace("BEYOND_TOTAL", &Blocker::HigherSlot.since().to_string())
 }
 
 scripts! {

@@ -19,16 +19,16 @@ use redis::Pipeline;
 
 use self::discovery::Discovery;
 use self::idle::{Activity, Unwritten, asks_for_vote};
-use self::task::{NodeTask, QueuedCommand};
+use self::task::{NodeTask, QueuedOp};
 use self::writes::Answered;
 use super::connect::connection::Connection;
 use super::connect::listener::Channels;
 use super::inspect::check::Check;
 use super::inspect::marker::CachedMarker;
 use crate::clock::{Moment, WallTime};
-use crate::core::command::Command;
 use crate::core::members::marker::stored::{Marked, StoredMarker};
 use crate::core::names::Resource;
+use crate::core::op::Op;
 use crate::core::vote::Fault;
 use crate::node::ReplyReceiver;
 
@@ -186,7 +186,7 @@ impl<'a> Session<'a> {
         {
             self.task.waiting.push(request);
         }
-        if !self.task.waiting.iter().any(|request| asks_for_vote(&request.command)) {
+        if !self.task.waiting.iter().any(|request| asks_for_vote(&request.op)) {
             return true;
         }
         self.activity.asked(now);
@@ -207,8 +207,8 @@ impl<'a> Session<'a> {
         let mut write = Pipeline::new();
         for lock in &locks {
             let channel = connection.keys.channel(lock);
-            if let Some(command) = self.channels.update(&channel, lock, &subscribers) {
-                write.cmd(command).arg(channel);
+            if let Some(op) = self.channels.update(&channel, lock, &subscribers) {
+                write.cmd(op).arg(channel);
             }
         }
         if write.is_empty() {
@@ -284,8 +284,8 @@ impl<'a> Session<'a> {
         self.discovery.tick(now, is_idle);
         if !is_idle && self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.writes.is_empty() {
             // The answer shows whether the connection works, and whether the marker was lost.
-            self.task.waiting.push(QueuedCommand {
-                command: Command::Ping,
+            self.task.waiting.push(QueuedOp {
+                op: Op::Ping,
                 not_after: self.now() + TICK,
                 sender: ReplyReceiver::new().sender(0),
                 is_repeated: false,

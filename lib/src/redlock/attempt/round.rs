@@ -5,20 +5,19 @@
 //! Invariant: a round that does not acquire the lock is undone on every node that has taken it, or may still take it.
 //! That includes a round that is dropped while it is under way. A round that was undone acquires no lock.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::sequence::next_sequence_number;
 use super::ticket::Ticket;
 use crate::clock::Moment;
-use crate::core::command::Command;
-use crate::core::names::Resource;
+use crate::core::op::{Hold, Op};
 use crate::core::quorum::replies::Confirmed;
 use crate::core::quorum::stragglers::Keep;
 use crate::core::quorum::vote_count::{Failure, Terms, VoteCount, Won};
-use crate::core::shared::{Part, Slots};
+use crate::core::shared::Slots;
 use crate::core::stored::entry::Call;
 use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
@@ -33,6 +32,12 @@ use crate::redlock::request::Request;
 
 /// After a refusal, the remaining nodes have at least this long to respond, if their votes still matter.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(10);
+
+/// Numbers the process's joins, proposals of tokens and releases in their order.
+pub(crate) fn next_sequence_number() -> u64 {
+    static LAST: AtomicU64 = AtomicU64::new(0);
+    LAST.fetch_add(1, Ordering::SeqCst) + 1
+}
 
 /// A round that was sent. When it is dropped, it is undone unless it has acquired the lock.
 pub(crate) struct Round {
@@ -93,10 +98,7 @@ impl Round {
         let started = inner.clock.now();
         let take = request.take(turn, slots);
         let (number, token) = request.propose(take.as_ref(), above, started);
-        let for_part = |part: Option<Part>| {
-            part.map_or_else(|| request.key.clone(), |it| request.key.with_part(it))
-        };
-        let key = for_part(take.as_ref().map(|take| Part::Entry(Slots::any(take.access))));
+        let share = take.as_ref().map(|take| Arc::new(Slots::any(take.access)));
         let lease = request.options.lease_time();
         let nodes = inner.nodes.len();
         let votes = VoteCount::new(Terms {
@@ -112,15 +114,12 @@ impl Round {
         let call = Call::new(number, request.id);
         let is_first =
             turn.is_none() && request.attempts() == 0 && request.options.renews.is_none();
-        let plain = is_first && take.is_none();
-        let command = Command::Acquire {
-            resource: for_part(take.map(Part::Take)),
-            owner: request.owner.clone(),
-            lease,
-            call,
-            token,
-            plain,
-            turn,
+        let (lock, owner) = (request.key.clone(), request.owner.clone());
+        let op = if let Some(take) = take.map(Arc::new) {
+            Op::AcquireShare { lock, owner, take, lease, call, token, turn }
+        } else {
+            let min_hold = request.min_hold();
+            Op::Acquire { lock, owner, lease, min_hold, call, token, plain: is_first, turn }
         };
         // If the lock is contended, all nodes must have it soon. A release is dropped together with a deferred request,
         // so the owner must have no other request or value for which that node needs the release.
@@ -131,7 +130,7 @@ impl Round {
         let undo = Arc::new(Undo {
             request: Arc::clone(request),
             call,
-            key,
+            share,
             won: OnceLock::new(),
             lacking: Lacking::default(),
         });
@@ -157,7 +156,7 @@ impl Round {
         // contended, all clients must begin with the same node.
         let begin = if may_defer { usize::try_from(number).unwrap_or_default() } else { 0 };
         let (first, latest) = (sent.first.as_ref(), sent.votes.valid_until());
-        sent.driver.send_deferring(&inner.nodes, &command, begin % nodes, first, latest);
+        sent.driver.send_deferring(&inner.nodes, &op, begin % nodes, first, latest);
         sent
     }
 
@@ -295,8 +294,8 @@ impl Drop for Round {
 pub(crate) struct Undo {
     request: Arc<Request>,
     pub(crate) call: Call,
-    /// The lock, or the owner's entry of it.
-    pub(crate) key: Resource,
+    /// The owner's entry, if the round has asked for one.
+    share: Option<Arc<Slots>>,
     /// Set if the round has acquired the lock.
     won: OnceLock<Confirmed>,
     lacking: Lacking,
@@ -328,12 +327,14 @@ impl Undo {
         let lock = HeldLock {
             key: grant.key.clone(),
             owner: grant.owner.clone(),
+            share: grant.share.clone(),
+            min_hold: grant.min_hold,
             since: self.call.number(),
             number: self.call.number(),
             valid_until: grant.valid_until(),
             validity: Some(grant.validity.clone()),
             has_all_slots: self.won.get().is_some_and(|confirmed| confirmed.has_all_slots),
-            token: grant.key.part().is_none().then_some(grant.token),
+            token: grant.share.is_none().then_some(grant.token),
         };
         for (gap, lock) in self.lacking.held(lock) {
             self.request.inner.copy_later(lock, gap);
@@ -348,15 +349,15 @@ impl Undo {
         }
     }
 
+    pub(crate) fn op(&self, publish: bool) -> Op {
+        let (lock, owner) = (&self.request.key, &self.request.owner);
+        Hold { lock, owner, share: self.share.as_ref(), min_hold: Duration::ZERO }
+            .undo(self.call, publish)
+    }
+
     fn send(&self, node: usize, publish: bool) {
-        let request = &self.request;
-        let command = Command::Undo {
-            resource: self.key.clone(),
-            owner: request.owner.clone(),
-            call: self.call,
-            publish,
-        };
+        let (request, op) = (&self.request, self.op(publish));
         let retry_for = RETRY_FOR + request.options.lease_time();
-        request.inner.cleanup.send(node, command, retry_for, request.trace.as_ref());
+        request.inner.cleanup.send(node, op, retry_for, request.trace.as_ref());
     }
 }

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use crate::clock::Moment;
 use crate::config::QueuePlace;
-use crate::core::command::{Command, Turn};
 use crate::core::names::Resource;
+use crate::core::op::{Op, Turn};
 use crate::core::quorum::vote_count::VoteCount;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Vote, majority};
@@ -85,9 +85,9 @@ impl Ticket {
     /// Renews the ticket on all nodes.
     pub(crate) fn renew(&self) {
         let (Some(turn), request) = (self.accepted(), &self.request) else { return };
-        let command = Command::RenewTicket { resource: request.key.clone(), turn };
+        let op = Op::RenewTicket { lock: request.key.clone(), turn };
         let inner = &request.inner;
-        inner.driver().traced(request.trace.as_ref()).send(&inner.nodes, &command);
+        inner.driver().traced(request.trace.as_ref()).send(&inner.nodes, &op);
     }
 }
 
@@ -98,8 +98,8 @@ impl Drop for Ticket {
             return;
         }
         for node in 0..request.inner.nodes.len() {
-            let command = Command::LeaveQueue { resource: request.key.clone(), turn };
-            request.inner.cleanup.send(node, command, RETRY_FOR, None);
+            let op = Op::LeaveQueue { lock: request.key.clone(), turn };
+            request.inner.cleanup.send(node, op, RETRY_FOR, None);
         }
     }
 }
@@ -130,7 +130,7 @@ impl Redlock {
         let name = resource.try_into().map_err(Into::into)?;
         let resource = self.inner.namespace.key(&name)?;
         let group = self.group(&resource);
-        let replies = group.ask(&Command::Queue { resource }).await;
+        let replies = group.ask(&Op::CountQueue { lock: resource }).await;
         let lengths = replies.iter().filter_map(|reply| match reply.vote {
             Vote::Queue { length } => Some(length),
             _ => None,

@@ -14,7 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::clock::Moment;
-use crate::core::command::Command;
+use crate::core::op::Op;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
 use crate::entropy::roll;
 use crate::environment::Environment;
@@ -70,7 +70,7 @@ struct State {
 }
 
 struct Pending {
-    command: Command,
+    op: Op,
     /// When the command is given up.
     until: Moment,
     has_failed: bool,
@@ -124,33 +124,29 @@ impl Cleanup {
     pub(crate) fn send(
         &self,
         node: usize,
-        command: Command,
+        op: Op,
         retry_for: Duration,
         trace: Option<&Arc<dyn Trace>>,
     ) {
         let queue = Arc::clone(&self.queues[node]);
         let now = queue.environment.clock.now();
-        let pending =
-            Pending { command: command.clone(), until: now + retry_for, has_failed: false };
+        let pending = Pending { op: op.clone(), until: now + retry_for, has_failed: false };
         let (number, given_up) = queue.state.lock().add(pending);
         queue.give_up(given_up);
         let replied = Arc::clone(&queue);
         let on_reply = move |_, reply| replied.replied(number, &reply);
         // The driver is dropped here, so the reply goes to the closure.
         let driver = Driver::with_late(now + REPLY_TIMEOUT, on_reply).traced(trace);
-        driver.send_to(&*queue.node, 0, command);
+        driver.send_to(&*queue.node, 0, op);
         drop(driver);
         self.environment.background.wait_at_end();
     }
 
     /// Repeats a command for `retry_for` that was sent before and failed.
-    pub(crate) fn send_again(&self, node: usize, command: Command, retry_for: Duration) {
+    pub(crate) fn send_again(&self, node: usize, op: Op, retry_for: Duration) {
         let queue = &self.queues[node];
-        let pending = Pending {
-            command,
-            until: queue.environment.clock.now() + retry_for,
-            has_failed: false,
-        };
+        let pending =
+            Pending { op, until: queue.environment.clock.now() + retry_for, has_failed: false };
         queue.repeat_later(queue.state.lock(), pending, FaultKind::Timeout);
         self.environment.background.wait_at_end();
     }
@@ -200,10 +196,7 @@ impl Queue {
     ) {
         pending.has_failed = true;
         // Waiters may have found the lock held since.
-        let command = &mut pending.command;
-        if let Command::Release { publish, .. } | Command::Undo { publish, .. } = command {
-            *publish = true;
-        }
+        pending.op.publish();
         let (_, given_up) = state.add(pending);
         state.pause(fault, self.environment.clock.now(), roll(&*self.environment.entropy));
         let repeats = std::mem::replace(&mut state.repeats, true);
@@ -224,8 +217,8 @@ impl Queue {
             let due = self.due();
             let clock = &*self.environment.clock;
             let driver = Driver::new(clock.now() + REPLY_TIMEOUT);
-            for (index, (_, command)) in due.iter().enumerate() {
-                driver.send_to(&*self.node, index, command.clone());
+            for (index, (_, op)) in due.iter().enumerate() {
+                driver.send_to(&*self.node, index, op.clone());
             }
             let replies = driver.all(clock, due.len()).await;
             for ((number, _), reply) in due.iter().zip(&replies) {
@@ -246,14 +239,14 @@ impl Queue {
     }
 
     /// The commands to send now. Those whose time is over are given up.
-    fn due(&self) -> Vec<(u64, Command)> {
+    fn due(&self) -> Vec<(u64, Op)> {
         let now = self.environment.clock.now();
         let mut state = self.state.lock();
         let over = state.commands.extract_if(.., |_, pending| pending.until <= now);
         let over: Vec<_> = over.collect();
         let most = if state.pause.is_zero() { BATCH } else { 1 };
         let failed = state.commands.iter().filter(|(_, pending)| pending.has_failed);
-        let due = failed.map(|(number, pending)| (*number, pending.command.clone()));
+        let due = failed.map(|(number, pending)| (*number, pending.op.clone()));
         let due = due.take(most).collect();
         drop(state);
         self.give_up(over.into_iter().map(|(_, pending)| pending));
@@ -273,7 +266,7 @@ impl Queue {
         }
         self.environment.event(&Event::CleanedUp {
             node: self.node.id(),
-            operation: pending.command.name(),
+            operation: pending.op.name(),
             vote,
         });
     }

@@ -1,7 +1,7 @@
 //! Stores held locks on the nodes that did not grant or extend them.
 //!
 //! A node lacks a lock if a rival tried at the same time, or if it did not answer. Such locks wait in one table,
-//! and one task copies them: it inspects the lock on all nodes (`core/holding/copies.rs`), and sends a repair to those
+//! and one task copies them: it inspects the lock on all nodes (`core/holding/copies.rs`), and sends a copy to those
 //! that lack it. It tries again after pauses that grow, and when a node is back or has another server. Another process may release
 //! the lock while a copy is under way, so the task looks once more afterwards, and deletes such copies. If another owner's
 //! value stays in the way, the task deletes it (`copies/stale.rs`).
@@ -24,12 +24,12 @@ use tokio::sync::Notify;
 use self::table::{Sent, Step, Table};
 use super::cleanup::RETRY_FOR;
 use crate::clock::Moment;
-use crate::core::command::Command;
 use crate::core::holding::copies::{FIRST_PAUSE, is_own, may_be_held, stray_copies};
 use crate::core::members::servers::Servers;
 use crate::core::names::{OwnerId, Resource};
+use crate::core::op::{Hold, Op};
 use crate::core::quorum::replies::Replies;
-use crate::core::shared::Part;
+use crate::core::shared::Slots;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::node::serves;
@@ -52,6 +52,9 @@ const REPEAT_AFTER: Duration = Duration::from_secs(1);
 pub(crate) struct HeldLock {
     pub(crate) key: Resource,
     pub(crate) owner: OwnerId,
+    /// The owner's entry, if it shares the lock.
+    pub(crate) share: Option<Arc<Slots>>,
+    pub(crate) min_hold: Duration,
     /// When it was first taken, by the token clock.
     pub(crate) since: u64,
     /// The number of the acquire or extension. A later release has a higher one.
@@ -59,7 +62,7 @@ pub(crate) struct HeldLock {
     pub(crate) valid_until: Moment,
     /// The validity of its grant, which ends with a release. `None` if the lock was extended by its name.
     pub(crate) validity: Option<Validity>,
-    /// Whether the nodes have shown that the owner was granted no other slots than those of `key`.
+    /// Whether the nodes have shown that the owner was granted no other slots than those of `share`.
     pub(crate) has_all_slots: bool,
     /// The token with which a quorum has just granted the whole lock. `None` after an extension.
     pub(crate) token: Option<FencingToken>,
@@ -72,20 +75,21 @@ impl HeldLock {
         until.saturating_since(now)
     }
 
-    /// The command that shows whether a node has the lock.
-    fn inspect(&self) -> Command {
-        Command::inspect(&self.key, &self.owner)
+    fn hold(&self) -> Hold<'_> {
+        Hold {
+            lock: &self.key,
+            owner: &self.owner,
+            share: self.share.as_ref(),
+            min_hold: self.min_hold,
+        }
     }
 
-    /// The command that stores a copy. `None` if the validity has ended.
-    pub(crate) fn repair(&self, number: u64, now: Moment) -> Option<Command> {
-        let (lease, since) = (self.remaining(now), self.since);
+    /// The operation that stores a copy. `None` if the validity has ended.
+    fn copy(&self, number: u64, now: Moment) -> Option<Op> {
+        let lease = self.remaining(now);
         // With a new number, the copy might delete the slots of the owner's next request.
-        let deletes = self.has_all_slots && number == self.number;
-        let only = self.key.part().and_then(Part::slots).filter(|_| deletes);
-        let only = only.map(|slots| self.key.with_part(Part::Only(slots.clone())));
-        let (resource, owner) = (only.unwrap_or_else(|| self.key.clone()), self.owner.clone());
-        (!lease.is_zero()).then_some(Command::Repair { resource, owner, number, since, lease })
+        let trims = self.has_all_slots && number == self.number;
+        (!lease.is_zero()).then(|| self.hold().copy(number, self.since, lease, trims))
     }
 }
 
@@ -141,10 +145,10 @@ pub(crate) struct Copies {
 
 impl Copies {
     /// Ends the copying of a lock, since it is released. If the release names a `step`, a later one is still copied.
-    pub(crate) fn cancel(&self, key: &Resource, owner: &OwnerId, step: Option<u64>) {
+    pub(crate) fn cancel(&self, hold: Hold<'_>, step: Option<u64>) {
         let mut table = self.table.lock();
-        if step.is_none_or(|step| table.number(key, owner) <= Some(step)) {
-            table.remove(key, owner);
+        if step.is_none_or(|step| table.number(hold) <= Some(step)) {
+            table.remove(hold);
         }
     }
 
@@ -178,16 +182,16 @@ impl Inner {
     /// Sends a copy to a node. `number` must be from before the nodes last showed that the lock is held.
     pub(crate) fn send_copy(self: &Arc<Self>, lock: &HeldLock, node: usize, number: u64) {
         let now = self.clock.now();
-        let Some(command) = lock.repair(number, now) else { return };
+        let Some(op) = lock.copy(number, now) else { return };
         self.copies.table.lock().sending(lock, node, number, now);
-        let (client, key, owner) = (Arc::downgrade(self), lock.key.clone(), lock.owner.clone());
+        let (client, copied) = (Arc::downgrade(self), lock.clone());
         let not_after = now + self.settings.node_timeout.min(lock.remaining(now));
         let driver = Driver::with_late(not_after, move |node, reply| {
             if let Some(client) = client.upgrade() {
-                client.copies.table.lock().replied(&key, &owner, node, &reply.vote);
+                client.copies.table.lock().replied(copied.hold(), node, &reply.vote);
             }
         });
-        driver.send_to(&*self.nodes[node], node, command);
+        driver.send_to(&*self.nodes[node], node, op);
     }
 
     async fn take_step(self: Arc<Self>, step: Step) {
@@ -209,7 +213,7 @@ impl Inner {
             validity.raise(number);
         }
         let mut driver = self.driver();
-        driver.send(&self.nodes, &lock.inspect());
+        driver.send(&self.nodes, &lock.hold().inspect());
         let mut replies = Replies::new(self.nodes.len(), started);
         let verdict = |replies: &Replies| may_be_held(replies.votes(), &lock.owner);
         let mut is_held = driver.outcome(&*self.clock, &mut replies, verdict).await;
@@ -229,7 +233,7 @@ impl Inner {
     async fn is_held_on_voters(&self, lock: &HeldLock, inspection: &Replies) -> Option<bool> {
         let (mut pings, mut driver) =
             (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
-        driver.send(&self.nodes, &Command::Ping);
+        driver.send(&self.nodes, &Op::Ping);
         driver.outcome(&*self.clock, &mut pings, |all| (all.pending() == 0).then_some(())).await;
         let unknown = Vote::Failed(Fault::unsent(FaultKind::Unsuitable, ""));
         let votes = inspection.votes().zip(pings.voting());
@@ -242,7 +246,7 @@ impl Inner {
     /// Deletes the copies of a lock that only they are left of. Repeats those that a failback has taken away.
     async fn check_copies(self: &Arc<Self>, lock: HeldLock, sent: &Sent) {
         let inspect = async || {
-            let replies = self.ask(&lock.inspect()).await;
+            let replies = self.ask(&lock.hold().inspect()).await;
             let is_copy = |node| sent.nodes.contains(&node);
             let left = stray_copies(replies.iter().map(|reply| &reply.vote), &lock.owner, is_copy);
             (replies, left)
@@ -275,8 +279,7 @@ impl Inner {
             self.copies.undecided.lock().push_back(again);
         }
         // This leaves no tombstone: the lock may still be valid, if some nodes have lost it and others are silent.
-        let HeldLock { key: resource, owner, .. } = lock;
-        let release = Command::Release { resource, owner, up_to: sent.number, publish: true };
+        let release = lock.hold().release(sent.number, true, false);
         for node in left {
             self.cleanup.send(node, release.clone(), RETRY_FOR, None);
         }

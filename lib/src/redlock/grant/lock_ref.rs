@@ -8,8 +8,9 @@ use crate::clock::Moment;
 use crate::config::Namespace;
 use crate::core::holding::release::Bounds;
 use crate::core::names::{InvalidName, OwnerId, Resource};
-use crate::core::shared;
+use crate::core::op::Hold;
 use crate::core::shared::{Access, Slots};
+use crate::core::stored::minimum::whole_millis;
 use crate::core::token::FencingToken;
 
 /// The lock that an extension or a release is for: a grant, or the name of a lock and its owner id.
@@ -20,6 +21,10 @@ pub struct LockRef {
     /// Whether `resource` is the lock's name rather than its key on the nodes.
     pub(crate) named: bool,
     pub(crate) owner: OwnerId,
+    /// The owner's entry, if it shares the lock.
+    pub(crate) share: Option<Arc<Slots>>,
+    /// The minimum hold that an extension and a release respect.
+    pub(crate) min_hold: Duration,
     pub(crate) validity: Option<Validity>,
     /// The end of the validity, as a caller without the grant states it. Only extensions read it.
     pub(crate) stated_end: Option<Moment>,
@@ -66,6 +71,8 @@ impl LockRef {
             resource: key,
             named: false,
             owner,
+            share: None,
+            min_hold: Duration::ZERO,
             validity: None,
             stated_end: None,
             follows: None,
@@ -75,9 +82,22 @@ impl LockRef {
         }
     }
 
-    /// The owner's entry of a shared lock, by its key on the nodes.
-    pub(crate) fn of_entry(key: &Resource, owner: &OwnerId, access: Access) -> Self {
-        Self::by_key(key.with_part(shared::Part::Entry(Slots::any(access))), owner.clone())
+    /// The same owner's entry of this lock, if it is shared.
+    pub(crate) fn entry(&self, access: Access) -> Self {
+        Self {
+            share: Some(Arc::new(Slots::any(access))),
+            min_hold: self.min_hold,
+            ..Self::by_key(self.resource.clone(), self.owner.clone())
+        }
+    }
+
+    pub(crate) fn hold(&self) -> Hold<'_> {
+        Hold {
+            lock: &self.resource,
+            owner: &self.owner,
+            share: self.share.as_ref(),
+            min_hold: self.min_hold,
+        }
     }
 
     /// Includes more locks of the same owner, which were [acquired together](crate::redlock::Redlock::acquire_all).
@@ -125,7 +145,7 @@ impl LockRef {
         }
         let part = |part: &Part| Part { held: part.held.clone().min_hold(minimum), ..*part };
         let parts = self.parts.iter().map(part).collect();
-        Self { owner: self.owner.with_minimum(minimum), parts, ..self }
+        Self { min_hold: whole_millis(minimum), parts, ..self }
     }
 
     pub(crate) fn with_parts(self, parts: impl Into<Arc<[Part]>>) -> Self {
@@ -156,7 +176,7 @@ impl LockRef {
             (Some(validity), _) if validity.until() <= now => {
                 Bounds::of_expired_grant(validity.number())
             }
-            (Some(validity), _) if self.owner.minimum().is_zero() => {
+            (Some(validity), _) if self.min_hold.is_zero() => {
                 Bounds::of_grant(validity.number(), present)
             }
             // The nodes compute the rest of the minimum from the number.
@@ -192,9 +212,6 @@ impl LockRef {
 
 impl From<(&Resource, &OwnerId)> for LockRef {
     fn from((resource, owner): (&Resource, &OwnerId)) -> Self {
-        Self {
-            named: true,
-            ..Self::by_key(resource.clone(), owner.clone().with_minimum(Duration::ZERO))
-        }
+        Self { named: true, ..Self::by_key(resource.clone(), owner.clone()) }
     }
 }

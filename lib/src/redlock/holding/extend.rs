@@ -10,12 +10,11 @@ use futures_util::future::try_join_all;
 use self::round::{Copier, ExtendRound};
 use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
-use crate::core::command::{Command, NewLease};
 use crate::core::holding::refill::{Refill, to_fill};
 use crate::core::holding::step::Step;
+use crate::core::op::NewLease;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome, confirmed_for, unless_not_a_lock};
 use crate::core::quorum::replies::{Confirmed, Replies};
-use crate::core::shared::Part;
 use crate::core::token::FencingToken;
 use crate::error::{ConfigError, Error};
 use crate::observer::{Event, Trace};
@@ -181,7 +180,7 @@ impl Inner {
             return Err(self.hold_error("extend", outcome, replies));
         }
         let mut confirmed = confirmed_for(replies.counted(), self.nodes.len()).unwrap_or_default();
-        if let (NewLease::AtLeast(lease), false) = (lease, held.owner.minimum().is_zero()) {
+        if let (NewLease::AtLeast(lease), false) = (lease, held.min_hold.is_zero()) {
             // The key lasts for the minimum. An outage must end the validity as soon as without one.
             confirmed = confirmed.min(lease);
         }
@@ -234,10 +233,8 @@ impl Inner {
             }
         });
         let mut driver = driver.traced(trace);
-        let (resource, owner) = (held.resource.clone(), held.owner.clone());
-        driver.send(&self.nodes, &Command::Extend { resource, owner, number, lease });
-        let granted =
-            held.resource.part().and_then(Part::slots).filter(|_| held.validity.is_some());
+        driver.send(&self.nodes, &held.hold().extend(number, lease));
+        let granted = held.share.as_deref().filter(|_| held.validity.is_some());
         let mut replies = Replies::of_extension(self.nodes.len(), started, granted);
         let verdict = |replies: &Replies| {
             let outcome = Counts::of(replies.counted()).extend()?;
@@ -277,7 +274,7 @@ impl Inner {
         let replies = &round.replies;
         let lacking = to_fill(replies)?;
         // Without a grant, the slots come from the nodes.
-        let is_by_name = held.validity.is_none() && held.resource.part().is_some();
+        let is_by_name = held.validity.is_none() && held.share.is_some();
         if is_by_name && !replies.rules_out_other_slots() {
             return None;
         }

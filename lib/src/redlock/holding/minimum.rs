@@ -1,6 +1,6 @@
 //! Minimum holds in the client. `core/stored/minimum.rs` has the rules of the nodes.
 //!
-//! The owner id of a request carries its minimum to the nodes. A [`LockRef`] has one only if it is given one.
+//! A grant has the minimum of its request. A [`LockRef`] has one only if it is given one.
 //!
 //! Nodes keep no minimum in format 2, whose clients take the time to live of a key for its validity, and none for
 //! permits. Then the first lease covers the minimum, and the holder sends no release within it.
@@ -14,12 +14,6 @@ use crate::error::ConfigError;
 use crate::redlock::{Grant, LockRef, Redlock};
 
 impl Redlock {
-    /// Whether the nodes keep minimum holds. This is not part of the stable interface.
-    #[doc(hidden)]
-    pub fn keeps_minimums(&self) -> bool {
-        !self.groups.iter().any(|group| group.maintenance.has_format_2())
-    }
-
     /// Releases the lock of a guard in the background. It stays for its minimum hold.
     pub(crate) fn finish_in_background(&self, grant: &Grant) {
         for held in grant.with_minimum().take_apart() {
@@ -37,7 +31,7 @@ impl Redlock {
         };
         if join_all(parts.iter().map(is_revoked)).await.contains(&true) {
             for part in parts {
-                part.owner = part.owner.clone().with_minimum(Duration::ZERO);
+                part.min_hold = Duration::ZERO;
             }
         }
     }
@@ -63,11 +57,11 @@ impl Redlock {
 impl Grant {
     /// Whether the nodes keep a minimum hold for this lock.
     pub(crate) const fn has_minimum(&self) -> bool {
-        !self.owner.minimum().is_zero()
+        !self.min_hold.is_zero()
     }
 
     /// The lock, for an extension or a release that respects its minimum hold.
     pub(crate) fn with_minimum(&self) -> LockRef {
-        LockRef::from(self).min_hold(self.owner.minimum())
+        LockRef::from(self).min_hold(self.min_hold)
     }
 }

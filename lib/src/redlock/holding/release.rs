@@ -81,7 +81,7 @@ impl Redlock {
             return self.group(&held.resource).release_key(held, age).await;
         }
         let mut parts = held.take_apart();
-        if !held.owner.minimum().is_zero() {
+        if !held.min_hold.is_zero() {
             Box::pin(self.end_minimum_if_revoked(&mut parts)).await;
         }
         let all = parts.iter().map(|part| Box::pin(self.release_with_age(part.clone(), age)));

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crate::clock::Moment;
-use crate::core::command::Command;
 use crate::core::holding::step::{Sighting, Step};
-use crate::core::names::{OwnerId, Resource};
+use crate::core::names::Resource;
+use crate::core::op::{Hold, Op};
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
 use crate::core::quorum::replies::Replies;
 use crate::core::shared::Access;
@@ -14,10 +14,6 @@ use crate::error::Error;
 use crate::observer::Event;
 use crate::redlock::grant::lock_ref::Part;
 use crate::redlock::{Grant, Inner, LockRef, quorum};
-
-/// No owner id is this long, so a release by this owner deletes nothing.
-const NOBODY: &str = "everlock: no client has this owner id, since it is too long for one; its release \
-    records a number as the highest one of the lock, and deletes nothing";
 
 impl Grant {
     /// The step of this grant. This is for the proxy, and not part of the stable interface.
@@ -65,18 +61,19 @@ impl Inner {
     /// Inspects the owner's lock or entry on all nodes, until the replies are `enough`.
     pub(crate) async fn look(
         &self,
-        (key, owner): (&Resource, &OwnerId),
+        hold: Hold<'_>,
         step: u64,
         enough: impl Fn(&Sighting) -> bool,
     ) -> (Sighting, Replies) {
         let (mut replies, mut driver) =
             (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
-        driver.send(&self.nodes, &Command::inspect(key, owner));
+        driver.send(&self.nodes, &hold.inspect());
         let is_done = |replies: &Replies| {
-            (replies.pending() == 0 || enough(&Sighting::of(replies, owner, step))).then_some(())
+            (replies.pending() == 0 || enough(&Sighting::of(replies, hold.owner, step)))
+                .then_some(())
         };
         driver.outcome(&*self.clock, &mut replies, is_done).await;
-        (Sighting::of(&replies, owner, step), replies)
+        (Sighting::of(&replies, hold.owner, step), replies)
     }
 
     /// Fails if the owner has acquired the lock again after this step, so that an extension must leave it as it is.
@@ -87,7 +84,7 @@ impl Inner {
         started: Moment,
     ) -> Result<(), Error> {
         let enough = |seen: &Sighting| seen.is_replaced().is_some();
-        let (seen, replies) = self.look((&held.resource, &held.owner), step, enough).await;
+        let (seen, replies) = self.look(held.hold(), step, enough).await;
         let failed = replies.votes().filter(|vote| matches!(vote, Some(Vote::Failed(_))));
         let outcome = if failed.count() >= self.quorum() {
             HoldOutcome::Unavailable
@@ -104,11 +101,7 @@ impl Inner {
     pub(crate) async fn record_step(&self, key: &Resource, number: u64) -> Result<Step, Error> {
         let (mut replies, mut driver) =
             (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
-        let (resource, owner) = (key.whole(), OwnerId::unchecked(NOBODY));
-        driver.send(
-            &self.nodes,
-            &Command::Release { resource, owner, up_to: number, publish: false },
-        );
+        driver.send(&self.nodes, &Op::RecordStep { lock: key.clone(), number });
         let is_recorded = |replies: &Replies| {
             let counts = Counts::of(replies.votes());
             counts.absent + counts.other >= self.quorum()
@@ -125,33 +118,22 @@ impl Inner {
     /// The error of a downgrade after this step that found no lock. The owner may have it with a later step.
     pub(crate) async fn error_of_downgrade(
         &self,
-        (key, owner): (&Resource, &OwnerId),
+        whole: &LockRef,
         step: u64,
         not_held: Error,
     ) -> Error {
-        for key in [key.whole(), LockRef::of_entry(key, owner, Access::Upgrade).resource] {
-            let (seen, replies) = self.look((&key, owner), step, Sighting::is_decided).await;
+        for held in [whole, &whole.entry(Access::Upgrade)] {
+            let (seen, replies) = self.look(held.hold(), step, Sighting::is_decided).await;
             if seen.is_unclear() {
                 return Error::unavailable(quorum::report(&self.nodes, replies.votes()));
             }
             if seen.highest > step && seen.is_replaced() != Some(true) {
-                return match self.record_step(&key, seen.highest).await {
+                return match self.record_step(&held.resource, seen.highest).await {
                     Ok(step) => Error::StepOutdated { step },
                     Err(error) => error,
                 };
             }
         }
         not_held
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::NOBODY;
-    use crate::core::names::MAX_OWNER_BYTES;
-
-    #[test]
-    fn no_owner_id_can_be_that_of_nobody() {
-        assert!(NOBODY.len() > MAX_OWNER_BYTES);
     }
 }

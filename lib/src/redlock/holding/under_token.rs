@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use super::release::Ended;
 use crate::clock::Moment;
-use crate::core::command::Command;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::operator::lock_state::LockState;
 use crate::core::token::FencingToken;
@@ -103,7 +102,7 @@ impl Redlock {
             return Ok(());
         }
         let group = self.group(&held.resource);
-        let replies = group.ask(&Command::inspect(&held.resource, &held.owner)).await;
+        let replies = group.ask(&held.hold().inspect()).await;
         let votes = || replies.iter().map(|reply| &reply.vote);
         let report = quorum::report(&group.nodes, votes().map(Some));
         match LockState::of(votes()) {

@@ -15,8 +15,8 @@ use futures_util::future::join_all;
 
 use super::list::of_lock;
 use super::survey::ListedHolder;
-use crate::core::command::Command;
-use crate::core::names::{OwnerId, Resource};
+use crate::core::names::Resource;
+use crate::core::op::Op;
 use crate::core::operator::survey::{Acquisition, ListedKind, Owner, Seen, owners};
 use crate::core::stored::revocation;
 use crate::core::stored::revocation::life;
@@ -192,8 +192,8 @@ impl<'a> Reading<'a> {
     async fn round(&self, targets: &mut [Target<'_>]) -> Result<Option<Report>, Error> {
         let (group, started) = (self.group, self.group.clock.now());
         let open: Vec<_> = targets.iter_mut().filter(|target| !target.is_confirmed).collect();
-        let commands: Vec<_> = open.iter().map(|target| target.command(&self.key)).collect();
-        let replies = join_all(commands.iter().map(|command| group.ask(command))).await;
+        let ops: Vec<_> = open.iter().map(|target| target.op(&self.key)).collect();
+        let replies = join_all(ops.iter().map(|op| group.ask(op))).await;
         let after = Self::of(group, self.key.clone(), self.voters.clone()).await?;
         let present: HashMap<_, _> = after.owners().into_iter().map(|it| (it.id, it)).collect();
         let mut report = None;
@@ -230,14 +230,9 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// The command that stores the revocation.
-    fn command(&self, lock: &Resource) -> Command {
-        Command::Repair {
-            resource: revocation::key(lock, self.owner),
-            owner: OwnerId::unchecked(revocation::OWNER),
-            number: self.number,
-            since: self.since,
-            lease: life(self.remaining),
-        }
+    /// The operation that stores the revocation.
+    fn op(&self, lock: &Resource) -> Op {
+        let key = revocation::key(lock, self.owner);
+        Op::Revoke { key, number: self.number, since: self.since, life: life(self.remaining) }
     }
 }

@@ -1,4 +1,4 @@
-//! The state of a lock, without acquiring it.
+//! The state of a lock without acquiring it, and the progress of rebuilds.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::core::command::Command;
-use crate::core::names::{Resource, note};
+use crate::core::members::marker::change::Change;
+use crate::core::names::{NodeId, Resource, note};
+use crate::core::op::Op;
 use crate::core::operator::lock_state::LockState;
 use crate::core::operator::share_state;
 use crate::core::operator::share_state::ShareHolder;
-use crate::core::shared::{Part, SHARED_SINCE};
-use crate::core::stored::minimum::finished_owner;
+use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::vote::{Reply, Vote};
 use crate::error::Error;
 use crate::node::RecoveryClient;
@@ -56,6 +56,16 @@ pub struct Holder {
 }
 
 impl Redlock {
+    /// The nodes that any client rebuilds at present, each with the number of locks that were copied so far. Nodes that
+    /// don't respond are left out.
+    pub async fn rebuilds(&self) -> Vec<(NodeId, u64)> {
+        let nodes = self
+            .groups
+            .iter()
+            .flat_map(|group| (0..group.nodes.len()).map(move |node| group.rebuild_of(node)));
+        join_all(nodes.collect::<Vec<_>>()).await.into_iter().flatten().collect()
+    }
+
     /// Returns the state of a lock. It changes nothing, and the future can be dropped at any time.
     ///
     /// The lock may change before the response arrives, so use this for people and dashboards, and not to
@@ -81,7 +91,7 @@ impl Redlock {
         let name = resource.try_into().map_err(Into::into)?;
         let resource = self.inner.namespace.key(&name)?;
         let group = self.group(&resource);
-        let inspect = Command::Inspect { resource: resource.clone() };
+        let inspect = Op::Inspect { lock: resource.clone() };
         let (replies, queue_length, old_permits, revoked) = tokio::join!(
             group.ask(&inspect),
             self.queue_length(&name),
@@ -93,8 +103,7 @@ impl Redlock {
         if votes().filter(|vote| **vote != Vote::NotALock).count() < group.quorum() {
             return Err(Error::NotALock { attempts: 0, report: report() });
         }
-        let is_shared =
-            votes().any(|vote| matches!(vote, Vote::Holder { since: Some(SHARED_SINCE), .. }));
+        let is_shared = votes().any(|vote| vote.found() == Some(Blocker::Shares));
         let (mut holders, writers_waiting) = if is_shared {
             tokio::join!(
                 group.holders_of_shared(&resource, &revoked),
@@ -105,7 +114,9 @@ impl Redlock {
         };
         let upgraded = holders.extract_if(.., |holder| holder.permits.is_empty()).next();
         let holder = match LockState::of(votes()) {
-            LockState::Held { since: Some(SHARED_SINCE), .. } => upgraded,
+            LockState::Held { since: Some(since), .. } if Blocker::of(since) == Blocker::Shares => {
+                upgraded
+            }
             LockState::Unknown => return Err(Error::unavailable(report())),
             state => group.holder(state, Vec::new(), &revoked),
         };
@@ -126,6 +137,12 @@ impl Redlock {
 }
 
 impl Inner {
+    async fn rebuild_of(&self, node: usize) -> Option<(NodeId, u64)> {
+        let marked = self.reader(node, self.settings.node_timeout).mark(Change::READ).await.ok()?;
+        let claim = marked.recovery()?.claim(marked.time).filter(|it| it.until > marked.time)?;
+        Some((self.nodes[node].id().clone(), claim.copied))
+    }
+
     fn holder(
         &self,
         state: LockState,
@@ -138,7 +155,7 @@ impl Inner {
             note: since.and_then(|_| note(&owner)).map(str::to_owned),
             held_for: since.map(|since| self.age(since)),
             remaining,
-            finished: finished_owner(&owner).is_some(),
+            finished: StoredOwner::is_finished(&owner),
             is_revoked: revoked.contains(&*owner),
             permits,
         })
@@ -165,8 +182,7 @@ impl Inner {
 
     /// The highest number of marks of writers on any node. The lock must be a shared one.
     pub(crate) async fn writers_waiting(&self, key: &Resource) -> u32 {
-        let replies =
-            self.ask(&Command::Queue { resource: key.with_part(Part::Mark { limit: 0 }) }).await;
+        let replies = self.ask(&Op::CountMarks { lock: key.clone() }).await;
         let length =
             |reply: Reply| if let Vote::Queue { length } = reply.vote { length } else { 0 };
         replies.into_iter().map(length).max().unwrap_or_default()

@@ -7,11 +7,12 @@ use std::time::Duration;
 use super::Request;
 use crate::clock::Moment;
 use crate::config::Conversion;
-use crate::core::command::Turn;
 use crate::core::holding::step::UNKNOWN;
+use crate::core::op::Turn;
 use crate::core::quorum::replies::Replies;
 use crate::core::quorum::vote_count::Failure;
-use crate::core::shared::{Access, MOST_OLD_PERMITS, SHARED_SINCE, Take};
+use crate::core::shared::{Access, MOST_OLD_PERMITS, Take};
+use crate::core::stored::codes::Blocker;
 use crate::core::token::{FencingToken, TokenClock};
 use crate::core::vote::Vote;
 use crate::core::waiting::progress::FailedAttempt;
@@ -112,8 +113,9 @@ impl Request {
                     self.counts_old_permits.store(true, Ordering::Relaxed);
                 }
                 (Vote::Held { since: Some(since), .. }, access, Failure::Contended { .. }) => {
-                    let of_writer = (*since == SHARED_SINCE).then_some(0);
-                    if let Some(limit) = access.map_or(of_writer, |it| it.limit_for_others(*since))
+                    let blocker = Blocker::of(*since);
+                    let of_writer = (blocker == Blocker::Shares).then_some(0);
+                    if let Some(limit) = access.map_or(of_writer, |it| it.limit_for_others(blocker))
                     {
                         let _ = self.limit_for_others.set(limit);
                     }

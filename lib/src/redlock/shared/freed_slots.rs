@@ -7,6 +7,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use crate::core::names::Resource;
+use crate::core::op::Hold;
 
 #[derive(Default)]
 pub(crate) struct FreedSlots([AtomicU16; 32]);
@@ -18,9 +19,9 @@ impl FreedSlots {
     }
 
     /// Records the release of this lock, if it is an entry whose slots are known.
-    pub(crate) fn record(&self, key: &Resource) {
-        if let Some(slot) = key.part().and_then(|part| part.slots()?.numbers.first()) {
-            self.place(key).store(*slot, Ordering::Relaxed);
+    pub(crate) fn record(&self, hold: Hold<'_>) {
+        if let Some(slot) = hold.share.and_then(|slots| slots.numbers.first()) {
+            self.place(hold.lock).store(*slot, Ordering::Relaxed);
         }
     }
 

@@ -8,9 +8,7 @@
 use std::sync::Arc;
 
 use crate::clock::Moment;
-use crate::core::command::{Command, Turn};
-use crate::core::names::Resource;
-use crate::core::shared::Part;
+use crate::core::op::{Op, Turn};
 use crate::core::token::FencingToken;
 use crate::core::waiting::wait_queue::RENEW_EVERY;
 use crate::redlock::background::cleanup::RETRY_FOR;
@@ -19,7 +17,7 @@ use crate::redlock::request::Request;
 /// When it is dropped, it is removed from all nodes.
 pub(super) struct Mark {
     request: Arc<Request>,
-    resource: Resource,
+    limit: u16,
     turn: Turn,
     pub(super) due: Moment,
 }
@@ -30,7 +28,7 @@ impl Mark {
         let limit = *request.limit_for_others.get()?;
         Some(Self {
             request: Arc::clone(request),
-            resource: request.key.with_part(Part::Mark { limit }),
+            limit,
             turn: Turn { request: request.id, ticket: FencingToken::new(priority), accepted: true },
             due: Moment::default(),
         })
@@ -38,11 +36,13 @@ impl Mark {
 
     /// Sets or renews the mark if that is due.
     pub(super) fn keep(&mut self) {
-        let (inner, resource, turn) = (&self.request.inner, self.resource.clone(), self.turn);
+        let (inner, turn, limit) = (&self.request.inner, self.turn, self.limit);
         let now = inner.clock.now();
         if self.due <= now {
             self.due = now + RENEW_EVERY;
-            inner.driver().send(&inner.nodes, &Command::RenewTicket { resource, turn });
+            inner
+                .driver()
+                .send(&inner.nodes, &Op::SetMark { lock: self.request.key.clone(), turn, limit });
         }
     }
 }
@@ -50,7 +50,8 @@ impl Mark {
 impl Drop for Mark {
     fn drop(&mut self) {
         let inner = &self.request.inner;
-        let leave = Command::LeaveQueue { resource: self.resource.clone(), turn: self.turn };
+        let leave =
+            Op::RemoveMark { lock: self.request.key.clone(), turn: self.turn, limit: self.limit };
         for node in 0..inner.nodes.len() {
             inner.cleanup.send(node, leave.clone(), RETRY_FOR, None);
         }

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::clock::Clock;
-use crate::core::command::Command;
 use crate::core::names::Resource;
+use crate::core::op::Op;
 use crate::core::token::FencingToken;
 use crate::core::waiting::progress::Progress;
 use crate::core::waiting::wait_queue;
@@ -19,7 +19,7 @@ use crate::entropy::roll;
 use crate::node::{Node, Subscription};
 use crate::redlock::attempt::Acquired;
 use crate::redlock::attempt::round::Round;
-use crate::redlock::attempt::sequence::next_sequence_number;
+use crate::redlock::attempt::round::next_sequence_number;
 use crate::redlock::attempt::ticket::{Ticket, requests_ahead};
 use crate::redlock::request::Request;
 use crate::redlock::{Grant, Inner};
@@ -60,7 +60,7 @@ impl Waiter {
 impl WaitQueue {
     pub(super) fn new(inner: &Inner, key: &Resource) -> Self {
         Self {
-            key: key.whole(),
+            key: key.clone(),
             clock: Arc::clone(&inner.clock),
             state: Mutex::new(wait_queue::WaitQueue::new(inner.quorum(), inner.clock.now())),
             sent: Mutex::default(),
@@ -175,7 +175,7 @@ impl WaitQueue {
     pub(in crate::redlock) fn before_release(
         self: Arc<Self>,
         up_to: u64,
-        release: Command,
+        release: Op,
     ) -> (bool, AfterRelease) {
         let event = Event::Releasing { number: up_to, release, sequence: next_sequence_number() };
         let mut state = self.state.lock();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use crate::core::command::Command;
+use crate::core::op::Op;
 use crate::core::time::Moment;
 use crate::core::waiting::progress::Progress;
 
@@ -92,7 +92,7 @@ pub(crate) enum Event<W, L> {
     /// A section has passed its lock on to the waiter that [`next_section`](super::WaitQueue::next_section) named.
     PassedOn { position: Position, lock: L, roll: f64 },
     /// This process is about to send a release with this `number`. The actions are for the time after that.
-    Releasing { number: u64, release: Command, sequence: u64 },
+    Releasing { number: u64, release: Op, sequence: u64 },
     /// This process has sent a release, and the first waiter should try at this time.
     Released { try_at: Moment },
     /// A node has published a release, or `None` if a subscription to it has begun.
@@ -114,7 +114,7 @@ pub(crate) enum Action<W, L> {
     /// Send the release without `PUBLISH`, since an attempt is right behind it.
     Withhold,
     /// Send a withheld release again, with `PUBLISH`.
-    Publish(Command),
+    Publish(Op),
     /// Send [`Event::Released`] with this time once the release was sent.
     ReportRelease { try_at: Moment },
     /// End the wait of the future that was polled. It has left the queue.

@@ -8,7 +8,7 @@
 //! acquires all of the lock.
 
 use super::{Action, Actions, Demand, Position, Profile, WaitQueue};
-use crate::core::command::Command;
+use crate::core::op::Op;
 use crate::core::time::Moment;
 
 impl<W: Clone, L> WaitQueue<W, L> {
@@ -35,7 +35,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
     pub(super) fn release(
         &mut self,
         number: u64,
-        release: Command,
+        release: Op,
         sequence: u64,
         now: Moment,
         out: &mut Actions<W, L>,

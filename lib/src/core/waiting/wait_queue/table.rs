@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Action, Deadline, Demand, Event, Exit, Profile, WaitQueue};
-use crate::core::command::Command;
 use crate::core::names::Resource;
+use crate::core::op::Op;
 use crate::core::quorum::vote_count::Failure;
 use crate::core::time::Moment;
 use crate::core::waiting::progress::{FailedAttempt, Progress};
@@ -93,7 +93,7 @@ impl Driver {
                 Event::PassedOn { position, lock, roll }
             }
             Input::Release(number) => {
-                let release = Command::Inspect { resource: Resource::new("r").unwrap() };
+                let release = Op::Inspect { lock: Resource::new("r").unwrap() };
                 Event::Releasing { number, release, sequence }
             }
             Input::Publish(node, number) => {

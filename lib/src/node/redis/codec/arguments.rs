@@ -4,8 +4,6 @@ use std::io::Write as _;
 
 use redis::{RedisWrite, ToRedisArgs};
 
-use crate::core::names::OwnerId;
-
 /// One argument that consists of several parts.
 pub(crate) struct Joined<'a, const PARTS: usize>(pub(crate) [&'a [u8]; PARTS]);
 
@@ -20,8 +18,8 @@ impl<const PARTS: usize> ToRedisArgs for Joined<'_, PARTS> {
 }
 
 /// Tells a script whether a release is published, and whether it leaves a tombstone.
-pub(crate) const fn release_sign(publish: bool, owner: &OwnerId) -> &'static str {
-    match (publish, owner.leaves_tombstone()) {
+pub(crate) const fn release_sign(publish: bool, tombstone: bool) -> &'static str {
+    match (publish, tombstone) {
         (true, true) => "+",
         (false, true) => "-",
         (true, false) => "*",

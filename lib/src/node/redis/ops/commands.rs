@@ -1,6 +1,6 @@
-//! Translates the protocol's commands into Redis commands.
+//! Translates operations into Redis commands. `shares.rs` has those for readers and permits.
 //!
-//! Each command is one script call or a few plain Redis commands. Several releases share one script call, and several
+//! Each operation is one script call or a few plain Redis commands. Several releases share one script call, and several
 //! plain acquires one `ZADD`.
 
 use std::iter;
@@ -9,11 +9,13 @@ use std::time::Duration;
 use redis::{Cmd, Pipeline, Value};
 
 use super::shares;
-use crate::core::command::{Command, NewLease, Turn};
 use crate::core::members::marker::KEEP_TOKENS;
-use crate::core::names::Resource;
+use crate::core::names::{OwnerId, Resource};
+use crate::core::op::{NewLease, Op, Turn};
+use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::entry::{Entry, digits};
 use crate::core::stored::minimum::rest;
+use crate::core::stored::revocation;
 use crate::core::time::{WallTime, micros, millis_ceil};
 use crate::core::token::FencingToken;
 use crate::node::redis::codec::arguments::{Joined, release_sign};
@@ -26,85 +28,77 @@ const PING_LIFE: Duration = Duration::from_secs(1);
 /// The most old tokens that one call deletes, so that other commands don't wait long.
 const TRIMMED_AT_ONCE: u32 = 1_000;
 
-/// The number of Redis commands for a command.
-pub(crate) fn count(command: &Command) -> usize {
-    match command {
-        Command::Acquire { plain: true, .. } => 2,
-        Command::Inspect { resource } if resource.part().is_none() => 2,
-        _ => 1,
-    }
+/// The number of Redis commands for an operation.
+pub(crate) const fn count(op: &Op) -> usize {
+    if matches!(op, Op::Acquire { plain: true, .. } | Op::Inspect { .. }) { 2 } else { 1 }
 }
 
-/// Adds the Redis commands for a command.
-pub(crate) fn add(write: &mut Pipeline, keys: &Keys, command: &Command, max_lease: Duration) {
-    let Some(resource) = command.resource() else {
-        let life = millis_ceil(PING_LIFE);
-        begin(write, "SET").arg(&*keys.ping()).arg("").arg("PX").arg(life);
-        return;
-    };
-    if let Some(part) = resource.part() {
-        return shares::add(write, keys, command, (resource, part), max_lease);
-    }
-    match command {
-        Command::Acquire { plain: true, .. } => {
-            return acquire_plainly(write, keys, iter::once(command));
+/// Adds the Redis commands for an operation.
+pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duration) {
+    match op {
+        Op::Acquire { plain: true, .. } => acquire_plainly(write, keys, iter::once(op)),
+        Op::Acquire { lock, owner, lease, min_hold, call, token, turn, .. } => {
+            let (value, lease) =
+                (Entry::Call(*call).value(owner), millis_ceil(*min_hold.max(lease)));
+            acquire(write, keys, lock, (value, lease, *token), turn.as_ref());
         }
-        Command::Release { owner, .. } if owner.minimum().is_zero() => {
-            return release(write, keys, iter::once(command));
+        Op::RenewTicket { lock, turn } => {
+            acquire(write, keys, lock, (String::new(), 0, FencingToken::ZERO), Some(turn));
         }
-        _ => {}
-    }
-    let key = &*keys.of(resource.as_str());
-    match command {
-        Command::Acquire { owner, lease, call, token, turn, .. } => {
-            let value = Entry::Call(*call).value(owner);
-            let lease = millis_ceil(owner.minimum().max(*lease));
-            acquire(write, keys, resource, (value, lease, *token), turn.as_ref());
-        }
-        Command::RenewTicket { turn, .. } => {
-            let nothing = (String::new(), 0, FencingToken::ZERO);
-            acquire(write, keys, resource, nothing, Some(turn));
-        }
-        Command::Extend { owner, number, lease, .. } => {
+        Op::Extend { lock, owner, number, lease } => {
             let (time, adds) = match lease {
                 NewLease::AtLeast(lease) => (lease, 0),
                 NewLease::LongerBy(by) => (by, 1),
             };
-            let extend = script(write, &EXTEND, &[key, keys.tokens()]).arg(format!("{number:016}"));
-            let extend = extend.arg(owner.as_str()).arg(millis_ceil(*time));
-            extend.arg(millis_ceil(max_lease)).arg(adds);
+            let extend = script(write, &EXTEND, &[&*keys.of(lock.as_str()), keys.tokens()]);
+            let extend = extend.arg(format!("{number:016}")).arg(owner.as_str());
+            extend.arg(millis_ceil(*time)).arg(millis_ceil(max_lease)).arg(adds);
         }
-        Command::Repair { owner, number, since, lease, .. } => {
-            let (number, since) = (*number, *since);
-            let value = Entry::Held { number, since }.value(owner);
-            let repair = script(write, &REPAIR, &[key, keys.tokens(), keys.marker()]);
-            repair.arg(value).arg(millis_ceil(rest(owner.minimum(), since, number).max(*lease)));
+        Op::Copy { lock, owner, number, since, lease, min_hold } => {
+            let value = Entry::Held { number: *number, since: *since }.value(owner);
+            copy(write, keys, lock, &value, rest(*min_hold, *since, *number).max(*lease));
         }
-        Command::Release { owner, up_to, publish, .. } => {
-            let finish = script(write, variant(&FINISH, keys.is_sharded), &[keys.tokens(), key]);
+        Op::Revoke { key, number, since, life } => {
+            let value = Entry::Held { number: *number, since: *since }.head() + revocation::OWNER;
+            copy(write, keys, key, &value, *life);
+        }
+        Op::Release { .. } | Op::RecordStep { .. } => release(write, keys, iter::once(op)),
+        Op::Finish { lock, owner, up_to, publish, min_hold } => {
+            let finish = script(
+                write,
+                variant(&FINISH, keys.is_sharded),
+                &[keys.tokens(), &keys.of(lock.as_str())],
+            );
             let finish = finish.arg(format!("{up_to:016}")).arg(owner.as_str());
-            finish.arg(millis_ceil(owner.minimum())).arg(publish.then(|| keys.channel(resource)));
+            finish.arg(millis_ceil(*min_hold)).arg(publish.then(|| keys.channel(lock)));
         }
-        Command::Undo { owner, call, publish, .. } => {
-            let undo = script(write, variant(&UNDO, keys.is_sharded), &[key])
-                .arg(Entry::Call(*call).value(owner));
-            undo.arg(publish.then(|| keys.channel(resource)));
+        Op::Undo { lock, owner, call, publish } => {
+            let undo = script(write, variant(&UNDO, keys.is_sharded), &[keys.of(lock.as_str())]);
+            undo.arg(Entry::Call(*call).value(owner)).arg(publish.then(|| keys.channel(lock)));
         }
-        Command::LeaveQueue { turn, .. } => {
-            let [queue, expiry] = queue_keys(keys, resource);
-            let leave =
-                script(write, variant(&LEAVE_QUEUE, keys.is_sharded), &[key, &queue, &expiry]);
+        Op::LeaveQueue { lock, turn } => {
+            let [queue, expiry] = queue_keys(keys, lock);
+            let all = [&*keys.of(lock.as_str()), &queue, &expiry];
+            let leave = script(write, variant(&LEAVE_QUEUE, keys.is_sharded), &all);
             let leave = leave.arg(format!("{:016x}", turn.request));
-            leave.arg(turn.ticket.as_u64()).arg(keys.channel(resource));
+            leave.arg(turn.ticket.as_u64()).arg(keys.channel(lock));
         }
-        Command::Inspect { .. } => {
-            write.cmd("GET").arg(key).cmd("PTTL").arg(key);
+        Op::Inspect { lock } => {
+            write.cmd("GET").arg(keys.argument(lock)).cmd("PTTL").arg(keys.argument(lock));
         }
-        Command::Queue { .. } => {
-            write.cmd("ZCARD").arg(&*keys.of(&resource.queue_key()));
+        Op::CountQueue { lock } => {
+            write.cmd("ZCARD").arg(&*keys.of(&lock.queue_key()));
         }
-        Command::Ping => {}
+        Op::Ping => {
+            begin(write, "SET").arg(&*keys.ping()).arg("").arg("PX").arg(millis_ceil(PING_LIFE));
+        }
+        _ => shares::add(write, keys, op, max_lease),
     }
+}
+
+fn copy(write: &mut Pipeline, keys: &Keys, lock: &Resource, value: &str, lease: Duration) {
+    let copy = script(write, &REPAIR, &[&*keys.of(lock.as_str()), keys.tokens(), keys.marker()]);
+    copy.arg(value).arg(millis_ceil(lease));
 }
 
 /// A command with enough capacity for two arguments about each of these locks, and a few others.
@@ -118,15 +112,15 @@ fn for_locks(name: &str, locks: usize) -> Cmd {
 pub(crate) fn acquire_plainly<'a>(
     write: &mut Pipeline,
     keys: &Keys,
-    acquires: impl ExactSizeIterator<Item = &'a Command>,
+    acquires: impl ExactSizeIterator<Item = &'a Op>,
 ) {
     let mut raise = for_locks("ZADD", acquires.len());
     raise.arg(keys.tokens()).arg("GT").arg("CH");
     for acquire in acquires {
-        if let Command::Acquire { resource, owner, lease, call, token, .. } = acquire {
-            let (key, head) = (keys.argument(resource), Entry::Call(*call).head_bytes());
+        if let Op::Acquire { lock, owner, lease, min_hold, call, token, .. } = acquire {
+            let (key, head) = (keys.argument(lock), Entry::Call(*call).head_bytes());
             let set = begin(write, "SET").arg(&key).arg(Joined([&head, owner.as_str().as_bytes()]));
-            set.arg("NX").arg("PX").arg(millis_ceil(owner.minimum().max(*lease)));
+            set.arg("NX").arg("PX").arg(millis_ceil(*min_hold.max(lease)));
             raise.arg(token.as_u64()).arg(key);
         }
     }
@@ -137,18 +131,26 @@ pub(crate) fn acquire_plainly<'a>(
 pub(crate) fn release<'a>(
     write: &mut Pipeline,
     keys: &Keys,
-    releases: impl ExactSizeIterator<Item = &'a Command> + Clone,
+    releases: impl ExactSizeIterator<Item = &'a Op> + Clone,
 ) {
     let mut call = for_locks("EVALSHA", releases.len());
     call.arg(variant(&RELEASE, keys.is_sharded).get_hash());
     call.arg(1 + releases.len()).arg(keys.tokens());
-    for lock in releases.clone().filter_map(Command::resource) {
+    for lock in releases.clone().filter_map(Op::lock) {
         call.arg(keys.argument(lock));
     }
     for release in releases {
-        if let Command::Release { owner, up_to, publish, .. } = release {
-            let sign = release_sign(*publish, owner).as_bytes();
-            call.arg(Joined([&digits::<10>(*up_to), sign, owner.as_str().as_bytes()]));
+        let mut add = |up_to: u64, sign: &str, owner: &OwnerId| {
+            call.arg(Joined([&digits::<10>(up_to), sign.as_bytes(), owner.as_str().as_bytes()]));
+        };
+        match release {
+            Op::Release { owner, up_to, publish, tombstone, .. } => {
+                add(*up_to, release_sign(*publish, *tombstone), owner);
+            }
+            Op::RecordStep { number, .. } => {
+                add(*number, release_sign(false, false), &StoredOwner::Nobody.id());
+            }
+            _ => {}
         }
     }
     write.add_command(call);

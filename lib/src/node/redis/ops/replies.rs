@@ -7,10 +7,12 @@ use std::time::Duration;
 use redis::Value;
 
 use super::shares;
-use crate::core::command::Command;
+#[cfg(feature = "test-util")]
+use crate::compat::command::Command;
 #[cfg(feature = "test-util")]
 use crate::core::members::marker::stored::{ServerRun, StoredMarker};
 use crate::core::node_state::Reading;
+use crate::core::op::Op;
 use crate::core::stored::entry::Entry;
 #[cfg(feature = "test-util")]
 use crate::core::time::WallTime;
@@ -19,8 +21,8 @@ use crate::core::vote::{Fault, FaultKind, Reply, Vote};
 use crate::node::redis::codec::values::{bytes, held, lock, number, queued, since, text};
 
 /// The reply to a command. `reading` is `None` if no answer of the write can count.
-pub(crate) fn reply(command: &Command, values: &[Value], reading: Option<&Reading<'_>>) -> Reply {
-    let is_acquire = matches!(command, Command::Acquire { .. });
+pub(crate) fn reply(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Reply {
+    let is_acquire = op.acquires();
     let error = values.iter().find_map(|value| match value {
         Value::ServerError(error) => Some(error),
         _ => None,
@@ -31,17 +33,15 @@ pub(crate) fn reply(command: &Command, values: &[Value], reading: Option<&Readin
             Reply::without_clock(Vote::NotALock)
         }
         Some(error) => Reply::failed(error.clone().into()),
-        None => read(command, values, reading).unwrap_or_else(|| {
+        None => read(op, values, reading).unwrap_or_else(|| {
             let detail = "the server's answer can't be read";
             Reply::failed(Fault::maybe_executed(FaultKind::Unexpected, detail))
         }),
     };
     match reading {
-        Some(reading) => Reply {
-            clock: Some(reading.clock()),
-            vote: reading.limit(command, reply.vote),
-            ..reply
-        },
+        Some(reading) => {
+            Reply { clock: Some(reading.clock()), vote: reading.limit(op, reply.vote), ..reply }
+        }
         None => reply,
     }
 }
@@ -55,12 +55,13 @@ pub fn read_answer(
     run_id: &str,
     highest_time: WallTime,
 ) -> Reply {
+    let op = &Op::from(command.clone());
     let values = match redis::parse_redis_value(answer) {
         Ok(Value::Array(values)) => values,
         _ => Vec::new(),
     };
     let [at, values @ .., marker] = &values[..] else {
-        return reply(command, &values, None);
+        return reply(op, &values, None);
     };
     let (marker, run) = (text(marker).and_then(StoredMarker::parse), &ServerRun::new(run_id));
     let reading = crate::node::redis::codec::values::time(at).map(|time| Reading {
@@ -69,25 +70,29 @@ pub fn read_answer(
         run,
         highest_time,
     });
-    reply(command, values, reading.as_ref())
+    reply(op, values, reading.as_ref())
 }
 
 /// The number of the value that an extension or an inspection has found.
-pub(crate) fn number_of(command: &Command, values: &[Value]) -> Option<u64> {
-    let value = match (command, values) {
-        (Command::Extend { .. } | Command::Inspect { .. }, [Value::Array(answer)]) => {
-            answer.get(2)?
-        }
-        (Command::Inspect { .. }, [value, _]) => value,
+pub(crate) fn number_of(op: &Op, values: &[Value]) -> Option<u64> {
+    let value = match (op, values) {
+        (
+            Op::Extend { .. }
+            | Op::ExtendShare { .. }
+            | Op::Inspect { .. }
+            | Op::InspectShare { .. },
+            [Value::Array(answer)],
+        ) => answer.get(2)?,
+        (Op::Inspect { .. }, [value, _]) => value,
         _ => return None,
     };
     Entry::of_value(bytes(value)?).map(Entry::number)
 }
 
 /// `None` if the answer can't be read.
-fn read(command: &Command, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Reply> {
-    if command.part().is_some() {
-        return shares::read(command, values, reading);
+fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Reply> {
+    if op.opens_shares() {
+        return shares::read(op, values, reading);
     }
     // If the node does not vote, its answers about other owners' locks don't count.
     let counted = |vote: Vote| Some(reading?.guarded(false).unwrap_or(vote));
@@ -100,11 +105,11 @@ fn read(command: &Command, values: &[Value], reading: Option<&Reading<'_>>) -> O
         _ => (None, values),
     };
     let (mut accepted, mut subscribers) = (false, None);
-    if let Command::Acquire { turn: Some(turn), .. } | Command::RenewTicket { turn, .. } = command {
+    if let Op::Acquire { turn: Some(turn), .. } | Op::RenewTicket { turn, .. } = op {
         accepted = reading?.accepts(turn.ticket, number::<u64>(fields.last()?)? == 1);
     }
-    let vote = match (command, word, fields) {
-        (Command::Acquire { plain: true, token, .. }, None, [set, raised]) => {
+    let vote = match (op, word, fields) {
+        (Op::Acquire { plain: true, token, .. }, None, [set, raised]) => {
             let is_highest = number::<u64>(raised)? == 1;
             match set {
                 Value::Okay => reading?.taken(*token, is_highest, None),
@@ -112,7 +117,7 @@ fn read(command: &Command, values: &[Value], reading: Option<&Reading<'_>>) -> O
                 _ => return None,
             }
         }
-        (Command::Acquire { plain: false, token, .. }, Some(word), fields) => {
+        (Op::Acquire { plain: false, token, .. }, Some(word), fields) => {
             match (word, fields) {
                 ("granted", [_]) => reading?.taken(*token, true, None),
                 ("unfenced", [floor, _]) => {
@@ -125,40 +130,40 @@ fn read(command: &Command, values: &[Value], reading: Option<&Reading<'_>>) -> O
                 _ => return None,
             }
         }
-        (Command::RenewTicket { .. }, Some("queued"), [position, length, _]) => {
+        (Op::RenewTicket { .. }, Some("queued"), [position, length, _]) => {
             queued(position, length)?
         }
-        (Command::RenewTicket { .. }, Some("queue-full"), [length, _]) => {
+        (Op::RenewTicket { .. }, Some("queue-full"), [length, _]) => {
             Vote::QueueFull { length: number(length)? }
         }
-        (Command::Extend { .. }, Some("extended"), [left, value]) => {
+        (Op::Extend { .. }, Some("extended"), [left, value]) => {
             let remaining = Duration::from_millis(number(left)?);
             counted(Vote::Extended { remaining, since: since(&lock(value)?) })?
         }
-        (Command::Extend { .. }, Some("held"), [left, value]) => counted(held(left, value)?)?,
-        (Command::Extend { .. }, Some("absent"), []) => counted(Vote::Absent)?,
-        (Command::Release { publish, .. }, None, [Value::BulkString(value)]) => {
+        (Op::Extend { .. }, Some("held"), [left, value]) => counted(held(left, value)?)?,
+        (Op::Extend { .. }, Some("absent"), []) => counted(Vote::Absent)?,
+        (Op::Release { publish, .. } | Op::Finish { publish, .. }, None, [Value::BulkString(value)]) => {
             subscribers = publish.then_some(0);
             Vote::Released { since: Entry::of_value(value).map(Entry::since) }
         }
-        (Command::Release { .. }, Some("released"), [value, published]) => {
+        (Op::Release { .. } | Op::Finish { .. }, Some("released"), [value, published]) => {
             subscribers = number(published);
             Vote::Released { since: since(&lock(value)?) }
         }
-        (Command::Release { .. }, Some("newer"), [value]) => {
+        (Op::Release { .. } | Op::Finish { .. }, Some("newer"), [value]) => {
             Vote::Newer { number: Entry::parse(&lock(value)?)?.0.number() }
         }
-        (Command::Release { .. }, Some("held"), [left, value]) => held(left, value)?,
-        (Command::Release { .. }, Some("absent"), [])
-        | (Command::Repair { .. }, None, [Value::Int(0)])
+        (Op::Release { .. } | Op::Finish { .. } | Op::RecordStep { .. }, Some("held"), [left, value]) => held(left, value)?,
+        (Op::Release { .. } | Op::Finish { .. } | Op::RecordStep { .. }, Some("absent"), [])
+        | (Op::Copy { .. } | Op::Revoke { .. }, None, [Value::Int(0)])
         // The key may expire between the two commands.
-        | (Command::Inspect { .. }, None, [Value::Nil, _] | [_, Value::Int(-2)]) => Vote::Absent,
-        (Command::Repair { .. }, None, [Value::Int(1)]) => Vote::Granted,
-        (Command::Repair { .. }, None, [Value::Int(-1)]) => Vote::Exists,
-        (Command::Undo { .. }, None, [deleted]) => {
+        | (Op::Inspect { .. }, None, [Value::Nil, _] | [_, Value::Int(-2)]) => Vote::Absent,
+        (Op::Copy { .. } | Op::Revoke { .. }, None, [Value::Int(1)]) => Vote::Granted,
+        (Op::Copy { .. } | Op::Revoke { .. }, None, [Value::Int(-1)]) => Vote::Exists,
+        (Op::Undo { .. }, None, [deleted]) => {
             Vote::Undone { deleted: number::<u64>(deleted)? == 1 }
         }
-        (Command::Inspect { .. }, None, [value, left]) => {
+        (Op::Inspect { .. }, None, [value, left]) => {
             let value = lock(value)?;
             Vote::Holder {
                 owner: Entry::parse(&value).map_or(&*value, |(_, owner)| owner).into(),
@@ -166,11 +171,11 @@ fn read(command: &Command, values: &[Value], reading: Option<&Reading<'_>>) -> O
                 since: since(&value),
             }
         }
-        (Command::LeaveQueue { .. }, None, [wakes]) => {
+        (Op::LeaveQueue { .. }, None, [wakes]) => {
             Vote::LeftQueue { wakes: number::<u64>(wakes)? == 1 }
         }
-        (Command::Queue { .. }, None, [length]) => Vote::Queue { length: number(length)? },
-        (Command::Ping, None, [Value::Okay]) => counted(Vote::Pong)?,
+        (Op::CountQueue { .. }, None, [length]) => Vote::Queue { length: number(length)? },
+        (Op::Ping, None, [Value::Okay]) => counted(Vote::Pong)?,
         _ => return None,
     };
     Some(Reply { accepted, subscribers, ..Reply::without_clock(vote) })

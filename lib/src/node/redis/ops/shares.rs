@@ -1,4 +1,4 @@
-//! Translates the commands for readers and permits into script calls, and their answers into votes.
+//! Translates the operations for readers and permits into script calls, and their answers into votes.
 //!
 //! Invariant: an answer that can't be read is a fault, and never a vote.
 
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use redis::{Cmd, Pipeline, Script, Value};
 
-use crate::core::command::{Command, NewLease, Turn};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::node_state::Reading;
-use crate::core::shared::{Access, MOST_OLD_PERMITS, Part, Slots, Take, is_recorded};
+use crate::core::op::{NewLease, Op, Turn};
+use crate::core::shared::{Access, MOST_OLD_PERMITS, Slots, Take, is_recorded};
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::time::millis_ceil;
 use crate::core::token::FencingToken;
@@ -64,45 +64,29 @@ pub(crate) fn call<'a>(
     begin_call(write, script_of, of, 1).arg(of.0.marker())
 }
 
-/// Adds the script call for a command that is about a part of this lock.
-pub(crate) fn add(
-    write: &mut Pipeline,
-    keys: &Keys,
-    command: &Command,
-    (lock, part): (&Resource, &Part),
-    max_lease: Duration,
-) {
-    let holder = |write, operation: &str, owner: &str| {
-        let holder = call(write, &HOLDER, (keys, lock));
-        holder.arg(operation).arg(field(owner, part.is_exclusive()))
+/// Adds the script call for an operation that [opens the shares](Op::opens_shares) of a lock.
+pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duration) {
+    let Some(lock) = op.lock() else { return };
+    let holder = |write, operation: &str, owner: &OwnerId, is_upgrade: bool| {
+        call(write, &HOLDER, (keys, lock)).arg(operation).arg(field(owner.as_str(), is_upgrade))
     };
-    let release = |write, owner: &OwnerId, up_to: String, publish: bool| {
+    let release = |write, owner: &OwnerId, is_upgrade: bool, up_to: String, sign: &str| {
         let release = begin_call(write, variant(&RELEASE_SHARE, keys.is_sharded), (keys, lock), 0);
-        release.arg(field(owner.as_str(), part.is_exclusive())).arg(up_to);
-        release.arg(Some(release_sign(publish, owner)).filter(|sign| *sign != "+"));
+        release.arg(field(owner.as_str(), is_upgrade)).arg(up_to);
+        release.arg(Some(sign).filter(|sign| *sign != "+"));
     };
-    let stale = |write, operation: &str, owner: &str, entry: Entry, slots: Option<&Slots>| {
-        let stale = call(write, &STALE, (keys, lock)).arg(operation);
-        stale.arg(field(owner, part.is_exclusive())).arg(entry.head());
-        stale.arg(slots.map(|slots| (slots.total, Slots::text(&slots.numbers))));
-    };
-    match (command, part) {
-        (Command::Extend { owner, number, .. }, Part::Stale(slots)) => {
-            let entry = Entry::Held { number: *number, since: *number };
-            stale(write, "cut-off", owner.as_str(), entry, slots.as_ref());
-        }
-        (Command::Repair { owner, number, since, .. }, Part::Stale(slots)) => {
-            let entry = Entry::Held { number: *number, since: *since };
-            stale(write, "delete", owner.as_str(), entry, slots.as_ref());
-        }
-        (Command::Repair { owner, number, since, .. }, Part::Overtaken) => {
-            let entry = Entry::Held { number: *number, since: *since };
-            stale(write, "overtake", owner.as_str(), entry, None);
-        }
-        (Command::Acquire { owner, lease, call: of, token, turn, .. }, Part::Take(take)) => {
+    let stale =
+        |write, operation: &str, owner: &OwnerId, (number, since), slots: Option<&Slots>| {
+            let stale = call(write, &STALE, (keys, lock)).arg(operation);
+            stale.arg(field(owner.as_str(), slots.is_some_and(Slots::is_exclusive)));
+            stale.arg(Entry::Held { number, since }.head());
+            stale.arg(slots.map(|slots| (slots.total, Slots::text(&slots.numbers))));
+        };
+    match op {
+        Op::AcquireShare { owner, take, lease, call: of, token, turn, .. } => {
             let share = share(write, (keys, lock), take, turn.is_some());
-            share.arg(field(owner.as_str(), part.is_exclusive())).arg(Entry::Call(*of).head());
-            share.arg(millis_ceil(*lease)).arg(token.as_u64());
+            share.arg(field(owner.as_str(), take.access == Access::Upgrade));
+            share.arg(Entry::Call(*of).head()).arg(millis_ceil(*lease)).arg(token.as_u64());
             share.arg(take.access.total()).arg(take.start).arg(take.priority);
             if turn.is_none() && is_usual(take, *of, *token) {
                 share.arg(take.low_start);
@@ -113,32 +97,40 @@ pub(crate) fn add(
                 share.arg(format!("{request:016x}")).arg(ticket.as_u64()).arg(u8::from(!accepted));
             }
         }
-        (Command::Extend { owner, number, lease, .. }, _) => {
+        Op::ExtendShare { owner, is_upgrade, number, lease, .. } => {
             let (NewLease::AtLeast(time) | NewLease::LongerBy(time)) = lease;
-            let extend = holder(write, "extend", owner.as_str()).arg(format!("{number:016}"));
+            let extend = holder(write, "extend", owner, *is_upgrade).arg(format!("{number:016}"));
             extend.arg(millis_ceil(*time)).arg(millis_ceil(max_lease));
             extend.arg(u8::from(matches!(lease, NewLease::LongerBy(_))));
         }
-        (
-            Command::Repair { owner, number, since, lease, .. },
-            Part::Entry(slots) | Part::Only(slots),
-        ) => {
+        Op::CopyShare { owner, slots, trims, number, since, lease, .. } => {
             let head = Entry::Held { number: *number, since: *since }.head();
-            let copy = holder(write, "copy", owner.as_str()).arg(head).arg(millis_ceil(*lease));
-            copy.arg(slots.total).arg(Slots::text(&slots.numbers));
-            copy.arg(matches!(part, Part::Only(_)).then_some("only"));
+            let copy = holder(write, "copy", owner, slots.is_exclusive()).arg(head);
+            copy.arg(millis_ceil(*lease)).arg(slots.total).arg(Slots::text(&slots.numbers));
+            copy.arg(trims.then_some("only"));
         }
-        (Command::Release { owner, up_to, publish, .. }, _) => {
-            release(write, owner, format!("{up_to:016}"), *publish);
+        Op::ReleaseShare { owner, is_upgrade, up_to, publish, tombstone, .. } => {
+            let sign = release_sign(*publish, *tombstone);
+            release(write, owner, *is_upgrade, format!("{up_to:016}"), sign);
         }
-        (Command::Undo { owner, call, publish, .. }, _) => {
-            release(write, owner, Entry::Call(*call).head(), *publish);
+        Op::UndoShare { owner, is_upgrade, call, publish, .. } => {
+            let sign = release_sign(*publish, false);
+            release(write, owner, *is_upgrade, Entry::Call(*call).head(), sign);
         }
-        (_, Part::Find { owner, .. }) => _ = holder(write, "find", owner),
-        (Command::RenewTicket { turn, .. }, Part::Mark { limit }) => {
+        Op::InspectShare { owner, is_upgrade, .. } => _ = holder(write, "find", owner, *is_upgrade),
+        Op::CutOff { owner, slots, cutoff, .. } => {
+            stale(write, "cut-off", owner, (*cutoff, *cutoff), slots.as_deref());
+        }
+        Op::DeleteStale { owner, slots, cutoff, since, .. } => {
+            stale(write, "delete", owner, (*cutoff, *since), slots.as_deref());
+        }
+        Op::DeleteOvertaken { owner, token, since, .. } => {
+            stale(write, "overtake", owner, (token.as_u64(), *since), None);
+        }
+        Op::SetMark { turn, limit, .. } => {
             waiter(write, keys, lock).arg("set").arg(mark(*turn, *limit));
         }
-        (Command::LeaveQueue { turn, .. }, Part::Mark { limit }) => {
+        Op::RemoveMark { turn, limit, .. } => {
             waiter(write, keys, lock).arg("remove").arg(mark(*turn, *limit));
         }
         _ => _ = waiter(write, keys, lock).arg("count"),
@@ -193,8 +185,11 @@ fn answer(values: &[Value]) -> Option<(&str, &[Value])> {
 }
 
 /// The slots in the answer to an acquire or an extension.
-pub(crate) fn slots(command: &Command, values: &[Value]) -> Option<Slots> {
-    if let (Part::Take(take), [slot @ Value::BulkString(_)]) = (command.part()?, values) {
+pub(crate) fn slots(op: &Op, values: &[Value]) -> Option<Slots> {
+    if !matches!(op, Op::AcquireShare { .. } | Op::ExtendShare { .. }) {
+        return None;
+    }
+    if let (Op::AcquireShare { take, .. }, [slot @ Value::BulkString(_)]) = (op, values) {
         return Some(Slots {
             numbers: vec![text(slot)?.parse().ok()?],
             total: take.access.total(),
@@ -209,19 +204,15 @@ pub(crate) fn slots(command: &Command, values: &[Value]) -> Option<Slots> {
 }
 
 /// `None` if the answer can't be read.
-pub(crate) fn read(
-    command: &Command,
-    values: &[Value],
-    reading: Option<&Reading<'_>>,
-) -> Option<Reply> {
+pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Reply> {
     let entry = |head: &Value| Some(Entry::parse(text(head)?)?.0);
     // The usual answers are one text: a list costs the node as much as two commands.
-    match (command, values) {
-        (Command::Acquire { token, .. }, [slot @ Value::BulkString(_)]) => {
+    match (op, values) {
+        (Op::AcquireShare { token, .. }, [slot @ Value::BulkString(_)]) => {
             text(slot)?.parse::<u16>().ok()?;
             return Some(Reply::without_clock(reading?.taken(*token, true, None)));
         }
-        (Command::Release { .. }, [own @ Value::BulkString(_)]) => {
+        (Op::ReleaseShare { .. }, [own @ Value::BulkString(_)]) => {
             let vote = Vote::Released { since: Some(entry(own)?.since()) };
             return Some(Reply { subscribers: Some(0), ..Reply::without_clock(vote) });
         }
@@ -230,21 +221,21 @@ pub(crate) fn read(
     let (word, mut fields) = answer(values)?;
     let millis = |left: &Value| number(left).map(Duration::from_millis);
     let (mut accepted, mut subscribers) = (false, None);
-    if let Command::Acquire { turn, .. } = command {
+    if let Op::AcquireShare { turn, .. } = op {
         let is_highest;
         (is_highest, fields) = fields.split_last()?;
         let is_highest = number::<u64>(is_highest)? == 1;
         accepted = turn.zip(reading).is_some_and(|(turn, it)| it.accepts(turn.ticket, is_highest));
     }
-    if matches!(word, "granted" | "unfenced" | "extended") && command.can_grant() {
-        slots(command, values)?;
+    if matches!(word, "granted" | "unfenced" | "extended") && op.can_grant() {
+        slots(op, values)?;
     }
-    let vote = match (command, word, fields) {
-        (Command::Acquire { token, .. }, "granted", [_, _]) => reading?.taken(*token, true, None),
-        (Command::Acquire { token, .. }, "unfenced", [_, _, floor]) => {
+    let vote = match (op, word, fields) {
+        (Op::AcquireShare { token, .. }, "granted", [_, _]) => reading?.taken(*token, true, None),
+        (Op::AcquireShare { token, .. }, "unfenced", [_, _, floor]) => {
             reading?.taken(*token, false, Some(FencingToken::new(number(floor)?)))
         }
-        (Command::Acquire { .. }, "queue-full", [length]) => {
+        (Op::AcquireShare { .. }, "queue-full", [length]) => {
             Vote::QueueFull { length: number(length)? }
         }
         (_, "queued", [position, length]) => queued(position, length)?,
@@ -252,31 +243,32 @@ pub(crate) fn read(
         (_, "refused", [left, since]) => {
             Vote::Held { remaining: millis(left), since: Some(number(since)?) }
         }
-        (Command::Acquire { .. }, "newer", [highest]) => {
+        (Op::AcquireShare { .. }, "newer", [highest]) => {
             Vote::Newer { number: text(highest)?.parse().ok()? }
         }
         (_, "old-permits" | "exists", []) => Vote::Exists,
         (_, "absent", []) => Vote::Absent,
         (_, "not-a-lock", []) => Vote::NotALock,
-        (Command::Extend { .. }, "extended", [left, head, _, _]) => {
+        (Op::ExtendShare { .. }, "extended", [left, head, _, _]) => {
             Vote::Extended { remaining: millis(left)?, since: Some(entry(head)?.since()) }
         }
-        (Command::Extend { .. }, "cut-off", []) => {
+        (Op::CutOff { .. }, "cut-off", []) => {
             Vote::Extended { remaining: Duration::ZERO, since: None }
         }
-        (Command::Repair { .. }, "granted", []) => Vote::Granted,
-        (Command::Release { .. }, "released", [head, published]) => {
+        (Op::CopyShare { .. }, "granted", []) => Vote::Granted,
+        (Op::ReleaseShare { .. }, "released", [head, published]) => {
             subscribers = number(published);
             Vote::Released { since: Some(entry(head)?.since()) }
         }
-        (Command::Release { .. }, "newer", [head]) => Vote::Newer { number: entry(head)?.number() },
-        (Command::Undo { .. } | Command::Repair { .. }, "undone", [deleted]) => {
-            Vote::Undone { deleted: number::<u64>(deleted)? == 1 }
-        }
-        (Command::Inspect { resource }, "found", [left, head]) => {
-            let Some(Part::Find { owner, .. }) = resource.part() else { return None };
+        (Op::ReleaseShare { .. }, "newer", [head]) => Vote::Newer { number: entry(head)?.number() },
+        (
+            Op::UndoShare { .. } | Op::DeleteStale { .. } | Op::DeleteOvertaken { .. },
+            "undone",
+            [deleted],
+        ) => Vote::Undone { deleted: number::<u64>(deleted)? == 1 },
+        (Op::InspectShare { owner, .. }, "found", [left, head]) => {
             let since = Some(entry(head)?.since());
-            Vote::Holder { owner: owner.clone(), remaining: millis(left), since }
+            Vote::Holder { owner: owner.as_str().into(), remaining: millis(left), since }
         }
         (_, "marks", [length]) => Vote::Queue { length: number(length)? },
         (_, "left", [wakes]) => Vote::LeftQueue { wakes: number::<u64>(wakes)? == 1 },
@@ -285,10 +277,7 @@ pub(crate) fn read(
     // If the node does not vote, its answers about other owners' locks don't count.
     let is_judged =
         vote.may_be_taken() || matches!(vote, Vote::Guarded { .. } | Vote::QueueFull { .. });
-    let vote = if command.can_grant() && !is_judged {
-        reading?.guarded(false).unwrap_or(vote)
-    } else {
-        vote
-    };
+    let vote =
+        if op.can_grant() && !is_judged { reading?.guarded(false).unwrap_or(vote) } else { vote };
     Some(Reply { accepted, subscribers, ..Reply::without_clock(vote) })
 }

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use redis::{Pipeline, Value};
 
-use super::task::QueuedCommand;
-use crate::core::command::Command;
+use super::task::QueuedOp;
+use crate::core::op::Op;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::ops::commands;
 
@@ -33,24 +33,24 @@ pub(super) struct Batch {
 }
 
 /// The first section that can have this request.
-fn section(request: &QueuedCommand, shares_tokens: bool) -> Section {
-    match &request.command {
-        command if request.is_repeated || command.part().is_some() => Section::Others,
-        Command::Release { owner, .. } if owner.minimum().is_zero() => Section::Releases,
-        Command::Acquire { plain: true, .. } if shares_tokens => Section::Acquires,
+fn section(request: &QueuedOp, shares_tokens: bool) -> Section {
+    match &request.op {
+        _ if request.is_repeated => Section::Others,
+        Op::Release { .. } | Op::RecordStep { .. } => Section::Releases,
+        Op::Acquire { plain: true, .. } if shares_tokens => Section::Acquires,
         _ => Section::Others,
     }
 }
 
 /// The section of each request. It is not before those of earlier requests for its lock.
-fn sections(requests: &[QueuedCommand], shares_tokens: bool) -> Vec<Section> {
+fn sections(requests: &[QueuedOp], shares_tokens: bool) -> Vec<Section> {
     let mut sections: Vec<_> = requests.iter().map(|it| section(it, shares_tokens)).collect();
     if sections.iter().all(|section| *section == Section::Releases) {
         return sections;
     }
     let mut last = HashMap::with_capacity(requests.len());
     for (request, section) in requests.iter().zip(&mut sections) {
-        let earlier = last.entry(request.command.resource()).or_insert(Section::Releases);
+        let earlier = last.entry(request.op.lock()).or_insert(Section::Releases);
         // Two acquires of one lock may have the same token, which would refuse all others.
         if *earlier != Section::Releases {
             *section = Section::Others;
@@ -62,7 +62,7 @@ fn sections(requests: &[QueuedCommand], shares_tokens: bool) -> Vec<Section> {
 
 impl Batch {
     /// Moves the requests that share commands to the front. Acquires do only if `shares_tokens` is true.
-    pub(super) fn arrange(requests: &mut Vec<QueuedCommand>, shares_tokens: bool) -> Self {
+    pub(super) fn arrange(requests: &mut Vec<QueuedOp>, shares_tokens: bool) -> Self {
         if requests.len() < 2 {
             return Self::default();
         }
@@ -84,19 +84,19 @@ impl Batch {
         self,
         write: &mut Pipeline,
         keys: &Keys,
-        requests: &[QueuedCommand],
+        requests: &[QueuedOp],
         max_lease: Duration,
     ) {
         let (releases, rest) = requests.split_at(self.releases);
         let (acquires, others) = rest.split_at(self.acquires);
         if !releases.is_empty() {
-            commands::release(write, keys, releases.iter().map(|it| &it.command));
+            commands::release(write, keys, releases.iter().map(|it| &it.op));
         }
         if !acquires.is_empty() {
-            commands::acquire_plainly(write, keys, acquires.iter().map(|it| &it.command));
+            commands::acquire_plainly(write, keys, acquires.iter().map(|it| &it.op));
         }
         for request in others {
-            commands::add(write, keys, &request.command, max_lease);
+            commands::add(write, keys, &request.op, max_lease);
         }
     }
 
@@ -146,17 +146,20 @@ mod tests {
     use crate::core::token::FencingToken;
     use crate::node::ReplyReceiver;
 
-    fn request(word: &str) -> QueuedCommand {
-        let (resource, owner) = (Resource::new(&word[1..]).unwrap(), OwnerId::new("me").unwrap());
+    fn request(word: &str) -> QueuedOp {
+        let (lock, owner) = (Resource::new(&word[1..]).unwrap(), OwnerId::new("me").unwrap());
         let (call, token) = (Call::new(1, 1), FencingToken::new(1));
         let (lease, plain, turn) = (Duration::from_secs(1), true, None);
-        let command = match &word[..1] {
-            "+" => Command::Acquire { resource, owner, lease, call, token, plain, turn },
-            "-" => Command::Release { resource, owner, up_to: 1, publish: true },
-            _ => Command::Undo { resource, owner, call, publish: true },
+        let op = match &word[..1] {
+            "+" => {
+                let min_hold = Duration::ZERO;
+                Op::Acquire { lock, owner, lease, min_hold, call, token, plain, turn }
+            }
+            "-" => Op::Release { lock, owner, up_to: 1, publish: true, tombstone: false },
+            _ => Op::Undo { lock, owner, call, publish: true },
         };
         let sender = ReplyReceiver::new().sender(0);
-        QueuedCommand { command, not_after: Moment::default(), sender, is_repeated: false }
+        QueuedOp { op, not_after: Moment::default(), sender, is_repeated: false }
     }
 
     #[test]
@@ -171,8 +174,8 @@ mod tests {
         ] {
             let mut requests: Vec<_> = given.split(' ').map(request).collect();
             let batch = Batch::arrange(&mut requests, shares_tokens);
-            let expected: Vec<_> = expected.split(' ').map(|it| request(it).command).collect();
-            let arranged: Vec<_> = requests.into_iter().map(|it| it.command).collect();
+            let expected: Vec<_> = expected.split(' ').map(|it| request(it).op).collect();
+            let arranged: Vec<_> = requests.into_iter().map(|it| it.op).collect();
             assert_eq!((arranged, batch), (expected, Batch { releases, acquires }), "{given}");
         }
     }

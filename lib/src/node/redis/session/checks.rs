@@ -6,11 +6,11 @@ use std::time::Duration;
 use futures_util::future::{FusedFuture, FutureExt};
 
 use super::Session;
-use super::task::QueuedCommand;
+use super::task::QueuedOp;
 use crate::clock::Moment;
-use crate::core::command::Command;
 use crate::core::members::marker::NotVoting;
 use crate::core::members::marker::stored::Marked;
+use crate::core::op::Op;
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::Admission;
 use crate::node::redis::client_context::Named;
@@ -107,16 +107,11 @@ impl Session<'_> {
     }
 
     /// Why a command is not sent to the server; `None` if it is. `own` is the client's cluster.
-    pub(super) fn refusal(
-        &mut self,
-        request: &QueuedCommand,
-        own: Option<&Named>,
-    ) -> Option<Fault> {
+    pub(super) fn refusal(&mut self, request: &QueuedOp, own: Option<&Named>) -> Option<Fault> {
         if self.last_sent_at >= request.not_after {
             return Some(Fault::unsent(FaultKind::Timeout, "waited too long to be sent"));
         }
-        let takes_lock =
-            request.command.can_grant() || matches!(request.command, Command::Repair { .. });
+        let takes_lock = request.op.needs_own_cluster();
         match &self.task.status.borrow().admission {
             Some(Admission::Refused(problem)) => Some(refused(problem)),
             Some(Admission::Admitted(cluster))
@@ -125,10 +120,8 @@ impl Session<'_> {
                 let why = "it answers, but too few other nodes do";
                 Some(Fault::unsent(FaultKind::UnknownCluster, why))
             }
-            _ if request.command.can_grant() => self.discovery.refusal(self.last_sent_at),
-            _ if request.command == Command::Ping => {
-                self.discovery.refusal_of_ping(self.last_sent_at)
-            }
+            _ if request.op.can_grant() => self.discovery.refusal(self.last_sent_at),
+            _ if request.op == Op::Ping => self.discovery.refusal_of_ping(self.last_sent_at),
             _ => None,
         }
     }

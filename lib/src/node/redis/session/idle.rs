@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use crate::clock::Moment;
 use crate::core::clocks::{Baseline, ClockStep};
-use crate::core::command::Command;
 use crate::core::members::marker::MarkerCommand;
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::Marked;
+use crate::core::op::Op;
 use crate::core::vote::Vote;
 
 /// A session is idle after this time without a request for a lock, unless its client holds one.
@@ -41,9 +41,9 @@ impl Activity {
         }
     }
 
-    pub(crate) fn answered(&mut self, command: &Command, vote: &Vote, now: Moment) {
-        let (held, lease) = match (command, vote) {
-            (Command::Acquire { lease, .. }, Vote::Granted) => {
+    pub(crate) fn answered(&mut self, op: &Op, vote: &Vote, now: Moment) {
+        let (held, lease) = match (op, vote) {
+            (Op::Acquire { lease, .. } | Op::AcquireShare { lease, .. }, Vote::Granted) => {
                 (self.held.saturating_add(1), *lease)
             }
             (_, Vote::Extended { remaining, .. }) => (self.held.max(1), *remaining),
@@ -57,8 +57,8 @@ impl Activity {
 }
 
 /// Whether a command is a request for a lock or a ticket. Its answer needs a marker with a recent highest time.
-pub(crate) fn asks_for_vote(command: &Command) -> bool {
-    command.needs_marker() && *command != Command::Ping
+pub(crate) fn asks_for_vote(op: &Op) -> bool {
+    op.needs_marker() && *op != Op::Ping
 }
 
 /// A baseline that only this client knows. It stands for an older one in the marker.

@@ -8,8 +8,8 @@ use tokio::sync::{mpsc, watch};
 
 use super::hints::Hints;
 use crate::clock::Moment;
-use crate::core::command::Command;
 use crate::core::names::{NodeId, Resource};
+use crate::core::op::Op;
 use crate::core::vote::Fault;
 use crate::node::redis::client_context::ClientContext;
 use crate::node::redis::codec::keys::Keys;
@@ -21,8 +21,8 @@ use crate::node::subscribers::Subscribers;
 use crate::node::{Admission, ReplySender};
 
 /// A submitted command.
-pub(crate) struct QueuedCommand {
-    pub(crate) command: Command,
+pub(crate) struct QueuedOp {
+    pub(crate) op: Op,
     pub(crate) not_after: Moment,
     pub(crate) sender: ReplySender,
     /// Whether the server has refused a script call for it, so that it is sent again.
@@ -50,9 +50,9 @@ pub(crate) struct NodeTask {
     pub(crate) longest_pause: Duration,
     pub(crate) hints: Arc<Mutex<Hints>>,
     pub(crate) context: Arc<ClientContext>,
-    pub(crate) requests: mpsc::Receiver<QueuedCommand>,
+    pub(crate) requests: mpsc::Receiver<QueuedOp>,
     /// Requests that were taken from the channel and not sent yet.
-    pub(crate) waiting: Vec<QueuedCommand>,
+    pub(crate) waiting: Vec<QueuedOp>,
     pub(crate) subscribers: Subscribers,
     /// The locks that a subscriber was added to or removed from.
     pub(crate) changed: mpsc::UnboundedReceiver<Resource>,

@@ -15,13 +15,13 @@ use redis::{Pipeline, RedisResult, Value};
 use super::Session;
 use super::batch::Batch;
 use super::idle::asks_for_vote;
-use super::task::QueuedCommand;
+use super::task::QueuedOp;
 use crate::clock::Moment;
-use crate::core::command::Command;
 use crate::core::members::generation::Generations;
 use crate::core::members::marker::MAX_MAX_LEASE;
 use crate::core::members::marker::stored::StoredMarker;
 use crate::core::node_state::Reading;
+use crate::core::op::Op;
 use crate::core::quorum::replies::Details;
 use crate::core::time::WallTime;
 use crate::core::vote::{Fault, FaultKind, Vote};
@@ -39,7 +39,7 @@ const OWN_TOKENS_FOR: Duration = Duration::from_secs(10);
 /// The answers to one write.
 pub(super) struct Answered {
     sent_at: Moment,
-    requests: Vec<QueuedCommand>,
+    requests: Vec<QueuedOp>,
     batch: Batch,
     answers: RedisResult<Vec<Value>>,
     /// The marker's highest time, as it was known before the write. `None` if no answer can count.
@@ -63,25 +63,19 @@ impl Answered {
 }
 
 /// Makes an attempt send another round, which waits until the node has its marker again.
-fn to_ask_again(command: &Command, vote: Vote) -> Vote {
-    match (command, vote) {
-        (Command::Acquire { .. }, Vote::Guarded { taken: true, .. }) => {
-            Vote::Unfenced { floor: None }
-        }
-        (Command::Acquire { .. }, Vote::Guarded { .. }) => Vote::Exists,
-        (_, vote) => vote,
+fn to_ask_again(op: &Op, vote: Vote) -> Vote {
+    match vote {
+        Vote::Guarded { taken: true, .. } if op.acquires() => Vote::Unfenced { floor: None },
+        Vote::Guarded { .. } if op.acquires() => Vote::Exists,
+        vote => vote,
     }
 }
 
-fn details(
-    command: &Command,
-    answers: &[Value],
-    generations: Option<&Arc<Generations>>,
-) -> Details {
+fn details(op: &Op, answers: &[Value], generations: Option<&Arc<Generations>>) -> Details {
     Details {
-        generations: generations.filter(|_| command.needs_marker()).cloned(),
-        slots: shares::slots(command, answers).map(Arc::new),
-        number: replies::number_of(command, answers),
+        generations: generations.filter(|_| op.needs_marker()).cloned(),
+        slots: shares::slots(op, answers).map(Arc::new),
+        number: replies::number_of(op, answers),
     }
 }
 
@@ -101,14 +95,14 @@ impl Session<'_> {
         if requests.is_empty() {
             return;
         }
-        let needs_marker = requests.iter().any(|request| request.command.needs_marker());
+        let needs_marker = requests.iter().any(|request| request.op.needs_marker());
         let sections = if needs_marker { self.sections(&requests) } else { Sections::NONE };
         let known = self.marker.marker.as_ref();
         let max_lease = known.map_or(MAX_MAX_LEASE, StoredMarker::max_lease);
         let highest_time = known.map_or(WallTime::default(), |stored| stored.marker.highest_time);
         // A ping shows whether the node would vote. An idle client raises the highest time only for a real vote.
-        let is_idle = self.is_idle(self.last_sent_at)
-            && !requests.iter().any(|it| asks_for_vote(&it.command));
+        let is_idle =
+            self.is_idle(self.last_sent_at) && !requests.iter().any(|it| asks_for_vote(&it.op));
         let highest_time = if is_idle { WallTime::from_micros(u64::MAX) } else { highest_time };
         let together = requests.len();
         let mut write = Pipeline::with_capacity(2 + 2 * together);
@@ -135,12 +129,12 @@ impl Session<'_> {
     }
 
     /// The parts of `INFO` that this write needs.
-    fn sections(&mut self, requests: &[QueuedCommand]) -> Sections {
+    fn sections(&mut self, requests: &[QueuedOp]) -> Sections {
         let (marker, now) = (self.marker.marker.as_ref(), self.last_sent_at);
         let is_old = |at: Option<Moment>| at.is_none_or(|at| at + INFO_AGE <= now);
         if is_old(self.info_asked_at)
             && marker.is_none_or(|stored| stored.recovery.is_some())
-            && requests.iter().any(|request| request.command.can_grant())
+            && requests.iter().any(|request| request.op.can_grant())
             && is_old(self.connection.latest().asked_with_vote_at)
         {
             self.info_asked_at = Some(now);
@@ -211,7 +205,7 @@ impl Session<'_> {
         let generations = reading.and(marker).and_then(StoredMarker::generations);
         let mut repeated = Vec::new();
         for (index, request) in requests.into_iter().enumerate() {
-            let count = commands::count(&request.command).min(answers.len());
+            let count = commands::count(&request.op).min(answers.len());
             let (own, others) = answers.split_at(count);
             answers = others;
             // One release may be the reason why the server refused them all.
@@ -220,17 +214,17 @@ impl Session<'_> {
                     || batch.shares_script(index) && matches!(answer, Value::ServerError(_))
             };
             if request.is_repeated || !own.iter().any(may_be_refused) {
-                let mut reply = replies::reply(&request.command, own, reading.as_ref());
+                let mut reply = replies::reply(&request.op, own, reading.as_ref());
                 if let (Some(unwritten), Some(clock)) = (self.unwritten, &mut reply.clock) {
                     unwritten.replace(&mut clock.baseline);
                 }
                 if is_restored {
-                    reply.vote = to_ask_again(&request.command, reply.vote);
+                    reply.vote = to_ask_again(&request.op, reply.vote);
                 }
-                self.activity.answered(&request.command, &reply.vote, now);
-                request.sender.reply_with(reply, details(&request.command, own, generations));
-            } else if !request.command.can_grant() || request.sender.is_awaited() {
-                repeated.push(QueuedCommand { is_repeated: true, ..request });
+                self.activity.answered(&request.op, &reply.vote, now);
+                request.sender.reply_with(reply, details(&request.op, own, generations));
+            } else if !request.op.can_grant() || request.sender.is_awaited() {
+                repeated.push(QueuedOp { is_repeated: true, ..request });
             } else {
                 // The caller has gone away and undone the command. It must not arrive after the undo.
                 let detail = "the server did not know the script";

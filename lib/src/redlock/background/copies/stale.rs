@@ -1,21 +1,19 @@
 //! Deletes the stale values that keep a holder's copies from nodes (`core/stored/stale.rs`).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::HeldLock;
 use crate::clock::Moment;
-use crate::core::command::{Command, NewLease};
+use crate::core::op::Op;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
 use crate::core::quorum::replies::Replies;
-use crate::core::shared::Part;
 use crate::core::stored::stale::cutoff_at;
 use crate::redlock::Inner;
 
 impl Inner {
     /// Deletes the stale values on the `blocked` nodes.
     pub(super) async fn delete_stale(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
-        if !(blocked.is_empty() || self.maintenance.has_format_2()) {
+        if !(blocked.is_empty() || self.has_format_2()) {
             self.delete_overtaken(lock, blocked);
             self.delete_up_to_a_cutoff(lock, blocked).await;
         }
@@ -34,9 +32,8 @@ impl Inner {
     /// Deletes the keys of attempts whose tokens are not above that of the grant.
     fn delete_overtaken(&self, lock: &HeldLock, blocked: &[usize]) {
         let Some(token) = lock.token else { return };
-        let (resource, owner) = (lock.key.with_part(Part::Overtaken), lock.owner.clone());
-        let (number, since) = (token.as_u64(), lock.since);
-        let delete = Command::Repair { resource, owner, number, since, lease: Duration::ZERO };
+        let (owner, since) = (lock.owner.clone(), lock.since);
+        let delete = Op::DeleteOvertaken { lock: lock.key.clone(), owner, token, since };
         let driver = self.driver();
         for node in blocked {
             driver.send_to(&*self.nodes[*node], *node, delete.clone());
@@ -47,17 +44,20 @@ impl Inner {
     async fn delete_up_to_a_cutoff(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
         let started = self.clock.now();
         let Some(time) = self.tokens.lock().nodes_time(started) else { return };
-        let number = cutoff_at(time, lock.key.part().is_some());
+        let number = cutoff_at(time, lock.share.is_some());
         self.tokens.lock().pass(started, number);
-        let slots = lock.key.part().and_then(Part::slots).cloned();
+        let slots = lock.share.clone();
         if slots.as_ref().is_some_and(|slots| slots.numbers.is_empty() && !slots.is_exclusive()) {
             // Without its slots, the nodes can't show that nothing conflicts with an entry.
             return;
         }
-        let (resource, owner) = (lock.key.with_part(Part::Stale(slots)), lock.owner.clone());
-        let lease = NewLease::AtLeast(Duration::ZERO);
-        let cut_off =
-            Command::Extend { resource: resource.clone(), owner: owner.clone(), number, lease };
+        let (key, owner) = (lock.key.clone(), lock.owner.clone());
+        let cut_off = Op::CutOff {
+            lock: key.clone(),
+            owner: owner.clone(),
+            slots: slots.clone(),
+            cutoff: number,
+        };
         let (mut driver, mut replies) = (self.driver(), Replies::new(self.nodes.len(), started));
         driver.send(&self.nodes, &cut_off);
         let verdict = |replies: &Replies| Counts::of(replies.counted()).extend();
@@ -67,7 +67,7 @@ impl Inner {
         if outcome != Some(HoldOutcome::Done) || !replies.has_format_3() || lease.is_zero() {
             return;
         }
-        let delete = Command::Repair { resource, owner, number, since: lock.since, lease };
+        let delete = Op::DeleteStale { lock: key, owner, slots, cutoff: number, since: lock.since };
         let driver = self.driver();
         // The owner may have released the lock meanwhile, also with another grant.
         let lacking = self.copies.table.lock().lacking(lock);

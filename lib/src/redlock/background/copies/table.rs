@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::{Gap, HeldLock};
 use crate::clock::Moment;
 use crate::core::holding::copies::{FIRST_PAUSE, next_pause};
-use crate::core::names::{OwnerId, Resource};
-use crate::core::shared::Part;
+use crate::core::names::Resource;
+use crate::core::op::Hold;
 use crate::core::vote::Vote;
 
 /// The most locks that wait for nodes that are down. Others get their copies with their next extension.
@@ -80,9 +80,11 @@ pub(super) enum Step {
 }
 
 /// The key of a lock in the table. Each holder of a shared lock has its own.
-fn id(key: &Resource, owner: &OwnerId) -> Resource {
-    let of_entry = |part: &Part| key.of_holder(&(owner.as_str().into(), part.is_exclusive()));
-    key.part().map_or_else(|| key.clone(), of_entry)
+fn id(hold: Hold<'_>) -> Resource {
+    match hold.share {
+        None => hold.lock.clone(),
+        Some(slots) => hold.lock.of_holder(&(hold.owner.as_str().into(), slots.is_exclusive())),
+    }
 }
 
 impl Table {
@@ -96,13 +98,13 @@ impl Table {
         }
     }
 
-    fn entry(&mut self, key: &Resource, owner: &OwnerId) -> Option<&mut Entry> {
-        self.locks.get_mut(&id(key, owner)).filter(|entry| entry.lock.owner == *owner)
+    fn entry(&mut self, hold: Hold<'_>) -> Option<&mut Entry> {
+        self.locks.get_mut(&id(hold)).filter(|entry| entry.lock.owner == *hold.owner)
     }
 
     /// The number of the owner's lock, if it is in the table.
-    pub(super) fn number(&mut self, key: &Resource, owner: &OwnerId) -> Option<u64> {
-        self.entry(key, owner).map(|entry| entry.lock.number)
+    pub(super) fn number(&mut self, hold: Hold<'_>) -> Option<u64> {
+        self.entry(hold).map(|entry| entry.lock.number)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -127,7 +129,7 @@ impl Table {
         if lock.remaining(now).is_zero() || self.locks.len() >= most {
             return false;
         }
-        let (key, soon) = (id(&lock.key, &lock.owner), now + FIRST_PAUSE);
+        let (key, soon) = (id(lock.hold()), now + FIRST_PAUSE);
         let entry = self.locks.entry(key.clone()).or_insert_with(|| Entry {
             lock: lock.clone(),
             lacking: BTreeSet::new(),
@@ -144,7 +146,7 @@ impl Table {
         }
         entry.lacking.insert(gap.node);
         // A cutoff also stops other holders. So readers and permits set one only after a node has refused a copy.
-        if gap.is_blocked && lock.key.part().is_none() {
+        if gap.is_blocked && lock.share.is_none() {
             entry.blocked.insert(gap.node);
         }
         (entry.lock, entry.pause, entry.was_refused) = (lock, FIRST_PAUSE, false);
@@ -159,9 +161,9 @@ impl Table {
         is_up && is_later
     }
 
-    pub(super) fn remove(&mut self, key: &Resource, owner: &OwnerId) {
-        if self.entry(key, owner).is_some() {
-            let key = &id(key, owner);
+    pub(super) fn remove(&mut self, hold: Hold<'_>) {
+        if self.entry(hold).is_some() {
+            let key = &id(hold);
             self.set_phase(key, Phase::Parked);
             self.locks.remove(key);
         }
@@ -195,7 +197,7 @@ impl Table {
             let entry = self.locks.get_mut(&key)?;
             let lock = entry.lock.clone();
             if lock.remaining(now).is_zero() {
-                self.remove(&lock.key, &lock.owner);
+                self.remove(lock.hold());
             } else if entry.lacking.iter().any(|node| are_up[*node]) {
                 let needs_new_number = entry.was_refused && entry.pause >= RELEASE_ARRIVED;
                 let blocked = entry.blocked.intersection(&entry.lacking).copied();
@@ -235,8 +237,8 @@ impl Table {
     ) -> Vec<usize> {
         // The entry may be for a later acquire or extension by now.
         let is_same = |entry: &&mut Entry| entry.lock.valid_until == lock.valid_until;
-        let Some(entry) = self.entry(&lock.key, &lock.owner).filter(is_same) else {
-            self.set_phase(&id(&lock.key, &lock.owner), Phase::Due(now));
+        let Some(entry) = self.entry(lock.hold()).filter(is_same) else {
+            self.set_phase(&id(lock.hold()), Phase::Due(now));
             return Vec::new();
         };
         if is_held == Some(false) {
@@ -248,20 +250,20 @@ impl Table {
         // The replies to the copies take as long as those to the inspection.
         let next = now + entry.pause.min(longest).max(took);
         entry.pause = next_pause(entry.pause).min(longest);
-        self.set_phase(&id(&lock.key, &lock.owner), Phase::Due(next));
+        self.set_phase(&id(lock.hold()), Phase::Due(next));
         lacking
     }
 
     /// The nodes that still lack the lock.
     pub(super) fn lacking(&mut self, lock: &HeldLock) -> BTreeSet<usize> {
-        let entry = self.entry(&lock.key, &lock.owner);
+        let entry = self.entry(lock.hold());
         let entry = entry.filter(|entry| entry.lock.valid_until == lock.valid_until);
         entry.map(|entry| entry.lacking.clone()).unwrap_or_default()
     }
 
     /// Notes a copy that is about to be sent.
     pub(super) fn sending(&mut self, lock: &HeldLock, node: usize, number: u64, now: Moment) {
-        if let Some(entry) = self.entry(&lock.key, &lock.owner) {
+        if let Some(entry) = self.entry(lock.hold()) {
             let sent = entry.sent.get_or_insert_default();
             sent.nodes.insert(node);
             sent.number = sent.number.max(number);
@@ -270,8 +272,8 @@ impl Table {
     }
 
     /// Notes a node's reply to a copy.
-    pub(super) fn replied(&mut self, key: &Resource, owner: &OwnerId, node: usize, vote: &Vote) {
-        let Some(entry) = self.entry(key, owner) else { return };
+    pub(super) fn replied(&mut self, hold: Hold<'_>, node: usize, vote: &Vote) {
+        let Some(entry) = self.entry(hold) else { return };
         entry.was_refused |= *vote == Vote::Absent;
         if *vote == Vote::Exists {
             entry.blocked.insert(node);
@@ -288,17 +290,15 @@ impl Table {
 
     /// Whether this client has had the lock as another owner since. Replies may arrive that late.
     pub(super) fn is_outdated(&self, lock: &HeldLock) -> bool {
-        self.locks.get(&id(&lock.key, &lock.owner)).is_some_and(|Entry { lock: known, .. }| {
+        self.locks.get(&id(lock.hold())).is_some_and(|Entry { lock: known, .. }| {
             known.owner != lock.owner && known.since > lock.since && known.number > lock.number
         })
     }
 
     /// Takes the copies of another owner that were not checked yet, before this lock replaces its entry.
     pub(super) fn displaced(&mut self, lock: &HeldLock) -> Option<(HeldLock, Sent)> {
-        let entry = self
-            .locks
-            .get_mut(&id(&lock.key, &lock.owner))
-            .filter(|it| it.lock.owner != lock.owner)?;
+        let entry =
+            self.locks.get_mut(&id(lock.hold())).filter(|it| it.lock.owner != lock.owner)?;
         Some((entry.lock.clone(), entry.sent.take()?))
     }
 }

@@ -4,11 +4,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::clock::Moment;
-use crate::core::command::NewLease;
 use crate::core::holding::step::began_after;
+use crate::core::op::NewLease;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
 use crate::core::quorum::replies::{Confirmed, Replies};
-use crate::core::shared::{Part, Slots};
+use crate::core::shared::Slots;
 use crate::core::vote::Vote;
 use crate::redlock::background::copies::{Gap, HeldLock};
 use crate::redlock::quorum::Driver;
@@ -80,10 +80,10 @@ impl ExtendRound {
 
     /// The lock, for copies. `None` if no node has it, or if another Redlock library wrote its key.
     pub(super) fn lock(&self, held: &LockRef, valid_until: Moment) -> Option<HeldLock> {
-        let agreed = self.replies.agreed_slots();
-        let entry = agreed.map(|slots| held.resource.with_part(Part::Entry((**slots).clone())));
         Some(HeldLock {
-            key: entry.unwrap_or_else(|| held.resource.clone()),
+            key: held.resource.clone(),
+            share: self.replies.agreed_slots().or(held.share.as_ref()).cloned(),
+            min_hold: held.min_hold,
             owner: held.owner.clone(),
             since: self.extensions().filter_map(|(_, since)| since).min()?,
             number: self.copier.number,

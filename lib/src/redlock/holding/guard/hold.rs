@@ -30,7 +30,7 @@ use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::shared::Access;
 use crate::error::Error;
 use crate::observer::Event;
-use crate::redlock::{Grant, LockRef, Redlock};
+use crate::redlock::{Grant, Redlock};
 
 /// One acquisition.
 pub(super) struct Hold {
@@ -213,10 +213,10 @@ impl Hold {
             }
             State::Revoked(term) => self.redlock.release_in_background(&term.grant),
             State::Converting(term) if self.signal.is_revoked() || !self.is_within_minimum() => {
-                let Grant { key, owner, .. } = &term.grant;
-                let group = self.redlock.group(key);
-                group.release_exclusive(key, owner, None);
-                group.release_in_background(LockRef::of_entry(key, owner, Access::Read));
+                let whole = term.grant.whole();
+                let group = self.redlock.group(&whole.resource);
+                group.release_exclusive(&whole, None);
+                group.release_in_background(whole.entry(Access::Read));
             }
             State::Converting(term) if term.grant.has_minimum() => {
                 self.redlock.finish_in_background(&term.grant);

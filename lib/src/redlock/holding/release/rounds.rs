@@ -12,12 +12,13 @@ use smallvec::SmallVec;
 
 use super::Ended;
 use crate::clock::Moment;
-use crate::core::command::Command;
 use crate::core::holding::release::Bounds;
 use crate::core::holding::step::{Sighting, Step, UNKNOWN};
+use crate::core::op::Op;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
 use crate::core::quorum::replies::Replies;
-use crate::core::shared::{Access, Part};
+use crate::core::shared::Access;
+use crate::core::stored::minimum::whole_millis;
 use crate::core::vote::{Reply, Report, Vote};
 use crate::error::Error;
 use crate::observer::{Event, Trace};
@@ -34,6 +35,8 @@ struct Release {
     held: LockRef,
     /// Whether nodes publish the release. They don't if a waiter of this process is next.
     publish: bool,
+    /// Whether nodes may leave a tombstone, which format 2 does not have.
+    tombstone: bool,
     /// The token clock when it began.
     present: u64,
     bounds: Bounds,
@@ -44,20 +47,14 @@ struct Release {
 }
 
 impl Release {
-    fn command(&self, up_to: u64) -> Command {
-        let mut owner = self.held.owner.clone();
-        if !owner.minimum().is_zero() && self.held.validity.is_none() {
+    fn op(&self, up_to: u64) -> Op {
+        let mut hold = self.held.hold();
+        if !hold.min_hold.is_zero() && self.held.validity.is_none() {
             // The nodes take the number for the present time when they compute the rest of the minimum.
             let age = Duration::from_micros(self.present.saturating_sub(up_to));
-            let minimum = owner.minimum().saturating_sub(age);
-            owner = owner.with_minimum(minimum);
+            hold.min_hold = whole_millis(hold.min_hold.saturating_sub(age));
         }
-        Command::Release {
-            resource: self.held.resource.clone(),
-            owner,
-            up_to,
-            publish: self.publish,
-        }
+        hold.release(up_to, self.publish, self.tombstone)
     }
 
     /// The replies to a round. A node that has deleted the lock in an earlier one counts as if it had now.
@@ -93,7 +90,7 @@ impl Inner {
         let up_to = bounds.at_once;
         if let Some((release, after_release)) = self.begin_release(held, (up_to, bounds), present) {
             for node in 0..self.nodes.len() {
-                self.cleanup.send(node, release.command(up_to), RETRY_FOR, None);
+                self.cleanup.send(node, release.op(up_to), RETRY_FOR, None);
             }
             after_release();
         }
@@ -103,7 +100,7 @@ impl Inner {
     /// has the lock, with the same owner id on the nodes.
     fn begin_release(
         &self,
-        mut held: LockRef,
+        held: LockRef,
         (up_to, bounds): (u64, Bounds),
         present: u64,
     ) -> Option<(Release, AfterRelease)> {
@@ -111,17 +108,15 @@ impl Inner {
         if !held.end(up_to) {
             return None;
         }
-        self.freed_slots.record(&held.resource);
-        self.copies.cancel(&held.resource, &held.owner, held.follows);
-        if self.knows_format_3() {
-            held.owner = held.owner.clone().with_tombstone();
-        }
+        self.freed_slots.record(held.hold());
+        self.copies.cancel(held.hold(), held.follows);
+        let tombstone = self.knows_format_3();
         let deleted = self.nodes.iter().map(|_| AtomicBool::new(false)).collect();
         let (publish, awaited) = (up_to != UNKNOWN, AtomicU64::new(0));
-        let mut release = Release { held, publish, present, bounds, awaited, deleted };
+        let mut release = Release { held, publish, tombstone, present, bounds, awaited, deleted };
         let mut after_release: AfterRelease = Box::new(|| ());
         if let Some(queue) = self.waiting.queue(&release.held.resource).filter(|_| publish) {
-            (release.publish, after_release) = queue.before_release(up_to, release.command(up_to));
+            (release.publish, after_release) = queue.before_release(up_to, release.op(up_to));
         }
         Some((release, after_release))
     }
@@ -164,10 +159,9 @@ impl Inner {
         if outcome != HoldOutcome::Done {
             return Err(self.hold_error("release", outcome, &replies));
         }
-        let LockRef { resource, owner, .. } = &release.held;
-        if resource.part().is_some_and(Part::is_exclusive) {
+        if release.held.share.as_ref().is_some_and(|slots| slots.is_exclusive()) {
             // Nodes that have missed the upgrade still have the read lock.
-            let reader = LockRef::of_entry(resource, owner, Access::Read);
+            let reader = release.held.entry(Access::Read);
             self.release_in_background(reader.following(Some(up_to)));
         }
         Ok(Ended { held_for, rest })
@@ -187,17 +181,17 @@ impl Inner {
             match reply.vote {
                 Vote::Released { .. } => late.deleted[node].store(true, Ordering::Release),
                 Vote::Failed(_) => {
-                    inner.cleanup.send_again(node, late.command(highest), RETRY_FOR);
+                    inner.cleanup.send_again(node, late.op(highest), RETRY_FOR);
                 }
                 Vote::Newer { number } if number <= highest => {
-                    inner.cleanup.send(node, late.command(highest), RETRY_FOR, None);
+                    inner.cleanup.send(node, late.op(highest), RETRY_FOR, None);
                 }
                 _ => {}
             }
         };
         release.awaited.store(up_to, Ordering::Release);
         let driver = Driver::with_late(now + self.settings.node_timeout, on_late).traced(trace);
-        driver.send(&self.nodes, &release.command(up_to));
+        driver.send(&self.nodes, &release.op(up_to));
         driver
     }
 
@@ -220,7 +214,7 @@ impl Inner {
             }
             match reply.vote {
                 Vote::Released { .. } => release.deleted[node].store(true, Ordering::Release),
-                Vote::Failed(_) => self.cleanup.send_again(node, release.command(up_to), RETRY_FOR),
+                Vote::Failed(_) => self.cleanup.send_again(node, release.op(up_to), RETRY_FOR),
                 Vote::Newer { number } if release.bounds.next(up_to, Some(number)).is_some() => {
                     return Some(());
                 }
@@ -243,8 +237,7 @@ impl Inner {
         release: &Release,
         step: u64,
     ) -> Result<(HoldOutcome, Option<Step>), Error> {
-        let LockRef { resource, owner, .. } = &release.held;
-        let (seen, inspection) = self.look((resource, owner), step, Sighting::is_decided).await;
+        let (seen, inspection) = self.look(release.held.hold(), step, Sighting::is_decided).await;
         if seen.is_unclear() {
             return Err(Error::unavailable(quorum::report(&self.nodes, inspection.votes())));
         }
@@ -255,7 +248,7 @@ impl Inner {
         if seen.highest <= step {
             return Ok((if deleted > 0 { HoldOutcome::Done } else { HoldOutcome::NotHeld }, None));
         }
-        let step = self.record_step(resource, seen.highest).await?;
+        let step = self.record_step(&release.held.resource, seen.highest).await?;
         if seen.may_be_held(0) == Some(true) {
             return Err(Error::StepOutdated { step });
         }

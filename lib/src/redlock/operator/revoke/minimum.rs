@@ -9,9 +9,8 @@ use futures_util::future::join_all;
 use super::{Reading, Target};
 use crate::core::members::marker::stored::Marked;
 use crate::core::members::settings::LONGEST_MAX_LEASE;
-use crate::core::names::OwnerId;
 use crate::core::operator::survey::ListedKind;
-use crate::core::stored::minimum::{FINISHED, finished_owner};
+use crate::core::stored::codes::StoredOwner;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::error::Error;
 use crate::redlock::{LockRef, Redlock};
@@ -37,7 +36,7 @@ impl Reading<'_> {
             ListedKind::Finished => {
                 target.remaining = Duration::ZERO;
                 // The nodes log it.
-                self.group.ask(&target.command(&self.key)).await;
+                self.group.ask(&target.op(&self.key)).await;
                 self.delete_finished(redlock, target).await
             }
             // The job may have finished just before the revocation.
@@ -52,8 +51,10 @@ impl Reading<'_> {
     /// A release under the owner of the finished entry can't delete the lock of a job that runs. It names the
     /// revoked acquisition, since the owner's next job may have finished by now.
     async fn delete_finished(&self, redlock: &Redlock, target: &Target<'_>) -> Result<(), Error> {
-        let job = finished_owner(target.owner).unwrap_or(target.owner);
-        let owner = OwnerId::unchecked(&format!("{FINISHED}{job}"));
+        let owner = match StoredOwner::of(target.owner) {
+            finished @ StoredOwner::Finished(_) => finished.id(),
+            _ => StoredOwner::Finished(target.owner).id(),
+        };
         let finished = LockRef::by_key(self.key.clone(), owner);
         let released =
             match redlock.release_step(finished.clone().following(Some(target.number))).await {

@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use futures_util::future::try_join_all;
 
 use super::Permits;
-use crate::core::command::Command;
 use crate::core::names::{InvalidName, OwnerId, Resource};
+use crate::core::op::Op;
 use crate::core::operator::lock_state::LockState;
 use crate::core::vote::Vote;
 use crate::error::Error;
@@ -62,7 +62,7 @@ impl Permits<'_> {
     }
 
     pub(super) async fn votes(&self, resource: Resource) -> Vec<Vote> {
-        let inspect = Command::Inspect { resource };
+        let inspect = Op::Inspect { lock: resource };
         let replies = self.redlock.group(&self.key).ask(&inspect).await;
         replies.into_iter().map(|reply| reply.vote).collect()
     }

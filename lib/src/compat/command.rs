@@ -1,14 +1,19 @@
-//! The commands that a node executes.
+//! The public form of a node's operations, for other implementations of `Node`.
 //!
-//! Each is a few plain Redis commands or one script, and has all arguments that the node needs to decide on
-//! its own. The rules are in `node_state.rs`.
+//! It can't get more variants or fields. `conversion.rs` turns each [`Op`] into a command, and back.
+
+mod conversion;
 
 use std::time::Duration;
 
-use super::names::{OwnerId, Resource};
-use super::shared::Part;
-use super::stored::entry::Call;
-use super::token::FencingToken;
+use crate::core::members::marker::stored::ServerRun;
+use crate::core::names::{OwnerId, Resource};
+use crate::core::node_state::NodeState;
+use crate::core::op::{NewLease, Op, Turn};
+use crate::core::stored::entry::Call;
+use crate::core::time::WallTime;
+use crate::core::token::FencingToken;
+use crate::core::vote::Reply;
 
 /// A command to one node.
 #[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr)]
@@ -108,49 +113,7 @@ pub enum Command {
     Ping,
 }
 
-/// The lease that an extension asks for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NewLease {
-    /// At least this long from now. Repeating the request changes nothing.
-    AtLeast(Duration),
-    /// The remaining lease plus this time. Each repetition adds the time again.
-    LongerBy(Duration),
-}
-
-impl NewLease {
-    /// The new lease, if this much `remains` of the present one. It is never shorter than that, and never
-    /// extended beyond `max_lease`.
-    pub fn apply_to(self, remains: Duration, max_lease: Duration) -> Duration {
-        let asked = match self {
-            Self::AtLeast(lease) => lease,
-            Self::LongerBy(by) => remains.saturating_add(by),
-        };
-        remains.max(asked.min(max_lease))
-    }
-}
-
-/// A place in a queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Turn {
-    /// The waiting acquire request: a random number.
-    pub request: u64,
-    /// The ticket. The lowest one goes first.
-    pub ticket: FencingToken,
-    /// Whether a quorum of nodes is known to have accepted this ticket.
-    pub accepted: bool,
-}
-
 impl Command {
-    /// The inspection that shows whether this owner has the lock, or the entry that `key` is about.
-    pub(crate) fn inspect(key: &Resource, owner: &OwnerId) -> Self {
-        let find = |part: &Part| Part::Find {
-            owner: owner.as_str().into(),
-            is_exclusive: part.is_exclusive(),
-        };
-        let entry = key.part().map(|part| key.with_part(find(part)));
-        Self::Inspect { resource: entry.unwrap_or_else(|| key.clone()) }
-    }
-
     /// The command's name in logs and metrics.
     pub fn name(&self) -> &'static str {
         self.into()
@@ -159,16 +122,6 @@ impl Command {
     /// Whether the answer can count for holding the lock.
     pub const fn can_grant(&self) -> bool {
         matches!(self, Self::Acquire { .. } | Self::Extend { .. })
-    }
-
-    /// Whether the node's marker decides if the answer counts.
-    pub(crate) const fn needs_marker(&self) -> bool {
-        self.can_grant() || matches!(self, Self::Ping | Self::RenewTicket { .. })
-    }
-
-    /// The part of a shared lock that the command is for; `None` if it is for the whole lock.
-    pub(crate) fn part(&self) -> Option<&Part> {
-        self.resource()?.part()
     }
 
     /// The lock that the command is for; `None` for a ping.
@@ -185,5 +138,12 @@ impl Command {
             | Self::Inspect { resource } => Some(resource),
             Self::Ping => None,
         }
+    }
+}
+
+impl NodeState {
+    /// Executes one command when the node's clock shows `now`.
+    pub fn apply(&mut self, now: WallTime, run_id: &str, command: &Command) -> Reply {
+        self.execute(now, &ServerRun::new(run_id), &Op::from(command.clone()))
     }
 }

@@ -1,0 +1,173 @@
+//! Turns operations into public commands, and back.
+//!
+//! An operation becomes the most similar command, whose resource gets an [`Attachment`] with all that the command
+//! can't say. A node that wraps another one passes that on without knowing.
+//!
+//! Invariant: a command that was made from an operation has the effect of that operation.
+
+use std::time::Duration;
+
+use super::Command;
+use crate::core::attachment::Attachment;
+use crate::core::names::OwnerId;
+use crate::core::op::{NewLease, Op};
+use crate::core::stored::codes::StoredOwner;
+use crate::core::stored::revocation;
+use crate::core::token::FencingToken;
+
+const NO_TIME: Duration = Duration::ZERO;
+
+impl From<Op> for Command {
+    #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
+    fn from(op: Op) -> Self {
+        let minimum = |time: Duration| (!time.is_zero()).then_some(Attachment::MinHold(time));
+        let entry = |is_upgrade, tombstone| Attachment::Entry { is_upgrade, tombstone };
+        match op {
+            Op::Acquire { lock, owner, lease, min_hold, call, token, plain, turn } => {
+                let resource = lock.attach(minimum(min_hold));
+                Self::Acquire { resource, owner, lease, call, token, plain, turn }
+            }
+            Op::AcquireShare { lock, owner, take, lease, call, token, turn } => {
+                let resource = lock.attach(Attachment::Take(take));
+                Self::Acquire { resource, owner, lease, call, token, plain: false, turn }
+            }
+            Op::Extend { lock, owner, number, lease } => {
+                Self::Extend { resource: lock, owner, number, lease }
+            }
+            Op::ExtendShare { lock, owner, is_upgrade, number, lease } => {
+                let resource = lock.attach(entry(is_upgrade, false));
+                Self::Extend { resource, owner, number, lease }
+            }
+            Op::CutOff { lock, owner, slots, cutoff: number } => {
+                let resource = lock.attach(Attachment::Stale(slots));
+                Self::Extend { resource, owner, number, lease: NewLease::AtLeast(NO_TIME) }
+            }
+            Op::Copy { lock, owner, number, since, lease, min_hold } => {
+                let resource = lock.attach(minimum(min_hold));
+                Self::Repair { resource, owner, number, since, lease }
+            }
+            Op::CopyShare { lock, owner, slots, trims, number, since, lease } => {
+                let resource = lock.attach(Attachment::Slots { slots, trims });
+                Self::Repair { resource, owner, number, since, lease }
+            }
+            Op::Revoke { key: resource, number, since, life: lease } => {
+                let owner = OwnerId::unchecked(revocation::OWNER);
+                Self::Repair { resource, owner, number, since, lease }
+            }
+            Op::DeleteStale { lock, owner, slots, cutoff: number, since } => {
+                let resource = lock.attach(Attachment::Stale(slots));
+                Self::Repair { resource, owner, number, since, lease: NO_TIME }
+            }
+            Op::DeleteOvertaken { lock, owner, token, since } => {
+                let resource = lock.attach(Attachment::Overtaken);
+                Self::Repair { resource, owner, number: token.as_u64(), since, lease: NO_TIME }
+            }
+            Op::Release { lock, owner, up_to, publish, tombstone } => {
+                let resource = lock.attach(tombstone.then_some(Attachment::Tombstone));
+                Self::Release { resource, owner, up_to, publish }
+            }
+            Op::Finish { lock, owner, up_to, publish, min_hold } => {
+                let resource = lock.attach(Attachment::MinHold(min_hold));
+                Self::Release { resource, owner, up_to, publish }
+            }
+            Op::ReleaseShare { lock, owner, is_upgrade, up_to, publish, tombstone } => {
+                let resource = lock.attach(entry(is_upgrade, tombstone));
+                Self::Release { resource, owner, up_to, publish }
+            }
+            Op::RecordStep { lock: resource, number: up_to } => {
+                Self::Release { resource, owner: StoredOwner::Nobody.id(), up_to, publish: false }
+            }
+            Op::Undo { lock, owner, call, publish } => {
+                Self::Undo { resource: lock, owner, call, publish }
+            }
+            Op::UndoShare { lock, owner, is_upgrade, call, publish } => {
+                Self::Undo { resource: lock.attach(entry(is_upgrade, false)), owner, call, publish }
+            }
+            Op::Inspect { lock } => Self::Inspect { resource: lock },
+            Op::InspectShare { lock, owner, is_upgrade } => {
+                let owner = owner.as_str().into();
+                Self::Inspect { resource: lock.attach(Attachment::Find { owner, is_upgrade }) }
+            }
+            Op::RenewTicket { lock, turn } => Self::RenewTicket { resource: lock, turn },
+            Op::SetMark { lock, turn, limit } => {
+                Self::RenewTicket { resource: lock.attach(Attachment::Mark { limit }), turn }
+            }
+            Op::LeaveQueue { lock, turn } => Self::LeaveQueue { resource: lock, turn },
+            Op::RemoveMark { lock, turn, limit } => {
+                Self::LeaveQueue { resource: lock.attach(Attachment::Mark { limit }), turn }
+            }
+            Op::CountQueue { lock } => Self::Queue { resource: lock },
+            Op::CountMarks { lock } => {
+                Self::Queue { resource: lock.attach(Attachment::Mark { limit: 0 }) }
+            }
+            Op::Ping => Self::Ping,
+        }
+    }
+}
+
+impl From<Command> for Op {
+    fn from(command: Command) -> Self {
+        use Attachment::{Entry, Find, Mark, MinHold, Overtaken, Slots, Stale, Take, Tombstone};
+        let Some(resource) = command.resource() else { return Self::Ping };
+        let (lock, attachment) = resource.detach();
+        let min_hold = if let Some(MinHold(time)) = attachment { time } else { NO_TIME };
+        match (command, attachment) {
+            (Command::Acquire { owner, lease, call, token, turn, .. }, Some(Take(take))) => {
+                Self::AcquireShare { lock, owner, take, lease, call, token, turn }
+            }
+            (Command::Acquire { owner, lease, call, token, plain, turn, .. }, _) => {
+                Self::Acquire { lock, owner, lease, min_hold, call, token, plain, turn }
+            }
+            (Command::Extend { owner, number, lease, .. }, attachment) => match attachment {
+                Some(Entry { is_upgrade, .. }) => {
+                    Self::ExtendShare { lock, owner, is_upgrade, number, lease }
+                }
+                Some(Stale(slots)) => Self::CutOff { lock, owner, slots, cutoff: number },
+                _ => Self::Extend { lock, owner, number, lease },
+            },
+            (Command::Repair { owner, number, since, lease, .. }, attachment) => match attachment {
+                Some(Slots { slots, trims }) => {
+                    Self::CopyShare { lock, owner, slots, trims, number, since, lease }
+                }
+                Some(Stale(slots)) => {
+                    Self::DeleteStale { lock, owner, slots, cutoff: number, since }
+                }
+                Some(Overtaken) => {
+                    Self::DeleteOvertaken { lock, owner, token: FencingToken::new(number), since }
+                }
+                _ => Self::Copy { lock, owner, number, since, lease, min_hold },
+            },
+            (Command::Release { owner, up_to, publish, .. }, attachment) => match attachment {
+                Some(Entry { is_upgrade, tombstone }) => {
+                    Self::ReleaseShare { lock, owner, is_upgrade, up_to, publish, tombstone }
+                }
+                Some(MinHold(_)) => Self::Finish { lock, owner, up_to, publish, min_hold },
+                other => {
+                    let tombstone = matches!(other, Some(Tombstone));
+                    Self::Release { lock, owner, up_to, publish, tombstone }
+                }
+            },
+            (Command::Undo { owner, call, publish, .. }, Some(Entry { is_upgrade, .. })) => {
+                Self::UndoShare { lock, owner, is_upgrade, call, publish }
+            }
+            (Command::Undo { owner, call, publish, .. }, _) => {
+                Self::Undo { lock, owner, call, publish }
+            }
+            (Command::Inspect { .. }, Some(Find { owner, is_upgrade })) => {
+                Self::InspectShare { lock, owner: OwnerId::unchecked(&owner), is_upgrade }
+            }
+            (Command::Inspect { .. }, _) => Self::Inspect { lock },
+            (Command::RenewTicket { turn, .. }, Some(Mark { limit })) => {
+                Self::SetMark { lock, turn, limit }
+            }
+            (Command::RenewTicket { turn, .. }, _) => Self::RenewTicket { lock, turn },
+            (Command::LeaveQueue { turn, .. }, Some(Mark { limit })) => {
+                Self::RemoveMark { lock, turn, limit }
+            }
+            (Command::LeaveQueue { turn, .. }, _) => Self::LeaveQueue { lock, turn },
+            (Command::Queue { .. }, Some(Mark { .. })) => Self::CountMarks { lock },
+            (Command::Queue { .. }, _) => Self::CountQueue { lock },
+            (Command::Ping, _) => Self::Ping,
+        }
+    }
+}

@@ -1,0 +1,311 @@
+//! The operations that a node executes: one variant for each thing that it does.
+//!
+//! Each is a few plain Redis commands or one script, and has all arguments that the node needs to decide on its own.
+//! The rules are in `node_state.rs`, and the same rules in the scripts that the variants name.
+
+mod hold;
+
+pub(crate) use hold::Hold;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::names::{OwnerId, Resource};
+use super::shared::{Access, Slots, Take};
+use super::stored::entry::Call;
+use super::token::FencingToken;
+
+/// An operation of one node.
+///
+/// A `number` is a reading of the token clock, and `since` the number with which the owner first took the lock.
+/// `publish` says whether the node tells waiters. `is_upgrade` chooses the owner's entry as a writer, not as a reader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Op {
+    /// Takes a whole lock if its key does not exist, and fences the token: `acquire.lua`.
+    Acquire {
+        lock: Resource,
+        owner: OwnerId,
+        lease: Duration,
+        min_hold: Duration,
+        call: Call,
+        token: FencingToken,
+        /// Whether to use `SET` and `ZADD` instead, which cost the node least. They don't return the present holder,
+        /// and fail if the owner holds the lock already.
+        plain: bool,
+        /// With FIFO, the node adds or renews this ticket, and grants the lock only if no other waiter is ahead.
+        turn: Option<Turn>,
+    },
+    /// Extends the owner's lease: `extend.lua`.
+    Extend { lock: Resource, owner: OwnerId, number: u64, lease: NewLease },
+    /// Stores a lock that its holder has on other nodes, unless it was released since `number`: `repair.lua`.
+    Copy {
+        lock: Resource,
+        owner: OwnerId,
+        number: u64,
+        since: u64,
+        lease: Duration,
+        min_hold: Duration,
+    },
+    /// Deletes the owner's lock, unless its number is above `up_to`: `release.lua`. Only a release that goes to all
+    /// nodes may leave a [tombstone](super::rebuild::tombstone).
+    Release { lock: Resource, owner: OwnerId, up_to: u64, publish: bool, tombstone: bool },
+    /// A release that leaves the lock for the rest of its [minimum hold](super::stored::minimum): `finish.lua`.
+    Finish { lock: Resource, owner: OwnerId, up_to: u64, publish: bool, min_hold: Duration },
+    /// Deletes the lock if only this call has taken it: `undo.lua`.
+    Undo { lock: Resource, owner: OwnerId, call: Call, publish: bool },
+    /// Returns the holder: `GET` and `PTTL`.
+    Inspect { lock: Resource },
+    /// Records a number as the highest one of the lock, and deletes nothing: `release.lua`.
+    RecordStep { lock: Resource, number: u64 },
+    /// Stores a [revocation](super::stored::revocation) under its `key`: `repair.lua`. `revoked.lua` reads it.
+    Revoke { key: Resource, number: u64, since: u64, life: Duration },
+
+    /// Takes an entry of a [shared](super::shared) lock, and fences the token: `share.lua`.
+    AcquireShare {
+        lock: Resource,
+        owner: OwnerId,
+        take: Arc<Take>,
+        lease: Duration,
+        call: Call,
+        token: FencingToken,
+        turn: Option<Turn>,
+    },
+    /// Extends the owner's entry: `holder.lua`.
+    ExtendShare { lock: Resource, owner: OwnerId, is_upgrade: bool, number: u64, lease: NewLease },
+    /// Stores an entry that its holder has on other nodes: `holder.lua`.
+    CopyShare {
+        lock: Resource,
+        owner: OwnerId,
+        slots: Arc<Slots>,
+        /// Whether the entry loses its other slots, unless its number is higher than the copy's.
+        trims: bool,
+        number: u64,
+        since: u64,
+        lease: Duration,
+    },
+    /// Deletes the owner's entry, unless its number is above `up_to`: `release_share.lua`.
+    ReleaseShare {
+        lock: Resource,
+        owner: OwnerId,
+        is_upgrade: bool,
+        up_to: u64,
+        publish: bool,
+        tombstone: bool,
+    },
+    /// Deletes the owner's entry if only this call has taken it: `release_share.lua`.
+    UndoShare { lock: Resource, owner: OwnerId, is_upgrade: bool, call: Call, publish: bool },
+    /// Returns the owner's entry: `holder.lua`.
+    InspectShare { lock: Resource, owner: OwnerId, is_upgrade: bool },
+
+    /// Sets a [cutoff](super::stored::stale) if the owner has these slots, or else the whole lock: `stale.lua`.
+    CutOff { lock: Resource, owner: OwnerId, slots: Option<Arc<Slots>>, cutoff: u64 },
+    /// Deletes the values up to the cutoff that are in the way of these slots, or else of the whole lock: `stale.lua`.
+    DeleteStale {
+        lock: Resource,
+        owner: OwnerId,
+        slots: Option<Arc<Slots>>,
+        cutoff: u64,
+        since: u64,
+    },
+    /// Deletes the key of another owner's attempt whose token is not above the holder's: `stale.lua`.
+    DeleteOvertaken { lock: Resource, owner: OwnerId, token: FencingToken, since: u64 },
+
+    /// Joins the queue or renews the ticket, without an attempt to take the lock: `acquire.lua`.
+    RenewTicket { lock: Resource, turn: Turn },
+    /// Leaves the queue: `leave_queue.lua`.
+    LeaveQueue { lock: Resource, turn: Turn },
+    /// Returns the length of the queue: `ZCARD`.
+    CountQueue { lock: Resource },
+    /// Sets or renews a waiter's *mark*. Later requests get no slot above `limit` while it lasts: `waiter.lua`.
+    SetMark { lock: Resource, turn: Turn, limit: u16 },
+    /// Removes a mark: `waiter.lua`.
+    RemoveMark { lock: Resource, turn: Turn, limit: u16 },
+    /// Returns the number of marks of writers: `waiter.lua`.
+    CountMarks { lock: Resource },
+
+    /// Checks that the node votes and takes writes: `SET`.
+    Ping,
+}
+
+impl Op {
+    /// The key that the operation is for; `None` for a ping. The operations for one key keep their order.
+    pub(crate) const fn lock(&self) -> Option<&Resource> {
+        match self {
+            Self::Acquire { lock, .. }
+            | Self::Extend { lock, .. }
+            | Self::Copy { lock, .. }
+            | Self::Release { lock, .. }
+            | Self::Finish { lock, .. }
+            | Self::Undo { lock, .. }
+            | Self::Inspect { lock }
+            | Self::RecordStep { lock, .. }
+            | Self::Revoke { key: lock, .. }
+            | Self::AcquireShare { lock, .. }
+            | Self::ExtendShare { lock, .. }
+            | Self::CopyShare { lock, .. }
+            | Self::ReleaseShare { lock, .. }
+            | Self::UndoShare { lock, .. }
+            | Self::InspectShare { lock, .. }
+            | Self::CutOff { lock, .. }
+            | Self::DeleteStale { lock, .. }
+            | Self::DeleteOvertaken { lock, .. }
+            | Self::RenewTicket { lock, .. }
+            | Self::LeaveQueue { lock, .. }
+            | Self::CountQueue { lock }
+            | Self::SetMark { lock, .. }
+            | Self::RemoveMark { lock, .. }
+            | Self::CountMarks { lock } => Some(lock),
+            Self::Ping => None,
+        }
+    }
+
+    /// The name in logs and metrics. Similar operations share one, which users' dashboards rely on.
+    pub(crate) const fn name(&self) -> &'static str {
+        match self {
+            Self::Acquire { .. } | Self::AcquireShare { .. } => "acquire",
+            Self::Extend { .. } | Self::ExtendShare { .. } | Self::CutOff { .. } => "extend",
+            Self::Copy { .. }
+            | Self::CopyShare { .. }
+            | Self::Revoke { .. }
+            | Self::DeleteStale { .. }
+            | Self::DeleteOvertaken { .. } => "repair",
+            Self::Release { .. }
+            | Self::ReleaseShare { .. }
+            | Self::Finish { .. }
+            | Self::RecordStep { .. } => "release",
+            Self::Undo { .. } | Self::UndoShare { .. } => "undo",
+            Self::Inspect { .. } | Self::InspectShare { .. } => "inspect",
+            Self::RenewTicket { .. } | Self::SetMark { .. } => "renew_ticket",
+            Self::LeaveQueue { .. } | Self::RemoveMark { .. } => "leave_queue",
+            Self::CountQueue { .. } | Self::CountMarks { .. } => "queue",
+            Self::Ping => "ping",
+        }
+    }
+
+    /// Whether it asks for a lock or an entry.
+    pub(crate) const fn acquires(&self) -> bool {
+        matches!(self, Self::Acquire { .. } | Self::AcquireShare { .. })
+    }
+
+    /// The number with which it asks the node to confirm that the owner still holds the lock.
+    pub(crate) const fn confirms(&self) -> Option<u64> {
+        match self {
+            Self::Extend { number, .. }
+            | Self::ExtendShare { number, .. }
+            | Self::CutOff { cutoff: number, .. } => Some(*number),
+            _ => None,
+        }
+    }
+
+    /// Whether the answer can count for holding the lock.
+    pub(crate) const fn can_grant(&self) -> bool {
+        self.acquires() || self.confirms().is_some()
+    }
+
+    /// Whether the node's marker decides if the answer counts.
+    pub(crate) const fn needs_marker(&self) -> bool {
+        self.can_grant()
+            || matches!(self, Self::Ping | Self::RenewTicket { .. } | Self::SetMark { .. })
+    }
+
+    /// Whether only a node of the client's own cluster may get it.
+    pub(crate) const fn needs_own_cluster(&self) -> bool {
+        self.can_grant()
+            || matches!(
+                self,
+                Self::Copy { .. }
+                    | Self::CopyShare { .. }
+                    | Self::Revoke { .. }
+                    | Self::DeleteStale { .. }
+                    | Self::DeleteOvertaken { .. }
+            )
+    }
+
+    /// Whether it reads or changes the entries or the marks of a shared lock.
+    pub(crate) const fn opens_shares(&self) -> bool {
+        matches!(
+            self,
+            Self::AcquireShare { .. }
+                | Self::ExtendShare { .. }
+                | Self::CopyShare { .. }
+                | Self::ReleaseShare { .. }
+                | Self::UndoShare { .. }
+                | Self::InspectShare { .. }
+                | Self::CutOff { .. }
+                | Self::DeleteStale { .. }
+                | Self::DeleteOvertaken { .. }
+                | Self::SetMark { .. }
+                | Self::RemoveMark { .. }
+                | Self::CountMarks { .. }
+        )
+    }
+
+    /// Makes a release or an undo tell waiters.
+    pub(crate) const fn publish(&mut self) {
+        if let Self::Release { publish, .. }
+        | Self::Finish { publish, .. }
+        | Self::Undo { publish, .. }
+        | Self::ReleaseShare { publish, .. }
+        | Self::UndoShare { publish, .. } = self
+        {
+            *publish = true;
+        }
+    }
+
+    /// Whether it is the release or the undo of all that this attempt may take, so that a node needs neither.
+    pub(crate) fn cancels(&self, attempt: &Self) -> bool {
+        let (owner, call, entry) = match attempt {
+            Self::Acquire { owner, call, .. } => (owner, call, None),
+            Self::AcquireShare { owner, call, take, .. } => {
+                (owner, call, Some(take.access == Access::Upgrade))
+            }
+            _ => return false,
+        };
+        // An owner may have a lock and entries of it, with separate releases.
+        match self {
+            Self::Release { owner: of, up_to, .. } => {
+                entry.is_none() && of == owner && call.number() <= *up_to
+            }
+            Self::ReleaseShare { owner: of, is_upgrade, up_to, .. } => {
+                entry == Some(*is_upgrade) && of == owner && call.number() <= *up_to
+            }
+            Self::Undo { call: undone, .. } => entry.is_none() && undone == call,
+            Self::UndoShare { is_upgrade, call: undone, .. } => {
+                entry == Some(*is_upgrade) && undone == call
+            }
+            _ => false,
+        }
+    }
+}
+
+/// The lease that an extension asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NewLease {
+    /// At least this long from now. Repeating the request changes nothing.
+    AtLeast(Duration),
+    /// The remaining lease plus this time. Each repetition adds the time again.
+    LongerBy(Duration),
+}
+
+impl NewLease {
+    /// The new lease, if this much `remains` of the present one. It is never shorter than that, and never
+    /// extended beyond `max_lease`.
+    pub fn apply_to(self, remains: Duration, max_lease: Duration) -> Duration {
+        let asked = match self {
+            Self::AtLeast(lease) => lease,
+            Self::LongerBy(by) => remains.saturating_add(by),
+        };
+        remains.max(asked.min(max_lease))
+    }
+}
+
+/// A place in a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Turn {
+    /// The waiting acquire request: a random number.
+    pub request: u64,
+    /// The ticket. The lowest one goes first.
+    pub ticket: FencingToken,
+    /// Whether a quorum of nodes is known to have accepted this ticket.
+    pub accepted: bool,
+}

@@ -1,0 +1,80 @@
+//! Serves nodes of format 2, where each permit is a lock of its own. Such permits stay valid after an upgrade.
+//!
+//! `format.rs` says when this is needed.
+
+mod permits;
+
+use self::permits::Permits;
+use super::attempt::Acquired;
+use super::request::Names;
+use super::{Grant, Inner, LockRef, Redlock, Tentative};
+use crate::config::{AcquireOptions, MIN_LEASE};
+use crate::core::names::{OwnerId, Resource};
+use crate::core::op::{NewLease, Op};
+use crate::core::shared::MOST_OLD_PERMITS;
+use crate::core::vote::Vote;
+use crate::error::Error;
+
+impl Redlock {
+    pub(super) fn old_permits(&self, (name, key): &Names, count: u32) -> Permits<'_> {
+        Permits { redlock: self, name: name.clone(), key: key.clone(), count }
+    }
+
+    /// A plain lock waits for all entries. This one also waits for permits of format 2.
+    pub(super) async fn acquire_exclusive(
+        &self,
+        names: Names,
+        options: AcquireOptions,
+    ) -> Result<Tentative, Error> {
+        let (group, permits) =
+            (self.group(&names.1), self.old_permits(&names, MOST_OLD_PERMITS.into()));
+        let deadline = group.clock.now() + options.longest_wait();
+        if group.knows_format_3() {
+            // Both requests share a round trip. If the second one is dropped, it is undone.
+            let lacks_old =
+                async { group.lacks_old_permits(&names.1).await.then_some(()).ok_or(()) };
+            let acquiring =
+                async { Ok(self.acquire_key(names.clone(), options.clone(), false).await) };
+            if let Ok(((), acquired)) = tokio::try_join!(biased; lacks_old, acquiring) {
+                let acquired = Some(acquired?).filter(Acquired::is_valid);
+                if let Some(acquired) = acquired {
+                    return Ok(acquired.into());
+                }
+            }
+        }
+        let options = options.only_wait(group.remaining(deadline));
+        permits.acquire(&options).await?.ok_or_else(Error::lost_early)
+    }
+
+    pub(super) async fn find_old_permit(
+        &self,
+        held: LockRef,
+        count: u32,
+        is_release: bool,
+    ) -> Result<LockRef, Error> {
+        let permits = self.old_permits(&(held.resource.clone(), held.resource), count);
+        Ok(Box::pin(permits.held_by(held.owner, is_release)).await?.min_hold(held.min_hold))
+    }
+}
+
+impl Inner {
+    /// Whether a quorum of nodes with format 3 shows that no permit of format 2 is held. Then none ever will be.
+    async fn lacks_old_permits(&self, key: &Resource) -> bool {
+        let Ok(lock) = key.old_permit(None) else { return true };
+        // An inspection would not do: nodes that have lost their data find every lock free.
+        let (owner, lease) = (OwnerId::unchecked("none"), NewLease::AtLeast(MIN_LEASE));
+        let extend = Op::Extend { lock, owner, number: self.number(), lease };
+        let replies = self.ask_for(&extend, &Vote::Absent).await;
+        replies.of_format_3().filter(|vote| **vote == Vote::Absent).count() >= self.quorum()
+    }
+
+    /// If the owner has repeated a request from before the upgrade of the nodes, its entry has the slot of its old
+    /// permit.
+    pub(super) fn release_old_permits(&self, grant: &Grant) {
+        let slots = grant.share.iter().flat_map(|it| &it.numbers);
+        let old = slots.filter(|slot| **slot <= MOST_OLD_PERMITS);
+        for permit in old.filter_map(|slot| grant.key.old_permit(Some(*slot)).ok()) {
+            self.release_in_background(LockRef::by_key(permit, grant.owner.clone()));
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Which format the nodes of a group have, as far as this client knows, and what that allows.
+//!
+//! The upkeep reads it from the markers. A reply may show an upgrade before that. Nodes of format 1 are refused when
+//! the client connects (`node/redis/format.rs`).
+//!
+//! Invariant: an operation for an entry is sent only after a node has shown format 3. Other implementations of `Node`
+//! would take it for a command about the whole lock.
+
+use std::sync::atomic::Ordering;
+
+use super::{Inner, Redlock};
+use crate::config::MAX_PERMITS;
+use crate::core::op::Op;
+use crate::core::shared::MOST_OLD_PERMITS;
+use crate::core::vote::Vote;
+use crate::error::{ConfigError, Error};
+
+impl Redlock {
+    /// The highest number of permits or readers: [`MAX_PERMITS`], or 100 while the nodes are not known to have format 3.
+    pub fn max_permits(&self) -> u32 {
+        if self.inner.knows_format_3() { MAX_PERMITS } else { MOST_OLD_PERMITS.into() }
+    }
+
+    /// Whether the nodes keep minimum holds. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn keeps_minimums(&self) -> bool {
+        !self.groups.iter().any(|group| group.has_format_2())
+    }
+}
+
+impl Inner {
+    /// Whether any node has shown format 3, so that entries and tombstones may be used.
+    pub(super) fn knows_format_3(&self) -> bool {
+        self.maintenance.token_lead().is_some() || self.has_seen_format_3.load(Ordering::Relaxed)
+    }
+
+    /// Whether the markers had format 2 when the upkeep last read them. Clients of that format may then be running,
+    /// which know no minimum holds and no cutoffs.
+    pub(super) fn has_format_2(&self) -> bool {
+        self.maintenance.has_format_2()
+    }
+
+    /// Notes that a reply has shown an upgrade.
+    pub(super) fn note_format_3(&self) {
+        self.has_seen_format_3.store(true, Ordering::Relaxed);
+    }
+
+    /// Fails unless the nodes have format 3. They may have been upgraded a moment ago.
+    pub(super) async fn require_format_3(&self) -> Result<(), Error> {
+        if self.knows_format_3() {
+            return Ok(());
+        }
+        let replies = self.ask_for(&Op::Ping, &Vote::Pong).await;
+        if replies.has_format_3() {
+            self.note_format_3();
+            return Ok(());
+        }
+        if !replies.votes().any(|vote| vote == Some(&Vote::Pong)) {
+            return Err(Error::unavailable(super::quorum::report(&self.nodes, replies.votes())));
+        }
+        let bounds = "3 for more than 100 permits, for several at once, and for upgrades and downgrades: \
+            run `everlock cluster upgrade`";
+        Err(ConfigError::out_of_bounds("the format of the nodes", &2, bounds).into())
+    }
+}
