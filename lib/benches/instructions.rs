@@ -56,7 +56,8 @@ enum Of {
     Passing,
 }
 
-const LEASE: Duration = Duration::from_secs(10);
+/// Long enough for servers under valgrind on a busy machine.
+const LEASE: Duration = Duration::from_secs(99);
 
 fn cases() -> Vec<Case> {
     let case = |name, runs, cost, of| Case { name, runs, cost, of };
@@ -316,7 +317,7 @@ async fn over(urls: impl IntoIterator<Item = String>) -> Redlock {
     Redlock::builder()
         .node_urls(urls)
         .clock(Arc::new(StdClock::starting_now()))
-        .node_timeout(Duration::from_secs(4))
+        .node_timeout(Duration::from_secs(30))
         .initialise(None)
         .connect()
         .await

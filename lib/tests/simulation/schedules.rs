@@ -122,9 +122,7 @@ fn a_seed_gives_the_same_schedule_in_another_process() {
 
 #[test]
 fn one_seed() {
-    let Some(seed) = number_in("EVERLOCK_SEED") else {
-        return;
-    };
+    let seed = number_in("EVERLOCK_SEED").unwrap_or(0);
     let name = std::env::var("EVERLOCK_WITHOUT").unwrap_or_default();
     let mut rules = Rule::VARIANTS.iter();
     let without = rules.find(|rule| format!("{rule:?}") == name);

@@ -35,9 +35,7 @@ const DIGEST: &str = "digest: ";
 
 #[test]
 fn one_seed() {
-    let Some(seed) = number_in(SEED) else {
-        return;
-    };
+    let seed = number_in(SEED).unwrap_or(0);
     let name = std::env::var(WITHOUT).unwrap_or_default();
     let mut rules = Rule::VARIANTS.iter();
     let without = rules.find(|rule| format!("{rule:?}") == name);
