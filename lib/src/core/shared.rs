@@ -8,7 +8,6 @@
 use std::ops::RangeInclusive;
 
 use super::token::FencingToken;
-use crate::core::stored::codes::Blocker;
 
 /// The highest number of permits or readers.
 pub(crate) const MOST_PERMITS: u16 = 10_000;
@@ -71,13 +70,14 @@ impl Access {
         range.start() + u16::try_from(random % range.len() as u64).unwrap_or_default()
     }
 
-    /// The highest slot that later requests may get while this one waits, after a refusal for this reason.
+    /// The highest slot that later requests may get while this one waits, after a refusal. That
+    /// `is_beyond_total` if a holder has a slot beyond the total of this request.
     /// `None` if the next free slot will do, so that they can't starve it.
-    pub(crate) const fn limit_for_others(self, blocker: Blocker) -> Option<u16> {
+    pub(crate) const fn limit_for_others(self, is_beyond_total: bool) -> Option<u16> {
         match self {
             Self::Upgrade => Some(0),
             Self::Permits { count: count @ 2.., total } => Some(total - count),
-            Self::Permits { total, .. } if matches!(blocker, Blocker::HigherSlot) => Some(total),
+            Self::Permits { total, .. } if is_beyond_total => Some(total),
             _ => None,
         }
     }

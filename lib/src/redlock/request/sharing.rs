@@ -115,7 +115,8 @@ impl Request {
                 (Vote::Held { since: Some(since), .. }, access, Failure::Contended { .. }) => {
                     let blocker = Blocker::of(*since);
                     let of_writer = (blocker == Blocker::Shares).then_some(0);
-                    if let Some(limit) = access.map_or(of_writer, |it| it.limit_for_others(blocker))
+                    if let Some(limit) = access
+                        .map_or(of_writer, |it| it.limit_for_others(blocker == Blocker::HigherSlot))
                     {
                         let _ = self.limit_for_others.set(limit);
                     }
