@@ -23,6 +23,18 @@ pub fn check(events: &[Event]) -> Vec<Finding> {
             (_, None) => {}
         }
     }
+    // A revocation of one key ends the minimum of all keys that were acquired with it.
+    let mut together: HashMap<(&str, u64), Vec<&Event>> = HashMap::new();
+    for lock in locks.values() {
+        let is_revocation =
+            |it: &&&Event| matches!(it, Event::Revoking { .. } | Event::Revoked { .. });
+        for event in &lock.events {
+            if let Event::Minimum { owner, from, .. } = event {
+                let revocations = together.entry((owner.as_str(), *from)).or_default();
+                revocations.extend(lock.events.iter().filter(is_revocation).copied());
+            }
+        }
+    }
     let mut findings = Vec::new();
     for (key, mut lock) in locks {
         let mut report =
@@ -31,7 +43,7 @@ pub fn check(events: &[Event]) -> Vec<Finding> {
         lock.exclusion(&mut report);
         lock.token_order(&mut report);
         for event in &lock.events {
-            if let Some((rule, at, text)) = lock.breach(event, &faults, tolerance) {
+            if let Some((rule, at, text)) = lock.breach(event, &faults, &together, tolerance) {
                 report(rule, at, text);
             }
         }
@@ -139,11 +151,12 @@ impl Lock<'_> {
         &self,
         event: &Event,
         faults: &[&Event],
+        together: &HashMap<(&str, u64), Vec<&Event>>,
         tolerance: u64,
     ) -> Option<(Rule, u64, String)> {
         let is_exposed = |owner, at| [false, true].iter().any(|it| self.is_exposed(owner, at, *it));
-        let may_be_revoked = |of: &str, time| {
-            self.events.iter().any(|event| match event {
+        let may_be_revoked = |of: &str, from: u64, time| {
+            together[&(of, from)].iter().any(|event| match event {
                 Event::Revoking { at, .. } => *at <= time,
                 Event::Revoked { owner, asked, .. } => owner == of && *asked <= time,
                 _ => false,
@@ -162,7 +175,7 @@ impl Lock<'_> {
                 };
                 let early = self.holds.iter().find(|it| it.until > it.from && is_early(it))?;
                 let text = format!("{early}, within the minimum of {owner} until {until}");
-                (!may_be_revoked(owner, early.from)).then_some((
+                (!may_be_revoked(owner, *from, early.from)).then_some((
                     Rule::MinimumHold,
                     early.from,
                     text,
