@@ -6,7 +6,6 @@ mod conversion;
 
 use std::time::Duration;
 
-use crate::core::members::marker::stored::ServerRun;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::node_state::NodeState;
 use crate::core::op::{NewLease, Op, Turn};
@@ -144,6 +143,6 @@ impl Command {
 impl NodeState {
     /// Executes one command when the node's clock shows `now`.
     pub fn apply(&mut self, now: WallTime, run_id: &str, command: &Command) -> Reply {
-        self.execute(now, &ServerRun::new(run_id), &Op::from(command.clone()))
+        self.execute_on(now, run_id, &Op::from(command))
     }
 }

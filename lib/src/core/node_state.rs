@@ -62,6 +62,8 @@ pub struct NodeState {
     /// Whether a revocation was ever stored among the locks.
     has_revocations: bool,
     commands: u32,
+    /// The run of the last call of [`NodeState::execute_on`], which spares the next one an allocation.
+    last_run: Option<Box<ServerRun>>,
 }
 
 #[derive(Clone, Debug)]
@@ -172,6 +174,15 @@ impl NodeState {
         let vote = reading.limit(op, self.vote(&reading, op, &mut accepted));
         self.marker = marker;
         Reply { accepted, ..Reply::at(clock, vote) }
+    }
+
+    /// Like [`NodeState::execute`], on a server of which only the run id is known.
+    pub(crate) fn execute_on(&mut self, now: WallTime, run_id: &str, op: &Op) -> Reply {
+        let known = self.last_run.take().filter(|run| *run.id == *run_id);
+        let run = known.unwrap_or_else(|| Box::new(ServerRun::new(run_id)));
+        let reply = self.execute(now, &run, op);
+        self.last_run = Some(run);
+        reply
     }
 
     /// The rules for each operation.

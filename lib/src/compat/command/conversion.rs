@@ -107,67 +107,107 @@ impl From<Op> for Command {
 
 impl From<Command> for Op {
     fn from(command: Command) -> Self {
+        Self::from(&command)
+    }
+}
+
+impl From<&Command> for Op {
+    #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
+    fn from(command: &Command) -> Self {
         use Attachment::{Entry, Find, Mark, MinHold, Overtaken, Slots, Stale, Take, Tombstone};
         let Some(resource) = command.resource() else { return Self::Ping };
         let (lock, attachment) = resource.detach();
         let min_hold = if let Some(MinHold(time)) = attachment { time } else { NO_TIME };
         match (command, attachment) {
-            (Command::Acquire { owner, lease, call, token, turn, .. }, Some(Take(take))) => {
-                Self::AcquireShare { lock, owner, take, lease, call, token, turn }
+            (&Command::Acquire { ref owner, lease, call, token, turn, .. }, Some(Take(take))) => {
+                Self::AcquireShare { lock, owner: owner.clone(), take, lease, call, token, turn }
             }
-            (Command::Acquire { owner, lease, call, token, plain, turn, .. }, _) => {
-                Self::Acquire { lock, owner, lease, min_hold, call, token, plain, turn }
-            }
-            (Command::Extend { owner, number, lease, .. }, attachment) => match attachment {
-                Some(Entry { is_upgrade, .. }) => {
-                    Self::ExtendShare { lock, owner, is_upgrade, number, lease }
+            (&Command::Acquire { ref owner, lease, call, token, plain, turn, .. }, _) => {
+                Self::Acquire {
+                    lock,
+                    owner: owner.clone(),
+                    lease,
+                    min_hold,
+                    call,
+                    token,
+                    plain,
+                    turn,
                 }
-                Some(Stale(slots)) => Self::CutOff { lock, owner, slots, cutoff: number },
-                _ => Self::Extend { lock, owner, number, lease },
-            },
-            (Command::Repair { owner, number, since, lease, .. }, attachment) => match attachment {
-                Some(Slots { slots, trims }) => {
-                    Self::CopyShare { lock, owner, slots, trims, number, since, lease }
+            }
+            (&Command::Extend { ref owner, number, lease, .. }, attachment) => match attachment {
+                Some(Entry { is_upgrade, .. }) => {
+                    Self::ExtendShare { lock, owner: owner.clone(), is_upgrade, number, lease }
                 }
                 Some(Stale(slots)) => {
-                    Self::DeleteStale { lock, owner, slots, cutoff: number, since }
+                    Self::CutOff { lock, owner: owner.clone(), slots, cutoff: number }
                 }
-                Some(Overtaken) => {
-                    Self::DeleteOvertaken { lock, owner, token: FencingToken::new(number), since }
-                }
-                _ => Self::Copy { lock, owner, number, since, lease, min_hold },
+                _ => Self::Extend { lock, owner: owner.clone(), number, lease },
             },
-            (Command::Release { owner, up_to, publish, .. }, attachment) => match attachment {
-                Some(Entry { is_upgrade, tombstone }) => {
-                    Self::ReleaseShare { lock, owner, is_upgrade, up_to, publish, tombstone }
+            (&Command::Repair { ref owner, number, since, lease, .. }, attachment) => {
+                match attachment {
+                    Some(Slots { slots, trims }) => Self::CopyShare {
+                        lock,
+                        owner: owner.clone(),
+                        slots,
+                        trims,
+                        number,
+                        since,
+                        lease,
+                    },
+                    Some(Stale(slots)) => Self::DeleteStale {
+                        lock,
+                        owner: owner.clone(),
+                        slots,
+                        cutoff: number,
+                        since,
+                    },
+                    Some(Overtaken) => Self::DeleteOvertaken {
+                        lock,
+                        owner: owner.clone(),
+                        token: FencingToken::new(number),
+                        since,
+                    },
+                    _ => Self::Copy { lock, owner: owner.clone(), number, since, lease, min_hold },
                 }
-                Some(MinHold(_)) => Self::Finish { lock, owner, up_to, publish, min_hold },
+            }
+            (&Command::Release { ref owner, up_to, publish, .. }, attachment) => match attachment {
+                Some(Entry { is_upgrade, tombstone }) => Self::ReleaseShare {
+                    lock,
+                    owner: owner.clone(),
+                    is_upgrade,
+                    up_to,
+                    publish,
+                    tombstone,
+                },
+                Some(MinHold(_)) => {
+                    Self::Finish { lock, owner: owner.clone(), up_to, publish, min_hold }
+                }
                 other => {
                     let tombstone = matches!(other, Some(Tombstone));
-                    Self::Release { lock, owner, up_to, publish, tombstone }
+                    Self::Release { lock, owner: owner.clone(), up_to, publish, tombstone }
                 }
             },
-            (Command::Undo { owner, call, publish, .. }, Some(Entry { is_upgrade, .. })) => {
-                Self::UndoShare { lock, owner, is_upgrade, call, publish }
+            (&Command::Undo { ref owner, call, publish, .. }, Some(Entry { is_upgrade, .. })) => {
+                Self::UndoShare { lock, owner: owner.clone(), is_upgrade, call, publish }
             }
-            (Command::Undo { owner, call, publish, .. }, _) => {
-                Self::Undo { lock, owner, call, publish }
+            (&Command::Undo { ref owner, call, publish, .. }, _) => {
+                Self::Undo { lock, owner: owner.clone(), call, publish }
             }
-            (Command::Inspect { .. }, Some(Find { owner, is_upgrade })) => {
+            (&Command::Inspect { .. }, Some(Find { owner, is_upgrade })) => {
                 Self::InspectShare { lock, owner: OwnerId::unchecked(&owner), is_upgrade }
             }
-            (Command::Inspect { .. }, _) => Self::Inspect { lock },
-            (Command::RenewTicket { turn, .. }, Some(Mark { limit })) => {
+            (&Command::Inspect { .. }, _) => Self::Inspect { lock },
+            (&Command::RenewTicket { turn, .. }, Some(Mark { limit })) => {
                 Self::SetMark { lock, turn, limit }
             }
-            (Command::RenewTicket { turn, .. }, _) => Self::RenewTicket { lock, turn },
-            (Command::LeaveQueue { turn, .. }, Some(Mark { limit })) => {
+            (&Command::RenewTicket { turn, .. }, _) => Self::RenewTicket { lock, turn },
+            (&Command::LeaveQueue { turn, .. }, Some(Mark { limit })) => {
                 Self::RemoveMark { lock, turn, limit }
             }
-            (Command::LeaveQueue { turn, .. }, _) => Self::LeaveQueue { lock, turn },
-            (Command::Queue { .. }, Some(Mark { .. })) => Self::CountMarks { lock },
-            (Command::Queue { .. }, _) => Self::CountQueue { lock },
-            (Command::Ping, _) => Self::Ping,
+            (&Command::LeaveQueue { turn, .. }, _) => Self::LeaveQueue { lock, turn },
+            (&Command::Queue { .. }, Some(Mark { .. })) => Self::CountMarks { lock },
+            (&Command::Queue { .. }, _) => Self::CountQueue { lock },
+            (&Command::Ping, _) => Self::Ping,
         }
     }
 }
