@@ -13,6 +13,7 @@ use super::{lists, parse, pem, time};
 
 /// The nodes and their certificates.
 #[derive(Args, Clone)]
+#[allow(rustdoc::broken_intra_doc_links, reason = "the brackets in the help are no links")]
 pub struct NodeAccess {
     /// Redis node: redis://[USER:PASSWORD@]HOST:PORT, or redis+sentinel://HOST:PORT,…/NAME. Give all
     /// nodes: repeat the flag, or separate them by commas or spaces. Or give one Redis Cluster:
