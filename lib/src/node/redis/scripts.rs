@@ -25,33 +25,58 @@ const TOKEN_AHEAD: &str = "everlock~released:everlock~ahead:";
 /// The member of a shared lock's sorted set that has the base of its recent tokens (see `holders.lua`).
 const BASE_MEMBER: &str = "the base of the recent tokens, which is a member of more than 64 bytes";
 
+/// The name and the text of a Lua file.
+pub(super) type File<'a> = (&'a str, &'a str);
+
 macro_rules! scripts {
-    ($($name:ident = $file:literal;)+) => {
-        $(pub(super) static $name: LazyLock<Script> =
-            LazyLock::new(|| Script::new(&code(include_str!(concat!("scripts/", $file)))));)+
+    ($($name:ident = $file:literal;)+ [$($part:literal),+]) => {
+        $(pub(super) static $name: LazyLock<Script> = LazyLock::new(|| Script::new(&assemble($file, FILES)));)+
+
+        /// The files of the scripts, and those of the parts that they include.
+        pub(super) static FILES: &[File<'static>] = &[
+            $(($file, include_str!(concat!("scripts/", $file))),)+
+            $(($part, include_str!(concat!("scripts/", $part))),)+
+        ];
+
+        /// The code of each script that is made of these files, by its name.
+        #[cfg(test)]
+        pub(super) fn assemble_all(files: &[File<'_>]) -> Vec<(String, String)> {
+            let mut all = Vec::new();
+            for name in [$($file),+] {
+                let code = assemble(name, files);
+                if code.contains("'PUBLISH'") {
+                    all.push((format!("sharded_{name}"), assemble_with_shards(name, files)));
+                }
+                all.push((name.to_owned(), code));
+            }
+            all
+        }
     };
 }
 
-fn code(text: &str) -> String {
-    let text = text
-        .replace("--include holders.lua", include_str!("scripts/holders.lua"))
-        .replace("--include keep_slots.lua", include_str!("scripts/keep_slots.lua"))
-        .replace("--include tickets.lua", include_str!("scripts/tickets.lua"));
-    let needs_entry = text.contains(" entry(");
-    let functions = if needs_entry { include_str!("scripts/entry.lua") } else { "" };
-    let needs_check = text.contains(" is_revoked(");
-    let check = if needs_check { include_str!("scripts/revoked.lua") } else { "" };
-    let needs_cutoff = text.contains(" is_cut_off(");
-    let cutoff = if needs_cutoff { include_str!("scripts/cutoff.lua") } else { "" };
+fn text_of<'a>(name: &str, files: &[File<'a>]) -> &'a str {
+    files.iter().find(|(of, _)| *of == name).expect("the list has each file").1
+}
+
+/// The code of a script, with its parts and its constants.
+fn assemble(name: &str, files: &[File<'_>]) -> String {
+    let file = |name| text_of(name, files);
+    let text = file(name)
+        .replace("--include holders.lua", file("holders.lua"))
+        .replace("--include keep_slots.lua", file("keep_slots.lua"))
+        .replace("--include tickets.lua", file("tickets.lua"));
+    let if_called = |call, name| if text.contains(call) { file(name) } else { "" };
+    let functions = if_called(" entry(", "entry.lua");
+    let check = if_called(" is_revoked(", "revoked.lua");
+    let cutoff = if_called(" is_cut_off(", "cutoff.lua");
     // The script's description stays first.
     let (description, body) = text.split_once("\n\n").unwrap_or(("", &text));
     // Defining the functions costs time in each call. `join.lua` does not use them, so it runs first.
-    let (first, body) = body
-        .strip_prefix("--include join.lua")
-        .map_or(("", body), |rest| (include_str!("scripts/join.lua"), rest));
+    let (first, body) =
+        body.strip_prefix("--include join.lua").map_or(("", body), |rest| (file("join.lua"), rest));
     format!("{description}\n{first}{functions}\n{check}\n{cutoff}\n{body}")
-        .replace("--include newest.lua", include_str!("scripts/newest.lua"))
-        .replace("--include tombstone.lua", include_str!("scripts/tombstone.lua"))
+        .replace("--include newest.lua", file("newest.lua"))
+        .replace("--include tombstone.lua", file("tombstone.lua"))
         .replace("TOMBSTONE_KEY", tombstone::KEY_PREFIX)
         .replace("TOMBSTONE_LIFE", &tombstone::LIFE.as_millis().to_string())
         .replace("BASE_MEMBER", BASE_MEMBER)
@@ -95,6 +120,9 @@ scripts! {
     LACKING = "lacking.lua";
     SHORTEN = "shorten.lua";
     SURVEY = "survey.lua";
+    // The parts.
+    ["cutoff.lua", "entry.lua", "holders.lua", "join.lua", "keep_slots.lua", "newest.lua", "revoked.lua",
+        "sharded.lua", "tickets.lua", "tombstone.lua"]
 }
 
 /// The scripts that each connection loads. The others are loaded when they are needed.
@@ -117,19 +145,20 @@ pub(super) static ALL: [&LazyLock<Script>; 14] = [
 
 /// The scripts that publish, each with its variant for a Redis Cluster.
 static SHARDED: LazyLock<[(&Script, Script); 6]> = LazyLock::new(|| {
+    let with_shards = |name| Script::new(&assemble_with_shards(name, FILES));
     [
-        (&*RELEASE, with_shards(include_str!("scripts/release.lua"))),
-        (&*FINISH, with_shards(include_str!("scripts/finish.lua"))),
-        (&*UNDO, with_shards(include_str!("scripts/undo.lua"))),
-        (&*LEAVE_QUEUE, with_shards(include_str!("scripts/leave_queue.lua"))),
-        (&*RELEASE_SHARE, with_shards(include_str!("scripts/release_share.lua"))),
-        (&*WAITER, with_shards(include_str!("scripts/waiter.lua"))),
+        (&*RELEASE, with_shards("release.lua")),
+        (&*FINISH, with_shards("finish.lua")),
+        (&*UNDO, with_shards("undo.lua")),
+        (&*LEAVE_QUEUE, with_shards("leave_queue.lua")),
+        (&*RELEASE_SHARE, with_shards("release_share.lua")),
+        (&*WAITER, with_shards("waiter.lua")),
     ]
 });
 
-fn with_shards(text: &str) -> Script {
-    let code = code(text).replace("redis.pcall('PUBLISH', ", "publish_in_shard(");
-    Script::new(&format!("{}{code}", include_str!("scripts/sharded.lua")))
+fn assemble_with_shards(name: &str, files: &[File<'_>]) -> String {
+    let code = assemble(name, files).replace("redis.pcall('PUBLISH', ", "publish_in_shard(");
+    format!("{}{code}", text_of("sharded.lua", files))
 }
 
 /// The script that does the same for a server whose subscribers use sharded channels, if they do.
@@ -154,4 +183,21 @@ pub(super) fn script<'a>(
 ) -> &'a mut Pipeline {
     let call = begin(write, "EVALSHA").arg(script.get_hash()).arg(keys.len());
     keys.iter().fold(call, |call, key| call.arg(key.as_ref()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `testing/lua-lint` names a folder, to which this test writes the scripts.
+    #[test]
+    fn each_part_is_included() {
+        let folder = std::env::var_os("EVERLOCK_LUA_FOLDER").map(std::path::PathBuf::from);
+        for (name, code) in assemble_all(FILES) {
+            assert!(!code.contains("--include"), "{name}");
+            if let Some(folder) = &folder {
+                std::fs::write(folder.join(name), code).unwrap();
+            }
+        }
+    }
 }

@@ -30,7 +30,7 @@ local function release(key, order)
     if kind == '+' then
       redis.pcall('ZADD', KEYS[1], 'GT', number, key, number, 'RELEASED' .. key)
       if sign == '+' or sign == '-' then
-        local tokens, holder, value = KEYS[1], 'w' .. owner, held
+        local tokens, holder, deleted = KEYS[1], 'w' .. owner, held
         --include tombstone.lua
       end
     elseif own ~= number then

@@ -122,9 +122,9 @@ if downgrade == '1' then
   if not (has_key or writer or own) then return {'absent', accepted} end
   if step and (has_key and lock or writer or {number = step}).number > step then return {'absent', accepted} end
   -- The owner may have acquired the lock again. Otherwise the client's next round has a higher number.
-  local highest = has_key and lock.number or writer and writer.number
-  if writer and own and own.number > highest then highest = own.number end
-  if highest and highest > sub(head, 1, 16) then return {'newer', highest, accepted} end
+  local latest = has_key and lock.number or writer and writer.number
+  if writer and own and own.number > latest then latest = own.number end
+  if latest and latest > sub(head, 1, 16) then return {'newer', latest, accepted} end
 elseif total == 0 and not own then
   if not (has_entries and call('ZSCORE', INDEX, 'UPGRADABLE_SLOTs' .. sub(field, 2))) then return {'absent', accepted} end
   local reader = step and read('s' .. sub(field, 2))
@@ -146,7 +146,8 @@ if state ~= 'free' and state ~= 'shared' and not has_key then
   return {'held', call('PTTL', LOCK), value, accepted}
 end
 
-local expiry, slots = now_ms + ARGV[3], nil
+local expiry = now_ms + ARGV[3]
+local slots
 if has_key or writer then
   -- The response may be lost, and the owner may repeat the request for as long as it was the writer.
   expiry = math.max(expiry, now_ms + call('PTTL', LOCK))

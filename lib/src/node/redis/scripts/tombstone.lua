@@ -1,9 +1,9 @@
 -- Leaves the tombstone of a held lock that was just released, if it was ever extended (see core/rebuild/tombstone.rs). The
--- script that includes this sets `tokens`, `key`, `holder` and `value`.
-if sub(value, 1, 16) > sub(value, 18, 33) then
+-- script that includes this sets `tokens`, `key`, `holder` and `deleted`.
+if sub(deleted, 1, 16) > sub(deleted, 18, 33) then
   -- The key of the highest tokens shows the prefix of the node's keys.
   local prefix = sub(tokens, 1, -#'everlock~tokens' - 1)
   local name = sub(key, #prefix + 1)
   local hash = redis.sha1hex(#name .. ' ' .. name .. holder)
-  redis.pcall('SET', prefix .. 'TOMBSTONE_KEY' .. hash, sub(value, 1, 34), 'PX', 'TOMBSTONE_LIFE')
+  redis.pcall('SET', prefix .. 'TOMBSTONE_KEY' .. hash, sub(deleted, 1, 34), 'PX', 'TOMBSTONE_LIFE')
 end
