@@ -1,7 +1,7 @@
 //! The rules of one node, as functions over its state.
 //!
 //! The in-memory node and the simulation run this code. A Redis node keeps the same rules with plain
-//! commands and scripts. The conformance suite and random operations check that both answer alike.
+//! commands and scripts. `node/redis/differential.rs` checks that both have the same replies and data.
 //!
 //! Invariant: a node grants a lock to one owner at a time, and only with a token higher than all before it.
 
@@ -145,12 +145,17 @@ impl NodeState {
             self.queues.retain(|_, queue| queue.expire(now) > 0);
             self.shares.retain(|name, _| self.locks.contains_key(name));
             self.marks.retain(|_, marks| marks.iter().any(|mark| mark.expires > now));
-            self.tokens.trim(oldest);
-            self.tickets.trim(oldest);
-            self.releases.trim(oldest);
-            self.stale.trim(oldest);
+            self.trim_tokens(oldest);
             self.tombstones.trim(now);
         }
+    }
+
+    /// The same rules as in `trim.lua`.
+    fn trim_tokens(&mut self, oldest: Option<FencingToken>) {
+        self.tokens.trim(oldest);
+        self.tickets.trim(oldest);
+        self.releases.trim(oldest);
+        self.stale.trim(oldest);
     }
 
     /// Executes one operation when the node's clock shows `now`.
@@ -251,8 +256,12 @@ impl NodeState {
             let Vote::Queued { position, .. } = place else {
                 return place;
             };
-            let holds = |lock: &Lock| lock.owner == *owner && !lock.is_of(*call);
-            // An owner that holds the lock by another request does not wait.
+            // An owner that holds the lock by another request does not wait, and a revoked one is refused below.
+            let holds = |lock: &Lock| {
+                let is_revoked =
+                    || self.if_revoked(resource, owner.as_str(), lock.entry, now).is_some();
+                lock.owner == *owner && (!lock.is_of(*call) || is_revoked())
+            };
             if position > 0 && !self.lock(resource, now).is_some_and(holds) {
                 return reading.guarded(false).unwrap_or(place);
             }
@@ -385,3 +394,6 @@ impl Lock {
         }
     }
 }
+
+#[cfg(test)]
+pub(crate) mod contents;

@@ -20,6 +20,11 @@ use super::token::FencingToken;
 /// A `number` is a reading of the token clock, and `since` the number with which the owner first took the lock.
 /// `publish` says whether the node tells waiters. `is_upgrade` chooses the owner's entry as a writer, not as a reader.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(
+    test,
+    derive(strum::EnumDiscriminants),
+    strum_discriminants(derive(strum::VariantArray))
+)]
 pub(crate) enum Op {
     /// Takes a whole lock if its key does not exist, and fences the token: `acquire.lua`.
     Acquire {

@@ -128,7 +128,7 @@ impl MemoryNode {
         sender.reply_with(reply, details);
     }
 
-    fn execute(&self, op: &Op) -> (Reply, Details) {
+    pub(super) fn execute(&self, op: &Op) -> (Reply, Details) {
         let now = self.clock.wall();
         let mut state = self.state.lock();
         let State { node, run } = &mut *state;

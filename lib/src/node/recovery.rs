@@ -40,6 +40,11 @@ impl RecoveryRequest {
 pub struct RecoveryReply(pub(crate) Response);
 
 #[derive(Clone, Debug)]
+#[cfg_attr(
+    test,
+    derive(strum::EnumDiscriminants),
+    strum_discriminants(derive(strum::VariantArray))
+)]
 pub(crate) enum Request {
     Mark(Change),
     /// Lists the next held locks. The cursor is zero for the first ones.
@@ -110,7 +115,7 @@ impl RecoveryClient<'_> {
         done.unwrap_or_else(|_| Err(Fault::maybe_executed(FaultKind::Timeout, "")))
     }
 
-    async fn send(self, request: Request) -> Result<Response, Fault> {
+    pub(super) async fn send(self, request: Request) -> Result<Response, Fault> {
         let request = RecoveryRequest { request, run_id: self.run_id.cloned() };
         Ok(self.within(self.node.recover(request)).await?.0)
     }

@@ -241,3 +241,6 @@ impl Node for RedisNode {
         })
     }
 }
+
+#[cfg(test)]
+mod differential;

@@ -68,10 +68,10 @@ impl NodeState {
         if reading.marker.is_none() || released >= copy.entry.number() {
             return Vote::Absent;
         }
-        let has_strays = |own: &Holder| {
-            own.entry.number() <= copy.entry.number() && !copy.slots.contains(&own.slots)
+        let differs = |own: &Holder| {
+            own.entry.number() <= copy.entry.number() && own.slots.numbers != copy.slots.numbers
         };
-        if trims && key == Key::Shared && self.entry_of(lock, &id).is_some_and(has_strays) {
+        if trims && key == Key::Shared && self.entry_of(lock, &id).is_some_and(differs) {
             let holders = self.shares.entry(lock.clone()).or_default();
             holders.keep_slots(&id, &copy.slots.numbers);
             // Without other entries, the copy is stored.

@@ -11,8 +11,10 @@ use crate::core::stored::entry::Entry;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 
-/// Tokens are remembered for this many microseconds.
+/// Tokens are remembered for at least this many microseconds.
 const TOKEN_WINDOW: u64 = 2_000_000;
+/// Older ones are forgotten at each token that is a multiple of this.
+const FORGETS: u64 = 61;
 
 #[derive(Clone, Debug)]
 pub(super) struct Holder {
@@ -25,8 +27,8 @@ pub(super) struct Holder {
 pub(super) struct Holders {
     pub(super) entries: BTreeMap<ShareId, Holder>,
     /// The tokens above `base` that the node has accepted, if they are [recorded](is_recorded).
-    tokens: BTreeSet<FencingToken>,
-    base: FencingToken,
+    pub(super) tokens: BTreeSet<FencingToken>,
+    pub(super) base: FencingToken,
 }
 
 impl Holders {
@@ -97,9 +99,11 @@ impl Holders {
         if !is_recorded(token) {
             return;
         }
-        let oldest = token.as_u64().min(now.as_micros()).saturating_sub(TOKEN_WINDOW);
-        self.base = self.base.max(FencingToken::new(oldest));
-        self.tokens = self.tokens.split_off(&self.base.next());
         self.tokens.insert(token);
+        if token.as_u64().is_multiple_of(FORGETS) {
+            let oldest = token.as_u64().min(now.as_micros()).saturating_sub(TOKEN_WINDOW);
+            self.base = self.base.max(FencingToken::new(oldest));
+            self.tokens = self.tokens.split_off(&self.base.next());
+        }
     }
 }

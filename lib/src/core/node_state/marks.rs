@@ -17,7 +17,8 @@ pub(super) struct Mark {
 pub(super) fn vote(marks: &mut Vec<Mark>, op: &Op, is_open: bool, now: WallTime) -> Vote {
     marks.retain(|mark| mark.expires > now);
     if let Op::SetMark { turn, limit, .. } | Op::RemoveMark { turn, limit, .. } = op {
-        marks.retain(|mark| (mark.turn, mark.limit) != (*turn, *limit));
+        let id = (turn.ticket, turn.request, *limit);
+        marks.retain(|mark| (mark.turn.ticket, mark.turn.request, mark.limit) != id);
     }
     match op {
         Op::RemoveMark { .. } => return Vote::LeftQueue { wakes: is_open },

@@ -1,6 +1,7 @@
 //! The rules of one node for rebuilds: the same as in `scan.lua`, `read.lua` and `store.lua`.
 
 use super::holders::{Holder, Holders};
+use super::shares::Key;
 use super::{Lock, NodeState};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::rebuild::StoredLock;
@@ -52,20 +53,21 @@ impl NodeState {
         is_due.then(|| Lock { entry: heir.entry, owner: owner.clone(), expires: lock.expires })
     }
 
-    /// Turns a placeholder into a shared lock, if that is its heir. The same rules as in `holders.lua`.
-    pub(super) fn inherit_shared(&mut self, name: &Resource, now: WallTime) {
-        if let Some(lock) = self.lock(name, now)
-            && let Some(heir) = Heir::of(lock.owner.as_str())
-            && StoredOwner::is_shares(heir.owner)
-            && heir.waits(lock.expires.saturating_since(now)).is_zero()
-        {
-            self.settle(name);
-        }
+    /// Whether a placeholder counts as the shared lock that is its heir. The same rules as in `holders.lua`.
+    pub(super) fn is_left_to_shares(&self, name: &Resource, now: WallTime) -> bool {
+        self.lock(name, now).is_some_and(|lock| {
+            Heir::of(lock.owner.as_str()).is_some_and(|heir| {
+                StoredOwner::is_shares(heir.owner)
+                    && heir.waits(lock.expires.saturating_since(now)).is_zero()
+            })
+        })
     }
 
-    /// The highest token or ticket of any lock that is not above `up_to`.
+    /// The highest number of any lock that is not above `up_to`. A server has all of these in one sorted set.
     pub(crate) fn highest_token(&self, up_to: FencingToken) -> FencingToken {
-        self.tokens.highest_up_to(up_to).max(self.tickets.highest_up_to(up_to))
+        let all =
+            [&self.tokens, &self.tickets, &self.releases, &self.stale.cutoffs, &self.stale.ahead];
+        all.iter().map(|numbers| numbers.highest_up_to(up_to)).max().unwrap_or_default()
     }
 
     /// Writes or deletes locks, if this claim rebuilds the node. Returns whether it does.
@@ -79,7 +81,8 @@ impl NodeState {
             return false;
         }
         for (name, lock) in locks {
-            if !self.stored_lock(name, now).is_some_and(|present| present.may_have_shares()) {
+            self.open(name, now);
+            if self.shares.get(name).is_some_and(|holders| holders.entries.is_empty()) {
                 self.shares.remove(name);
             }
             self.locks.remove(name);
@@ -119,8 +122,14 @@ impl NodeState {
     ) -> bool {
         let is_claimed = self.is_claimed(claim, now);
         for (name, ids) in ended.iter().filter(|_| is_claimed) {
-            for (id, numbers) in ids {
-                self.keep_slots(name, id, numbers, now);
+            let key = self.open(name, now);
+            if let Some(holders) = self.shares.get_mut(name) {
+                for (id, numbers) in ids {
+                    holders.keep_slots(id, numbers);
+                }
+            }
+            if key == Key::Shared {
+                self.settle(name);
             }
         }
         is_claimed

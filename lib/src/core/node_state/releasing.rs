@@ -77,10 +77,11 @@ impl NodeState {
         if let (Vote::Released { .. }, Some((entry, expires))) = (&vote, before) {
             self.tokens.raise(resource, FencingToken::new(up_to));
             self.releases.raise(resource, FencingToken::new(up_to));
-            let expires = if is_revoked { now } else { expires };
             let expires = expires.min(now.plus(rest(min_hold, entry.since(), up_to)));
-            let finished = StoredOwner::Finished(owner.as_str()).id();
-            self.set(resource, entry.held_at(up_to), &finished, expires);
+            if expires > now && !is_revoked {
+                let finished = StoredOwner::Finished(owner.as_str()).id();
+                self.set(resource, entry.held_at(up_to), &finished, expires);
+            }
         }
         vote
     }

@@ -114,6 +114,8 @@ impl NodeState {
                 )
             }
             Op::ReleaseShare { owner, is_upgrade, up_to, tombstone, .. } => {
+                // `release_share.lua` does not look for an heir.
+                let key = self.key(lock, now);
                 self.release_entry(now, (lock, key), &id_of(owner, *is_upgrade), *up_to, *tombstone)
             }
             Op::UndoShare { owner, is_upgrade, call, .. } => {
@@ -146,24 +148,33 @@ impl NodeState {
                 deleted: self.delete_overtaken(reading, lock, owner, token.as_u64()),
             },
             Op::SetMark { .. } | Op::RemoveMark { .. } | Op::CountMarks { .. } => {
-                let is_open = matches!(key, Key::Free | Key::Shared);
+                let is_open = matches!(self.key(lock, now), Key::Free | Key::Shared);
                 marks::vote(self.marks.entry(lock.clone()).or_default(), op, is_open, now)
             }
             _ => unexpected(),
         }
     }
 
-    /// Removes the entries that have expired or don't count, and returns the state of the key.
-    fn open(&mut self, lock: &Resource, now: WallTime) -> Key {
-        self.inherit_shared(lock, now);
-        let key = match self.lock(lock, now) {
+    /// The state of the key, by its value alone.
+    fn key(&self, lock: &Resource, now: WallTime) -> Key {
+        match self.lock(lock, now) {
             None => Key::Free,
             Some(held) if StoredOwner::is_shares(held.owner.as_str()) => Key::Shared,
             Some(held) if Blocker::of(held.entry.since()) == Blocker::Placeholder => {
                 Key::Placeholder
             }
             Some(_) => Key::Exclusive,
-        };
+        }
+    }
+
+    /// Removes the entries that have expired or don't count, and returns the state of the key. A placeholder that is
+    /// left to its entries counts as shared, but keeps its value until the lock is [settled](Self::settle).
+    pub(super) fn open(&mut self, lock: &Resource, now: WallTime) -> Key {
+        let mut key = self.key(lock, now);
+        if key == Key::Placeholder && self.is_left_to_shares(lock, now) {
+            self.shares.entry(lock.clone()).or_default();
+            key = Key::Shared;
+        }
         if matches!(key, Key::Free | Key::Exclusive) {
             self.shares.remove(lock);
         } else if let Some(holders) = self.shares.get_mut(lock) {
@@ -189,19 +200,8 @@ impl NodeState {
     }
 
     pub(super) fn remove_entry(&mut self, lock: &Resource, id: &ShareId, now: WallTime) {
-        self.keep_slots(lock, id, &[], now);
-    }
-
-    /// Removes all other slots of an entry, and the entry if none is left.
-    pub(super) fn keep_slots(
-        &mut self,
-        lock: &Resource,
-        id: &ShareId,
-        numbers: &[u16],
-        now: WallTime,
-    ) {
         if let Some(holders) = self.shares.get_mut(lock) {
-            holders.keep_slots(id, numbers);
+            holders.entries.remove(id);
         }
         if self.holder(lock, now).is_some_and(|owner| StoredOwner::is_shares(owner.as_str())) {
             self.settle(lock);
@@ -264,8 +264,8 @@ impl NodeState {
         }
         let is_repeated =
             |it: &Holder| matches!(it.entry, Entry::Call(of) if of.request() == call.request());
-        if let Some(queued) = asked.queued.clone().filter(|_| own.as_ref().is_none_or(is_repeated))
-        {
+        let waits = self.entry_of(lock, id).is_none_or(is_repeated);
+        if let Some(queued) = asked.queued.clone().filter(|_| waits) {
             return Err(queued);
         }
         if let Some(held) = self.held_by_another(lock, key, now).filter(|_| !(converts && has_key))
@@ -300,8 +300,8 @@ impl NodeState {
         } else {
             holder.slots.numbers = self.free_slots(lock, take, id, now)?;
         }
-        self.tokens.lower_if_too_high(lock, reading);
         self.put_entry(lock, id.clone(), holder);
+        self.tokens.lower_if_too_high(lock, reading);
         let floor = self.tokens.highest(lock);
         let is_highest = self.tokens.raise(lock, *token);
         let is_released = self.releases.highest(&lock.of_holder(id)).as_u64() >= call.number();
@@ -319,7 +319,7 @@ impl NodeState {
     }
 
     fn refusal(&self, lock: &Resource, now: WallTime, blocker: Option<Blocker>) -> Vote {
-        let holders = self.shares.get(lock);
+        let holders = self.shares.get(lock).filter(|all| !all.entries.is_empty());
         let ends = holders.and_then(|all| all.expiries().min()).unwrap_or(now);
         let blocker = blocker.or(holders.map(Holders::digest)).unwrap_or(Blocker::HigherSlot);
         Vote::blocked_by(blocker, ends.saturating_since(now))

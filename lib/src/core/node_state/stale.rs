@@ -28,7 +28,7 @@ fn takes(reading: &Reading<'_>, cutoff: u64) -> bool {
 pub(super) struct Records {
     pub(super) cutoffs: Tokens,
     /// The highest token that was above the number of its round, for the whole lock.
-    ahead: Tokens,
+    pub(super) ahead: Tokens,
 }
 
 impl Records {

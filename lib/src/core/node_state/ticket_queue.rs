@@ -18,14 +18,14 @@ pub const MAX_QUEUE: usize = 1_000;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Queue {
-    waiters: Vec<Waiter>,
+    pub(super) waiters: Vec<Waiter>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Waiter {
-    ticket: FencingToken,
-    request: u64,
-    expires: WallTime,
+pub(super) struct Waiter {
+    pub(super) ticket: FencingToken,
+    pub(super) request: u64,
+    pub(super) expires: WallTime,
 }
 
 pub(crate) fn count(waiters: usize) -> u32 {

@@ -9,7 +9,7 @@ use crate::core::names::Resource;
 use crate::core::token::FencingToken;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tokens(HashMap<Resource, FencingToken>);
+pub(super) struct Tokens(pub(super) HashMap<Resource, FencingToken>);
 
 impl Tokens {
     pub(super) fn highest(&self, resource: &Resource) -> FencingToken {

@@ -10,7 +10,7 @@ use crate::core::time::WallTime;
 
 /// The entry and the expiry for each key.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tombstones(HashMap<Resource, (Entry, WallTime)>);
+pub(super) struct Tombstones(pub(super) HashMap<Resource, (Entry, WallTime)>);
 
 impl Tombstones {
     /// Records an entry that a release has deleted, if it was ever extended.

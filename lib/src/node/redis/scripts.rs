@@ -44,7 +44,7 @@ macro_rules! scripts {
             let mut all = Vec::new();
             for name in [$($file),+] {
                 let code = assemble(name, files);
-                if code.contains("'PUBLISH'") {
+                if text_of(name, FILES).contains("'PUBLISH'") {
                     all.push((format!("sharded_{name}"), assemble_with_shards(name, files)));
                 }
                 all.push((name.to_owned(), code));

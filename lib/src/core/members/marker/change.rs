@@ -18,6 +18,11 @@ use crate::core::token::FencingToken;
 pub(crate) const CLAIM_LIFE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(
+    test,
+    derive(strum::EnumDiscriminants),
+    strum_discriminants(derive(strum::VariantArray))
+)]
 pub(crate) enum Change {
     /// A command that both formats have.
     Command(MarkerCommand),

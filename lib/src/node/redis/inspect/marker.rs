@@ -22,7 +22,7 @@ use crate::node::redis::format::unreadable;
 use crate::node::redis::ops::commands;
 
 /// A marker must be written within this time after it was read. Each further try has four times as long.
-const SHORTEST_ALLOWANCE: Duration = Duration::from_millis(50);
+pub(crate) const SHORTEST_ALLOWANCE: Duration = Duration::from_millis(50);
 /// With a longer one, the clock would seem to have stepped back.
 const LONGEST_ALLOWANCE: Duration = Duration::from_secs(2);
 const MAX_TRIES: usize = 8;

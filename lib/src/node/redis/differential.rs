@@ -1,0 +1,101 @@
+//! Hazard: the scripts and [`NodeState`](crate::core::node_state::NodeState), which the simulation trusts, have different
+//! rules.
+//!
+//! Each seed is a short sequence of random steps (`steps.rs`). A real server and a node in memory execute them, and must
+//! have the same replies, published releases and data after each one (`pair.rs`). A failure shows one example of each
+//! kind of difference. To run more seeds, or to see all steps of one:
+//!
+//! ```console
+//! EVERLOCK_SCRIPT_SEEDS=20000 cargo nextest run -P long --workspace --all-features --lib differential::both
+//! EVERLOCK_SCRIPT_SEED=7 cargo nextest run --workspace --all-features --lib differential::both --no-capture
+//! ```
+//!
+//! A new operation or request needs an arm in `steps/ops.rs` or `steps/requests.rs`, and a new kind of data needs its
+//! lines in `dump.lua` and `contents.rs`. `mutation.rs` shows that the comparison notices a wrong script.
+
+mod contents;
+mod format1;
+mod mutants;
+mod mutation;
+mod pair;
+mod server;
+mod steps;
+
+use std::collections::BTreeMap;
+
+use everlock_testkit::schedules::number_in;
+use strum::VariantArray as _;
+
+use self::pair::{Difference, Pair};
+use self::server::Server;
+use super::scripts::{self, File};
+use crate::core::names::Resource;
+use crate::core::op::OpDiscriminants;
+
+const SEEDS: u64 = 400;
+
+/// The lock that most steps are about.
+fn main_lock() -> Resource {
+    Resource::new("a:b c").unwrap()
+}
+
+fn same<T: PartialEq + std::fmt::Debug>(expected: &T, found: &T) -> Result<(), String> {
+    if expected == found {
+        return Ok(());
+    }
+    Err(format!("  in memory:     {expected:?}\n  on the server: {found:?}"))
+}
+
+fn seeds() -> std::ops::Range<u64> {
+    let all = 0..number_in("EVERLOCK_SCRIPT_SEEDS").unwrap_or(SEEDS);
+    number_in("EVERLOCK_SCRIPT_SEED").map_or(all, |seed| seed..seed + 1)
+}
+
+/// All files of scripts. Those for format 1 have no parts.
+fn files() -> Vec<File<'static>> {
+    [scripts::FILES, &format1::FILES].concat()
+}
+
+/// The code of each script that is made of these files.
+fn assemble(files: &[File<'_>]) -> Vec<String> {
+    let (current, old) = files.split_at(scripts::FILES.len());
+    let current = scripts::assemble_all(current).into_iter().map(|(_, code)| code);
+    current.chain(old.iter().map(|(_, text)| (*text).to_owned())).collect()
+}
+
+/// Runs the steps of one seed, up to the first difference. Returns the steps, too.
+async fn compare(server: &mut Server, seed: u64) -> (Option<Difference>, Vec<steps::Step>) {
+    let mut pair = Pair::new(server, seed).await;
+    (pair.run().await.err(), pair.into_history())
+}
+
+#[tokio::test]
+async fn both_nodes_have_the_same_replies_and_data() {
+    let mut server = Server::start().await;
+    let (mut kinds, mut counts) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, u64>::new());
+    let is_single = seeds().count() == 1;
+    for seed in seeds() {
+        let (difference, history) = compare(&mut server, seed).await;
+        for step in &history {
+            if is_single {
+                println!("{step:?}");
+            }
+            *counts.entry(step.name()).or_default() += 1;
+        }
+        if let Some(difference) = difference {
+            kinds.entry(difference.kind()).or_default().push((history.len(), seed, difference));
+        }
+    }
+    for (kind, all) in &kinds {
+        let (_, seed, shortest) = all.iter().min_by_key(|(steps, ..)| steps).unwrap();
+        println!("{kind}\n  {} seeds, such as {seed}\n{shortest}\n", all.len());
+    }
+    assert!(kinds.is_empty(), "the nodes differ in {} ways", kinds.len());
+    counts.remove("time");
+    let steps: u64 = counts.values().sum();
+    println!("{steps} steps: {counts:?}");
+    for op in OpDiscriminants::VARIANTS {
+        let count = counts.get(&format!("{op:?}")).copied().unwrap_or_default();
+        assert!(count >= steps / 1_000, "too few steps are {op:?}");
+    }
+}

@@ -1,0 +1,123 @@
+//! A node that begins with random data of format 1. After the upgrade, it must have the same locks and tokens as a node in
+//! memory that got them in format 2.
+
+use std::time::Duration;
+
+use super::same;
+use super::server::Server;
+use crate::core::members::marker::HEADROOM;
+use crate::core::members::marker::stored::{ServerRun, StoredMarker};
+use crate::core::names::{OwnerId, Resource};
+use crate::core::node_state::NodeState;
+use crate::core::op::Op;
+use crate::core::stored::entry::Call;
+use crate::core::time::{WallTime, millis_ceil};
+use crate::core::token::FencingToken;
+use crate::node::redis::format;
+use crate::node::redis::scripts::File;
+
+pub(super) const FILES: [File<'static>; 3] = [
+    ("format1/stop.lua", include_str!("../format/format1/stop.lua")),
+    ("format1/convert.lua", include_str!("../format/format1/convert.lua")),
+    ("format1/finish.lua", include_str!("../format/format1/finish.lua")),
+];
+
+#[derive(Clone, Debug)]
+pub(super) struct OldData {
+    /// The marker after the upgrade.
+    pub(super) marker: StoredMarker,
+    pub(super) fences: Vec<Fence>,
+    pub(super) is_full: bool,
+}
+
+/// The highest token of a lock, and its last grant.
+#[derive(Clone, Debug)]
+pub(super) struct Fence {
+    pub(super) lock: Resource,
+    pub(super) floor: u64,
+    pub(super) token: u64,
+    pub(super) owner: OwnerId,
+    /// `None` if the lock is free.
+    pub(super) lease: Option<Duration>,
+    /// A token that the set has already, which the upgrade must not lower.
+    pub(super) recorded: Option<u64>,
+}
+
+impl OldData {
+    pub(super) fn load(&self, state: &mut NodeState, now: WallTime) {
+        state.set_marker(Some(self.marker.clone()));
+        let run = ServerRun::new(&self.marker.marker.run_id);
+        for Fence { lock, floor, token, owner, lease, recorded } in self.fences.iter().cloned() {
+            // An attempt that is undone leaves only its token.
+            let (min_hold, call) = (Duration::ZERO, Call::new(token, 0));
+            let highest = FencingToken::new(floor.max(recorded.unwrap_or_default()));
+            let attempt = Op::Acquire {
+                lock: lock.clone(),
+                owner: owner.clone(),
+                lease: HEADROOM,
+                min_hold,
+                call,
+                token: highest,
+                plain: true,
+                turn: None,
+            };
+            state.execute(now, &run, &attempt);
+            state.execute(
+                now,
+                &run,
+                &Op::Undo { lock: lock.clone(), owner: owner.clone(), call, publish: false },
+            );
+            if let Some(lease) = lease {
+                state.execute(
+                    now,
+                    &run,
+                    &Op::Copy { lock, owner, number: token, since: token, lease, min_hold },
+                );
+            }
+        }
+    }
+}
+
+/// Writes the old data to the server, upgrades it, and checks the numbers that this reports.
+pub(super) async fn upgrade(server: &mut Server, old: &OldData) -> Result<(), String> {
+    let (marker, mut write) = (&old.marker.marker, redis::pipe());
+    let cluster = &marker.cluster;
+    for key in ["everlock~marker", "everlock~gate"] {
+        let hash = write.cmd("HSET").arg(key).arg(&[
+            "phase",
+            "active",
+            "durable",
+            "0",
+            "voting_from",
+            "0",
+        ]);
+        hash.arg(("cluster", &cluster.id))
+            .arg(("nodes", cluster.nodes))
+            .arg(("run", &marker.run_id));
+        hash.arg(("max_lease", millis_ceil(cluster.max_lease)))
+            .arg(("floor_base", marker.floor_base.as_u64()));
+        hash.arg(("high_water", marker.highest_time.minus(HEADROOM).as_micros()));
+    }
+    for Fence { lock, floor, token, owner, lease, recorded } in &old.fences {
+        let owner = owner.as_str();
+        write.set(
+            lock.companion("~fence"),
+            format!("{floor:016} {token:016} {:03} {owner}", owner.len()),
+        );
+        if let Some(lease) = lease {
+            write.pset_ex(lock.as_str(), owner, millis_ceil(*lease));
+        }
+        if let Some(recorded) = recorded {
+            write.zadd("everlock~tokens", lock.as_str(), recorded);
+        }
+    }
+    server.prepare(&write).await;
+    let locks = old.fences.iter().filter(|fence| fence.lease.is_some()).count() as u64;
+    let expected = Ok(format::Converted { locks, tokens: old.fences.len() as u64 });
+    let mut node = format::Server(server.connection.clone());
+    let counted = node.count(1).await;
+    server.set_full(old.is_full).await;
+    let converted = node.upgrade(1, &cluster.id).await;
+    server.set_full(false).await;
+    same(&[&expected; 2], &[&counted, &converted])
+}

@@ -1,0 +1,174 @@
+//! Draws a request of each kind: the steps of rebuilds and lists, and the changes of the marker.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use strum::VariantArray as _;
+
+use super::{MAX_LEASE, Step, Steps, main_lock};
+use crate::core::members::marker::change::{CLAIM_LIFE, Change, ChangeDiscriminants};
+use crate::core::members::marker::stored::{Claim, Phase};
+use crate::core::members::marker::{DataLoss, MarkerCommand};
+use crate::core::names::Resource;
+use crate::core::node_state::contents::{Contents, Record};
+use crate::core::rebuild::shares::{Ended, StoredShare};
+use crate::core::rebuild::{StoredLock, shared_value};
+use crate::core::stored::codes::{Blocker, StoredOwner};
+use crate::core::stored::entry::Entry;
+use crate::core::stored::heir::Heir;
+use crate::core::time::WallTime;
+use crate::core::token::FencingToken;
+use crate::node::recovery::{Request, RequestDiscriminants};
+
+/// The id of the claim in the marker, if that has one.
+const CLAIM: u64 = 7;
+
+impl Steps {
+    /// The request, with the markers that it needs before and after it.
+    pub(super) fn request(&self, kind: RequestDiscriminants, data: &Contents) -> Vec<Step> {
+        use RequestDiscriminants as R;
+        let claim = if self.dice.one_in(15) { CLAIM + 1 } else { CLAIM };
+        let request = match kind {
+            R::Mark => return self.changes(),
+            // Only format 3 keeps the names of all held locks.
+            R::Scan | R::Find if self.format < 3 => return Vec::new(),
+            R::Scan => Request::Scan(0),
+            R::Index => Request::Index(0),
+            R::Read => {
+                let others = data.keys.iter().chain(&data.tombstones).map(|it| it.lock.clone());
+                Request::Read(self.locks().into_iter().chain(others).collect())
+            }
+            R::Find => Request::Find {
+                start: self.pick(&["", "a", "r*", "*", "everlock~"]).to_owned(),
+                cursor: 0,
+            },
+            R::Lacking => Request::Lacking(self.locks()[..=self.dice.index(2)].into()),
+            R::Shorten => {
+                let subject = self.subject(data, false);
+                let owner = subject.owner.as_str().to_owned();
+                Request::Shorten { lock: subject.lock, owner, most: self.lease(data) }
+            }
+            R::Survey => Request::Survey(self.locks().into()),
+            R::Store => {
+                let locks = self.locks().into_iter().take(self.pick(&[1, 1, 1, 2]));
+                Request::Store {
+                    claim,
+                    locks: locks.map(|lock| (lock, self.stored_lock(data))).collect(),
+                }
+            }
+            R::DeleteShares => Request::DeleteShares { claim, ended: self.ended(data) },
+            R::HighestToken => {
+                let up_to = self.pick(&[u64::MAX, self.number(data, None)]);
+                Request::HighestToken(FencingToken::new(up_to))
+            }
+            // These are about a client's connection. They neither read nor change the data.
+            R::LookUp | R::Confirm => return Vec::new(),
+        };
+        if !matches!(kind, R::Store | R::DeleteShares) {
+            return vec![Step::Request(request)];
+        }
+        let after = (!self.dice.one_in(10)).then(|| self.write(self.marker()));
+        [self.begin_rebuild(), Step::Request(request)].into_iter().chain(after).collect()
+    }
+
+    /// Writes a marker with a claim. The node may be about to vote, or may have just begun to.
+    fn begin_rebuild(&self) -> Step {
+        let mut marker = self.marker();
+        if let Some(recovery) = &mut marker.recovery {
+            let soon = WallTime::from_micros(self.near(self.now.as_micros()));
+            let time = if self.dice.one_in(10) { soon } else { self.now.plus(MAX_LEASE) };
+            let claim = Claim { id: CLAIM, until: self.now.plus(CLAIM_LIFE), copied: 0 };
+            recovery.phase = Phase::VotesFrom { time, claim: Some(claim) };
+        }
+        self.write(marker)
+    }
+
+    fn held_entry(&self, data: &Contents) -> Entry {
+        let number = self.number(data, None);
+        Entry::Held { number, since: number - self.pick(&[0, 300]) }
+    }
+
+    /// An exclusive lock, a shared one, a placeholder with or without an heir, or nothing.
+    fn stored_lock(&self, data: &Contents) -> Option<StoredLock> {
+        let (entry, owner, lease) = (self.held_entry(data), self.owner(), self.lease(data));
+        let share = |_| StoredShare {
+            owner: self.owner().as_str().into(),
+            entry: self.held_entry(data),
+            slots: self.slots(),
+            lease: self.lease(data),
+        };
+        let mut shares: Vec<_> = (0..self.dice.below(4)).map(share).collect();
+        shares.sort_by_key(StoredShare::id);
+        shares.dedup_by_key(|share| share.id());
+        // Under a placeholder, a server would forget the recent tokens at some time after the last entry.
+        let has_recent =
+            data.records.iter().any(|(_, it, _)| matches!(it, Record::Base | Record::Recent));
+        let shares = Some(shares).filter(|_| has_recent || !self.dice.one_in(3));
+        let head =
+            Entry::Held { number: entry.number(), since: Blocker::Placeholder.since() }.head();
+        let time = self.pick(&[lease / 2, lease, lease + Duration::from_millis(1)]);
+        let of_readers = shared_value();
+        let (its_entry, its_owner) = Entry::parse(&of_readers).unwrap();
+        let (value, shares) = match self.dice.below(9) {
+            0 => return None,
+            1 => (entry.value(&owner), None),
+            2 | 3 => (shared_value(), shares),
+            4 => (head + StoredOwner::PLACEHOLDER, shares),
+            5 | 6 => {
+                (head + &Heir { entry: its_entry, owner: its_owner, time }.placeholder(), shares)
+            }
+            _ => {
+                let heir = Heir { entry, owner: owner.as_str(), time };
+                (head + &heir.placeholder(), shares.filter(|_| self.dice.one_in(3)))
+            }
+        };
+        Some(StoredLock { value: value.into_bytes(), lease, shares })
+    }
+
+    fn ended(&self, data: &Contents) -> Vec<(Resource, Vec<Ended>)> {
+        let present = data.shares.iter().filter(|_| self.dice.one_in(2)).map(|(it, slots)| {
+            let kept = slots.numbers.iter().copied().filter(|_| self.dice.one_in(2));
+            ((Arc::clone(&it.owner), slots.is_exclusive()), kept.collect())
+        });
+        let any = self.dice.one_in(2).then(|| ((self.owner().as_str().into(), false), Vec::new()));
+        vec![(main_lock(), present.chain(any).collect())]
+    }
+
+    /// The changes of the marker from a loss of data to the next vote, up to any of them, and then any other one.
+    fn changes(&self) -> Vec<Step> {
+        use ChangeDiscriminants as C;
+        let recovery = [C::Renew, C::Number, C::Announce, C::Wait, C::Claim, C::Progress];
+        let first = recovery.into_iter().take(self.pick(&[0, 0, 0, 1, 2, 4, 5, 6]));
+        let kinds = first.chain([self.pick(C::VARIANTS)]);
+        kinds.map(|kind| Step::Request(Request::Mark(self.change(kind)))).collect()
+    }
+
+    fn change(&self, kind: ChangeDiscriminants) -> Change {
+        use ChangeDiscriminants as C;
+        let (settings, position, generation, id) = (Self::settings(), 0, 1, CLAIM);
+        let (known, floor_base) = (vec![1, 0, 2], FencingToken::new(self.fresh()));
+        let loss =
+            DataLoss { cluster: Self::cluster(), started: None, durable: false, nodes_time: None };
+        match kind {
+            C::Command => Change::Command(self.pick(&[
+                MarkerCommand::Read,
+                MarkerCommand::Raise,
+                MarkerCommand::Guard(loss),
+            ])),
+            C::Guard => Change::Guard(loss, settings),
+            C::Restore => Change::Restore(Box::new(self.marker())),
+            C::Activate => Change::Activate { nonce: "nonce".to_owned(), position, settings },
+            C::Upgrade => Change::Upgrade { position, settings },
+            C::Indexed => Change::Indexed(self.run()),
+            C::Renew => Change::Renew { generation: (self.format == 3).then_some(0), settings },
+            C::Number => Change::Number { position, generation },
+            C::Announce => Change::Announce { known, settings, were_lost: self.dice.one_in(2) },
+            C::Wait => Change::Wait { generation, wait: MAX_LEASE, floor_base },
+            C::Claim => Change::Claim { generation, id },
+            C::Progress => Change::Progress { id, copied: 1 },
+            C::Abandon => Change::Abandon { id },
+            C::Finish => Change::Finish { id, known, floor_base },
+            C::Resume => Change::Resume { generation },
+        }
+    }
+}
