@@ -1,6 +1,6 @@
 //! One node: its rules, its server and its connection.
 
-pub(crate) mod conformance_differential;
+pub(crate) mod batches;
 pub(crate) mod conformance_memory;
 pub(crate) mod conformance_redis;
 pub(crate) mod connecting;

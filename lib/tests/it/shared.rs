@@ -1,8 +1,8 @@
 //! Hazard: readers or permits that are refused although there is room, or that hold a lock beside a writer.
 
 mod conversions;
-mod differential;
 mod formats;
+mod newest;
 pub(crate) mod permits;
 mod strays;
 mod waiters;

@@ -3,7 +3,7 @@
 use everlock::protocol::MarkerCommand;
 use everlock_testkit::nodes::conformance::{Subject, extend, open, redis_node, release, submit};
 
-use super::conformance_differential::submit_together;
+use super::batches::submit_together;
 use crate::support::prelude::*;
 
 struct Redis {

@@ -1,7 +1,7 @@
-//! Hazard: a Redis node and an in-memory node that reply differently to the same commands.
+//! Hazard: commands that share a write get other replies than they would alone.
 //!
-//! The conformance suite checks the rules. This test sends random commands to find differences in cases
-//! without a rule.
+//! A Redis node gets random commands at once, and a node in memory one after the other. `src/node/redis/differential.rs`
+//! compares single operations.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -294,12 +294,6 @@ async fn compare(seed: u64, together: u64) {
         }
     }
     assert!(accepted >= 20, "{accepted}");
-}
-
-#[tokio::test]
-async fn both_nodes_reply_alike_to_single_commands() {
-    compare(1, 1).await;
-    compare(20_261_121, 1).await;
 }
 
 #[tokio::test]
