@@ -4,32 +4,70 @@
 //!
 //! Nodes keep no minimum in format 2, whose clients take the time to live of a key for its validity, and none for
 //! permits. Then the first lease covers the minimum, and the holder sends no release within it.
+//!
+//! A revocation ends the minimum. Nodes see to that only for the key that they finish, and the client for all others.
+
+mod revocation;
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
+pub(super) use self::revocation::RevocationCheck;
 use crate::config::AcquireOptions;
+use crate::core::holding::step::RELEASED;
 use crate::error::ConfigError;
 use crate::redlock::{Grant, LockRef, Redlock};
+
+/// Locks that are finished in the background if this is dropped.
+struct Unfinished<'a>(&'a Redlock, Vec<LockRef>);
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        let mut locks = Vec::new();
+        for part in self.1.drain(..).filter(|part| part.follows != Some(RELEASED)) {
+            if part.is_under_token() {
+                self.0.release_under_token_in_background(&part);
+            } else {
+                locks.extend(part.with_key(&self.0.inner.namespace));
+            }
+        }
+        self.0.finish_all_in_background(&locks);
+    }
+}
 
 impl Redlock {
     /// Releases the lock of a guard in the background. It stays for its minimum hold.
     pub(crate) fn finish_in_background(&self, grant: &Grant) {
-        for held in grant.with_minimum().take_apart() {
-            self.group(&held.resource).release_in_background(held);
+        self.finish_all_in_background(&grant.with_minimum().take_apart());
+    }
+
+    fn finish_all_in_background(&self, locks: &[LockRef]) {
+        let finish = || {
+            for held in locks {
+                self.group(&held.resource).release_in_background(held.clone());
+            }
+        };
+        match locks {
+            [first, _, ..] if !first.min_hold.is_zero() => {
+                drop(RevocationCheck::before(self, locks, finish));
+            }
+            _ => finish(),
         }
     }
 
     /// Takes the minimum hold from locks that are released together, if one of them is revoked. Its nodes know that,
-    /// but not those of the others.
+    /// but not those of the others. If the future is dropped, it releases the locks in the background.
     pub(crate) async fn end_minimum_if_revoked(&self, parts: &mut [LockRef]) {
         let is_revoked = async |part: &LockRef| {
             let Ok(part) = part.clone().with_key(&self.inner.namespace) else { return false };
             let revoked = self.group(&part.resource).revoked_owners(&part.resource).await;
             revoked.contains(part.owner.as_str())
         };
-        if join_all(parts.iter().map(is_revoked)).await.contains(&true) {
+        let mut unfinished = Unfinished(self, parts.to_vec());
+        let revoked = join_all(parts.iter().map(is_revoked)).await;
+        unfinished.1.clear();
+        if revoked.contains(&true) {
             for part in parts {
                 part.min_hold = Duration::ZERO;
             }

@@ -33,7 +33,7 @@ impl LockRef {
     }
 
     /// Like the release of an expired grant, this leaves a lock that is acquired after this number.
-    fn up_to(self, number: u64) -> Self {
+    pub(super) fn up_to(self, number: u64) -> Self {
         let part = |part: &Part| Part { held: part.held.clone().up_to(number), ..*part };
         let parts = self.parts.iter().map(part).collect();
         Self { validity: Some(Validity::new(Moment::default(), number)), parts, ..self }
@@ -64,12 +64,21 @@ impl Redlock {
         held: LockRef,
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
-        let number =
-            self.inner.number().max(held.token.unwrap_or_default().last_of_grant().as_u64());
+        let number = self.number_for(&held);
         let mut unsent = Unsent(self, Some((held.clone(), number)));
         let released = self.check_and_release(held, number, age).await;
         unsent.1 = None;
         released
+    }
+
+    /// Like [`Self::release_under_token`], without waiting for the nodes.
+    pub(super) fn release_under_token_in_background(&self, held: &LockRef) {
+        drop(Unsent(self, Some((held.clone(), self.number_for(held)))));
+    }
+
+    /// The number of a release under a token that begins now.
+    fn number_for(&self, held: &LockRef) -> u64 {
+        self.inner.number().max(held.token.unwrap_or_default().last_of_grant().as_u64())
     }
 
     async fn check_and_release(

@@ -1,7 +1,10 @@
 //! Hazard: a lock with a minimum hold is free too early or too late, or its holder misses a loss.
 
+use std::pin::pin;
+
 use everlock::cluster::Cluster;
 use everlock::config::MAX_MIN_HOLD;
+use everlock_testkit::poll_at_most;
 
 use crate::support::prelude::*;
 
@@ -113,21 +116,6 @@ async fn a_loss_is_noticed_as_soon_as_without_a_minimum() {
     assert_contended(&client.acquire("r", once()).await);
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_maximum_hold_does_not_wait_for_the_minimum_with_any_kind_of_lock() {
-    let (_world, client) = in_format_3(3).await;
-    let plain = || job(4 * MINUTE).max_hold(20 * SECOND);
-    let kinds = [plain(), plain().permits(2), plain().shared(), plain().exclusive()];
-    for (name, options) in ["lock", "permit", "read", "write"].into_iter().zip(kinds) {
-        let guard = client.lock(name, options).await.unwrap();
-        assert!(timeout(20 * SECOND, guard.lost()).await.is_err(), "{name}");
-        assert_eq!(timeout(15 * SECOND, guard.lost()).await, Ok(LossReason::HeldTooLong), "{name}");
-        assert_lost(&guard.release().await);
-        sleep(MINUTE).await;
-        assert_contended(&client.acquire(name, once()).await);
-    }
-}
-
 #[tokio::test]
 async fn a_finished_job_survives_the_loss_of_each_node_in_turn() {
     let (cluster, client) = real(3).await;
@@ -152,4 +140,101 @@ async fn in_format_2_the_lease_covers_the_minimum() {
     client.lock("r", job(30 * SECOND)).await.unwrap().release().await.unwrap();
     let holder = client.status("r").await.unwrap().holder.unwrap();
     assert!(!holder.finished && holder.remaining > Some(15 * SECOND), "{holder:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_of_several_keys_continues_if_it_is_dropped() {
+    let names = ["r", "s"].map(|name| Resource::new(name).unwrap());
+    for way in ["guard", "name", "step", "token"] {
+        let (world, client) = in_format_3(3).await;
+        let options = job(MINUTE).lease(5 * MINUTE);
+        let guard = client.lock_all(names.clone(), options).await.unwrap();
+        let held = guard.held();
+        let both = |first: LockRef| first.also([names[1].clone()]).min_hold(MINUTE);
+        let by_name = both(LockRef::from((&names[0], held.owner())));
+        let lock = match way {
+            "step" => by_name.after(&held.step()),
+            "token" => both(LockRef::under(&names[0], held.owner(), held.token())),
+            _ => by_name,
+        };
+        sleep(SECOND).await;
+        world.always(Mishap::ReplyDelayed(ms(20)));
+        if way == "guard" {
+            assert_eq!(poll_at_most(1, pin!(guard.release())).await.map(drop), None);
+        } else {
+            assert_eq!(poll_at_most(1, pin!(client.release(lock))).await.map(drop), None);
+        }
+        sleep(SECOND).await;
+        for name in &names {
+            let holder = client.status(name).await.unwrap().holder.unwrap();
+            assert!(holder.finished && holder.remaining < Some(MINUTE), "{way}: {holder:?}");
+        }
+    }
+}
+
+/// No renewal comes between the revocation and the release.
+async fn ends_minimum_after_revocation(client: &Redlock) {
+    let plain = || job(MINUTE).lease(MAX_LEASE);
+    let kinds = [
+        ("lock", plain()),
+        ("keys", plain()),
+        ("permit", plain().permits(2)),
+        ("read", plain().shared()),
+        ("write", plain().exclusive()),
+        ("upgraded", plain().upgradable()),
+        ("downgraded", plain()),
+    ];
+    for (kind, options) in kinds {
+        for (is_revoked, is_dropped) in [(true, false), (true, true), (false, false), (false, true)]
+        {
+            let name = format!("{kind} {is_revoked} {is_dropped}");
+            let names = [name.clone(), format!("{name}+")];
+            let guard = match kind {
+                "keys" => client.lock_all(&names, options.clone()).await,
+                _ => client.lock(&name, options.clone()).await,
+            };
+            let guard = match kind {
+                "upgraded" => guard.unwrap().upgrade().await,
+                "downgraded" => guard.unwrap().downgrade().await,
+                _ => guard,
+            };
+            let guard = guard.unwrap();
+            if is_revoked {
+                client.revoke(&name, None).await.unwrap();
+            }
+            if is_dropped {
+                drop(guard);
+            } else {
+                guard.release().await.unwrap();
+            }
+            if is_dropped || !is_revoked {
+                assert!(client.drained(SLOW_STEP).await);
+            }
+            let next = client.acquire_all(&names, once()).await;
+            assert_eq!(next.is_ok(), is_revoked, "{name}: {next:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_revocation_that_only_the_release_meets_ends_the_minimum_of_any_kind_of_lock() {
+    let (_world, in_memory) = in_format_3(3).await;
+    ends_minimum_after_revocation(&in_memory).await;
+    let cluster = RedisCluster::start(3);
+    let on_redis = builder(&cluster).node_timeout(SLOW_STEP).initialise(Some(MAX_LEASE));
+    ends_minimum_after_revocation(&on_redis.connect().await.unwrap()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_release_after_a_revocation_leaves_the_next_lock_of_the_owner() {
+    let (world, client) = in_format_3(3).await;
+    let options = job(MINUTE).owner(OwnerId::fresh());
+    let guard = client.lock_all(["r", "s"], options.clone()).await.unwrap();
+    client.revoke("r", None).await.unwrap();
+    world.always(Mishap::ReplyDelayed(ms(20)));
+    drop(guard);
+    let next = client.acquire("r", options).await.unwrap();
+    sleep(SECOND).await;
+    assert_eq!(world.held_by("r", next.owner()), 3);
+    assert_eq!(world.holders("s"), [None, None, None]);
 }

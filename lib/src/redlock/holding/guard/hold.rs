@@ -30,6 +30,7 @@ use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::shared::Access;
 use crate::error::Error;
 use crate::observer::Event;
+use crate::redlock::holding::minimum::RevocationCheck;
 use crate::redlock::{Grant, Redlock};
 
 /// One acquisition.
@@ -98,9 +99,9 @@ impl Hold {
         drop(state);
         self.signal.notify();
         self.event(&Event::Lost { reason: loss.reason, held: self.age(term.since) });
-        if !loss.is_revoked && !self.must_stay(term) {
+        if !loss.is_revoked {
             // Nodes may have executed an extension whose response was lost.
-            self.redlock.finish_in_background(&term.grant);
+            self.finish_in_background(term);
         }
     }
 
@@ -141,6 +142,10 @@ impl Hold {
             }
             State::Held(term) => {
                 self.report_released(&term, Some(HoldOutcome::Done));
+                if self.must_stay(&term) {
+                    let check = RevocationCheck::of(&self.redlock, &term.grant);
+                    Box::pin(check.release_if_revoked()).await;
+                }
                 Ok(())
             }
             State::Revoked(term) => {
@@ -207,8 +212,8 @@ impl Hold {
         match last {
             State::Held(term) => {
                 self.report_released(&term, None);
-                if self.needs_release(&term) {
-                    self.redlock.finish_in_background(&term.grant);
+                if self.must_stay(&term) || self.needs_release(&term) {
+                    self.finish_in_background(&term);
                 }
             }
             State::Revoked(term) => self.redlock.release_in_background(&term.grant),
@@ -218,10 +223,17 @@ impl Hold {
                 group.release_exclusive(&whole, None);
                 group.release_in_background(whole.entry(Access::Read));
             }
-            State::Converting(term) if term.grant.has_minimum() => {
-                self.redlock.finish_in_background(&term.grant);
-            }
-            State::Converting(_) | State::Ended => {}
+            State::Converting(term) => self.finish_in_background(&term),
+            State::Ended => {}
+        }
+    }
+
+    /// Releases the lock of a term. It stays for its minimum hold, unless it is revoked.
+    fn finish_in_background(&self, term: &Term) {
+        if self.must_stay(term) {
+            drop(RevocationCheck::of(&self.redlock, &term.grant));
+        } else {
+            self.redlock.finish_in_background(&term.grant);
         }
     }
 

@@ -1,0 +1,91 @@
+//! Ends the minimum hold of a holder that was revoked after its last renewal.
+//!
+//! Nodes refuse a revoked owner's extensions. So the holder asks them with one that adds no time.
+//!
+//! Invariant: the release that follows goes no further than one at the time of the question, so it can't end a later
+//! acquisition of the owner.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use crate::core::op::NewLease;
+use crate::core::quorum::replies::Replies;
+use crate::core::stored::codes::Blocker;
+use crate::core::vote::{Reply, Vote};
+use crate::redlock::grant::shared_validity::Validity;
+use crate::redlock::quorum::Driver;
+use crate::redlock::{Grant, Inner, LockRef, Redlock};
+
+/// The question to the nodes. If this is dropped, a revoked holder's locks are released in the background.
+pub(in crate::redlock) struct RevocationCheck<'a> {
+    redlock: &'a Redlock,
+    asked: Vec<(&'a Inner, Driver)>,
+    /// The locks to release after a refusal, without their minimum.
+    unreleased: Arc<Mutex<Vec<LockRef>>>,
+}
+
+impl<'a> RevocationCheck<'a> {
+    /// Asks about a grant that gets no release, since only its lease covers its minimum.
+    pub(in crate::redlock) fn of(redlock: &'a Redlock, grant: &Grant) -> Self {
+        Self::before(redlock, &LockRef::from(grant).take_apart(), || ())
+    }
+
+    /// Asks about these keys. Each node answers before it executes what `finish` sends.
+    pub(super) fn before(redlock: &'a Redlock, locks: &[LockRef], finish: impl FnOnce()) -> Self {
+        let unreleased = Arc::new(Mutex::new(Vec::<LockRef>::new()));
+        let ask = |held: &LockRef| {
+            let (client, unreleased) = (redlock.clone(), Arc::clone(&unreleased));
+            let on_late = move |_, reply: Reply| {
+                if is_refusal(&reply.vote) {
+                    let locks = std::mem::take(&mut *unreleased.lock());
+                    for held in locks {
+                        client.group(&held.resource).release_in_background(held);
+                    }
+                }
+            };
+            let group = &**redlock.group(&held.resource);
+            let driver =
+                Driver::with_late(group.clock.now() + group.settings.node_timeout, on_late);
+            // With a higher number, the lock would outlast a release that names its step.
+            let number = held.validity.as_ref().map_or(0, Validity::number);
+            driver
+                .send(&group.nodes, &held.hold().extend(number, NewLease::AtLeast(Duration::ZERO)));
+            (group, driver)
+        };
+        let asked: Vec<_> = locks.iter().map(ask).collect();
+        finish();
+        let bounded = locks.iter().zip(&asked).map(|(held, (group, _))| {
+            let number = held.bounds(group.clock.now(), group.number()).at_once;
+            LockRef { min_hold: Duration::ZERO, ..held.clone().up_to(number) }
+        });
+        *unreleased.lock() = bounded.collect();
+        Self { redlock, asked, unreleased }
+    }
+
+    /// Waits for the answers of a quorum, and for the release if one is a refusal.
+    pub(in crate::redlock) async fn release_if_revoked(mut self) {
+        for (group, driver) in &mut self.asked {
+            let verdict = |replies: &Replies| {
+                let answers =
+                    || replies.votes().flatten().filter(|it| !matches!(it, Vote::Failed(_)));
+                let is_revoked = answers().any(is_refusal);
+                let is_decided = answers().count() >= group.quorum() || replies.pending() == 0;
+                (is_revoked || is_decided).then_some(is_revoked)
+            };
+            let mut replies = Replies::new(group.nodes.len(), group.clock.now());
+            if driver.outcome(&*group.clock, &mut replies, verdict).await == Some(true) {
+                let locks = std::mem::take(&mut *self.unreleased.lock());
+                // A release that fails is repeated in the background.
+                join_all(locks.into_iter().map(|held| self.redlock.release(held))).await;
+                return;
+            }
+        }
+    }
+}
+
+fn is_refusal(vote: &Vote) -> bool {
+    vote.blocker() == Some(Blocker::Revocation)
+}
