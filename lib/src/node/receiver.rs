@@ -107,6 +107,7 @@ impl ReplyReceiver {
             trace: self.trace.clone(),
             may_defer: false,
             checks_generations: false,
+            may_share_token: true,
         }
     }
 
@@ -160,9 +161,17 @@ pub struct ReplySender {
     pub(crate) may_defer: bool,
     /// Whether the receiver compares the generations of the replies.
     pub(crate) checks_generations: bool,
+    /// Whether the token of an acquire may be refused because of another one in the same write.
+    pub(super) may_share_token: bool,
 }
 
 impl ReplySender {
+    /// The sender for a caller that expects the vote for its own token.
+    pub(super) const fn with_own_token(mut self) -> Self {
+        self.may_share_token = false;
+        self
+    }
+
     /// Whether the caller still waits for replies.
     pub(crate) fn is_awaited(&self) -> bool {
         let shared = self.shared.as_ref();

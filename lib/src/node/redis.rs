@@ -141,7 +141,7 @@ impl Node for RedisNode {
     }
 
     fn submit(&self, command: Command, not_after: Moment, sender: ReplySender) {
-        self.submit_op(Sealed(command.into()), not_after, sender);
+        self.submit_op(Sealed(command.into()), not_after, sender.with_own_token());
     }
 
     fn submit_op(&self, Sealed(op): Sealed, not_after: Moment, sender: ReplySender) {

@@ -250,18 +250,7 @@ async fn compare(seed: u64, together: u64) {
             expected.push(submit(&*pair.memory, command.clone()).await);
         }
         let found = submit_together(&*pair.redis, &commands).await;
-        // Plain acquires share a `ZADD`. If it refuses one token, none counts.
-        let is_plain = |command: &Command| matches!(command, Command::Acquire { plain: true, .. });
-        let mut replies = commands.iter().zip(&expected);
-        let is_refused = replies.any(|(it, reply)| is_plain(it) && reply.vote != Vote::Granted);
-        for ((command, expected), mut found) in commands.iter().zip(expected).zip(found) {
-            if is_refused
-                && is_plain(command)
-                && (&expected.vote, &found.vote)
-                    == (&Vote::Granted, &Vote::Unfenced { floor: None })
-            {
-                found.vote = Vote::Granted;
-            }
+        for ((command, expected), found) in commands.iter().zip(expected).zip(found) {
             history.push(format!("{command:?}\n    {expected:?}"));
             // The first word of the vote.
             let vote = format!("{:?}", expected.vote);

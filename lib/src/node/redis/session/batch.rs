@@ -2,7 +2,7 @@
 //! of plain acquires.
 //!
 //! That `ZADD` only tells how many tokens were the highest of their locks. Unless all were, none counts as such, and the
-//! requests ask again.
+//! requests ask again. Only the client knows that, so commands of the public `Node::submit` share no `ZADD`.
 //!
 //! Invariant: the commands for each lock keep their order.
 
@@ -37,7 +37,9 @@ fn section(request: &QueuedOp, shares_tokens: bool) -> Section {
     match &request.op {
         _ if request.is_repeated => Section::Others,
         Op::Release { .. } | Op::RecordStep { .. } => Section::Releases,
-        Op::Acquire { plain: true, .. } if shares_tokens => Section::Acquires,
+        Op::Acquire { plain: true, .. } if shares_tokens && request.sender.may_share_token => {
+            Section::Acquires
+        }
         _ => Section::Others,
     }
 }
