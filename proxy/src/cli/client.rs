@@ -18,7 +18,7 @@ use std::time::Duration;
 use clap::Args;
 use everlock::Redlock;
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock::config::{MAX_DELAY, MAX_PERMITS};
+use everlock::config::{MAX_DELAY, MAX_PERMITS, MIN_LEASE};
 use everlock::protocol::SHORTEST_DELAY;
 use serde_json::{Value, json};
 
@@ -42,6 +42,8 @@ const OUTAGE_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PATIENCE: Duration = Duration::from_hours(1);
 /// How long an error waits for the state of the lock.
 const EXPLAIN_WITHIN: Duration = Duration::from_secs(2);
+/// How long a command within its minimum hold waits to learn of a revocation.
+const ASK_WITHIN: Duration = Duration::from_secs(2);
 /// How often a release is repeated with the step of its response.
 const MAX_LATER_STEPS: usize = 4;
 
@@ -203,6 +205,7 @@ impl LockClient {
                 if is_unclear {
                     self.abandon().await;
                 }
+                let failure = messages::of_conversion(failure, options.retry.conversion);
                 return Err(messages::with_flags(failure).with(ATTEMPTS, attempts));
             }
             if is_outage && !was_outage {
@@ -281,6 +284,15 @@ impl LockClient {
         match &self.server {
             Server::Nodes(redlock) => nodes::release(redlock, &self.lock, min_hold).await,
             Server::Proxy(proxy) => proxy.release(&self.lock, min_hold).await,
+        }
+    }
+
+    /// Leaves a lock whose lease covers its minimum hold, unless it was revoked after the last renewal. An extension
+    /// to the shortest lease shows that, and changes nothing.
+    pub(super) async fn release_if_revoked(&self) -> Result<()> {
+        match self.extend(MIN_LEASE, ASK_WITHIN).await {
+            Err(failure) if failure.code() == "revoked" => self.release().await,
+            _ => Ok(()),
         }
     }
 

@@ -148,15 +148,17 @@ impl LockArgs {
         // A command that can't run here may run on another machine.
         let has_run = match &ended {
             Ok(status) => !matches!(status.code(), Some(126 | 127)),
-            Err(_) => held.is_held_too_long() || held.has_lost_a_key(),
+            Err(_) => held.has_started(),
         };
         // Only the lease covers a minimum that the nodes don't keep.
         let must_stay = acquired.min_hold.is_zero()
             && SystemClock.now().saturating_since(acquired_at) < min_hold;
-        let released = match (has_run, must_stay) {
-            (false, _) => client.release().await,
-            (true, false) => client.finish(acquired.min_hold).await,
-            (true, true) => Ok(()),
+        let released = if !has_run || held.is_revoked() {
+            client.release().await
+        } else if must_stay {
+            client.release_if_revoked().await
+        } else {
+            client.finish(acquired.min_hold).await
         };
         let status = ended?;
         if let Some(failure) = released.err().filter(|failure| !failure.is_not_held()) {

@@ -26,6 +26,10 @@ import { type Validity, remaining, validityOf } from "./validity.js";
 const CHECK_EVERY = 1_000;
 /** A release with this step changes nothing, and gets the present step. */
 const NO_STEP = "0";
+/** The server's minimum for `lease`, in milliseconds. An extension to it changes nothing. */
+const MIN_LEASE = 10;
+/** How long a release within `minHold` waits to learn of a revocation, in milliseconds. */
+const ASK_WITHIN = 2_000;
 const GONE: ReadonlySet<string> = new Set(["not_held", "held_by_another", "revoked", "not_a_lock"]);
 
 /** How a lock is held. Times are in milliseconds. */
@@ -207,9 +211,14 @@ export class Hold {
     if (term.lock.permits !== undefined) {
       term.perhaps = { key: term.lock.key, uuid: term.lock.uuid };
     }
+    const request = { upgrade: true, signal: either(term.over.signal, signal) };
     let granted: Reply<Acquired>;
     try {
-      granted = await this.#sendConversion(term, { upgrade: true, wait, signal: either(term.over.signal, signal) });
+      granted = await this.#sendConversion(term, { ...request, wait });
+      if (remaining(validityOf(granted, granted.body.config.lease)) < this.#options.lease / 2) {
+        // The response was slow, or did not say how long the server waited. A repetition renews the lease.
+        granted = await this.#sendConversion(term, { ...request, wait: 0 });
+      }
     } catch (error) {
       this.#require(term);
       if (error instanceof NotHeldError && error.code === "not_held") {
@@ -313,9 +322,10 @@ export class Hold {
 
   /** Returns the error of each release, or `undefined` for one that has succeeded. */
   async #sendReleases({ lock, step, perhaps }: Term): Promise<unknown[]> {
+    const isWithinMinimum = !this.#isRevoked && performance.now() < this.#staysUntil;
+    const mustStay = isWithinMinimum && !(lock.minHold === undefined && (await this.#wasRevoked({ ...lock, step })));
     // A revocation ends the minimum hold, also of the other keys.
     const minHold = this.#isRevoked ? undefined : lock.minHold;
-    const mustStay = !this.#isRevoked && performance.now() < this.#staysUntil;
     const send = (held: HeldLock): Promise<unknown> =>
       // Only its lease covers a minimum that the server does not keep.
       mustStay && held.minHold === undefined
@@ -324,6 +334,14 @@ export class Hold {
     // In this order, a delayed conversion either finds no lock, or precedes the second release.
     const first = await send({ ...lock, minHold, step });
     return perhaps === undefined ? [first] : [first, await send({ ...perhaps, step: NO_STEP })];
+  }
+
+  /** Asks whether a lock that gets no release was revoked after its last renewal. */
+  #wasRevoked(lock: HeldLock): Promise<boolean> {
+    return this.#operations.extend({ ...lock, lease: MIN_LEASE }, { timeoutMs: ASK_WITHIN, slowMs: ASK_WITHIN }).then(
+      () => false,
+      (error: unknown) => error instanceof EverlockError && error.code === "revoked",
+    );
   }
 
   #require(term: Term): void {

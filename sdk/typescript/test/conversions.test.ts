@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Everlock, type Lock, NotHeldError, UnavailableError } from "@everlock/client";
+import { Everlock, type Fetch, type Lock, NotHeldError, UnavailableError } from "@everlock/client";
 import { type FaultProxy, PASS, faultProxy } from "./faults.js";
 import { type Server, devProxy, eventually, isFree } from "./servers.js";
 
@@ -32,6 +32,11 @@ afterEach(async () => {
 
 const releases = (): number => proxy.seen.filter(({ path }) => path === "/lock/release").length;
 const kindOf = async (key: string): Promise<string | undefined> => (await direct.list({ prefix: key })).locks[0]?.kind;
+
+const withoutHeaders: Fetch = async (url, init) => {
+  const response = await fetch(url, init);
+  return new Response(await response.text(), { status: response.status });
+};
 
 // Aborts an upgrade between its grant and its response.
 async function abortGrantedUpgrade(reader: Lock): Promise<void> {
@@ -136,4 +141,13 @@ test("a revocation ends an upgrade that waits, at the next renewal", async () =>
   await direct.revoke({ key: "revoked" });
   await upgrading;
   assert.match(String(reader.signal.reason), /LockLostError: .*revoked/);
+});
+
+test("an upgrade that waits for longer than its lease is valid without `Server-Timing`", async () => {
+  const client = new Everlock({ endpoint: server.url, fetch: withoutHeaders });
+  const reader = await client.lock({ key: "untimed", upgradable: true, lease: LEASE });
+  const other = await direct.lock({ key: "untimed", shared: true, lease: LONG });
+  const [writer] = await Promise.all([reader.upgrade({ wait: 25_000 }), sleep(LEASE * 1.2).then(() => other.release())]);
+  assert.ok(writer.isHeld);
+  await writer.release();
 });

@@ -259,13 +259,6 @@ test("the lease covers `minHold` if the server ignores that", async () => {
   assert.ok((await everlock.status({ key: "ignored" })).remaining! > 30_000);
 });
 
-test("after `maxHold`, a lock is not renewed, and is lost", async () => {
-  const lock = await everlock.lock({ key: "too-long", lease: LEASE, maxHold: LEASE / 2 });
-  await eventually("the lock is lost", () => lock.signal.aborted);
-  assert.match(lock.signal.reason.message, /maxHold/);
-  assert.ok(times("extend") <= 1);
-});
-
 test("a waiter keeps its place from one acquire to the next", async () => {
   const holder = await everlock.lock({ key: "place" });
   const options = { key: "place", fifo: true, keepPlace: true, softFail: true, wait: 0 } as const;

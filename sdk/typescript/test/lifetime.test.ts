@@ -33,6 +33,11 @@ forEachKind("without renewal, a lock is held for `minHold`", async (everlock, op
   await everlock.withLock({ ...options, lease: LEASE / 2, minHold: LONG, renew: false }, () => sleep(LEASE * 0.6));
 });
 
+forEachKind("a revocation that only the release meets ends `minHold`", async (everlock, options) => {
+  await everlock.withLock({ ...options, lease: LONG, minHold: LONG }, () => everlock.revoke({ key: options.key }));
+  await everlock.acquire({ ...options, permits: undefined, shared: undefined, wait: 0 });
+});
+
 test("a slow response does not use up a lease that covers `minHold`", async () => {
   const slow: Fetch = (url, init) => sleep(LEASE).then(() => fetch(url, init));
   const options = { key: "slow", permits: 2, lease: LEASE, minHold: LONG, maxHold: 1 };

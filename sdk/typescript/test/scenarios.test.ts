@@ -38,6 +38,7 @@ interface Table {
 const TABLE = new URL("../../../../testing/scenarios/table.json", import.meta.url);
 const { times, kinds, scenarios } = JSON.parse(readFileSync(TABLE, "utf8")) as Table;
 const NOTE = "a note";
+const CAUSES: Readonly<Record<string, RegExp>> = { revoke: /revoked/, loss: /does not exist|another/, overrun: /maxHold/ };
 // No node is that slow, even on a busy machine.
 const FLAGS = ["--node-timeout", "10s"];
 
@@ -209,6 +210,7 @@ class Play {
       assert.ok(outcome instanceof Error && outcome.message.includes(refused.message), String(outcome));
     } else if (lost) {
       assert.ok(outcome instanceof LockLostError && outcome.result === "done", String(outcome));
+      assert.match(outcome.message, CAUSES[ending]!);
     } else if (ending === "error" || ending === "abort") {
       assert.equal((outcome as Error).name, ending === "error" ? "RangeError" : "AbortError");
     } else {

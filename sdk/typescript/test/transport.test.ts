@@ -93,6 +93,16 @@ test("a release without a valid response is repeated, and may find no lock", asy
   }
 });
 
+test("the repeated release of a permit succeeds while others hold permits", async () => {
+  const permit = { key: "permits", permits: 2, lease: 60_000 };
+  const [other, lock] = [await everlock.acquire(permit), await everlock.lock(permit)];
+  proxy.plan({ response: "reset" });
+  await lock.release();
+  assert.ok(!lock.signal.aborted);
+  await assert.rejects(everlock.release({ ...other.config, uuid: lock.uuid }), { status: 409, code: "held_by_another" });
+  await everlock.release(other.config);
+});
+
 test("an extension to a lease without a valid response is repeated", async () => {
   for (const [key, fault] of Object.entries(LOST)) {
     const { config } = await everlock.acquire({ key, lease: 60_000 });

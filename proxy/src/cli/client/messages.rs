@@ -41,6 +41,16 @@ fn of_time(message: &str) -> Option<String> {
     ))
 }
 
+/// Names what an upgrade or a downgrade needs, if the owner lacks it. It may hold another kind of lock.
+pub(super) fn of_conversion(failure: Failure, conversion: Option<&str>) -> Failure {
+    let needed = match conversion.filter(|_| failure.code() == "not_held") {
+        Some("upgrade") => "--upgrade needs a read lock that was acquired with --upgradable",
+        Some("downgrade") => "--downgrade needs a lock without --shared and --permits",
+        _ => return failure,
+    };
+    failure.with("message", format!("{needed}, and this uuid holds none"))
+}
+
 /// Adds to the error for a uuid without a note that a holder has one.
 pub(super) fn with_note(failure: Failure, status: &StatusResponse) -> Failure {
     let cause = match &status.note {

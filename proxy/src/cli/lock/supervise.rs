@@ -46,6 +46,7 @@ pub(super) struct HeldLock<'a> {
     /// The failure of the last renewal.
     failure: RefCell<Option<Failure>>,
     is_renewing: Cell<bool>,
+    has_started: Cell<bool>,
 }
 
 impl<'a> HeldLock<'a> {
@@ -69,6 +70,7 @@ impl<'a> HeldLock<'a> {
             renewal,
             failure: RefCell::default(),
             is_renewing: Cell::new(false),
+            has_started: Cell::new(false),
         }
     }
 
@@ -76,14 +78,14 @@ impl<'a> HeldLock<'a> {
         self.renewal.valid_until()
     }
 
-    /// Whether `--max-hold` is over.
-    pub(super) fn is_held_too_long(&self) -> bool {
-        self.max_hold.is_some_and(|(_, end)| SystemClock.now() >= end)
+    /// Whether the command was started.
+    pub(super) fn has_started(&self) -> bool {
+        self.has_started.get()
     }
 
-    /// Whether a renewal has found that one of the keys is not held any more, and not because it was revoked.
-    pub(super) fn has_lost_a_key(&self) -> bool {
-        self.failure.borrow().as_ref().is_some_and(|it| it.is_not_held() && it.code() != "revoked")
+    /// Whether the last renewal has found the lock revoked.
+    pub(super) fn is_revoked(&self) -> bool {
+        self.failure.borrow().as_ref().is_some_and(|it| it.code() == "revoked")
     }
 
     /// Renews the lock until it is lost.
@@ -121,9 +123,7 @@ impl<'a> HeldLock<'a> {
     fn why_to_stop(&self, kill_after: Duration, lost: Option<LossReason>) -> Option<String> {
         let now = SystemClock.now();
         let why = if lost == Some(LossReason::Gone) {
-            let is_revoked =
-                self.failure.borrow().as_ref().is_some_and(|it| it.code() == "revoked");
-            let why = if is_revoked { "it was revoked" } else { "it is not held any more" };
+            let why = if self.is_revoked() { "it was revoked" } else { "it is not held any more" };
             return Some(why.to_owned());
         } else if let Some((time, _)) = self.max_hold.filter(|(_, end)| now >= *end) {
             return Some(format!("it was held for --max-hold, {}", shown(time)));
@@ -162,6 +162,7 @@ pub(super) async fn supervise(
             reason = &mut renewing, if lost.is_none() => lost = Some(reason),
         }
     };
+    held.has_started.set(true);
     let (mut was_signalled, mut was_terminated, mut leftovers) = (false, false, None);
     let grace = kill_after;
     let (mut checked, mut renews_until) = (SystemClock.now(), Moment::default());

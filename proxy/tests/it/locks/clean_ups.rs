@@ -67,3 +67,21 @@ async fn an_upgrade_that_cant_be_printed_leaves_the_lock() {
     assert_eq!(process.wait_exit(SOON).await.code(), Some(1), "{}", process.output());
     assert_eq!(proxy.client().try_acquire("k", "other").await.status, 409);
 }
+
+#[tokio::test]
+async fn the_repeated_release_of_a_permit_succeeds_while_others_hold_permits() {
+    let proxy = Local::start(&[]).await;
+    for uuid in ["u", "other"] {
+        let permit = json!({"key": "k", "uuid": uuid, "permits": 2, "lease": 60_000});
+        assert_eq!(proxy.client().acquire(permit).await.status, 200);
+    }
+    let relay = Relay::start(proxy.addr, &[], |exchange| {
+        if exchange.response["released"] == true { Fate::Replaced } else { Fate::Passed }
+    });
+    let relay = relay.await;
+    let line = format!("release k --permits 2 --uuid u --url {}", relay.url);
+    let (status, output) = run(&words(&line), &[]).await;
+    assert!(status.success(), "{output}");
+    assert_eq!(relay.seen("release")[1].response["code"], "held_by_another");
+    assert_eq!(run(&words(&line), &[]).await.0.code(), Some(76));
+}

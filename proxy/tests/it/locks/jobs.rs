@@ -4,8 +4,9 @@ use everlock_testkit::{SETTLED, Signal, eventually};
 use futures_util::future::join_all;
 use serde_json::Value;
 
+use super::relay::{Exchange, Fate, Relay};
 use super::{Bench, MODES, Mode};
-use crate::support::{Proxy, SOON, words};
+use crate::support::{BINARY, Proxy, SOON, words};
 
 async fn status(bench: &Bench) -> Value {
     serde_json::from_str(&bench.run(&words("status k --json")).await.1).unwrap()
@@ -58,6 +59,36 @@ async fn an_outage_ends_a_job_with_a_minimum_within_its_lease() {
         assert_eq!(job.wait_exit(SOON).await.code(), Some(76), "{mode:?} {}", job.output());
     }))
     .await;
+}
+
+#[tokio::test]
+async fn a_job_that_an_outage_has_ended_keeps_its_minimum() {
+    let bench = Bench::start(Mode::Proxy).await;
+    let fate = |it: &Exchange| if it.operation == "extend" { Fate::Replaced } else { Fate::Passed };
+    let relay = Relay::start(bench.proxy.as_ref().unwrap().addr, &[], fate).await;
+    let flags = format!("--min-hold 1h --lease 9s --base-url {}", relay.url);
+    let mut job = bench.lock(&words(&flags), "sleep 300");
+    assert_eq!(job.wait_exit(SOON * 2).await.code(), Some(76), "{}", job.output());
+    let status = status(&bench).await;
+    assert!(
+        status["finished"] == true && status["remaining"].as_u64() > Some(3_000_000),
+        "{status}"
+    );
+}
+
+#[tokio::test]
+async fn a_revocation_that_only_the_release_meets_ends_the_minimum() {
+    for mode in MODES {
+        let bench = Bench::start(mode).await;
+        let script = format!("{BINARY} revoke k");
+        for kind in ["", "--also b", "--permits 2", "--shared", "--exclusive"] {
+            let flags = format!("--min-hold 4m --lease 4m {kind}");
+            let mut job = bench.lock(&words(&flags), &script);
+            assert!(job.wait_exit(SOON).await.success(), "{mode:?} {kind}: {}", job.output());
+            let (code, _, said) = bench.run(&words("lock k --also b --wait 10s -- true")).await;
+            assert_eq!(code, Some(0), "{mode:?} {kind}: {said}");
+        }
+    }
 }
 
 #[tokio::test]
