@@ -96,9 +96,10 @@ fn share(part: u64, whole: u64) -> f64 {
 
 fn utilisation(samples: &Samples) -> Option<Utilisation> {
     let busiest = share(samples.busiest_held_ms, samples.window_ms);
-    (samples.window_ms > 0 && samples.holds.count() > 0).then(|| Utilisation {
+    let was_held = samples.holds.count() > 0 || samples.busiest_held_ms > 0;
+    (samples.window_ms > 0 && was_held).then(|| Utilisation {
         busiest,
-        locks_held: float(samples.held_ms) / float(samples.window_ms),
+        locks_held: float(samples.held_ms.max(samples.busiest_held_ms)) / float(samples.window_ms),
         saturated: busiest >= SATURATED,
     })
 }

@@ -320,7 +320,19 @@ impl Insights {
         let state = &mut *self.0.as_ref()?.lock();
         let now = SystemClock.now();
         state.end_long_waits(now);
-        Some((state.groups.samples(now), state.groups.busiest.replaced))
+        let mut occupied = HashMap::new();
+        for (name, _, key) in state.keys.sorted() {
+            let most: &mut Duration = occupied.entry(group_of(name)).or_default();
+            *most = key.window.occupied(now).max(*most);
+        }
+        let mut groups = state.groups.samples(now);
+        for Group { identity, name, samples, .. } in &mut groups {
+            // The group has only the holds that were released.
+            let most = occupied.get(&(identity.as_str().into(), name.as_str().into()));
+            let most = most.map_or(0, |most| millis(*most)).min(samples.window_ms);
+            samples.busiest_held_ms = samples.busiest_held_ms.max(most);
+        }
+        Some((groups, state.groups.busiest.replaced))
     }
 }
 

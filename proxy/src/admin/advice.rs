@@ -32,8 +32,10 @@ struct Response {
 
 /// The response, in which each key has its `occupiedMs`. Null if nothing is recorded.
 pub(super) async fn with_holders(app: &App, drift_factor: f64) -> Value {
-    let Some(response) = response(&app.insights, drift_factor) else { return Value::Null };
-    let occupied = join_all(response.report.keys.iter().map(|key| occupied(app, key))).await;
+    let Some(report) = app.insights.report() else { return Value::Null };
+    // The advice counts the present holders, too.
+    let occupied = join_all(report.keys.iter().map(|key| occupied(app, key))).await;
+    let Some(response) = response(&app.insights, report, drift_factor) else { return Value::Null };
     let mut json = json!(response);
     for (index, millis) in occupied.into_iter().enumerate() {
         json["keys"][index]["occupiedMs"] = millis.into();
@@ -54,9 +56,9 @@ async fn occupied(app: &App, busy: &BusyKey) -> u64 {
 }
 
 /// The response; `None` if nothing is recorded.
-fn response(insights: &Insights, drift_factor: f64) -> Option<Response> {
+fn response(insights: &Insights, report: Report, drift_factor: f64) -> Option<Response> {
     let (groups, groups_forgotten) = insights.groups()?;
-    let (report, scope) = (insights.report()?, "this replica only");
+    let scope = "this replica only";
     let mut response = Response { report, scope, groups_forgotten, groups: Vec::new() };
     let mut bytes = size(&response);
     for mut group in groups {
@@ -99,7 +101,7 @@ mod tests {
                 insights.released("a", &key, "u", Some(held));
             }
         }
-        let response = response(&insights, 0.01).unwrap();
+        let response = response(&insights, insights.report().unwrap(), 0.01).unwrap();
         assert!(size(&response) <= MAX_BYTES + 1 && response.groups_forgotten > 0);
         assert_eq!(response.groups.len() as u64 + response.groups_forgotten, 64);
         assert!(response.groups[0].name.len() > 55);

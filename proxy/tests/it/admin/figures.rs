@@ -34,6 +34,17 @@ async fn a_lock_counts_as_held_before_its_release_and_once_for_all_readers() {
 }
 
 #[tokio::test]
+async fn the_advice_counts_a_lock_that_is_never_released() {
+    let (proxy, admin) = dev(&ADMIN, &[]).await;
+    let held = json!({"key": "job:7", "uuid": "a", "lease": 240_000});
+    assert_eq!(proxy.client().acquire(held).await.status, 200);
+    let is_saturated = async || {
+        admin.get("/insights").await.json["groups"][0]["advice"]["utilisation"]["saturated"] == true
+    };
+    assert!(eventually(SOON, is_saturated).await);
+}
+
+#[tokio::test]
 async fn the_requests_of_a_long_wait_are_one_acquire() {
     let (proxy, admin) = dev(&ADMIN, &[]).await;
     let client = proxy.client();
