@@ -6,6 +6,8 @@ mod credentials;
 mod kinds;
 mod namespace;
 mod place;
+#[doc(hidden)]
+pub mod text;
 mod tls;
 
 use std::sync::Arc;

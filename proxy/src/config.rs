@@ -16,7 +16,6 @@ mod listen;
 mod lists;
 mod nodes;
 mod parse;
-pub(crate) mod pem;
 mod redacted;
 pub(crate) mod secrets;
 mod sources;

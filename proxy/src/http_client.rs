@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use everlock::config::text::strict_pem;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Bytes;
 use hyper::header::{ACCEPT, RETRY_AFTER};
@@ -22,8 +23,6 @@ use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 use thiserror::Error;
 
-use crate::config::pem::normalised;
-
 /// The default limit for the body of a response.
 const MAX_BODY: usize = 256 * 1024;
 
@@ -34,7 +33,7 @@ pub(crate) fn client_tls(ca: Option<&[u8]>) -> Result<ClientConfig, String> {
         None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
         Some(pem) => {
             let authorities: Result<Vec<_>, _> =
-                CertificateDer::pem_slice_iter(&normalised(pem)).collect();
+                CertificateDer::pem_slice_iter(&strict_pem(pem)).collect();
             let authorities = authorities.unwrap_or_default();
             let found = authorities.len();
             if found == 0 || roots.add_parsable_certificates(authorities).0 != found {

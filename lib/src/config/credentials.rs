@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 
+use super::text::{MARK, decode};
 use crate::core::names::NodeId;
 use crate::error::ConfigError;
 
@@ -93,24 +94,12 @@ fn password_in(bytes: &[u8]) -> Result<String, &'static str> {
     if bytes.len() > MAX_FILE_BYTES {
         return Err("has more than 64 KiB: it takes only the password");
     }
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    };
-    let text = text.filter(|text| !text.contains('\0'));
-    let text = text.ok_or("is not text in UTF-8: save it with that encoding")?;
-    match text.trim_start_matches('\u{feff}').trim_matches(['\r', '\n']) {
+    let text = decode(bytes).ok_or("is not text in UTF-8: save it with that encoding")?;
+    match text.trim_start_matches(MARK).trim_matches(['\r', '\n']) {
         "" => Err("is empty: it takes the password"),
         text if text.contains(['\r', '\n']) => Err("has several lines: it takes only the password"),
         password => Ok(password.to_owned()),
     }
-}
-
-/// Windows PowerShell saves files as UTF-16.
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (pairs, []) = bytes.as_chunks() else { return None };
-    char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }
 
 #[cfg(test)]

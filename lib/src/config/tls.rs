@@ -13,6 +13,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 use self::hosts::ForHosts;
+use super::text::strict_pem;
 use crate::error::ConfigError;
 
 static DEFAULT_AUTHORITIES: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
@@ -42,14 +43,14 @@ impl NodeTls {
     /// Trusts only these authorities, in PEM format.
     #[must_use]
     pub fn ca(mut self, pem: impl Into<Vec<u8>>) -> Self {
-        self.ca = Some(pem.into());
+        self.ca = Some(strict_pem(&pem.into()));
         self
     }
 
     /// Authenticates with this certificate and its key, both in PEM format.
     #[must_use]
     pub fn identity(mut self, certificate: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
-        self.identity = Some((certificate.into(), key.into()));
+        self.identity = Some((strict_pem(&certificate.into()), strict_pem(&key.into())));
         self
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use everlock::config::text::strict_pem;
 use rustls::Error::InvalidCertificate;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::pem::PemObject as _;
@@ -17,7 +18,6 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, RootCertStore, ServerConfig};
 
 use super::listen::Listen;
-use super::pem::normalised;
 use super::sources::{ReadFile, Reader, Wrong, read_file};
 
 const CERTIFICATE: &str = "tls-cert";
@@ -106,7 +106,7 @@ impl Pem {
     /// not belong to the certificate.
     pub(crate) fn load(&self) -> Result<Arc<ServerConfig>, Wrong> {
         let chain = certificates(&self.certificate, CERTIFICATE)?;
-        let key = PrivateKeyDer::from_pem_slice(&normalised(&self.key))
+        let key = PrivateKeyDer::from_pem_slice(&strict_pem(&self.key))
             .map_err(|_| "it contains no private key in PEM without a password")
             .map_err(wrong(KEY))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -155,7 +155,7 @@ impl Pem {
 }
 
 fn certificates(pem: &[u8], flag: &'static str) -> Result<Vec<CertificateDer<'static>>, Wrong> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&normalised(pem)).collect();
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&strict_pem(pem)).collect();
     let all = all.ok().filter(|all| !all.is_empty());
     all.ok_or("it contains no certificate in PEM").map_err(wrong(flag))
 }

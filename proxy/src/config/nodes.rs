@@ -9,7 +9,7 @@ use everlock::protocol::MAX_DRIFT_FACTOR;
 use everlock::{NodeTls, Redlock, RedlockBuilder};
 
 use super::sources::{ReadFile, Wrong, read_file};
-use super::{lists, parse, pem, time};
+use super::{lists, parse, time};
 
 /// The nodes and their certificates.
 #[derive(Args, Clone)]
@@ -111,11 +111,11 @@ impl NodeAccess {
             .map(|(flag, path)| read_file(files, path.as_ref()).map_err(|problem| (flag, problem)));
         let mut tls = NodeTls::default();
         if let Some(ca) = ca? {
-            tls = tls.ca(pem::normalised(&ca));
+            tls = tls.ca(ca);
         }
         match (certificate?, key?) {
             (Some(certificate), Some(key)) => {
-                tls = tls.identity(pem::normalised(&certificate), pem::normalised(&key));
+                tls = tls.identity(certificate, key);
             }
             (Some(_), None) => return Err(("node-cert", "needs --node-key".to_owned())),
             (None, Some(_)) => return Err(("node-key", "needs --node-cert".to_owned())),

@@ -2,8 +2,7 @@
 //!
 //! Invariant: no error contains a part of the text, since it may be a secret.
 
-/// The byte order mark. It is invisible, and is not white space.
-pub(super) const MARK: char = '\u{feff}';
+pub(super) use everlock::config::text::MARK;
 
 /// The text of a file, without the byte order mark at its beginning. Line ends are not changed.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
@@ -12,26 +11,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
 
 /// Like [`decode`], but keeps the marks of UTF-8.
 pub(super) fn decode_with_marks(bytes: &[u8]) -> Result<String, String> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    };
-    // UTF-16 without a mark, and UTF-32, would be read as text with NUL between its characters.
-    let text = text.filter(|text| !text.contains('\0'));
+    let text = everlock::config::text::decode(bytes);
     text.ok_or_else(|| "it is not UTF-8 text: save the file as UTF-8".to_owned())
 }
 
 /// Removes white space and byte order marks from both ends. A variable has a mark if it was set from a file.
 pub(crate) fn trim(text: &str) -> &str {
     text.trim_matches(|char: char| char.is_whitespace() || char == MARK)
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (pairs, []) = bytes.as_chunks() else {
-        return None;
-    };
-    char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }
 
 #[cfg(test)]

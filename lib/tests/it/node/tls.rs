@@ -42,6 +42,16 @@ async fn the_client_shows_its_certificate() {
 }
 
 #[tokio::test]
+async fn pem_files_may_be_saved_by_notepad_and_powershell() {
+    let files = TlsFiles::make();
+    let cluster = with_tls(1, &files, "yes");
+    let marked = |path| format!("\u{feff}{}", std::fs::read_to_string(path).unwrap());
+    let key: Vec<_> = marked(files.key()).encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let tls = NodeTls::default().ca(marked(files.ca())).identity(marked(files.certificate()), key);
+    works(builder(&cluster).node_timeout(SLOW_STEP).node_tls(tls), &cluster).await;
+}
+
+#[tokio::test]
 async fn a_certificate_of_another_authority_is_a_fault() {
     let (files, others) = (TlsFiles::make(), TlsFiles::make());
     let cluster = with_tls(3, &files, "no");
