@@ -45,7 +45,8 @@ impl Table {
     /// Whether the client has no way to ask for a lock with these labels.
     pub fn is_gap(&self, client: &str, labels: &[&str]) -> bool {
         let mut gaps = self.gaps.iter().filter(|gap| gap.client == client);
-        gaps.any(|gap| gap.labels.iter().all(|label| labels.contains(&label.as_str())))
+        let has_one = |choice: &String| choice.split('|').any(|label| labels.contains(&label));
+        gaps.any(|gap| gap.labels.iter().all(has_one))
     }
 }
 
@@ -132,7 +133,7 @@ impl Request {
 pub struct Gap {
     /// The name of the client.
     pub client: String,
-    /// The scenarios have all of these labels.
+    /// The scenarios have all of these labels. `a|b` stands for either.
     pub labels: Vec<String>,
     /// Why the client can't ask for them.
     pub reason: String,

@@ -60,7 +60,7 @@ async fn the_handles_play_the_table() {
             Some(builder) => builder.connect().await.unwrap(),
             None => shared.clone(),
         };
-        Handles { redlock, links }
+        Runner { api: Handles(redlock), links }
     };
     stage.play("handles", client_for).await;
 }
@@ -76,7 +76,7 @@ async fn the_blocking_handles_play_the_table() {
             Some(builder) => connect(builder).await,
             None => shared.clone(),
         };
-        Blocking { redlock, links }
+        Runner { api: Blocking(redlock), links }
     };
     stage.play("blocking", client_for).await;
 }
@@ -105,43 +105,93 @@ impl Links {
     }
 }
 
-/// A guard of any kind, and what the work has kept of it.
+/// The async or the blocking handles.
+trait Api {
+    /// A guard of any kind.
+    type Guard;
+
+    fn held(guard: &Self::Guard) -> Held;
+
+    fn redlock(&self) -> &Redlock;
+
+    async fn lock(&self, scenario: &Scenario, wait: Duration) -> Result<Self::Guard, Error>;
+
+    /// Returns the guard of the writer, or else that of the reader.
+    async fn upgrade(reader: Self::Guard, wait: Duration) -> (Self::Guard, Result<(), Error>);
+
+    async fn downgrade(writer: Self::Guard) -> Result<Self::Guard, Error>;
+
+    async fn release(guard: Self::Guard) -> Result<(), Error>;
+
+    /// Drops the guard, as work does that fails.
+    async fn fail(guard: Self::Guard);
+
+    /// Stops work that has the guard.
+    async fn abort(guard: Self::Guard);
+}
+
+struct Runner<A> {
+    api: A,
+    links: Links,
+}
+
+/// A guard, and what the work has kept of it.
 struct Work<G> {
-    /// `None` after a conversion that has failed.
+    /// `None` after a downgrade that has failed.
     guard: Option<G>,
-    token: FencingToken,
-    /// The signal from before the conversions.
+    /// The lock and its signal from before the conversions.
+    first: Held,
     lost: CancellationToken,
 }
 
-impl<G: AnyGuard> Work<G> {
-    fn under(guard: G) -> Self {
-        let held = guard.held();
-        Self { guard: Some(guard), token: held.token(), lost: held.lost_token() }
+impl<A: Api> Client for Runner<A> {
+    type Work = Work<A::Guard>;
+
+    async fn acquire(&self, scenario: &Scenario, wait: Duration) -> Result<Self::Work, Failure> {
+        let guard = Box::pin(self.api.lock(scenario, wait)).await?;
+        let first = A::held(&guard);
+        Ok(Work { guard: Some(guard), lost: first.lost_token(), first })
     }
 
-    fn converted(&mut self, (guard, result): Converted<G>) -> Result<(), Failure> {
-        self.token = guard.as_ref().map_or(self.token, |guard| guard.held().token());
-        self.guard = guard;
+    fn token(&self, work: &Self::Work) -> u64 {
+        A::held(work.guard.as_ref().unwrap()).token().as_u64()
+    }
+
+    async fn upgrade(&self, work: &mut Self::Work, wait: Duration) -> Result<(), Failure> {
+        let (guard, result) = A::upgrade(work.guard.take().unwrap(), wait).await;
+        work.guard = Some(guard);
         Ok(result?)
     }
-}
 
-/// The guard after a conversion, if there is one, and its result.
-type Converted<G> = (Option<G>, Result<(), Error>);
-
-trait AnyGuard {
-    fn held(&self) -> Held;
-}
-
-/// Whether the signal shows a loss. The result of a release, if there was one, must agree.
-fn is_lost(signal: &CancellationToken, released: Option<Result<(), Error>>) -> bool {
-    match released {
-        Some(released) if signal.is_cancelled() => assert_lost(&released),
-        Some(released) => released.unwrap(),
-        None => {}
+    async fn downgrade(&self, work: &mut Self::Work) -> Result<(), Failure> {
+        work.guard = Some(A::downgrade(work.guard.take().unwrap()).await?);
+        Ok(())
     }
-    signal.is_cancelled()
+
+    async fn restart(&self) {
+        self.links.break_for_a_moment().await;
+    }
+
+    async fn signalled(&self, work: &mut Self::Work) {
+        work.lost.cancelled().await;
+    }
+
+    async fn end(&self, Work { guard, first, lost }: Self::Work, ending: &str) -> bool {
+        match (guard, ending) {
+            (None, _) => {}
+            (Some(guard), "error") => A::fail(guard).await,
+            (Some(guard), "abort") => A::abort(guard).await,
+            (Some(guard), _) if lost.is_cancelled() => {
+                assert_lost(&A::release(guard).await);
+                let reason =
+                    if ending == "overrun" { LossReason::HeldTooLong } else { LossReason::Gone };
+                assert_eq!((first.lost().await, first.is_revoked()), (reason, ending == "revoke"));
+            }
+            (Some(guard), _) => A::release(guard).await.unwrap(),
+        }
+        self.api.redlock().drained(SLOW_STEP).await;
+        lost.is_cancelled()
+    }
 }
 
 /// Gives a handle of either module the options of a scenario.
@@ -157,10 +207,7 @@ macro_rules! configured {
     }};
 }
 
-struct Handles {
-    redlock: Redlock,
-    links: Links,
-}
+struct Handles(Redlock);
 
 enum AsyncGuard {
     Mutex(sync::MutexGuard),
@@ -172,22 +219,41 @@ enum AsyncGuard {
     LowLevel(Guard),
 }
 
-impl AnyGuard for AsyncGuard {
-    fn held(&self) -> Held {
-        match self {
-            Self::Mutex(guard) => guard.held(),
-            Self::Permit(guard) => guard.held(),
-            Self::Read(guard) => guard.held(),
-            Self::Upgradable(guard) => guard.held(),
-            Self::Write(guard) => guard.held(),
-            Self::LowLevel(guard) => guard.held(),
+impl Handles {
+    async fn lock_with_options(&self, scenario: &Scenario, wait: Duration) -> Result<Guard, Error> {
+        let options = scenario.request().options().lease(scenario.lease()).wait(wait);
+        let options = options.min_hold(scenario.min_hold().unwrap_or_default());
+        let mut options = options.max_hold(scenario.max_hold().unwrap_or(Duration::MAX));
+        if scenario.has("note") {
+            options = options.owner(OwnerId::fresh().with_note(NOTE)?);
+        }
+        match &scenario.keys()[..] {
+            [key] => self.0.lock(key, options.fifo(scenario.has("fifo"))).await,
+            keys => self.0.lock_all(keys, options).await,
         }
     }
 }
 
-impl Handles {
+impl Api for Handles {
+    type Guard = AsyncGuard;
+
+    fn held(guard: &AsyncGuard) -> Held {
+        match guard {
+            AsyncGuard::Mutex(guard) => guard.held(),
+            AsyncGuard::Permit(guard) => guard.held(),
+            AsyncGuard::Read(guard) => guard.held(),
+            AsyncGuard::Upgradable(guard) => guard.held(),
+            AsyncGuard::Write(guard) => guard.held(),
+            AsyncGuard::LowLevel(guard) => guard.held(),
+        }
+    }
+
+    fn redlock(&self) -> &Redlock {
+        &self.0
+    }
+
     async fn lock(&self, scenario: &Scenario, wait: Duration) -> Result<AsyncGuard, Error> {
-        let (redlock, keys) = (&self.redlock, scenario.keys());
+        let (redlock, keys) = (&self.0, scenario.keys());
         if TABLE.is_gap("blocking", &scenario.labels()) {
             return self.lock_with_options(scenario, wait).await.map(AsyncGuard::LowLevel);
         }
@@ -209,33 +275,8 @@ impl Handles {
         }
     }
 
-    async fn lock_with_options(&self, scenario: &Scenario, wait: Duration) -> Result<Guard, Error> {
-        let options = scenario.request().options().lease(scenario.lease()).wait(wait);
-        let options = options.min_hold(scenario.min_hold().unwrap_or_default());
-        let mut options = options.max_hold(scenario.max_hold().unwrap_or(Duration::MAX));
-        if scenario.has("note") {
-            options = options.owner(OwnerId::fresh().with_note(NOTE)?);
-        }
-        match &scenario.keys()[..] {
-            [key] => self.redlock.lock(key, options.fifo(scenario.has("fifo"))).await,
-            keys => self.redlock.lock_all(keys, options).await,
-        }
-    }
-}
-
-impl Client for Handles {
-    type Work = Work<AsyncGuard>;
-
-    async fn acquire(&self, scenario: &Scenario, wait: Duration) -> Result<Self::Work, Failure> {
-        Ok(Work::under(Box::pin(self.lock(scenario, wait)).await?))
-    }
-
-    fn token(&self, work: &Self::Work) -> u64 {
-        work.token.as_u64()
-    }
-
-    async fn upgrade(&self, work: &mut Self::Work, wait: Duration) -> Result<(), Failure> {
-        let converted = match work.guard.take().unwrap() {
+    async fn upgrade(reader: AsyncGuard, wait: Duration) -> (AsyncGuard, Result<(), Error>) {
+        match reader {
             AsyncGuard::Upgradable(reader) => upgraded(
                 reader.upgrade_within(wait).await,
                 AsyncGuard::Write,
@@ -247,53 +288,40 @@ impl Client for Handles {
                 AsyncGuard::LowLevel,
             ),
             _ => panic!("this guard has no upgrade"),
-        };
-        work.converted(converted)
+        }
     }
 
-    async fn downgrade(&self, work: &mut Self::Work) -> Result<(), Failure> {
-        let reader = match work.guard.take().unwrap() {
+    async fn downgrade(writer: AsyncGuard) -> Result<AsyncGuard, Error> {
+        match writer {
             AsyncGuard::Write(writer) => writer.downgrade().await.map(AsyncGuard::Read),
             AsyncGuard::LowLevel(guard) => guard.downgrade().await.map(AsyncGuard::LowLevel),
             _ => panic!("this guard has no downgrade"),
-        };
-        work.converted((Some(reader?), Ok(())))
-    }
-
-    async fn restart(&self) {
-        self.links.break_for_a_moment().await;
-    }
-
-    async fn signalled(&self, work: &mut Self::Work) {
-        work.lost.cancelled().await;
-    }
-
-    async fn end(&self, Work { guard, lost, .. }: Self::Work, ending: &str) -> bool {
-        let mut released = None;
-        match ending {
-            "error" => drop(guard),
-            "abort" => {
-                let task = tokio::spawn(async move {
-                    let _guard = guard;
-                    std::future::pending::<()>().await;
-                });
-                yield_now().await;
-                task.abort();
-                assert!(task.await.unwrap_err().is_cancelled());
-            }
-            _ => {
-                released = Some(match guard.unwrap() {
-                    AsyncGuard::Mutex(guard) => guard.release().await,
-                    AsyncGuard::Permit(guard) => guard.release().await,
-                    AsyncGuard::Read(guard) => guard.release().await,
-                    AsyncGuard::Upgradable(guard) => guard.release().await,
-                    AsyncGuard::Write(guard) => guard.release().await,
-                    AsyncGuard::LowLevel(guard) => guard.release().await,
-                });
-            }
         }
-        self.redlock.drained(SLOW_STEP).await;
-        is_lost(&lost, released)
+    }
+
+    async fn release(guard: AsyncGuard) -> Result<(), Error> {
+        match guard {
+            AsyncGuard::Mutex(guard) => guard.release().await,
+            AsyncGuard::Permit(guard) => guard.release().await,
+            AsyncGuard::Read(guard) => guard.release().await,
+            AsyncGuard::Upgradable(guard) => guard.release().await,
+            AsyncGuard::Write(guard) => guard.release().await,
+            AsyncGuard::LowLevel(guard) => guard.release().await,
+        }
+    }
+
+    async fn fail(guard: AsyncGuard) {
+        drop(guard);
+    }
+
+    async fn abort(guard: AsyncGuard) {
+        let task = tokio::spawn(async move {
+            let _guard = guard;
+            std::future::pending::<()>().await;
+        });
+        yield_now().await;
+        task.abort();
+        assert!(task.await.unwrap_err().is_cancelled());
     }
 }
 
@@ -301,20 +329,17 @@ fn upgraded<W, R, G>(
     result: Result<W, everlock::UpgradeError<R>>,
     as_writer: fn(W) -> G,
     as_reader: fn(R) -> G,
-) -> Converted<G> {
+) -> (G, Result<(), Error>) {
     match result {
-        Ok(writer) => (Some(as_writer(writer)), Ok(())),
+        Ok(writer) => (as_writer(writer), Ok(())),
         Err(error) => {
             let cause = error.cause().clone();
-            (Some(as_reader(error.into_reader())), Err(cause))
+            (as_reader(error.into_reader()), Err(cause))
         }
     }
 }
 
-struct Blocking {
-    redlock: blocking::Redlock,
-    links: Links,
-}
+struct Blocking(blocking::Redlock);
 
 enum BlockingGuard {
     Mutex(blocking::MutexGuard),
@@ -324,27 +349,29 @@ enum BlockingGuard {
     Write(blocking::RwLockWriteGuard),
 }
 
-impl AnyGuard for BlockingGuard {
-    fn held(&self) -> Held {
-        match self {
-            Self::Mutex(guard) => guard.held(),
-            Self::Permit(guard) => guard.held(),
-            Self::Read(guard) => guard.held(),
-            Self::Upgradable(guard) => guard.held(),
-            Self::Write(guard) => guard.held(),
-        }
-    }
-}
-
 async fn on_thread<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> T {
     spawn_blocking(call).await.unwrap()
 }
 
-impl Client for Blocking {
-    type Work = Work<BlockingGuard>;
+impl Api for Blocking {
+    type Guard = BlockingGuard;
 
-    async fn acquire(&self, scenario: &Scenario, wait: Duration) -> Result<Self::Work, Failure> {
-        let (redlock, keys, request) = (&self.redlock, scenario.keys(), scenario.request());
+    fn held(guard: &BlockingGuard) -> Held {
+        match guard {
+            BlockingGuard::Mutex(guard) => guard.held(),
+            BlockingGuard::Permit(guard) => guard.held(),
+            BlockingGuard::Read(guard) => guard.held(),
+            BlockingGuard::Upgradable(guard) => guard.held(),
+            BlockingGuard::Write(guard) => guard.held(),
+        }
+    }
+
+    fn redlock(&self) -> &Redlock {
+        self.0.as_async()
+    }
+
+    async fn lock(&self, scenario: &Scenario, wait: Duration) -> Result<BlockingGuard, Error> {
+        let (redlock, keys, request) = (&self.0, scenario.keys(), scenario.request());
         let mutex = keys[1..].iter().fold(redlock.mutex(&keys[0]), blocking::Mutex::also);
         let mutex = configured!(mutex, scenario, wait);
         let rw_lock = configured!(redlock.rw_lock(&keys[0]), scenario, wait);
@@ -361,60 +388,40 @@ impl Client for Blocking {
             }
             Request { .. } => mutex.lock().map(BlockingGuard::Mutex),
         };
-        Ok(Work::under(on_thread(lock).await?))
+        on_thread(lock).await
     }
 
-    fn token(&self, work: &Self::Work) -> u64 {
-        work.token.as_u64()
-    }
-
-    async fn upgrade(&self, work: &mut Self::Work, wait: Duration) -> Result<(), Failure> {
-        let Some(BlockingGuard::Upgradable(reader)) = work.guard.take() else {
-            panic!("this guard has no upgrade")
-        };
+    async fn upgrade(reader: BlockingGuard, wait: Duration) -> (BlockingGuard, Result<(), Error>) {
+        let BlockingGuard::Upgradable(reader) = reader else { panic!("this guard has no upgrade") };
         let result = on_thread(move || reader.upgrade_within(wait)).await;
-        work.converted(upgraded(result, BlockingGuard::Write, BlockingGuard::Upgradable))
+        upgraded(result, BlockingGuard::Write, BlockingGuard::Upgradable)
     }
 
-    async fn downgrade(&self, work: &mut Self::Work) -> Result<(), Failure> {
-        let Some(BlockingGuard::Write(writer)) = work.guard.take() else {
-            panic!("this guard has no downgrade")
+    async fn downgrade(writer: BlockingGuard) -> Result<BlockingGuard, Error> {
+        let BlockingGuard::Write(writer) = writer else { panic!("this guard has no downgrade") };
+        on_thread(|| writer.downgrade()).await.map(BlockingGuard::Read)
+    }
+
+    async fn release(guard: BlockingGuard) -> Result<(), Error> {
+        let release = || match guard {
+            BlockingGuard::Mutex(guard) => guard.release(),
+            BlockingGuard::Permit(guard) => guard.release(),
+            BlockingGuard::Read(guard) => guard.release(),
+            BlockingGuard::Upgradable(guard) => guard.release(),
+            BlockingGuard::Write(guard) => guard.release(),
         };
-        let reader = on_thread(|| writer.downgrade()).await?;
-        work.converted((Some(BlockingGuard::Read(reader)), Ok(())))
+        on_thread(release).await
     }
 
-    async fn restart(&self) {
-        self.links.break_for_a_moment().await;
+    async fn fail(guard: BlockingGuard) {
+        on_thread(|| drop(guard)).await;
     }
 
-    async fn signalled(&self, work: &mut Self::Work) {
-        work.lost.cancelled().await;
-    }
-
-    async fn end(&self, Work { guard, lost, .. }: Self::Work, ending: &str) -> bool {
-        let mut released = None;
-        match ending {
-            "error" => on_thread(|| drop(guard)).await,
-            "abort" => {
-                let thread = spawn_blocking(move || {
-                    let _guard = guard;
-                    resume_unwind(Box::new("the work panics"));
-                });
-                assert!(thread.await.is_err_and(|error| error.is_panic()));
-            }
-            _ => {
-                let release = || match guard.unwrap() {
-                    BlockingGuard::Mutex(guard) => guard.release(),
-                    BlockingGuard::Permit(guard) => guard.release(),
-                    BlockingGuard::Read(guard) => guard.release(),
-                    BlockingGuard::Upgradable(guard) => guard.release(),
-                    BlockingGuard::Write(guard) => guard.release(),
-                };
-                released = Some(on_thread(release).await);
-            }
-        }
-        self.redlock.as_async().drained(SLOW_STEP).await;
-        is_lost(&lost, released)
+    async fn abort(guard: BlockingGuard) {
+        let thread = spawn_blocking(move || {
+            let _guard = guard;
+            resume_unwind(Box::new("the work panics"));
+        });
+        assert!(thread.await.is_err_and(|error| error.is_panic()));
     }
 }

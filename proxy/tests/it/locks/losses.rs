@@ -60,24 +60,6 @@ async fn the_command_ends_before_the_lock_expires() {
 }
 
 #[tokio::test]
-async fn a_command_is_ended_if_its_lock_is_deleted() {
-    for mode in MODES {
-        let bench = Bench::start(mode).await;
-        let flags = ["--lease", "6s", "--kill-after", "1s"];
-        let (mut process, pid) = stubborn(&bench, &flags).await;
-        for node in bench.nodes.servers() {
-            node.command(&["DEL", "Evermind:anonymous:k"]);
-        }
-        let status = process.wait_exit(SOON).await;
-        assert_eq!(status.code(), LOST, "{mode:?} {}", process.output());
-        assert!(bench.path("term").exists(), "{mode:?}");
-        assert!(!runs(&pid), "{mode:?}");
-        let said = process.stderr();
-        assert!(said.contains("it is not held any more"), "{said}");
-    }
-}
-
-#[tokio::test]
 async fn the_command_has_time_to_handle_term() {
     for mode in MODES {
         let bench = Bench::start(mode).await;

@@ -1,4 +1,6 @@
-//! Plays the table of `testing/scenarios` with `everlock lock`, through a proxy and on the nodes.
+//! Plays the table of `testing/scenarios` with the command line, through a proxy and on the nodes.
+
+mod script;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,8 +9,9 @@ use everlock_testkit::scenarios::{Client, Failure, NOTE, Scenario, Stage, TABLE}
 use everlock_testkit::{FaultProxy, ProcessUnderTest, ReservedPort, Signal};
 use tokio::sync::Mutex;
 
+use self::script::Script;
 use super::runs;
-use crate::support::{BINARY, Proxy, words};
+use crate::support::{BINARY, Proxy, refused, words};
 
 /// Ends with success after SIGUSR1, with an error after SIGUSR2, and reports SIGTERM.
 const WORK: &str = r#"
@@ -46,16 +49,20 @@ impl Way {
     }
 }
 
-/// The arguments of `everlock lock` that select the lock of a scenario.
+fn time(flag: &str, time: Duration) -> String {
+    format!("--{flag}={}ms", time.as_millis())
+}
+
+/// The arguments of `everlock lock` or `acquire` that select the lock of a scenario.
 fn arguments(scenario: &Scenario, wait: Duration) -> Vec<String> {
-    let time = |flag: &str, time: Duration| format!("--{flag}={}ms", time.as_millis());
     let (keys, request) = (scenario.keys(), scenario.request());
     let flags = [
         Some(keys[0].clone()),
         keys.get(1).map(|key| format!("--also={key}")),
         request.permits.map(|permits| format!("--permits={permits}")),
         request.take.map(|take| format!("--take={take}")),
-        request.shared.then(|| "--shared".to_owned()),
+        (request.shared || request.upgradable).then(|| "--shared".to_owned()),
+        request.upgradable.then(|| "--upgradable".to_owned()),
         request.exclusive.then(|| "--exclusive".to_owned()),
         scenario.has("fifo").then(|| "--fifo".to_owned()),
         scenario.has("note").then(|| format!("--note={NOTE}")),
@@ -72,38 +79,57 @@ fn token(work: &ProcessUnderTest) -> Option<u64> {
     work.stdout().lines().next()?.strip_prefix("token ")?.parse().ok()
 }
 
+enum Work {
+    /// `everlock lock` with its command.
+    Command(ProcessUnderTest),
+    Script(Script),
+}
+
+async fn lock(scenario: &Scenario, wait: Duration, way: &str) -> Result<ProcessUnderTest, Failure> {
+    let arguments = arguments(scenario, wait);
+    let arguments = arguments.iter().map(String::as_str).collect();
+    let line = [vec!["lock"], arguments, words(way), vec!["--", "sh", "-c", WORK]].concat();
+    let mut work = ProcessUnderTest::spawn(BINARY, &line, &[]);
+    while runs(&work.pid().to_string()) {
+        if token(&work).is_some() {
+            return Ok(work);
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    match work.wait_exit(TABLE.times.patience).await.code() {
+        CONTENDED => Err(Failure::Contended),
+        // `--max-hold` may be over before the next look.
+        LOST if scenario.has("overrun") => Ok(work),
+        _ => Err(Failure::Other(work.output())),
+    }
+}
+
 impl Client for Way {
-    type Work = ProcessUnderTest;
+    type Work = Work;
 
-    async fn acquire(&self, scenario: &Scenario, wait: Duration) -> Result<Self::Work, Failure> {
-        let (arguments, way) = (arguments(scenario, wait), self.flags());
-        let arguments = arguments.iter().map(String::as_str).collect();
-        let line = [vec!["lock"], arguments, words(&way), vec!["--", "sh", "-c", WORK]].concat();
-        let mut work = ProcessUnderTest::spawn(BINARY, &line, &[]);
-        while runs(&work.pid().to_string()) {
-            if token(&work).is_some() {
-                return Ok(work);
-            }
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
-        match work.wait_exit(TABLE.times.patience).await.code() {
-            CONTENDED => Err(Failure::Contended),
-            // `--max-hold` may be over before the next look.
-            LOST if scenario.has("overrun") => Ok(work),
-            _ => Err(Failure::Other(work.output())),
+    async fn acquire(&self, scenario: &Scenario, wait: Duration) -> Result<Work, Failure> {
+        if scenario.conversions.is_empty() && !scenario.request().upgradable {
+            lock(scenario, wait, &self.flags()).await.map(Work::Command)
+        } else {
+            Script::acquire(scenario, wait, self.flags()).await.map(Work::Script)
         }
     }
 
-    fn token(&self, work: &Self::Work) -> u64 {
-        token(work).expect("the command has started")
+    fn token(&self, work: &Work) -> u64 {
+        match work {
+            Work::Command(work) => token(work).expect("the command has started"),
+            Work::Script(script) => script.token,
+        }
     }
 
-    async fn upgrade(&self, _: &mut Self::Work, _: Duration) -> Result<(), Failure> {
-        unreachable!("the table lists conversions as a gap")
+    async fn upgrade(&self, work: &mut Work, wait: Duration) -> Result<(), Failure> {
+        let Work::Script(script) = work else { unreachable!("scripts play the conversions") };
+        script.upgrade(wait).await
     }
 
-    async fn downgrade(&self, _: &mut Self::Work) -> Result<(), Failure> {
-        unreachable!("the table lists conversions as a gap")
+    async fn downgrade(&self, work: &mut Work) -> Result<(), Failure> {
+        let Work::Script(script) = work else { unreachable!("scripts play the conversions") };
+        script.downgrade().await
     }
 
     async fn restart(&self) {
@@ -118,14 +144,22 @@ impl Client for Way {
         }
     }
 
-    async fn signalled(&self, work: &mut Self::Work) {
-        // On a busy machine, `--max-hold` can end a shell that has not set its traps yet.
-        if token(work).is_some() {
-            work.wait_for_line(|line| line == "signalled", TABLE.times.patience).await;
+    async fn signalled(&self, work: &mut Work) {
+        match work {
+            // On a busy machine, `--max-hold` can end a shell that has not set its traps yet.
+            Work::Command(work) if token(work).is_none() => {}
+            Work::Command(work) => {
+                work.wait_for_line(|line| line == "signalled", TABLE.times.patience).await;
+            }
+            Work::Script(script) => script.until_lost().await,
         }
     }
 
-    async fn end(&self, mut work: Self::Work, ending: &str) -> bool {
+    async fn end(&self, work: Work, ending: &str) -> bool {
+        let mut work = match work {
+            Work::Command(work) => work,
+            Work::Script(script) => return script.end(ending).await,
+        };
         let (signal, expected) = match ending {
             "release" | "restart" => (Some(Signal::USR1), Some(0)),
             "error" => (Some(Signal::USR2), Some(7)),
@@ -151,7 +185,7 @@ impl Client for Way {
 }
 
 #[tokio::test]
-async fn everlock_lock_plays_the_table_through_a_proxy() {
+async fn the_commands_play_the_table_through_a_proxy() {
     let stage = Stage::start().await;
     let nodes = stage.nodes().urls();
     let shared = serve(([127, 0, 0, 1], 0).into(), &nodes).await;
@@ -167,7 +201,7 @@ async fn everlock_lock_plays_the_table_through_a_proxy() {
 }
 
 #[tokio::test]
-async fn everlock_lock_plays_the_table_on_the_nodes() {
+async fn the_commands_play_the_table_on_the_nodes() {
     let stage = Stage::start().await;
     let way = async |scenario: &Scenario| {
         if !scenario.has("restart") {
@@ -177,4 +211,14 @@ async fn everlock_lock_plays_the_table_on_the_nodes() {
         Way::Links(futures_util::future::join_all(links).await)
     };
     stage.play("cli", way).await;
+}
+
+#[tokio::test]
+async fn the_commands_refuse_what_the_table_lists_as_their_gap() {
+    refused(&[
+        ("acquire k --min-hold 1m", "unexpected argument '--min-hold'"),
+        ("acquire k --max-hold 1m", "unexpected argument '--max-hold'"),
+        ("lock --shared --upgradable k -- true", "unexpected argument '--upgradable'"),
+    ])
+    .await;
 }
