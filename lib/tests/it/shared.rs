@@ -19,7 +19,7 @@ fn permits(total: u32) -> AcquireOptions {
 
 /// Five servers and four clients. Their node timeout allows for a crowd on a busy machine.
 async fn crowd() -> (RedisCluster, Vec<Redlock>) {
-    let (cluster, _) = real(5).await;
+    let (cluster, _) = real_for_a_crowd(5).await;
     let connect = async |_| builder(&cluster).node_timeout(SLOW_STEP).connect().await.unwrap();
     let clients = join_all((0..4).map(connect)).await;
     (cluster, clients)

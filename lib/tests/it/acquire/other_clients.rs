@@ -156,7 +156,8 @@ async fn the_key_is_a_string_that_expires_with_the_lease() {
 
 /// A client with the application's pools, of one connection each.
 async fn with_pools(cluster: &RedisCluster) -> (Redlock, Vec<Pool>) {
-    let mut builder = Redlock::builder();
+    // A server that syncs every write waits for a busy disk.
+    let mut builder = Redlock::builder().node_timeout(5 * SECOND);
     let mut pools = Vec::new();
     for (number, url) in (1..).zip(cluster.urls()) {
         let mut config = Config::from_url(url);

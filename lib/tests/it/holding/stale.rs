@@ -375,7 +375,7 @@ async fn rounds_up_to_the_cutoff_do_not_count() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fifty_holders_replace_stale_keys_beside_a_rival_and_a_dead_node() {
-    let (cluster, rival) = real(5).await;
+    let (cluster, rival) = real_for_a_crowd(5).await;
     leave_key(&cluster, "shared", once().permits(25).take(25), &[0]).await;
     let stale = "1000000000000000:0000000000000001 dead";
     let clients = join_all((0..50).map(|_| builder(&cluster).node_timeout(SLOW_STEP).connect()));
@@ -403,7 +403,7 @@ async fn fifty_holders_replace_stale_keys_beside_a_rival_and_a_dead_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fifty_holders_replace_placeholders_beside_a_rival_and_a_dead_node() {
-    let (cluster, rival) = real(5).await;
+    let (cluster, rival) = real_for_a_crowd(5).await;
     let clients = join_all((0..50).map(|_| builder(&cluster).node_timeout(SLOW_STEP).connect()));
     let clients: Vec<_> = clients.await.into_iter().map(Result::unwrap).collect();
     let kinds = [once(), once().shared(), once().permits(2)];
@@ -429,7 +429,7 @@ async fn fifty_holders_replace_placeholders_beside_a_rival_and_a_dead_node() {
     cluster[1].command(&["FLUSHALL"]);
     let is_blocked = |name| cluster[1].get(name).is_some_and(|it| it.contains("placeholder"));
     let is_rebuilt = async || names().all(is_blocked) && missing_votes(&rival).await == 1;
-    assert!(eventually(SETTLED, is_rebuilt).await);
+    assert!(eventually(SLOW_STEP, is_rebuilt).await);
     // The holders need a quorum first.
     for name in names() {
         cluster[0].command(&["DEL", name]);

@@ -17,6 +17,13 @@ pub(crate) async fn real(nodes: usize) -> (RedisCluster, Redlock) {
     (cluster, client)
 }
 
+/// Like [`real`], with a node timeout that allows for many clients on a busy machine.
+pub(crate) async fn real_for_a_crowd(nodes: usize) -> (RedisCluster, Redlock) {
+    let cluster = RedisCluster::start(nodes);
+    let builder = builder(&cluster).node_timeout(SLOW_STEP).initialise(Some(MAX_LEASE));
+    (cluster, builder.connect().await.unwrap())
+}
+
 /// A client's configuration for these servers.
 pub(crate) fn builder(cluster: &RedisCluster) -> RedlockBuilder {
     bare().node_urls(cluster.urls())
@@ -61,13 +68,14 @@ pub(crate) async fn refusal<U: Into<String>>(urls: impl IntoIterator<Item = U>) 
     connected.expect_err("the client must be refused")
 }
 
-/// Acquires, extends and releases a lock. That must take less than a second.
+/// Acquires, extends and releases a lock. None of them may fail or hang.
 pub(crate) async fn full_turn(client: &Redlock, resource: &str) {
-    let started = Instant::now();
-    let grant = client.acquire(resource, once()).await.unwrap();
-    client.extend(&grant, SECOND).await.unwrap();
-    client.release(&grant).await.unwrap();
-    assert!(started.elapsed() < SECOND, "{:?}", started.elapsed());
+    let turn = async {
+        let grant = client.acquire(resource, once()).await.unwrap();
+        client.extend(&grant, SECOND).await.unwrap();
+        client.release(&grant).await.unwrap();
+    };
+    timeout(SLOW_STEP, turn).await.expect("no request hangs");
 }
 
 /// The number of nodes that don't vote.

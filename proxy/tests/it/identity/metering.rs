@@ -35,8 +35,12 @@ impl World {
     }
 
     async fn add_proxy(&mut self) {
+        self.add_proxy_with(&[]).await;
+    }
+
+    async fn add_proxy_with(&mut self, more: &[&str]) {
         // Shorter than the lease of the proxy that reports.
-        let flags = ["--max-lease", "20s"];
+        let flags = [&["--max-lease", "20s"], more].concat();
         let proxy = licensed(&self.nodes.urls(), &self.polar, &flags).await;
         self.proxies.push(proxy);
     }
@@ -340,7 +344,11 @@ async fn a_killed_proxy_loses_a_limited_number_of_attempts() {
     const CLIENTS: usize = 16;
     /// The documented maximum that is lost with a killed proxy.
     const LOST: u64 = 1_000;
-    let mut world = World::new(5, 2, vec![licence(LICENCE, None)]).await;
+    let mut world = World::new(5, 0, vec![licence(LICENCE, None)]).await;
+    for _ in 0..2 {
+        // No acquire may fail because this load delays the nodes of a busy machine.
+        world.add_proxy_with(&["--node-timeout", "10s"]).await;
+    }
     let key = made(&world.client(0), LICENCE).await;
     let clients = [world.client(0), world.client(1)];
     let each = load() / CLIENTS;

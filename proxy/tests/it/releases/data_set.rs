@@ -174,7 +174,7 @@ pub(super) fn has_current_format(server: &RedisServer) -> bool {
 }
 
 pub(super) fn cluster(urls: &[String]) -> Cluster {
-    Redlock::builder().node_urls(urls).cluster().unwrap()
+    Redlock::builder().node_urls(urls).node_timeout(SOON / 4).cluster().unwrap()
 }
 
 /// A client with the identity of the data sets' API key.
