@@ -228,10 +228,15 @@ impl VoteCount {
             return Failure::Unavailable;
         }
         // Only an upgrade or a downgrade gets `Absent`: the owner does not have the lock there.
-        if self.terms.nodes - silent - count(|vote| matches!(vote, Vote::NotALock | Vote::Absent))
-            < quorum
-        {
-            return Failure::NotALock;
+        let absent = count(|vote| *vote == Vote::Absent);
+        let others = self.terms.nodes - absent - count(|vote| *vote == Vote::NotALock);
+        if others - silent < quorum {
+            // The silent nodes may have it.
+            return if absent > 0 && others >= quorum {
+                Failure::Unavailable
+            } else {
+                Failure::NotALock
+            };
         }
         // A node with earlier waiters in its queue counts as one where another owner holds the lock.
         let held =

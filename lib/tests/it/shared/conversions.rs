@@ -146,3 +146,19 @@ async fn a_server_converts_no_lock_with_a_higher_number() {
         assert_eq!(read(), later);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_conversion_is_unavailable_while_a_silent_node_may_have_the_lock() {
+    let own = || once().owner(OwnerId::new("owner").unwrap());
+    for (first, conversion) in [(own().upgradable(), own().upgrade()), (own(), own().downgrade())] {
+        let (world, _, _) = pair_of_format(3, 3).await;
+        let (a, of_a) = world.client_with_links(3).await;
+        let (b, of_b) = world.client_with_links(4).await;
+        of_a[2].always(Mishap::Refused(FaultKind::Refused));
+        of_b[0].always(Mishap::Refused(FaultKind::Refused));
+        let _grant = a.acquire("r", first).await.unwrap();
+        assert_unavailable(&b.acquire("r", conversion.clone()).await);
+        of_b[0].heal();
+        let _converted = b.acquire("r", conversion).await.unwrap();
+    }
+}
