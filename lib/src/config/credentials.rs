@@ -95,10 +95,16 @@ fn password_in(bytes: &[u8]) -> Result<String, &'static str> {
         return Err("has more than 64 KiB: it takes only the password");
     }
     let text = decode(bytes).ok_or("is not text in UTF-8: save it with that encoding")?;
-    match text.trim_start_matches(MARK).trim_matches(['\r', '\n']) {
-        "" => Err("is empty: it takes the password"),
-        text if text.contains(['\r', '\n']) => Err("has several lines: it takes only the password"),
-        password => Ok(password.to_owned()),
+    let lines = text.trim_start_matches(MARK).split(['\r', '\n']).filter(|line| !line.is_empty());
+    let mut lines: Vec<_> = lines.collect();
+    // Spaces may be part of a password, or all of it.
+    if lines.iter().any(|line| !line.trim().is_empty()) {
+        lines.retain(|line| !line.trim().is_empty());
+    }
+    match lines[..] {
+        [] => Err("is empty: it takes the password"),
+        [password] => Ok(password.to_owned()),
+        _ => Err("has several lines: it takes only the password"),
     }
 }
 
@@ -108,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_password_file_has_one_line() {
-        for text in ["a ä#", "a ä#\n", "\u{feff}a ä#\r\n", "\na ä#\n\n"] {
+        for text in ["a ä#", "a ä#\n", "\u{feff}a ä#\r\n", "\na ä#\n\n", "a ä#\n \t\n"] {
             let marked = format!("\u{feff}{text}");
             let utf16 = |unit: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(unit).collect();
             for bytes in

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
-use serde::Deserialize;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio_util::task::AbortOnDropHandle;
@@ -56,15 +57,25 @@ struct Entry {
     identity: String,
     /// A string, or a time of TOML.
     expires: Option<toml::Value>,
+    #[serde(default, deserialize_with = "number")]
     allowance: Option<u64>,
     period: Option<String>,
+    #[serde(default, deserialize_with = "number")]
     rate: Option<u32>,
-    #[serde(alias = "max_waiters")]
+    #[serde(default, deserialize_with = "number", alias = "max_waiters")]
     max_waiters: Option<usize>,
     #[serde(alias = "max_lease")]
     max_lease: Option<String>,
     #[serde(alias = "max_wait")]
     max_wait: Option<String>,
+}
+
+/// A whole number, also in quotes.
+fn number<'a, D: Deserializer<'a>, T: TryFrom<i64>>(value: D) -> Result<Option<T>, D::Error> {
+    let value = toml::Value::deserialize(value)?;
+    let number = value.as_integer().or_else(|| text::trim(value.as_str()?).parse().ok());
+    let number = number.and_then(|number| T::try_from(number).ok());
+    number.map(Some).ok_or_else(|| D::Error::custom("this takes a whole number, such as 100"))
 }
 
 impl LicenceFile {
@@ -187,7 +198,14 @@ fn parse(text: &str) -> Result<Listed, String> {
 
 /// A date or a time as TOML writes it, in microseconds since 1970. A date is its beginning, and the default zone is UTC.
 fn expiry(text: &str) -> Option<u64> {
-    let Datetime { date, time, offset } = text::trim(text).parse().ok()?;
+    let text = text::trim(text);
+    // `date +%z` writes the zone without a colon.
+    let with_colon = || {
+        let (before, minutes) = text.split_at_checked(text.len().checked_sub(2)?)?;
+        let sign = before.as_bytes().get(before.len().checked_sub(3)?)?;
+        format!("{before}:{minutes}").parse().ok().filter(|_| b"+-".contains(sign))
+    };
+    let Datetime { date, time, offset } = text.parse().ok().or_else(with_colon)?;
     let (hour, minute, second, nanos) = time.map_or((0, 0, 0, 0), |time| {
         (time.hour, time.minute, time.second.unwrap_or(0), time.nanosecond.unwrap_or(0))
     });
@@ -268,6 +286,8 @@ mod tests {
             (entry("period = \"week\""), "licence 1: period takes month or total"),
             (entry("max-lease = \"x\""), "licence 1: max-lease takes a duration"),
             (entry("max-wait = \"x\""), "licence 1: max-wait takes a duration"),
+            (entry("rate = \"s3cret\""), "line 4: this takes a whole number"),
+            (entry("allowance = -1"), "line 4: this takes a whole number"),
             (entry("rate = 0"), "licence 1: rate and max-waiters take numbers from 1"),
             (entry("") + &entry(""), "licence 2: its key-sha256 is given twice"),
         ] {
@@ -286,6 +306,7 @@ mod tests {
             entry("expires = 2027-01-01T00:00:00Z"),
             entry("expires = \"2027-01-01T00:00:00+00:00\""),
             entry("expires = \"2027-01-01T05:30:00+05:30\""),
+            entry("expires = \"2027-01-01T05:30:00+0530\""),
             entry("expires = 2026-12-31T16:00:00.000-08:00"),
             entry("expires = \"2027-01-01 00:00\""),
             entry("expires = 2027-01-01"),
@@ -299,6 +320,9 @@ mod tests {
             assert_eq!(parse(&other).as_ref(), Ok(&listed), "{other}");
         }
         assert_eq!(parse(""), Ok(Listed::new()));
+        let numbers = parse(&entry("allowance = 9\nrate = 8\nmax-waiters = 7")).unwrap();
+        let quoted = entry("allowance = \"9\"\nrate = \" 8\"\nmax_waiters = \"7\"");
+        assert_eq!(parse(&quoted), Ok(numbers));
     }
 
     #[test]
