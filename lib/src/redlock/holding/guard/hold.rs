@@ -212,7 +212,8 @@ impl Hold {
         match last {
             State::Held(term) => {
                 self.report_released(&term, None);
-                if self.must_stay(&term) || self.needs_release(&term) {
+                // The first call ends the validity of a lock that stays.
+                if self.needs_release(&term) || self.must_stay(&term) {
                     self.finish_in_background(&term);
                 }
             }
