@@ -202,7 +202,17 @@ impl VoteCount {
         // Grants count together only if the nodes' clocks agree.
         let granted = self.replies.confirmed().count;
         if !self.is_quorum(granted)? {
-            return Some(Err(self.why_failed(granted, now)));
+            let failure = self.why_failed(granted, now);
+            // The missing replies to a conversion may still show that the owner has no lock.
+            let (absent, pending) = (
+                self.votes().filter(|vote| **vote == Vote::Absent).count(),
+                self.replies.pending(),
+            );
+            let is_open = failure == Failure::Unavailable
+                && absent > 0
+                && pending > 0
+                && self.terms.nodes - absent - pending < majority(self.terms.nodes);
+            return (!is_open).then_some(Err(failure));
         }
         if self.terms.new_ticket && !self.is_quorum(self.accepted())? {
             return Some(Err(Failure::AskAgain { floor: None }));
