@@ -160,11 +160,17 @@ test("an acquire times out if the server never responds, even if fetch ignores t
   await Promise.all([fetch, ignoresSignal].map(async (fetch, index) => {
     const key = `silence-${index}`;
     const retry = { attempts: 2, baseDelayMs: 1 };
-    const impatient = new Everlock({ endpoint: proxy.url, timeoutMs: 50, retry, fetch });
+    // A request may time out before it reaches the proxy, so they are counted here.
+    let acquires = 0;
+    const counting: Fetch = (url, init) => {
+      if (String(url).endsWith("/lock/acquire")) acquires += 1;
+      return fetch(url, init);
+    };
+    const impatient = new Everlock({ endpoint: proxy.url, timeoutMs: 50, retry, fetch: counting });
     await assert.rejects(impatient.acquire({ key, lease: 60_000, wait: 0 }), (error: TimeoutError) => {
       return error instanceof TimeoutError && error.ambiguous && error.code === "timeout";
     });
-    assert.equal(sent("acquire", key), 3);
+    assert.equal(acquires, 3);
     await impatient.settled();
     assert.ok(await isFree(server.url, key));
   }));
