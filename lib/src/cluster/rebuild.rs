@@ -1,6 +1,7 @@
 //! Rebuilds a node that has lost data: copies the held locks from its peers, and lets it vote.
 //!
-//! `core/rebuild.rs` decides the value of each lock, and `docs/protocol.md` has the argument. The node does not vote
+//! `core/rebuild.rs` decides the value of each lock, and `docs/internals/protocol.md` has the argument. The
+//! node does not vote
 //! before the last step, and each write checks the claim. So a rebuild may stall or be dropped at any await point.
 //!
 //! Invariant: the peers are read only after they have the node's new generation, and checked after the last read.

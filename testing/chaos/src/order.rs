@@ -1,4 +1,4 @@
-//! Checks the order of the FIFO queues (P5 of docs/protocol.md) with the data that clients recorded.
+//! Checks the order of the FIFO queues (P5 of docs/internals/protocol.md) with the data that clients recorded.
 //!
 //! If a node may have lost a ticket, the ticket does not count on that node from then on. It still counts on
 //! the other nodes, so a waiter with a quorum of other nodes is still checked.

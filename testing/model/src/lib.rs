@@ -1,5 +1,5 @@
 //! Models of the quorum protocol. They explore every order of messages, losses and expiries, with few
-//! clients and small tokens. `docs/protocol.md` describes the protocol.
+//! clients and small tokens. `docs/internals/protocol.md` describes the protocol.
 //!
 //! [`node`] has the rules of one node. `tests/rules/node.rs` compares them with those of the library.
 //! Three models explore the rules: [`locks`] (P1 and P4), [`tokens`] (P2) and [`tickets`] (P5). [`permits`]

@@ -65,7 +65,7 @@ fn a_copy_restores_a_lock_whose_release_a_node_of_format_2_lost() {
     });
 }
 
-/// A limit of P4: see `docs/protocol.md`.
+/// A limit of P4: see `docs/internals/protocol.md`.
 #[test]
 fn a_copy_during_a_release_by_another_process_stays() {
     breaks(NOTHING_LEFT, |config| {
@@ -75,7 +75,7 @@ fn a_copy_during_a_release_by_another_process_stays() {
     });
 }
 
-/// A limit of P4: see `docs/protocol.md`.
+/// A limit of P4: see `docs/internals/protocol.md`.
 #[test]
 fn a_copy_after_another_process_released_a_call_stays() {
     breaks(NOTHING_LEFT, |config| {
@@ -84,7 +84,7 @@ fn a_copy_after_another_process_released_a_call_stays() {
     });
 }
 
-/// A limit of P4: see `docs/protocol.md`.
+/// A limit of P4: see `docs/internals/protocol.md`.
 #[test]
 fn a_copy_after_a_node_of_format_3_lost_a_release_stays() {
     breaks(NOTHING_LEFT, |config| {

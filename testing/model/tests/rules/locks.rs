@@ -235,7 +235,7 @@ fn without_client_kill_there_is_still_one_holder() {
     checker.assert_any_discovery(NOTHING_LEFT);
 }
 
-/// A limit of P4: see `docs/protocol.md`.
+/// A limit of P4: see `docs/internals/protocol.md`.
 #[test]
 fn a_release_with_a_slow_clock_misses_a_late_acquire() {
     breaks(NOTHING_LEFT, |config| {

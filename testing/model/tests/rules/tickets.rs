@@ -56,7 +56,7 @@ fn replies_to_different_attempts_must_not_count_together() {
     });
 }
 
-/// A limit of P5: see `docs/protocol.md`.
+/// A limit of P5: see `docs/internals/protocol.md`.
 #[test]
 fn a_waiter_that_changes_its_quorum_can_be_overtaken() {
     breaks(|config| {
