@@ -1,6 +1,7 @@
 //! Initialises, repairs and upgrades the nodes of a cluster, and reports their status.
 
 mod admissions;
+mod compat;
 mod initialising;
 mod joining;
 mod maintenance;

@@ -6,7 +6,6 @@
 //! Invariant: each node keeps its locks, tokens and guards. So any two quorums still share a node that refuses a
 //! second holder or a lower token, whichever nodes are upgraded.
 
-mod format2;
 mod plan;
 
 use futures_util::future::join_all;

@@ -8,6 +8,7 @@
 
 mod client_context;
 mod codec;
+mod compat;
 mod connect;
 mod data;
 pub(crate) mod format;

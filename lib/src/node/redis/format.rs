@@ -1,20 +1,12 @@
-//! The formats of the data on a node, and the steps from each format to the next.
+//! The formats of the data on a node. `compat.rs` reads and converts the earlier ones.
 //!
 //! From format 2 on, the marker is a text that begins with its format. During an upgrade it begins with
 //! `upgrading` and the old format, which no client accepts.
 //!
-//! For a new format, raise [`FORMAT`], give the old one a module like [`format1`], and add it to
-//! [`Server::stored`], [`Server::count`] and [`Server::upgrade`].
-//!
-//! Invariant: clients only use nodes of formats 2 and 3. `cluster/upgrade/format2.rs` has the step between these.
-
-mod format1;
+//! Invariant: clients only use nodes of formats 2 and 3. `cluster/compat/format2.rs` has the step between these.
 
 use std::cmp::Ordering;
 
-use redis::Value;
-
-use super::codec::values;
 use super::connect::connection::Connection;
 use crate::core::members::marker::Marker;
 use crate::core::members::marker::stored::StoredMarker;
@@ -23,7 +15,7 @@ use crate::core::vote::{Fault, FaultKind};
 /// The format in which this version stores data.
 pub(crate) const FORMAT: u32 = 3;
 /// The first word of the marker during an upgrade.
-const UPGRADING: &str = "upgrading";
+pub(super) const UPGRADING: &str = "upgrading";
 
 /// Direct access to the data of a node, for upgrades. It is bound to one run of the server.
 #[derive(derive_more::Debug)]
@@ -58,68 +50,8 @@ pub(crate) struct Converted {
     pub(crate) tokens: u64,
 }
 
-impl Server {
-    /// Reads the marker in any format.
-    pub(crate) async fn stored(&mut self) -> Result<Stored, Fault> {
-        let mut read = redis::pipe();
-        read.cmd("GET").arg(self.0.keys.marker());
-        let answer = self.0.send(&read).await?.pop();
-        let (format, marker) = match answer.ok_or_else(unreadable)? {
-            Value::Nil => return Ok(Stored::Empty),
-            Value::ServerError(error) if error.code() == "WRONGTYPE" => {
-                // Nodes of format 1 have no prefix.
-                if !self.0.keys.prefix().is_empty() {
-                    return Err(damaged());
-                }
-                return match format1::read(&mut self.0).await? {
-                    Some(marker) => Ok(Stored::Marked(1, Box::new(marker))),
-                    // Another upgrade has replaced the marker since.
-                    None => Box::pin(self.stored()).await,
-                };
-            }
-            Value::ServerError(error) => return Err(error.into()),
-            marker => {
-                let text = values::text(&marker).ok_or_else(damaged)?;
-                match format_of(text).ok_or_else(damaged)? {
-                    (_, Some(1)) => (1, format1::parse_stopped(text)),
-                    (format, _) if format > FORMAT => return Ok(Stored::Newer(format)),
-                    _ => return StoredMarker::parse(text).map(Stored::of).ok_or_else(damaged),
-                }
-            }
-        };
-        Ok(Stored::Marked(format, Box::new(marker.ok_or_else(damaged)?)))
-    }
-
-    /// Counts what [`Server::upgrade`] would convert, and changes nothing. It fails if the user may not read
-    /// all of it.
-    pub(crate) async fn count(&mut self, from: u32) -> Result<Converted, Fault> {
-        if from < FORMAT {
-            let mut scans = redis::pipe();
-            scans.cmd("SCAN").arg(&["0", "COUNT", "1"]);
-            scans.cmd("ZSCAN").arg(&[self.0.keys.tokens(), "0", "COUNT", "1"]);
-            for answer in self.0.send(&scans).await? {
-                answer.extract_error()?;
-            }
-        }
-        match from {
-            1 => format1::count(&mut self.0).await,
-            _ => Ok(Converted::default()),
-        }
-    }
-
-    /// Brings a node of this cluster from format 1 to format 2. If the future is dropped, the next
-    /// call continues.
-    pub(crate) async fn upgrade(&mut self, from: u32, cluster: &str) -> Result<Converted, Fault> {
-        let mut converted = Converted::default();
-        if from <= 1 {
-            converted = format1::upgrade(&mut self.0, cluster).await?;
-        }
-        Ok(converted)
-    }
-}
-
 /// The format that a marker's text has or is upgraded to, and the old format if the upgrade is not finished.
-fn format_of(text: &str) -> Option<(u32, Option<u32>)> {
+pub(super) fn format_of(text: &str) -> Option<(u32, Option<u32>)> {
     let mut words = text.split_ascii_whitespace();
     let first = words.next()?;
     if first != UPGRADING {

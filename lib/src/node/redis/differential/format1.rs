@@ -17,9 +17,9 @@ use crate::node::redis::format;
 use crate::node::redis::scripts::File;
 
 pub(super) const FILES: [File<'static>; 3] = [
-    ("format1/stop.lua", include_str!("../format/format1/stop.lua")),
-    ("format1/convert.lua", include_str!("../format/format1/convert.lua")),
-    ("format1/finish.lua", include_str!("../format/format1/finish.lua")),
+    ("format1/stop.lua", include_str!("../compat/format1/stop.lua")),
+    ("format1/convert.lua", include_str!("../compat/format1/convert.lua")),
+    ("format1/finish.lua", include_str!("../compat/format1/finish.lua")),
 ];
 
 #[derive(Clone, Debug)]

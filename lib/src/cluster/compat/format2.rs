@@ -19,7 +19,10 @@ use crate::core::vote::{Fault, FaultKind};
 
 impl Cluster {
     /// Upgrades the `chosen` nodes. Returns the number of held locks on each of them.
-    pub(super) async fn upgrade_format_2(&self, chosen: &[usize]) -> Vec<Result<u64, Fault>> {
+    pub(in crate::cluster) async fn upgrade_format_2(
+        &self,
+        chosen: &[usize],
+    ) -> Vec<Result<u64, Fault>> {
         self.members().await;
         let mut markers = self.maintenance.round().await;
         let all = Markers(&markers);

@@ -21,12 +21,12 @@ use std::sync::LazyLock;
 
 use redis::{FromRedisValue, Pipeline, Script, Value};
 
-use super::{Converted, UPGRADING, damaged, unreadable};
 use crate::core::members::marker::Marker;
 use crate::core::members::marker::stored::StoredMarker;
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::keys::{MARKER_KEY, TOKENS_KEY};
 use crate::node::redis::connect::connection::Connection;
+use crate::node::redis::format::{Converted, UPGRADING, damaged, unreadable};
 
 /// A copy of the marker that clients of format 1 use for a second.
 const GATE_KEY: &str = "everlock~gate";
