@@ -1,6 +1,6 @@
 //! The command line: the table of commands, and the code that all commands share.
 //!
-//! docs/cli.md lists the exit codes and the codes of errors. `output` defines them.
+//! docs/cli.md lists the exit codes, and links to the codes of errors. `output` defines them.
 
 #![allow(clippy::doc_markdown, reason = "the help is made from the comments of arguments")]
 
@@ -14,6 +14,7 @@ macro_rules! println {
 mod client;
 mod cluster;
 mod endpoints;
+mod examples;
 mod http;
 mod keys;
 mod listing;
@@ -278,7 +279,7 @@ fn command() -> Command {
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(serve_command());
-    uniform(Commands::augment_subcommands(everlock))
+    uniform(examples::add(Commands::augment_subcommands(everlock)))
 }
 
 /// Applies the rules of all commands: a switch may have a value (`--json=no`), and a blank environment

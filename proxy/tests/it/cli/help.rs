@@ -72,11 +72,24 @@ async fn every_command_and_every_argument_is_described() {
         assert!(status.success(), "{command:?}");
         assert!(help.starts_with(words), "{command:?}: {help}");
         let titles = help.lines().filter(|line| line.ends_with(':') && !line.starts_with(' '));
+        let titles = titles.filter(|title| *title != "Examples:");
         let arguments = titles.flat_map(|title| section(&help, title));
         let arguments: Vec<_> = arguments.collect();
         assert!(!arguments.is_empty(), "{help}");
         for (name, text) in arguments {
             assert!(text.len() > 9, "{command:?} {name} is not described: {text:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn each_main_command_shows_examples_of_itself() {
+    let others = [["cluster"], ["keys"], ["openapi"], ["completions"], ["man"]];
+    for (command, _) in COMMANDS.iter().filter(|(it, _)| !others.iter().any(|other| other == it)) {
+        let (_, help) = run(&[command, &["--help"][..]].concat(), &[]).await;
+        let (examples, start) =
+            (section(&help, "Examples:"), format!("everlock {}", command.join(" ")));
+        let fit = examples.iter().all(|(example, _)| example.starts_with(&start));
+        assert!(fit && !examples.is_empty(), "{help}");
     }
 }
