@@ -2,9 +2,9 @@
 //!
 //! `cargo bench -p everlock-benches --bench peers [-- --rounds N] [--seconds S] [--only NAME,…] [--report FILE]`
 //!
-//! Prints the median, lowest and highest of all rounds. `--report` writes them into a Markdown file
-//! between two marks, and the charts next to it. The numbers depend on the machine, so compare only numbers
-//! within a table.
+//! Prints the median, lowest and highest of all rounds. `--report` writes the ratios into a Markdown file
+//! between two marks, and the tables and charts next to it. The numbers depend on the machine, so compare only
+//! numbers within a table.
 
 #![allow(clippy::cast_precision_loss, clippy::print_stderr, reason = "the output is for people")]
 
@@ -128,12 +128,9 @@ fn main() {
             eprintln!("{name} took {} s", SystemClock.now().saturating_since(started).as_secs());
         }
     }
-    if let Some(ratios) = ratios::of(&tables) {
-        print(&ratios);
-        tables.insert(0, ratios);
-    }
+    let ratios = ratios::of(&tables).inspect(print);
     if let Some(file) = file {
-        report::write(&file, plan, &tables);
+        report::write(&file, plan, ratios.as_ref(), &tables);
     }
 }
 

@@ -91,8 +91,8 @@ pub(crate) fn of(tables: &[Table]) -> Option<Table> {
     }
     (!rows.is_empty()).then_some(Table {
         title: "Ratios",
-        about: "Each line is computed from the medians of the tables below. More is better for \
-                locks per second, and less for everything else.",
+        about: "Each line is computed from the medians of the [tables](benchmark-tables.md). More \
+                is better for locks per second, and less for everything else.",
         rows,
     })
 }

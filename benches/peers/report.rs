@@ -1,39 +1,28 @@
-//! Writes the tables into a Markdown file between two marks, and the charts next to the file.
+//! Turns the results of a run into a report.
 
-use std::fmt::Write as _;
 use std::path::Path;
 use std::process::Command;
+
+use everlock_benches::{Chart, Report};
 
 use crate::table::Table;
 use crate::{Plan, drawing};
 
-const BEGIN: &str = "<!-- figures: begin -->\n";
-const END: &str = "<!-- figures: end -->\n";
-
-/// Replaces the text between the marks.
-pub(crate) fn write(file: &Path, plan: Plan, tables: &[Table]) {
-    let old = std::fs::read_to_string(file).expect("the report can be read");
-    let begin = old.find(BEGIN).expect("the first mark exists") + BEGIN.len();
-    let end = old.find(END).expect("the last mark exists");
-    let mut text = old[..begin].to_owned();
-    text += &machine(plan);
-    let chart = |picture: &Path, label: &str, svg: Option<String>| {
-        let Some(svg) = svg else {
-            return String::new();
-        };
-        std::fs::write(picture, svg).expect("the chart can be written");
-        format!("\n![{label}]({})\n", picture.file_name().unwrap_or_default().to_string_lossy())
+pub(crate) fn write(file: &Path, plan: Plan, ratios: Option<&Table>, tables: &[Table]) {
+    let text = |table: &Table| format!("{}\n\n{table}", table.about);
+    let chart = |file, label, svg: Option<String>| Some(Chart { file, label, svg: svg? });
+    let timelines = tables.iter().find_map(drawing::timelines);
+    let charts = [
+        chart("benchmarks.svg", "Locks per second", drawing::bars(tables)),
+        chart("failover.svg", "Locks per second through a failover", timelines),
+    ];
+    let report = Report {
+        machine: machine(plan),
+        ratios: ratios.map(text).unwrap_or_default(),
+        charts: charts.into_iter().flatten().collect(),
+        tables: tables.iter().map(|table| (table.title, text(table))).collect(),
     };
-    text += &chart(&file.with_extension("svg"), "Locks per second", drawing::bars(tables));
-    for table in tables {
-        let (title, about) = (table.title, table.about);
-        let _ = write!(text, "\n### {title}\n\n{about}\n\n{table}");
-        let (picture, svg) = (file.with_file_name("failover.svg"), drawing::timelines(table));
-        text += &chart(&picture, "Locks per second through a failover", svg);
-    }
-    text.push('\n');
-    text += &old[end..];
-    std::fs::write(file, text).expect("the report can be written");
+    report.write(file);
 }
 
 fn machine(plan: Plan) -> String {

@@ -13,6 +13,7 @@ mod mix;
 mod naive;
 mod raw;
 mod relay;
+mod report;
 mod server;
 
 use std::time::Duration;
@@ -27,6 +28,7 @@ pub use mix::{Keys, Kind, Mix, Route};
 pub use naive::Naive;
 pub use raw::Raw;
 pub use relay::Relay;
+pub use report::{Chart, Report};
 pub use server::Server;
 
 /// The lease of every benchmark. It never ends within a cycle.

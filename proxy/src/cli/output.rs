@@ -40,7 +40,7 @@ pub(super) struct JsonArg {
     json: bool,
 }
 
-/// The error of a command: an object with `code` and `message`, as in the HTTP API. docs/cli.md lists all
+/// The error of a command: an object with `code` and `message`, as in the HTTP API. docs/cli.md links to all
 /// codes.
 #[derive(Clone, Debug)]
 pub(super) struct Failure(pub(super) Value);

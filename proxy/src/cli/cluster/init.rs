@@ -31,7 +31,7 @@ pub(in crate::cli) struct InitArgs {
     #[arg(long, value_name = "TIME", env = "EVERLOCK_CLUSTER_RECOVERY_WAIT")]
     #[arg(value_parser = crate::config::any_duration)]
     recovery_wait: Option<Duration>,
-    /// The format of a new cluster. Release bc491ef needs 2, which has no rebuilds and no
+    /// The format of a new cluster. Release 0.2.0 needs 2, which has no rebuilds and no
     /// `cluster set` [default: 3]
     #[arg(long, value_name = "N", env = "EVERLOCK_CLUSTER_FORMAT")]
     #[arg(value_parser = clap::value_parser!(u32).range(2..=3))]

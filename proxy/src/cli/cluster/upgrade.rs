@@ -42,7 +42,7 @@ impl UpgradeArgs {
             && reindex(&Store::new(cluster.data_nodes().await?)).await.is_err()
         {
             print_stderr(
-                &"warning: the nodes were not searched for unreported usage of release b389d16: \
+                &"warning: the nodes were not searched for unreported usage of release 0.1.0: \
                   a quorum must answer, and allow SCAN",
             );
         }
