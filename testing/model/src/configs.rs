@@ -232,6 +232,8 @@ fn of_new_servers() -> Vec<Named> {
         ..generations::Config::default()
     };
     vec![
+        named::<crate::moving::Config>("move-repeated", SHORT, |_| {}),
+        named::<crate::moving::Config>("move-rivals", SHORT, |config| config.second_target = 1),
         named("generations", SHORT, |config| *config = generations(3, 3, false)),
         named("generations-tokens", SHORT, |config| *config = generations(3, 3, true)),
         named("generations-four-nodes", SHORT, |config| *config = generations(4, 2, false)),

@@ -15,6 +15,7 @@
 //! [`revocations`] explores how an operator ends a stuck lock.
 //! [`refills`] explores extensions by name that fill free nodes, and [`strays`] the slots of failed attempts.
 //! [`stale`] explores how a holder deletes the keys of dead rivals, and [`pauses`] replies that are read late.
+//! [`moving`] explores the move of a deployment to other nodes.
 //! [`steps`] explores one owner whose requests pass through clients with different clocks.
 
 /// Defines the rules of a model.
@@ -44,6 +45,7 @@ pub mod evictions;
 pub mod generations;
 pub mod locks;
 pub mod minimum;
+pub mod moving;
 pub mod node;
 pub mod pauses;
 pub mod permits;

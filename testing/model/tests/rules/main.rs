@@ -10,6 +10,7 @@ mod evictions;
 mod generations;
 mod locks;
 mod minimum;
+mod moving;
 mod node;
 mod pauses;
 mod permits;
