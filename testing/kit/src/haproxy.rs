@@ -54,6 +54,10 @@ impl HaProxy {
 
 fn configuration(listen: SocketAddr, proxies: &[SocketAddr]) -> String {
     let mut text = String::new();
+    let mut servers = format!("\n    http-response set-header {} %s", HaProxy::PROXY_HEADER);
+    for (position, proxy) in proxies.iter().enumerate() {
+        let _ = write!(servers, "\n    server {position} {proxy}");
+    }
     let mut is_resolver = false;
     for line in DEPLOYED.lines() {
         if !line.starts_with(' ') {
@@ -62,16 +66,12 @@ fn configuration(listen: SocketAddr, proxies: &[SocketAddr]) -> String {
         let line = match line.split_whitespace().next() {
             _ if is_resolver => continue,
             Some("server") => continue,
+            Some("default-server") => line.replace(" resolvers docker", "") + &servers,
             Some("bind") => format!("    bind {listen}"),
             Some("maxconn") => "    maxconn 400\n    nbthread 1".to_owned(),
-            _ => line.replace(" resolvers docker", ""),
+            _ => line.to_owned(),
         };
         let _ = writeln!(text, "{line}");
-    }
-    // The file ends with the section of the proxies.
-    let _ = writeln!(text, "    http-response set-header {} %s", HaProxy::PROXY_HEADER);
-    for (position, proxy) in proxies.iter().enumerate() {
-        let _ = writeln!(text, "    server {position} {proxy}");
     }
     text
 }
@@ -88,7 +88,8 @@ mod tests {
         let is_about_addresses =
             |line: &&str| ["127.", "${", "resolvers"].iter().any(|word| line.contains(word));
         let addresses: Vec<_> = lines.filter(is_about_addresses).collect();
-        assert_eq!(addresses, ["bind 127.0.0.1:1", "server 0 127.0.0.1:2", "server 1 127.0.0.1:3"]);
+        let servers = ["server 0 127.0.0.1:2", "server 1 127.0.0.1:3"];
+        assert_eq!(addresses, [&["bind 127.0.0.1:1"][..], &servers, &servers].concat());
         assert!(text.contains("option abortonclose") && text.contains("uri /readyz"), "{text}");
     }
 }
