@@ -172,6 +172,23 @@ async fn a_sentinel_that_has_forgotten_the_others_is_no_majority() {
 }
 
 #[tokio::test]
+async fn sentinels_that_remember_dead_ones_name_a_remedy_that_works() {
+    let node = Sentinels::builder().sentinels(6).replicas(0).start();
+    let (alive, dead) = node.sentinels().split_at(3);
+    let addresses: Vec<_> = alive.iter().map(|it| it.addr().to_string()).collect();
+    let url = format!("redis+sentinel://{}/locks", addresses.join(","));
+    operator([&url]).init(Some(MAX_LEASE)).await.unwrap();
+    dead.iter().for_each(RedisServer::kill);
+    is_refused(&url, "hears only 3 of 6 Sentinels").await;
+    is_refused(&url, "SENTINEL RESET").await;
+    for sentinel in alive {
+        sentinel.command(&["SENTINEL", "SET", "locks", "quorum", "2"]);
+        sentinel.command(&["SENTINEL", "RESET", "locks"]);
+    }
+    is_usable(&url).await;
+}
+
+#[tokio::test]
 async fn a_sentinel_with_two_addresses_counts_once() {
     let node = Sentinels::builder().sentinels(3).replicas(0).start();
     let [first, second, alone] = node.sentinels() else { panic!("there are three") };
