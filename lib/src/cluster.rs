@@ -1,10 +1,12 @@
-//! Initialises, repairs and upgrades the nodes of a cluster, and reports their status.
+//! Initialises, repairs, moves and upgrades the nodes of a cluster, and reports their status.
 
 mod admissions;
 mod compat;
+mod gaps;
 mod initialising;
 mod joining;
 mod maintenance;
+mod moving;
 mod opening;
 mod operations;
 mod options;
@@ -22,6 +24,7 @@ pub(crate) use admissions::Admissions;
 pub use initialising::Initialised;
 pub(crate) use initialising::agree_on_lease;
 pub(crate) use maintenance::Maintenance;
+pub use moving::{Move, MovePlan, MoveStep, Moved};
 pub(crate) use opening::{Group, Opener};
 pub use options::{InitOptions, Limits};
 pub use overview::{NodeOverview, Overview, Recovery};

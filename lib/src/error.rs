@@ -284,6 +284,11 @@ pub enum ConfigError {
         /// The last failure.
         problem: String,
     },
+    /// The nodes are prepared for a [move](crate::cluster::Move). A later attempt succeeds once that is finished.
+    #[error(
+        "the nodes are prepared for a move, and can be used once `everlock cluster move` is finished"
+    )]
+    AwaitsMove,
 }
 
 fn listed(nodes: &[(NodeId, String)]) -> String {

@@ -248,6 +248,14 @@ impl Redlock {
         let _ = tokio::time::timeout(within, all).await;
         self.pending_cleanups() == 0
     }
+
+    /// Finishes the rebuild of nodes that have lost data, for `within` at most. It returns at once if this client
+    /// knows no such node. Programs that run only briefly should call it before they exit: if no client finishes a
+    /// rebuild, the restart of a second node stops all locks.
+    pub async fn finish_rebuilds(&self, within: Duration) {
+        let all = join_all(self.groups.iter().map(|group| group.maintenance.finish_rebuilds()));
+        let _ = tokio::time::timeout(within, all).await;
+    }
 }
 
 impl Inner {

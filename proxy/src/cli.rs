@@ -69,12 +69,21 @@ like new ones, and would grant locks that are still held. So add --unattended un
 no lock is held.";
 const REPAIR_AFTER: &str = "\
 A rebuild copies the held locks from a quorum of the other nodes. Running clients do the same. This
-command also copies deleted API keys and usage. Run it between the restarts of two nodes: after exit
-code 0, the next one may be restarted. A rebuild gets one minute, or --wait if that is longer.";
+command also rebuilds nodes that vote but have missed locks, and copies deleted API keys and usage. Run
+it between the restarts of two nodes: after exit code 0, the next one may be restarted. A rebuild gets
+one minute, or --wait if that is longer.";
+const RESTORED_AFTER: &str = "\
+A backup lacks the locks and tokens that were granted after it. This command treats all nodes as having
+lost data: they grant no lock for the recovery wait, and higher tokens after it. All nodes must answer.
+If only a minority of the nodes has failed, restore nothing: start them empty, and run `cluster repair`.";
 const RESUME_AFTER: &str = "\
 These nodes may have forgotten locks, and grant them again: a lock that is still held can get a
 second holder. Use it for the first start after `cluster init --unattended`, or after all holders
 have stopped. Exits with 0 if a quorum of the nodes votes.";
+const MOVE_AFTER: &str = "\
+Run it with --prepare, start the proxies of the new nodes, stop all clients of the old nodes, and run
+it without --prepare. The old nodes then refuse all clients. But one that is emptied forgets that,
+so no old client may be left. If the command is interrupted, repeat it.";
 const SET_AFTER: &str = "\
 All nodes must answer. Clients follow within five seconds.
 
@@ -143,12 +152,18 @@ enum ClusterCommands {
     /// Rebuild nodes that have lost data; exits with 0 if all nodes vote
     #[command(after_help = REPAIR_AFTER)]
     Repair(cluster::RepairArgs),
+    /// Make nodes safe that were restored from a backup; run it before any client reaches them
+    #[command(after_help = RESTORED_AFTER)]
+    Restored(cluster::RestoredArgs),
     /// End the wait of nodes that can't be rebuilt; run it only if no lock is held
     #[command(after_help = RESUME_AFTER)]
     Resume(cluster::ResumeArgs),
     /// Change the maximum lease or the recovery wait, while clients run
     #[command(after_help = SET_AFTER)]
     Set(cluster::SetArgs),
+    /// Move the deployment to other Redis nodes, with its held locks and all other data
+    #[command(after_help = MOVE_AFTER)]
+    Move(cluster::MoveArgs),
     /// Upgrade Redis nodes of an earlier format, with all their data; it may be repeated
     Upgrade(cluster::UpgradeArgs),
 }
@@ -208,8 +223,10 @@ impl Commands {
             Self::Cluster(ClusterCommands::Init(args)) => args.run().await,
             Self::Cluster(ClusterCommands::Status(args)) => args.run().await,
             Self::Cluster(ClusterCommands::Repair(args)) => args.run().await,
+            Self::Cluster(ClusterCommands::Restored(args)) => args.run().await,
             Self::Cluster(ClusterCommands::Resume(args)) => args.run().await,
             Self::Cluster(ClusterCommands::Set(args)) => args.run().await,
+            Self::Cluster(ClusterCommands::Move(args)) => Box::pin(args.run()).await,
             Self::Cluster(ClusterCommands::Upgrade(args)) => args.run().await,
             Self::Keys(KeysCommands::Create(args)) => args.run().await,
             Self::Keys(KeysCommands::Delete(args)) => args.run().await,

@@ -14,6 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use crate::clock::Clock;
 use crate::core::members::admission::mismatch;
 use crate::core::members::marker::ClusterInfo;
+use crate::core::members::moving::AWAITS_MOVE;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;
@@ -125,6 +126,9 @@ impl Admissions {
         }
         if self.unfit.is_empty() {
             return Err(ConfigError::NotInitialised);
+        }
+        if self.unfit.iter().all(|(_, problem)| problem == AWAITS_MOVE) {
+            return Err(ConfigError::AwaitsMove);
         }
         let need = "no quorum of the nodes can be used";
         Err(ConfigError::UnfitNodes { need, nodes: self.unusable() })

@@ -6,7 +6,7 @@
 //! Invariant: a round may be dropped at any await point, and several clients may make one at once.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -29,6 +29,9 @@ use crate::entropy::Entropy;
 use crate::node::{Node, RecoveryClient};
 use crate::observer::{Event, Observer};
 
+/// The pause between two looks at a rebuild that another task is at.
+const REBUILD_PAUSE: Duration = Duration::from_millis(50);
+
 /// The nodes of one client, and what it has learnt about them.
 pub(crate) struct Maintenance {
     pub(super) nodes: Vec<Arc<dyn Node>>,
@@ -42,6 +45,8 @@ pub(crate) struct Maintenance {
     /// The maximum lease and the allowed lead of a token, in microseconds. Zero until they are known.
     max_lease: AtomicU64,
     token_lead: AtomicU64,
+    /// Whether the last round has found a node that does not vote, and has enough peers for a rebuild.
+    awaits_rebuild: AtomicBool,
 }
 
 /// Knowledge that nodes may lose.
@@ -70,7 +75,19 @@ impl Maintenance {
         let clocks = Mutex::new(ClockMonitor::new(majority(nodes.len())));
         let (max_lease, token_lead) = (AtomicU64::new(0), AtomicU64::new(0));
         let memory = Mutex::default();
-        Self { nodes, clock, entropy, observer, timeout, clocks, memory, max_lease, token_lead }
+        let awaits_rebuild = AtomicBool::new(false);
+        Self {
+            nodes,
+            clock,
+            entropy,
+            observer,
+            timeout,
+            clocks,
+            memory,
+            max_lease,
+            token_lead,
+            awaits_rebuild,
+        }
     }
 
     /// The cluster's maximum lease; `None` until a quorum of nodes has named the cluster.
@@ -185,8 +202,27 @@ impl Maintenance {
             self.change(&mut markers, |all, node| all.reminder(node, settings)).await;
             self.change(&mut markers, |all, node| all.wait(node, settings)).await;
             self.confirm(&markers, started).await;
+            let all = Markers(&markers);
+            let awaits = |node: usize| {
+                all.0[node].is_some() && !all.votes(node) && all.peers(node).is_some()
+            };
+            self.awaits_rebuild.store((0..markers.len()).any(awaits), Ordering::Relaxed);
         }
         markers
+    }
+
+    /// Returns when no node awaits a rebuild, or one has failed. It sends nothing unless such a node is known.
+    pub(crate) async fn finish_rebuilds(&self) {
+        let new = Admissions::last(&self.nodes).new;
+        // The check guards a server that answered before a quorum had named the cluster.
+        join_all(self.nodes.iter().filter(|it| new.contains(it.id())).map(|it| it.check())).await;
+        let mut is_due = !new.is_empty();
+        while std::mem::take(&mut is_due) || self.awaits_rebuild.load(Ordering::Relaxed) {
+            if !self.rebuild(self.round().await).await.is_empty() {
+                return;
+            }
+            tokio::time::sleep(REBUILD_PAUSE).await;
+        }
     }
 
     /// Samples all members of the cluster, and returns their markers and the updates of their baselines.

@@ -29,18 +29,19 @@ impl Cluster {
     }
 
     /// Rebuilds the nodes that have lost data, as running clients do. If one of them is at work, it waits for it.
+    /// Once all nodes vote, it compares their locks, and rebuilds each node that has missed some.
     ///
-    /// It returns when no more can be done now, or after about the time `within`. [`Overview::is_complete`] says
-    /// whether all nodes vote. Then the next one may be restarted.
+    /// It returns when no more can be done now, or after about the time `within` for each rebuild.
+    /// [`Overview::is_complete`] says whether all nodes vote. Then the next one may be restarted.
     pub async fn repair(&self, within: Duration) -> Result<Overview, ConfigError> {
         let groups = self.own_groups().await?;
         Overview::of_any(
             groups,
-            join_all(groups.iter().map(|group| group.repair_group(within))).await,
+            join_all(groups.iter().map(|group| group.repair_with_gaps(within))).await,
         )
     }
 
-    async fn repair_group(&self, within: Duration) -> Result<Overview, ConfigError> {
+    pub(super) async fn repair_group(&self, within: Duration) -> Result<Overview, ConfigError> {
         let deadline = self.clock().now() + within;
         let (mut failures, mut failed) = (Vec::new(), 0);
         loop {
@@ -89,6 +90,37 @@ impl Cluster {
         };
         self.maintenance.change(&mut markers, resume).await;
         self.repair_group(Duration::from_mins(1)).await
+    }
+
+    /// Treats all nodes as having lost data, after they were restored from a backup. So they wait for the recovery
+    /// wait, and grant higher tokens than before. All nodes must answer.
+    ///
+    /// **No client may reach the nodes before this has succeeded.** A server that syncs every write can't tell a
+    /// backup from its own data, and would grant the locks again that were acquired since.
+    pub async fn restored(&self) -> Result<Overview, ConfigError> {
+        let groups = self.own_groups().await?;
+        Overview::of_all(groups, join_all(groups.iter().map(Self::restored_group)).await)
+    }
+
+    async fn restored_group(&self) -> Result<Overview, ConfigError> {
+        let seen = self.members().await;
+        let mut markers = self.maintenance.round().await;
+        let settings = self.require_format_3(&markers, true)?;
+        let renew = |all: Markers<'_>, node: usize| {
+            let generation = Some(all.0[node].as_ref()?.generations()?.own);
+            Some(Change::Renew { generation, settings: settings.clone() })
+        };
+        self.maintenance.change(&mut markers, renew).await;
+        let is_lost = |marked: &Marked| marked.recovery().is_some_and(|it| it.numbered().is_none());
+        let failed = self.nodes().iter().zip(&markers);
+        let failed = failed.filter(|(_, marked)| !marked.as_ref().is_some_and(is_lost));
+        let problem = "it has failed, or a client uses it";
+        let nodes: Vec<_> = failed.map(|(node, _)| (node.id().clone(), problem.into())).collect();
+        if !nodes.is_empty() {
+            let need = "the nodes are not safe yet: try again";
+            return Err(ConfigError::UnfitNodes { need, nodes });
+        }
+        self.describe(seen, &self.maintenance.round().await, &[])
     }
 
     /// Changes the limits while clients run. They follow within a few seconds. All nodes must answer.

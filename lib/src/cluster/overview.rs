@@ -8,6 +8,7 @@ use super::{Admissions, Cluster};
 use crate::core::members::marker::stored::{Marked, Phase};
 use crate::core::members::marker::{Cause, NotVoting};
 use crate::core::members::recovery::Markers;
+use crate::core::members::settings::discovery_time;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;
@@ -89,6 +90,12 @@ impl Overview {
             all.nodes.extend(nodes.into_iter().map(|node| NodeOverview { group, ..node }));
         }
         Ok(all)
+    }
+
+    /// How long a node of format 3 does not vote after a loss of data, if it can't be rebuilt: the recovery wait, and
+    /// the time in which clients may still count its old server.
+    pub fn pause(&self) -> Duration {
+        self.recovery_wait + self.extra_wait + discovery_time(self.recovery_wait)
     }
 
     /// Whether all nodes vote.

@@ -6,7 +6,7 @@
 //!
 //! Invariant: the peers are read only after they have the node's new generation, and checked after the last read.
 
-mod witness;
+pub(super) mod witness;
 
 use std::collections::{BTreeMap, HashSet};
 use std::slice::from_ref;
@@ -22,7 +22,7 @@ use crate::clock::Moment;
 use crate::core::clocks::Agreement;
 use crate::core::members::clock_monitor::ClockSample;
 use crate::core::members::marker::change::{CLAIM_LIFE, Change};
-use crate::core::members::marker::stored::{Marked, StoredMarker};
+use crate::core::members::marker::stored::Marked;
 use crate::core::members::recovery::Markers;
 use crate::core::names::Resource;
 use crate::core::rebuild::conversions::has_converted;
@@ -345,9 +345,7 @@ impl Rebuild<'_> {
         }
         let floor = |(peer, token): (&usize, FencingToken)| {
             let marked = last.markers[*peer].as_ref()?;
-            let stored @ StoredMarker { marker, .. } = marked.stored.as_ref()?;
-            let counted = token.min(stored.highest_token(marked.time));
-            Some(counted.max(marker.floor_base).max(marker.oldest_token()))
+            Some(marked.stored.as_ref()?.floor(token, marked.time))
         };
         let floor_base = self.peers.iter().zip(tokens).filter_map(floor).max().unwrap_or_default();
         // The tokens of readers and permits are no multiples of 64.

@@ -13,7 +13,9 @@ use tokio::sync::OnceCell;
 use super::opening::{Group, Opener};
 use super::{Admissions, Cluster, InitOptions, Initialised, NodeUpgrade, Upgrade};
 use crate::clock::Clock;
+use crate::core::members::admission::unfit;
 use crate::core::members::layout::{Layout, MOST_GROUPS, Shape};
+use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind};
 use crate::error::ConfigError;
 use crate::node::redis::{Endpoint, RedisNode, Slots};
@@ -154,6 +156,36 @@ impl SlotGroups {
             all.away.extend(group.away);
         }
         Ok(all)
+    }
+
+    /// Fails unless the Redis Cluster has groups of this shape, or could get them on suitable primaries.
+    pub(super) async fn check_for_move(
+        &self,
+        options: InitOptions,
+        need: &'static str,
+    ) -> Result<(), ConfigError> {
+        let shape = options.shape();
+        if let Some(groups) = self.clusters.get() {
+            let (count, size) = (groups.len(), groups[0].nodes().len());
+            if shape.groups.unwrap_or(count) == count && shape.size.unwrap_or(size) == size {
+                return Ok(());
+            }
+            let problem = format!("it has {count} groups of {size} nodes, which can't be changed");
+            let nodes = vec![(self.slots.id().clone(), problem)];
+            return Err(ConfigError::UnfitNodes { need, nodes });
+        }
+        self.choose(shape)?;
+        let (map, settings) = (self.slots.map(), &self.opener.environment.settings);
+        let primaries = map.primaries().iter().zip(self.slots.facts(&map).await);
+        let unfit = primaries.filter_map(|(address, primary)| {
+            let problem = match primary.facts {
+                Ok(facts) => unfit(&facts.of_slot(), settings.allow_eviction)?,
+                Err(fault) => fault.to_string(),
+            };
+            Some((NodeId::new(address.to_string()), problem))
+        });
+        let nodes: Vec<_> = unfit.collect();
+        if nodes.is_empty() { Ok(()) } else { Err(ConfigError::UnfitNodes { need, nodes }) }
     }
 
     /// A Redis Cluster never had an earlier format.

@@ -54,6 +54,12 @@ pub fn is_ready(nodes: &[NodeStatus]) -> bool {
     nodes.iter().filter(|node| node.votes()).count() >= quorum && !clocks.disagree()
 }
 
+/// Why a node would refuse extensions, if it says so in time.
+pub(super) async fn extension_problem(node: &dyn Node) -> Option<String> {
+    let tried = async { node.server().await.ok()??.extension_problem().await };
+    tokio::time::timeout(STEP_TIMEOUT, tried).await.ok()?
+}
+
 impl Cluster {
     /// The present status of each node. Like each client, this guards nodes that may have lost data.
     pub async fn status(&self) -> Vec<NodeStatus> {
@@ -61,6 +67,18 @@ impl Cluster {
             Ok(groups) => join_all(groups.iter().map(Self::status_group)).await.concat(),
             Err(error) => self.unknown_nodes(&error),
         }
+    }
+
+    /// Fails if a node that answers would refuse extensions. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub async fn try_extensions(&self) -> Result<(), ConfigError> {
+        let all = self.own_groups().await?.iter().flat_map(Self::nodes);
+        let used = all.filter(|node| node.admission().is_some_and(|it| it.cluster().is_some()));
+        let tried =
+            used.map(async |node| Some((node.id().clone(), extension_problem(&**node).await?)));
+        let nodes: Vec<_> = join_all(tried).await.into_iter().flatten().collect();
+        let need = "the nodes are initialised, but locks could not be extended";
+        if nodes.is_empty() { Ok(()) } else { Err(ConfigError::UnfitNodes { need, nodes }) }
     }
 
     async fn status_group(&self) -> Vec<NodeStatus> {

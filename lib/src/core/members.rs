@@ -6,6 +6,7 @@ pub(crate) mod generation;
 pub(crate) mod groups;
 pub(crate) mod layout;
 pub(crate) mod marker;
+pub(crate) mod moving;
 pub(crate) mod recovery;
 pub(crate) mod servers;
 pub(crate) mod settings;

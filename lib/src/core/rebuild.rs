@@ -6,6 +6,7 @@
 //! Invariant: the node keeps each lock that was in all witnesses, for at least the rest of its lease.
 
 pub(crate) mod conversions;
+pub(crate) mod gaps;
 pub(crate) mod shares;
 pub(crate) mod tombstone;
 

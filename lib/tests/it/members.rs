@@ -7,6 +7,7 @@ pub(crate) mod clock_monitor;
 pub(crate) mod eviction;
 pub(crate) mod failover;
 pub(crate) mod membership;
+pub(crate) mod moving;
 pub(crate) mod one_server;
 pub(crate) mod power_loss;
 pub(crate) mod restart;

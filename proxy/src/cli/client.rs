@@ -296,6 +296,13 @@ impl LockClient {
         }
     }
 
+    /// Finishes a small rebuild before the command exits, since no other client may run for long enough.
+    pub(super) async fn finish_rebuilds(&self) {
+        if let Server::Nodes(redlock) = &self.server {
+            redlock.finish_rebuilds(nodes::REBUILD_WITHIN).await;
+        }
+    }
+
     /// Releases a lock that may have been acquired by a future that was dropped, unless the user has given its uuid.
     pub(super) async fn abandon(&self) {
         match &self.server {

@@ -2,6 +2,7 @@
 
 mod assessment;
 mod init;
+mod moving;
 mod operations;
 mod row;
 mod status;
@@ -13,7 +14,8 @@ use clap::Args;
 use everlock::ConfigError;
 
 pub(super) use self::init::InitArgs;
-pub(super) use self::operations::{RepairArgs, ResumeArgs, SetArgs};
+pub(super) use self::moving::MoveArgs;
+pub(super) use self::operations::{RepairArgs, RestoredArgs, ResumeArgs, SetArgs};
 pub(super) use self::status::StatusArgs;
 pub(super) use self::upgrade::UpgradeArgs;
 use super::output::{Failure, print_stderr};

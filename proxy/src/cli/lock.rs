@@ -122,6 +122,7 @@ impl LockArgs {
         let mut acquired = match wait_for(&client, &options, &mut signals).await {
             Ok(Ok(acquired)) => acquired,
             Ok(Err(failure)) if failure.is_contended() && self.if_held == Some(IfHeld::Skip) => {
+                client.finish_rebuilds().await;
                 return Ok(ExitCode::SUCCESS);
             }
             Ok(Err(failure)) => return Err(failure),
@@ -166,6 +167,9 @@ impl LockArgs {
             print_stderr(&format!(
                 "the lock could not be released, and ends within {lease}: {failure}"
             ));
+        }
+        if status.signal().is_none() {
+            client.finish_rebuilds().await;
         }
         Ok(match (status.code(), status.signal()) {
             (None, Some(signal)) => end_by(signal),

@@ -127,7 +127,7 @@ async fn serve(mut settings: Settings) -> Result<ExitCode> {
 
 /// Why the proxy can't serve locks yet.
 enum Unopened {
-    /// A Redis Cluster does not answer, so its nodes are not known.
+    /// A Redis Cluster does not answer, so its nodes are not known. Or the nodes await a move.
     Unreachable(String),
     /// The nodes are unsuitable, or not initialised.
     Refused(String),
@@ -140,7 +140,9 @@ async fn open(
     recorders: &Recorders,
 ) -> Result<(Redlock, Authenticator), Unopened> {
     let redlock = connect(settings, recorders).await.map_err(|error| match error {
-        ConfigError::Unreachable { .. } => Unopened::Unreachable(error.to_string()),
+        ConfigError::Unreachable { .. } | ConfigError::AwaitsMove => {
+            Unopened::Unreachable(error.to_string())
+        }
         _ => Unopened::Refused(error.to_string()),
     })?;
     let authenticator = Authenticator::new(settings, &redlock).map_err(Unopened::Misconfigured)?;

@@ -212,6 +212,7 @@ impl HeldArgs {
         if let Err(failure) = client.release().await {
             return Err(client.explain(failure).await);
         }
+        client.finish_rebuilds().await;
         let object = json!({"released": true, "message": null});
         Ok(show_result(&object, "released"))
     }

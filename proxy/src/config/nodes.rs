@@ -78,6 +78,23 @@ impl NodeAccess {
         }
     }
 
+    /// Like [`NodeAccess::checked`] for the old and the new nodes of a move, which share the certificates.
+    pub(crate) fn checked_with(
+        self,
+        to: &[String],
+        password_file: Option<PathBuf>,
+    ) -> Result<(Self, Self), String> {
+        let node_password_file = password_file.or_else(|| self.node_password_file.clone());
+        let new = Self { node: to.to_vec(), node_password_file, ..self.clone() };
+        let has_tls = |nodes: &Self| {
+            nodes.node.iter().flat_map(|it| lists::items(it)).any(|it| is_secure(&it))
+        };
+        let plain = |nodes: Self| Self { node_ca: None, node_cert: None, node_key: None, ..nodes };
+        let old = if has_tls(&new) && !has_tls(&self) { plain(self) } else { self };
+        let new = if has_tls(&new) { new } else { plain(new) };
+        Ok((old.checked()?, new.checked().map_err(|problems| format!("--to: {problems}"))?))
+    }
+
     /// Reads the certificates. Returns the problems of the URLs, the password file and the certificates.
     pub(super) fn load(&mut self, files: ReadFile<'_>) -> Vec<Wrong> {
         let urls = Redlock::builder().node_urls(&self.node).node_problems();
@@ -98,12 +115,7 @@ impl NodeAccess {
         let Some((first, _)) = paths.iter().find(|(_, path)| path.is_some()) else {
             return Ok(());
         };
-        let is_secure = |url: &String| {
-            url.starts_with("rediss")
-                || url.starts_with("valkeys")
-                || url.contains("sentinel_tls=true")
-        };
-        if !self.node.iter().any(is_secure) {
+        if !self.node.iter().any(|url| is_secure(url)) {
             let problem = "has no effect: no node is at a rediss:// URL";
             return Err((first, problem.to_owned()));
         }
@@ -126,4 +138,8 @@ impl NodeAccess {
         let problems = Redlock::builder().node_tls(tls).node_problems();
         problems.first().map_or(Ok(()), |problem| Err((*first, problem.to_string())))
     }
+}
+
+fn is_secure(url: &str) -> bool {
+    url.starts_with("rediss") || url.starts_with("valkeys") || url.contains("sentinel_tls=true")
 }

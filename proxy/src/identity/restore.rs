@@ -10,8 +10,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use everlock::majority;
-use futures_util::StreamExt as _;
 use futures_util::future::join_all;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 
 use super::script::{Script, script};
 use super::store::{Node, Store, Unavailable};
@@ -45,6 +45,31 @@ struct Content {
 pub(crate) async fn restore(store: &Store) -> Result<(), Unavailable> {
     let failed = copy(store, |_| true).await;
     failed.is_empty().then_some(()).ok_or(Unavailable)
+}
+
+/// Copies the data of all global prefixes to the nodes of another deployment. Fails unless a quorum of the old nodes
+/// answers, and all new ones do.
+pub(crate) async fn transfer(from: &Store, to: &Store) -> Result<(), Unavailable> {
+    let (mut keys, mut nodes) = (BTreeSet::new(), Vec::new());
+    let found = join_all(from.nodes().iter().map(|node| find(node))).await;
+    for (node, found) in from.nodes().iter().zip(found) {
+        if let Ok(found) = found {
+            keys.extend(found);
+            nodes.push(node);
+        }
+    }
+    let quorum = |count| (count >= majority(from.nodes().len())).then_some(()).ok_or(Unavailable);
+    quorum(nodes.len())?;
+    let copies = futures_util::stream::iter(keys).map(async |key| {
+        let contents = join_all(nodes.iter().map(|node| read(node, &key))).await;
+        quorum(contents.iter().flatten().count())?;
+        let all = merged(&contents);
+        for node in to.nodes() {
+            add_missing(node, &key, &Content::default(), &all).await?;
+        }
+        Ok(())
+    });
+    copies.buffer_unordered(CONCURRENT).try_collect().await
 }
 
 /// Copies the usage of this prefix whenever a node has lost its data. Needs a runtime.
@@ -107,6 +132,18 @@ async fn copy_key(key: Key, nodes: Vec<(usize, Arc<Node>)>) -> Vec<usize> {
     for (_, node) in &nodes {
         contents.push(read(node, &key).await);
     }
+    let all = merged(&contents);
+    let mut failed = Vec::new();
+    for ((index, node), own) in nodes.iter().zip(contents) {
+        if async { add_missing(node, &key, &own?, &all).await }.await.is_err() {
+            failed.push(*index);
+        }
+    }
+    failed
+}
+
+/// The members of all nodes, each with its highest value.
+fn merged(contents: &[Result<Content, Unavailable>]) -> Content {
     let mut all = Content::default();
     for content in contents.iter().flatten() {
         all.life = all.life.max(content.life);
@@ -115,13 +152,7 @@ async fn copy_key(key: Key, nodes: Vec<(usize, Arc<Node>)>) -> Vec<usize> {
             *highest = (*highest).max(*value);
         }
     }
-    let mut failed = Vec::new();
-    for ((index, node), own) in nodes.iter().zip(contents) {
-        if async { add_missing(node, &key, &own?, &all).await }.await.is_err() {
-            failed.push(*index);
-        }
-    }
-    failed
+    all
 }
 
 async fn read(node: &Node, [name, _, kind]: &Key) -> Result<Content, Unavailable> {

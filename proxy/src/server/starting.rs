@@ -1,4 +1,5 @@
-//! Answers requests before the proxy knows its nodes, which an unreachable Redis Cluster can't name.
+//! Answers requests before the proxy knows its nodes, which an unreachable Redis Cluster can't name, and
+//! while they await a move.
 //!
 //! The answers are those of a proxy without a quorum, so that liveness checks pass and clients try again.
 
@@ -16,7 +17,8 @@ use crate::handlers::health;
 use crate::problem::{Code, Problem};
 use crate::{body, deprecated, routes};
 
-const MESSAGE: &str = "no quorum of nodes can grant locks: the Redis Cluster has not answered yet";
+const MESSAGE: &str = "no quorum of nodes can grant locks: the Redis Cluster has not answered yet, or \
+                       `everlock cluster move` is not finished";
 
 struct Starting;
 

@@ -11,12 +11,14 @@ use crate::core::rebuild::shares::{self, StoredShare};
 use crate::core::rebuild::tombstone::{Holder, doubted, without_released};
 use crate::core::rebuild::{Candidate, StoredLock, candidates, copy};
 use crate::core::stored::entry::Entry;
+use crate::core::vote::Fault;
+use crate::node::RecoveryClient;
 
 /// The most tombstones that are looked up for one page of locks, so that other commands don't wait long.
 const MAX_TOMBSTONES: usize = 1_000;
 
 /// Those who may hold a lock, by one read of it from each peer.
-pub(super) struct Witness {
+pub(in crate::cluster) struct Witness {
     pub(super) owners: Vec<Candidate>,
     pub(super) shares: Vec<StoredShare>,
 }
@@ -39,7 +41,7 @@ impl Witness {
     }
 
     /// The value for the rebuilt node, with its readers and permits.
-    pub(super) fn copy(&self) -> Option<StoredLock> {
+    pub(in crate::cluster) fn copy(&self) -> Option<StoredLock> {
         let lock = copy(&self.owners)?;
         Some(StoredLock { shares: lock.may_have_shares().then(|| self.shares.clone()), ..lock })
     }
@@ -51,13 +53,34 @@ impl Witness {
 }
 
 impl Rebuild<'_> {
-    /// Reads one witness of each lock.
     pub(super) async fn witness(&self, names: &Arc<[Resource]>) -> Result<Vec<Witness>, Stop> {
+        let clients = self.peers.iter().map(|peer| self.client(*peer)).collect();
+        let read = Peers { clients, nodes: self.maintenance.nodes.len() }.witness(names).await;
+        read.map_err(|(peer, fault)| self.failed(self.peers[peer])(fault))
+    }
+}
+
+/// The nodes that a rebuild or a move reads.
+pub(in crate::cluster) struct Peers<'a> {
+    pub(in crate::cluster) clients: Vec<RecoveryClient<'a>>,
+    /// The number of all nodes of their cluster.
+    pub(in crate::cluster) nodes: usize,
+}
+
+/// The index of a peer that has failed, with its fault.
+type Failed = (usize, Fault);
+
+impl Peers<'_> {
+    /// Reads one witness of each lock.
+    pub(in crate::cluster) async fn witness(
+        &self,
+        names: &Arc<[Resource]>,
+    ) -> Result<Vec<Witness>, Failed> {
         let all = self.read_peers(names).await?;
         let of_lock = |index: usize| all.iter().map(|locks| locks[index].as_ref()).collect();
         let locks: Vec<Values<'_>> = (0..names.len()).map(of_lock).collect();
         let tombstones = self.tombstones(names, &locks).await?;
-        let nodes = self.maintenance.nodes.len();
+        let nodes = self.nodes;
         let witness = |(values, tombstones): (_, Vec<_>)| Witness::of(values, &tombstones, nodes);
         Ok(locks.iter().zip(tombstones).map(witness).collect())
     }
@@ -67,7 +90,7 @@ impl Rebuild<'_> {
         &self,
         names: &[Resource],
         locks: &[Values<'a>],
-    ) -> Result<Vec<Vec<(Holder<'a>, Entry)>>, Stop> {
+    ) -> Result<Vec<Vec<(Holder<'a>, Entry)>>, Failed> {
         let mut holders = Vec::new();
         for (index, values) in locks.iter().enumerate() {
             let room = MAX_TOMBSTONES - holders.len();
@@ -90,9 +113,10 @@ impl Rebuild<'_> {
     async fn read_peers(
         &self,
         keys: &Arc<[Resource]>,
-    ) -> Result<Vec<Vec<Option<StoredLock>>>, Stop> {
-        let read =
-            async |peer: &usize| self.client(*peer).read(keys).await.map_err(self.failed(*peer));
-        try_join_all(self.peers.iter().map(read)).await
+    ) -> Result<Vec<Vec<Option<StoredLock>>>, Failed> {
+        let read = |peer: usize| async move {
+            self.clients[peer].read(keys).await.map_err(|fault| (peer, fault))
+        };
+        try_join_all((0..self.clients.len()).map(read)).await
     }
 }

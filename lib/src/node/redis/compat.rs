@@ -8,7 +8,7 @@ mod format1;
 use redis::Value;
 
 use super::codec::values;
-use super::format::{Converted, FORMAT, Server, Stored, damaged, format_of, unreadable};
+use super::format::{Converted, FORMAT, Server, Stored, damaged, format_of, refusal, unreadable};
 use crate::core::members::marker::stored::StoredMarker;
 use crate::core::vote::Fault;
 
@@ -34,10 +34,14 @@ impl Server {
             Value::ServerError(error) => return Err(error.into()),
             marker => {
                 let text = values::text(&marker).ok_or_else(damaged)?;
-                match format_of(text).ok_or_else(damaged)? {
+                match format_of(text).ok_or_else(|| refusal(text))? {
                     (_, Some(1)) => (1, format1::parse_stopped(text)),
                     (format, _) if format > FORMAT => return Ok(Stored::Newer(format)),
-                    _ => return StoredMarker::parse(text).map(Stored::of).ok_or_else(damaged),
+                    _ => {
+                        return StoredMarker::parse(text)
+                            .map(Stored::of)
+                            .ok_or_else(|| refusal(text));
+                    }
                 }
             }
         };

@@ -10,6 +10,7 @@ use std::cmp::Ordering;
 use super::connect::connection::Connection;
 use crate::core::members::marker::Marker;
 use crate::core::members::marker::stored::StoredMarker;
+use crate::core::members::moving::Stage;
 use crate::core::vote::{Fault, FaultKind};
 
 /// The format in which this version stores data.
@@ -63,6 +64,9 @@ pub(super) fn format_of(text: &str) -> Option<(u32, Option<u32>)> {
 
 /// Why clients refuse a node whose marker has this text, which they can't read.
 pub(super) fn refusal(text: &str) -> Fault {
+    if let Some(problem) = Stage::of(text).0.problem() {
+        return unsuitable(problem);
+    }
     match format_of(text) {
         Some((format, from)) => match (format.cmp(&FORMAT), from) {
             (Ordering::Greater, _) => newer(format),

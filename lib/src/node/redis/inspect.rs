@@ -1,5 +1,7 @@
 //! Checks whether a server can be a node, and reads and changes its marker.
 
 pub(crate) mod check;
-pub(crate) mod facts;
+pub(crate) mod extension;
+mod facts;
 pub(crate) mod marker;
+mod moving;

@@ -17,6 +17,8 @@ use crate::millis::millis;
 /// How long to wait for the other nodes after a quorum has responded. A node that does not respond must
 /// not delay the exit. A lock that remains there ends with its lease.
 const FINISH_WITHIN: Duration = Duration::from_millis(200);
+/// The longest time by which a rebuild delays the exit.
+pub(super) const REBUILD_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) async fn acquire(
     redlock: &Redlock,

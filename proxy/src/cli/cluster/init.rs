@@ -65,6 +65,7 @@ impl InitArgs {
         let cluster = self.nodes.checked()?.builder().cluster()?;
         let done = init_within(&cluster, options, self.wait.wait).await;
         let done = done.map_err(Failure::internal)?;
+        cluster.try_extensions().await.map_err(Failure::internal)?;
         // The nodes are initialised, also if they fail now.
         let overview = cluster.overview().await.ok();
         // Only a Redis Cluster has no nodes but those of its groups.
@@ -76,6 +77,9 @@ impl InitArgs {
             let format = overview.nodes.iter().filter_map(|node| node.format).max();
             let wait = overview.recovery_wait;
             let mut notes = if done.is_new { notes(overview.max_lease, wait) } else { Vec::new() };
+            if done.cluster.nodes == 1 && format > Some(2) {
+                notes.push(pause_of_one_node(&overview));
+            }
             if self.recovery_wait.is_some_and(|wanted| millis_up(wanted) != millis(wait)) {
                 notes.push("the recovery wait stays: `everlock cluster set` changes it".to_owned());
             }
@@ -96,6 +100,16 @@ impl InitArgs {
         }
         Ok(show_result(&object, &lines.join("\n")))
     }
+}
+
+/// A single node has no peers that it could be rebuilt from.
+fn pause_of_one_node(overview: &Overview) -> String {
+    format!(
+        "with one node, no lock is granted for {} after a failover, an eviction of any key, or a restart \
+         unless the server syncs every write and has no replica; a lower --max-lease shortens this \
+         pause, also with `everlock cluster set`, and three nodes avoid it",
+        shown(Duration::from_secs(overview.pause().as_secs()))
+    )
 }
 
 /// Initialises the cluster as soon as enough nodes answer.

@@ -1,4 +1,4 @@
-//! `everlock cluster repair`, `resume` and `set`. Each prints the state of the nodes after it.
+//! `everlock cluster repair`, `restored`, `resume` and `set`. Each prints the state of the nodes after it.
 
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::status::State;
 use super::{WaitArg, Waiting, failure, notes, shortened};
 use crate::cli::output::{Failure, JsonArg, Result, is_json, print_stderr};
-use crate::config::{NodeAccess, duration};
+use crate::config::{NodeAccess, duration, shown};
 use crate::identity::{Store, restore};
 use crate::millis::millis;
 
@@ -34,6 +34,14 @@ pub(in crate::cli) struct RepairArgs {
     nodes: NodeAccess,
     #[command(flatten)]
     wait: WaitArg,
+    #[command(flatten)]
+    json: JsonArg,
+}
+
+#[derive(Args)]
+pub(in crate::cli) struct RestoredArgs {
+    #[command(flatten)]
+    nodes: NodeAccess,
     #[command(flatten)]
     json: JsonArg,
 }
@@ -100,6 +108,21 @@ impl RepairArgs {
             };
             waiting.pause(why, left()).await;
         }
+    }
+}
+
+impl RestoredArgs {
+    pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
+        let cluster = self.nodes.checked()?.builder().cluster()?;
+        let overview = cluster.restored().await.map_err(failure)?;
+        let notes = [
+            format!("clients may start now, and get locks in {}", shown(overview.pause())),
+            "what has changed since the backup is lost: delete those API keys again, and repeat \
+             `everlock cluster set`"
+                .to_owned(),
+        ];
+        print(&State::read(&cluster, Some(overview)).await, &notes);
+        Ok(ExitCode::SUCCESS)
     }
 }
 

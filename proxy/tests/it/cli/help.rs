@@ -3,7 +3,7 @@
 use crate::support::run;
 
 /// Each command and the start of its description.
-const COMMANDS: [(&[&str], &str); 25] = [
+const COMMANDS: [(&[&str], &str); 27] = [
     (&["serve"], "Run the lock service"),
     (&["lock"], "Run a command while holding a lock"),
     (&["acquire"], "Acquire a lock"),
@@ -16,8 +16,10 @@ const COMMANDS: [(&[&str], &str); 25] = [
     (&["cluster", "init"], "Initialise new Redis nodes"),
     (&["cluster", "status"], "Show the state"),
     (&["cluster", "repair"], "Rebuild nodes"),
+    (&["cluster", "restored"], "Make nodes safe"),
     (&["cluster", "resume"], "End the wait"),
     (&["cluster", "set"], "Change the maximum lease"),
+    (&["cluster", "move"], "Move the deployment"),
     (&["cluster", "upgrade"], "Upgrade Redis nodes"),
     (&["keys"], "Create and delete API keys"),
     (&["keys", "create"], "Create an API key from a licence"),

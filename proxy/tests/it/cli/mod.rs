@@ -2,6 +2,7 @@
 
 mod cluster;
 mod help;
+mod operating;
 mod printing;
 mod recovery;
 mod tune;

@@ -1,9 +1,11 @@
 //! The program on the set-ups of docs/redis.md.
 
 mod certificates;
+mod moving;
 mod node_acl;
 mod passwords;
 mod redis_cluster;
+mod runbooks;
 mod sentinel;
 mod statistics;
 mod status;

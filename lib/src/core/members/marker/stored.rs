@@ -210,6 +210,12 @@ impl StoredMarker {
         FencingToken::new(highest.as_micros())
     }
 
+    /// No token above this one has counted here. `highest` is the node's highest token, read before the marker.
+    pub(crate) fn floor(&self, highest: FencingToken, now: WallTime) -> FencingToken {
+        let counted = highest.min(self.highest_token(now));
+        counted.max(self.marker.floor_base).max(self.marker.oldest_token())
+    }
+
     /// The nearest marker of format 2, for the public API. Its guard is no longer than the maximum lease.
     pub(crate) fn to_public(&self, run: &ServerRun, now: WallTime) -> Marker {
         let mut marker = self.marker.clone();

@@ -16,7 +16,7 @@ pub(crate) const MARKER_KEY: &str = "everlock~marker";
 /// The highest token of each lock: a sorted set.
 pub(crate) const TOKENS_KEY: &str = "everlock~tokens";
 /// Written to check that the server takes writes.
-const PING_KEY: &str = "everlock~ping";
+pub(crate) const PING_KEY: &str = "everlock~ping";
 /// The prefix of all channels for releases.
 pub(crate) const CHANNEL: &str = "everlock~free:";
 

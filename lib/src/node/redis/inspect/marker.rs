@@ -201,7 +201,7 @@ impl Connection {
 }
 
 /// The marker's text; empty if there is none.
-fn text(marker: &Value) -> Result<String, Fault> {
+pub(super) fn text(marker: &Value) -> Result<String, Fault> {
     match marker {
         Value::Nil => Ok(String::new()),
         // In format 1, the marker is a hash.

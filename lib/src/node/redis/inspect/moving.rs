@@ -1,0 +1,57 @@
+//! Reads and replaces the marker of a node that takes part in a move, which clients refuse.
+
+use std::time::Duration;
+
+use redis::{Pipeline, Value};
+
+use super::marker::text;
+use crate::core::clocks::Span;
+use crate::core::members::clock_monitor::ClockSample;
+use crate::core::members::marker::stored::{Marked, StoredMarker};
+use crate::core::members::moving::{Stage, Staged};
+use crate::core::vote::Fault;
+use crate::node::redis::codec::{errors, values};
+use crate::node::redis::connect::info::Sections;
+use crate::node::redis::format::{Server, refusal, unreadable};
+use crate::node::redis::ops::commands;
+
+/// A marker is replaced within this time after it was read, or read again.
+const ALLOWANCE: Duration = Duration::from_secs(10);
+
+impl Server {
+    pub(crate) async fn staged(&mut self) -> Result<Staged, Fault> {
+        let (connection, mut read) = (&mut self.0, Pipeline::new());
+        read.cmd("GET").arg(connection.keys.marker()).cmd("TIME");
+        let sent = connection.clock.now();
+        let sections = Sections::All { asked_at: sent };
+        sections.add_to(&mut read);
+        let mut answers = connection.send(&read).await?;
+        let received = connection.clock.now();
+        let run = connection.run(sections, &mut answers)?;
+        let [value, time] = &answers[..] else { return Err(unreadable()) };
+        let (text, time) = (text(value)?, values::time(time).ok_or_else(unreadable)?);
+        let (stage, stored) = match Stage::of(&text) {
+            (stage, "") => (stage, None),
+            (stage, inner) => {
+                (stage, Some(StoredMarker::parse(inner).ok_or_else(|| refusal(inner))?))
+            }
+        };
+        let marked = Marked { time, run, stored };
+        let clock = ClockSample::new(marked.to_public(), sent, received);
+        Ok(Staged { text, stage, marked, clock, offset: Span::measured(time, sent, received) })
+    }
+
+    /// Writes the marker if it is still the one that was `seen`, and reads it again.
+    pub(crate) async fn replace(&mut self, seen: &Staged, new: &str) -> Result<Staged, Fault> {
+        let write = commands::mark(&self.0.keys, &seen.text, new, seen.marked.time.plus(ALLOWANCE));
+        let mut answers = self.0.send(&write).await?;
+        if answers.iter().any(commands::lacks_script) {
+            self.0.load_scripts().await?;
+            answers = self.0.send(&write).await?;
+        }
+        if let Some(Value::ServerError(error)) = answers.pop() {
+            return Err(errors::of_answer("EVALSHA", error));
+        }
+        self.staged().await
+    }
+}
