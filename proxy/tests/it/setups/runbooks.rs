@@ -106,7 +106,13 @@ async fn back_up_and_restore(count: usize) {
     let output = follow(restored, folder, &[("EVERLOCK_NODES", &urls.join(","))]).await;
     assert!(output.contains("get locks in 5m"), "{output}");
     let proxy = guarded(&urls, SECRET, &PATIENT).await;
-    assert_eq!(Holder::new(proxy.client(), &key).try_acquire("k", "rival").await.status, 503);
+    // The first requests fail for another reason: the proxy has not read the deleted API keys yet.
+    let waits = async || {
+        let answer = Holder::new(proxy.client(), &key).try_acquire("k", "rival").await;
+        assert_eq!(answer.status, 503, "{answer:?}");
+        answer.message().contains("vote again in")
+    };
+    assert!(eventually(SOON, waits).await);
 
     operate("resume", &urls, &[]).await;
     let proxy = proxy.ready().await;
