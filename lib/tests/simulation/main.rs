@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic if something that it needs is missing")]
 
+mod commands;
 mod looking;
 mod schedules;
 mod wire;
@@ -28,6 +29,7 @@ mod support {
     pub(crate) mod sim_world;
     pub(crate) mod wire_clock;
     pub(crate) mod wire_data;
+    pub(crate) mod wire_scripts;
     pub(crate) mod wire_server;
     pub(crate) mod wire_world;
 }

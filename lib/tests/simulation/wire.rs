@@ -1,7 +1,8 @@
 //! Hazard: an order of network faults that no other test has.
 //!
 //! The real Redis client runs on a simulated network, with its pipelines and reconnects. There are partitions
-//! in one or both directions, late and lost messages, and servers that crash, restart and lose data.
+//! in one or both directions, late and lost messages, and servers that crash, restart and lose data. The
+//! servers run the real Lua scripts.
 //!
 //! Each seed runs in its own process, since only the first schedule of a process can be repeated. To run one
 //! of them:
@@ -19,10 +20,10 @@ use everlock_testkit::schedules::{number_in, search};
 use strum::VariantArray as _;
 
 use crate::schedules::hash;
-use crate::support::wire_data::Rule;
+use crate::support::wire_server::Rule;
 use crate::support::wire_world::{HostFault, run};
 
-/// For a quick test. `scripts/test --all` runs 2,000.
+/// For a quick test. `scripts/test --all` runs 200.
 const SEEDS: u64 = 40;
 const SEED: &str = "EVERLOCK_WIRE_SEED";
 /// The rule that the servers of a child process break.

@@ -1,74 +1,49 @@
-//! The data of a simulated server, and the commands and scripts that change it.
+//! The data of a simulated server, and the Redis commands that the client and its scripts use.
 //!
-//! The conformance suites test the real scripts on real servers, by the same rules.
+//! It knows nothing about locks. `commands.rs` compares it with a real server.
+
+use std::fmt::Write as _;
+use std::ops::Bound;
 
 use super::prelude::*;
-use std::fmt::Write as _;
-
-/// A rule that servers can break, to show that the simulation notices it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
-pub(crate) enum Rule {
-    /// A call that is given up is undone.
-    Undo,
-    /// `CLIENT KILL` closes a connection. The server does not execute requests that it has not read yet.
-    Kill,
-}
-
-const SCRIPTS: [&str; 18] = [
-    "acquire",
-    "extend",
-    "repair",
-    "release",
-    "finish",
-    "undo",
-    "leave_queue",
-    "mark",
-    "trim",
-    "scan",
-    "read",
-    "store",
-    "share",
-    "holder",
-    "release_share",
-    "waiter",
-    "copy_shares",
-    "stale",
-];
-
-/// The name of the script with this code. The client changes constants in it, but not the first line.
-pub(crate) fn script_name(code: &str) -> &'static str {
-    let has_its_first_line = |name: &&str| {
-        let file = format!("{}/src/node/redis/scripts/{name}.lua", env!("CARGO_MANIFEST_DIR"));
-        std::fs::read_to_string(file).unwrap().lines().next() == code.lines().next()
-    };
-    SCRIPTS.into_iter().find(has_its_first_line).unwrap()
-}
 
 /// The reply of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    Ok,
+    Status(String),
     Nil,
     Int(i64),
     Text(String),
     All(Vec<Answer>),
-    Error(&'static str),
+    Error(String),
 }
 
 impl Answer {
+    pub(crate) fn ok() -> Self {
+        Self::Status("OK".to_owned())
+    }
+
     pub(crate) fn text(text: impl Into<String>) -> Self {
         Self::Text(text.into())
     }
 
-    /// An array with a word and these elements.
-    fn word<const N: usize>(word: &str, rest: [Self; N]) -> Self {
-        Self::All([Self::text(word)].into_iter().chain(rest).collect())
+    fn count(count: usize) -> Self {
+        Self::Int(count.try_into().unwrap())
+    }
+
+    fn texts(texts: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self::All(texts.into_iter().map(Self::text).collect())
+    }
+
+    /// The only page of a scan.
+    fn page(found: Self) -> Self {
+        Self::All(vec![Self::text("0"), found])
     }
 
     /// Appends the reply to the bytes that are sent.
     pub(crate) fn write(&self, to: &mut String) {
         match self {
-            Self::Ok => to.push_str("+OK\r\n"),
+            Self::Status(status) => write!(to, "+{status}\r\n").unwrap(),
             Self::Nil => to.push_str("$-1\r\n"),
             Self::Int(number) => write!(to, ":{number}\r\n").unwrap(),
             Self::Text(text) => write!(to, "${}\r\n{text}\r\n", text.len()).unwrap(),
@@ -83,379 +58,292 @@ impl Answer {
     }
 }
 
-fn int(number: u64) -> Answer {
-    Answer::Int(i64::try_from(number).unwrap())
+type Hash = BTreeMap<String, String>;
+type Scores = BTreeMap<String, f64>;
+
+#[derive(Clone, Debug)]
+enum Value {
+    Text(String),
+    Hash(Hash),
+    Sorted(Scores),
+}
+
+impl Value {
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Text(_) => "string",
+            Self::Hash(_) => "hash",
+            Self::Sorted(_) => "zset",
+        }
+    }
+
+    /// Redis deletes a collection with its last member.
+    fn exists(&self) -> bool {
+        match self {
+            Self::Text(_) => true,
+            Self::Hash(hash) => !hash.is_empty(),
+            Self::Sorted(scores) => !scores.is_empty(),
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
 struct Stored {
-    value: String,
-    expires: WallTime,
+    value: Value,
+    /// The last millisecond in which the key exists.
+    until: Option<i64>,
 }
 
-/// The parsed value of a lock's key.
-struct Held {
-    value: String,
-    entry: Entry,
-    /// That of a placeholder is no valid owner id.
-    owner: String,
-}
-
-impl Held {
-    fn read(value: &str) -> Self {
-        let (entry, owner) = Entry::parse(value).unwrap();
-        Self { value: value.to_owned(), entry, owner: owner.to_owned() }
-    }
-
-    /// The heir of a placeholder that has this many milliseconds left, once the other leases have ended.
-    fn heir(&self, left: u64) -> Option<Self> {
-        let (time, value) = self.owner.split_once("; the last ")?.1.split_once(" ms are for ")?;
-        (left < time.parse().ok()?).then(|| Self::read(value))
-    }
-
-    fn held_at(&self, number: u64) -> String {
-        self.entry.held_at(number).value(&OwnerId::new(self.owner.as_str()).unwrap())
+impl Stored {
+    fn exists(&self, now: i64) -> bool {
+        self.value.exists() && self.until.is_none_or(|until| until >= now)
     }
 }
 
 /// The data of one server.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Data {
-    strings: BTreeMap<String, Stored>,
-    /// The members of `everlock~tokens`.
-    tokens: BTreeMap<String, u64>,
-    /// Those of them that have the number of a lock's last release.
-    releases: BTreeMap<String, u64>,
-    /// And those that have its cutoff.
-    cutoffs: BTreeMap<String, u64>,
-    /// And its highest token that was above the number of its round.
-    ahead: BTreeMap<String, u64>,
-}
+pub(crate) struct Data(BTreeMap<String, Stored>);
 
 impl Data {
-    fn get(&self, key: &str, now: WallTime) -> Option<&Stored> {
-        self.strings.get(key).filter(|stored| stored.expires > now)
+    /// The value of a string key.
+    pub(crate) fn text(&self, key: &str, now: WallTime) -> Option<&str> {
+        match &self.0.get(key).filter(|stored| stored.exists(millis(now)))?.value {
+            Value::Text(text) => Some(text),
+            _ => None,
+        }
     }
 
-    fn set(&mut self, key: &str, value: impl Into<String>, expires: WallTime) {
-        let value = value.into();
-        self.strings.insert(key.to_owned(), Stored { value, expires });
-    }
-
-    /// The holder of the lock.
-    pub(crate) fn holder(&self, key: &str, now: WallTime) -> Option<String> {
-        let held = Held::read(&self.get(key, now)?.value);
-        Some(held.owner)
-    }
-
-    fn left(&self, key: &str, now: WallTime) -> u64 {
-        let left = |stored: &Stored| stored.expires.saturating_since(now).as_millis();
-        u64::try_from(self.get(key, now).map_or(0, left)).unwrap()
-    }
-
-    /// `ZADD … GT CH`.
-    fn raise(&mut self, key: &str, token: u64) -> bool {
-        let floor = self.tokens.entry(key.to_owned()).or_default();
-        let greater = token > *floor;
-        *floor = token.max(*floor);
-        greater
-    }
-
-    fn record_release(&mut self, key: &str, number: u64) {
-        self.raise(key, number);
-        let last = self.releases.entry(key.to_owned()).or_default();
-        *last = number.max(*last);
-    }
-
-    fn leave_tombstone(&mut self, key: &str, held: &Held, now: WallTime) {
-        let hash = sha1_smol::Sha1::from(format!("{} {key}w{}", key.len(), held.owner)).digest();
-        let expires = now.plus(Duration::from_secs(30));
-        self.set(&format!("everlock~tombstone:{hash}"), &held.value[..34], expires);
-    }
-
-    /// A number in the marker.
-    fn marker(&self, word: usize, now: WallTime) -> Option<u64> {
-        let marker = self.get("everlock~marker", now)?;
-        marker.value.split(' ').nth(word)?.parse().ok()
-    }
-
-    /// Executes a plain command.
-    pub(crate) fn plain(&mut self, words: &[&str], now: WallTime) -> Answer {
+    /// Executes a command. Panics if it is unknown.
+    pub(crate) fn execute(&mut self, words: &[&str], time: WallTime) -> Answer {
+        let now = millis(time);
+        self.0.retain(|_, stored| stored.exists(now));
         match words {
             ["TIME"] => {
-                let micros = now.as_micros();
-                Answer::All(vec![
-                    Answer::text((micros / 1_000_000).to_string()),
-                    Answer::text((micros % 1_000_000).to_string()),
-                ])
+                let micros = time.as_micros();
+                Answer::texts([micros / 1_000_000, micros % 1_000_000].map(|it| it.to_string()))
             }
-            ["GET", key] => {
-                self.get(key, now).map_or(Answer::Nil, |stored| Answer::text(stored.value.clone()))
+            // Clients of this server don't subscribe.
+            ["PUBLISH" | "SPUBLISH", _, _] => Answer::Int(0),
+            ["PUBSUB", "NUMSUB" | "SHARDNUMSUB", channels @ ..] => {
+                let counts = channels.iter().map(|name| [Answer::text(*name), Answer::Int(0)]);
+                Answer::All(counts.flatten().collect())
             }
-            ["PTTL", key] if self.get(key, now).is_some() => int(self.left(key, now)),
-            ["PTTL", _] => Answer::Int(-2),
-            ["SET", key, _, "NX", ..] if self.get(key, now).is_some() => Answer::Nil,
-            ["SET", key, value, "NX", "PX", lease] | ["SET", key, value, "PX", lease] => {
-                self.set(key, *value, now.plus(millis(lease)));
-                Answer::Ok
+            ["DEL", keys @ ..] => {
+                Answer::count(keys.iter().filter_map(|key| self.0.remove(*key)).count())
             }
-            ["ZADD", "everlock~tokens", "GT", "CH", pairs @ ..] => {
-                let raised = pairs.chunks(2).map(|it| self.raise(it[1], it[0].parse().unwrap()));
-                Answer::Int(raised.map(i64::from).sum())
+            ["EXISTS", keys @ ..] => {
+                Answer::count(keys.iter().filter(|key| self.0.contains_key(**key)).count())
             }
-            ["ZADD", "everlock~tokens", "XX", ..] => Answer::Int(0),
-            ["ZRANGE", "everlock~tokens", up_to, "-inf", "BYSCORE", "REV", ..] => {
-                let up_to: u64 = up_to.parse().unwrap();
-                let tokens = self.tokens.iter().filter(|(_, token)| **token <= up_to);
-                let highest = tokens.max_by_key(|(_, token)| **token);
-                let words = highest.map(|(key, token)| [key.clone(), token.to_string()]);
-                Answer::All(words.into_iter().flatten().map(Answer::Text).collect())
+            ["TYPE", key] => {
+                Answer::Status(self.0.get(*key).map_or("none", |it| it.value.kind()).to_owned())
             }
-            other => panic!("{other:?}"),
+            ["PTTL", key] => Answer::Int(
+                self.0.get(*key).map_or(-2, |stored| stored.until.map_or(-1, |until| until - now)),
+            ),
+            ["PEXPIRE", key, life] => self.expire(key, now + integer(life), now),
+            ["PEXPIREAT", key, until] => self.expire(key, integer(until), now),
+            ["SCAN", "0", options @ ..] => {
+                let found = self.0.iter().filter(|(key, stored)| {
+                    is_found(key, options)
+                        && after("TYPE", options).is_none_or(|it| it[0] == stored.value.kind())
+                });
+                Answer::page(Answer::texts(found.map(|(key, _)| key)))
+            }
+            ["GET", key] => match self.0.get(*key).map(|stored| &stored.value) {
+                None => Answer::Nil,
+                Some(Value::Text(text)) => Answer::text(text),
+                Some(_) => wrong_type(),
+            },
+            ["SET", key, value, options @ ..] => self.set(key, value, options, now),
+            [name, key, args @ ..] if name.starts_with('H') => {
+                match self.value_or(key, Value::Hash(Hash::new())) {
+                    Value::Hash(hash) => on_hash(hash, name, args),
+                    _ => wrong_type(),
+                }
+            }
+            [name, key, args @ ..] if name.starts_with('Z') => {
+                match self.value_or(key, Value::Sorted(Scores::new())) {
+                    Value::Sorted(scores) => on_sorted_set(scores, name, args),
+                    _ => wrong_type(),
+                }
+            }
+            unknown => panic!("unknown command: {unknown:?}"),
         }
     }
 
-    /// Reads locks, for a rebuild.
-    pub(crate) fn read(&self, locks: &[&str], now: WallTime) -> Answer {
-        let read = |key: &&str| match self.get(key, now) {
-            Some(stored) => Answer::word(&stored.value, [int(self.left(key, now) + 1)]),
-            None => Answer::word("", [int(0)]),
-        };
-        Answer::All(locks.iter().map(read).collect())
+    fn value_or(&mut self, key: &str, empty: Value) -> &mut Value {
+        &mut self.0.entry(key.to_owned()).or_insert(Stored { value: empty, until: None }).value
     }
 
-    /// Writes or deletes locks during a rebuild. The arguments are the claim, and a value and a lease for each.
-    pub(crate) fn store(&mut self, locks: &[&str], args: &[&str], now: WallTime) -> Answer {
-        let is_claimed = self.marker(0, now) == Some(3)
-            && self.marker(5, now) == args[0].parse().ok()
-            && self.marker(4, now) > Some(now.as_micros());
-        if !is_claimed {
-            return Answer::Int(0);
-        }
-        for (key, lock) in locks.iter().zip(args[1..].chunks(2)) {
-            if lock[1] == "0" {
-                self.strings.remove(*key);
-            } else {
-                self.raise(key, 1);
-                self.set(key, lock[0], now.plus(millis(lock[1])));
-            }
+    fn expire(&mut self, key: &str, until: i64, now: i64) -> Answer {
+        let Some(stored) = self.0.get_mut(key) else { return Answer::Int(0) };
+        stored.until = Some(until);
+        if until <= now {
+            self.0.remove(key);
         }
         Answer::Int(1)
     }
 
-    /// Whether the marker lets the node vote.
-    pub(crate) fn votes(&self, now: WallTime) -> bool {
-        let is_waiting = |marker: &Stored| {
-            marker.value.contains(" lost:") || marker.value.contains(" numbered:")
+    fn set(&mut self, key: &str, value: &str, options: &[&str], now: i64) -> Answer {
+        let present = self.0.get(key);
+        let (is_allowed, expiry) = match options {
+            ["NX", expiry @ ..] => (present.is_none(), expiry),
+            ["XX", expiry @ ..] => (present.is_some(), expiry),
+            expiry => (true, expiry),
         };
-        self.get("everlock~marker", now).is_some_and(|marker| !is_waiting(marker))
-            && self.marker(4, now) <= Some(now.as_micros())
-    }
-
-    /// Executes a script.
-    pub(crate) fn script(
-        &mut self,
-        script: &str,
-        (key, args): (&str, &[&str]),
-        now: WallTime,
-        without: Option<Rule>,
-    ) -> Answer {
-        let is_lock = !["mark", "trim", "scan"].contains(&script);
-        let held = self.get(key, now).filter(|_| is_lock);
-        let held = held.map(|stored| Held::read(&stored.value));
-        let left = self.left(key, now);
-        match (script, args) {
-            ("acquire", [value, lease, token]) => {
-                self.acquire(key, held, (value, millis(lease), token), now)
+        let until = match expiry {
+            [] => None,
+            ["PX" | "PXAT", time] if integer(time) <= 0 => {
+                return Answer::Error("ERR invalid expire time in 'set' command".to_owned());
             }
-            ("extend", [number, owner, time, max_lease, adds]) => {
-                let Some(held) = held else {
-                    return Answer::word("absent", []);
-                };
-                let released = self.releases.get(key).copied().unwrap_or(0);
-                let may_have = |heir: &Held| heir.owner == *owner && released < heir.entry.number();
-                let held = held.heir(left).filter(may_have).unwrap_or(held);
-                if held.owner != *owner {
-                    return Answer::word("held", [int(left), Answer::Text(held.value)]);
-                }
-                if self.cutoffs.get(key) >= Some(&number.parse().unwrap()) {
-                    let placeholder = Answer::Text(format!("{number}+{:016} ", 0));
-                    return Answer::word("held", [int(0), placeholder]);
-                }
-                let left_before = if *adds == "1" { left } else { 0 };
-                let asked = time.parse::<u64>().unwrap() + left_before;
-                let left = left.max(asked.min(max_lease.parse().unwrap()));
-                let value = held.held_at(number.parse().unwrap());
-                self.set(key, value, now.plus(Duration::from_millis(left)));
-                self.raise(key, number.parse().unwrap());
-                Answer::word("extended", [int(left), Answer::Text(held.value)])
-            }
-            ("repair", [value, lease]) => {
-                let number = Held::read(value).entry.number();
-                let base = match self.marker(0, now) {
-                    Some(3) => 0,
-                    _ => self.marker(3, now).unwrap_or(u64::MAX),
-                };
-                let released = self.releases.get(key).copied().unwrap_or(0);
-                if base.max(released) >= number {
-                    return Answer::Int(0);
-                }
-                let value = match held {
-                    None => (*value).to_owned(),
-                    Some(held) if held.owner == Held::read(value).owner => held.held_at(number),
-                    Some(_) => return Answer::Int(-1),
-                };
-                self.raise(key, 1);
-                self.set(key, value, now.plus(millis(lease).max(Duration::from_millis(left))));
-                Answer::Int(1)
-            }
-            ("stale", [operation, field, cutoff]) => {
-                let own = Held::read(&format!("{cutoff}{}", &field[1..]));
-                self.stale(key, held, (operation, own), now)
-            }
-            ("undo", [value, ..]) => {
-                let is_its = held.is_some_and(|held| held.value == *value);
-                if is_its && without != Some(Rule::Undo) {
-                    self.strings.remove(key);
-                }
-                Answer::Int(is_its.into())
-            }
-            ("mark", [before, after, latest]) => {
-                let marker = self.get(key, now);
-                let marker = marker.map_or("", |stored| &stored.value).to_owned();
-                let in_time = now.as_micros() <= latest.parse().unwrap();
-                let marker = if marker == *before && in_time {
-                    self.set(key, *after, WallTime::from_micros(u64::MAX));
-                    Answer::text(*after)
-                } else {
-                    Answer::text(marker)
-                };
-                Answer::All(vec![marker, self.plain(&["TIME"], now)])
-            }
-            ("scan", _) => {
-                let held = self.tokens.keys().filter(|name| self.get(name, now).is_some());
-                Answer::word("0", [Answer::All(held.map(Answer::text).collect())])
-            }
-            // Schedules are shorter than the time for which tokens are kept.
-            ("trim", _) => Answer::Int(0),
-            other => panic!("{other:?}"),
-        }
-    }
-
-    /// Releases locks. Each order has a number, a separator and the owner.
-    pub(crate) fn release(&mut self, locks: &[&str], orders: &[&str], now: WallTime) -> Answer {
-        let mut answers = Vec::new();
-        for (key, order) in locks.iter().zip(orders) {
-            let (up_to, owner) = (order[..16].parse().unwrap(), &order[17..]);
-            let held = self.get(key, now).map(|stored| Held::read(&stored.value));
-            answers.push(match held {
-                Some(held) if held.owner == owner && held.entry.number() > up_to => {
-                    Answer::word("newer", [Answer::Text(held.value)])
-                }
-                Some(held) if held.owner == owner => {
-                    self.strings.remove(*key);
-                    if matches!(held.entry, Entry::Held { .. }) {
-                        self.record_release(key, up_to);
-                        let was_extended = held.entry.number() > held.entry.since();
-                        if was_extended && matches!(&order[16..17], "+" | "-") {
-                            self.leave_tombstone(key, &held, now);
-                        }
-                    } else if held.entry.number() < up_to {
-                        self.raise(key, up_to);
-                    }
-                    Answer::Text(held.value)
-                }
-                other => {
-                    self.record_release(key, up_to);
-                    other.map_or(Answer::word("absent", []), |held| {
-                        let left = self.left(key, now);
-                        Answer::word("held", [int(left), Answer::Text(held.value)])
-                    })
-                }
-            });
-        }
-        if answers.len() == 1 { answers.remove(0) } else { Answer::All(answers) }
-    }
-
-    /// Sets a cutoff for a plain lock, or deletes a value up to it. That is the number of `own`.
-    fn stale(
-        &mut self,
-        key: &str,
-        held: Option<Held>,
-        (operation, own): (&str, Held),
-        now: WallTime,
-    ) -> Answer {
-        let cutoff = own.entry.number();
-        let latest = self.marker(2, now).map(|lead| now.as_micros() + lead * 1_000 - 1_500_000);
-        let held = held.filter(|_| self.marker(0, now) == Some(3) && Some(cutoff) <= latest);
-        if operation == "cut-off" {
-            if held.is_none_or(|held| held.owner != own.owner) {
-                return Answer::word("absent", []);
-            }
-            self.raise(key, cutoff);
-            let last = self.cutoffs.entry(key.to_owned()).or_default();
-            *last = cutoff.max(*last);
-            return Answer::word("cut-off", []);
-        }
-        let is_overtaken = |held: &Held| {
-            matches!(held.entry, Entry::Call(_)) && self.ahead.get(key) <= Some(&cutoff)
+            ["PX", life] => Some(now + integer(life)),
+            ["PXAT", until] => Some(integer(until)),
+            ["KEEPTTL"] => present.and_then(|stored| stored.until),
+            unknown => panic!("unknown options of SET: {unknown:?}"),
         };
-        let held = held.filter(|held| operation == "delete" || is_overtaken(held));
-        match held.filter(|held| held.owner != own.owner && held.entry.number() <= cutoff) {
-            Some(held) if held.entry.since() != 0 => _ = self.strings.remove(key),
-            Some(_) if self.releases.get(key) < Some(&cutoff) => {
-                self.strings.get_mut(key).unwrap().value = own.value;
-            }
-            _ => return Answer::word("undone", [int(0)]),
+        if !is_allowed {
+            return Answer::Nil;
         }
-        Answer::word("undone", [int(1)])
-    }
-
-    fn acquire(
-        &mut self,
-        key: &str,
-        held: Option<Held>,
-        (value, mut lease, token): (&str, Duration, &str),
-        now: WallTime,
-    ) -> Answer {
-        let asker = Held::read(value);
-        let (number, mut value) = (asker.entry.number(), value.to_owned());
-        if let Some(held) = held {
-            let left = self.left(key, now);
-            if held.owner != asker.owner {
-                let held = Answer::Text(held.value);
-                return Answer::word("held", [int(left), held, Answer::Int(0)]);
-            }
-            let is_repeated = held.value[16..33] == value[16..33];
-            if !is_repeated || held.value > value {
-                value = held.held_at(number);
-            }
-            lease = lease.max(Duration::from_millis(left));
-        }
-        self.set(key, value, now.plus(lease));
-        let token = token.parse().unwrap();
-        let is_highest = self.raise(key, token);
-        if is_highest && token > number {
-            self.ahead.insert(key.to_owned(), token);
-        }
-        if is_highest && self.cutoffs.get(key) < Some(&number) {
-            return Answer::word("granted", [Answer::Int(0)]);
-        }
-        let mut floor = self.tokens[key];
-        if let (Some(highest), Some(max_lease)) = (self.marker(1, now), self.marker(2, now)) {
-            let highest = highest.max(now.as_micros()) + max_lease * 1_000;
-            if floor > highest {
-                floor = highest;
-                self.tokens.insert(key.to_owned(), floor);
-                if self.raise(key, token) {
-                    return Answer::word("granted", [Answer::Int(0)]);
-                }
-            }
-        }
-        Answer::word("unfenced", [int(floor), Answer::Int(0)])
+        self.0.insert(key.to_owned(), Stored { value: Value::Text(value.to_owned()), until });
+        Answer::ok()
     }
 }
 
-fn millis(text: &str) -> Duration {
-    Duration::from_millis(text.parse().unwrap())
+fn on_hash(hash: &mut Hash, name: &str, args: &[&str]) -> Answer {
+    match (name, args) {
+        ("HGET", [field]) => hash.get(*field).map_or(Answer::Nil, Answer::text),
+        ("HGETALL", []) => Answer::texts(hash.iter().flat_map(<[_; 2]>::from)),
+        ("HLEN", []) => Answer::count(hash.len()),
+        ("HDEL", fields) => Answer::count(fields.iter().filter_map(|it| hash.remove(*it)).count()),
+        ("HSET", pairs) => {
+            let before = hash.len();
+            hash.extend(pairs.chunks(2).map(|pair| (pair[0].to_owned(), pair[1].to_owned())));
+            Answer::count(hash.len() - before)
+        }
+        unknown => panic!("unknown command: {unknown:?}"),
+    }
+}
+
+fn on_sorted_set(scores: &mut Scores, name: &str, args: &[&str]) -> Answer {
+    match (name, args) {
+        ("ZADD", args) => add(scores, args),
+        ("ZCARD", []) => Answer::count(scores.len()),
+        ("ZSCORE", [member]) => {
+            scores.get(*member).map_or(Answer::Nil, |score| Answer::text(score.to_string()))
+        }
+        ("ZRANK", [member]) => {
+            let rank = in_order(scores).iter().position(|(other, _)| other == member);
+            rank.map_or(Answer::Nil, Answer::count)
+        }
+        ("ZCOUNT", [low, high]) => Answer::count(by_score(scores, low, high).len()),
+        ("ZRANGE", [high, low, "BYSCORE", "REV", options @ ..]) => {
+            list(by_score(scores, low, high).into_iter().rev(), options)
+        }
+        ("ZRANGE", [low, high, "BYSCORE", options @ ..])
+        | ("ZRANGEBYSCORE", [low, high, options @ ..]) => {
+            list(by_score(scores, low, high).into_iter(), options)
+        }
+        ("ZRANGE", [first, last, options @ ..]) if matches!(options, [] | ["WITHSCORES"]) => {
+            list(by_rank(scores, first, last).into_iter(), options)
+        }
+        ("ZSCAN", ["0", options @ ..]) => {
+            let found = in_order(scores).into_iter().filter(|(it, _)| is_found(it, options));
+            Answer::page(list(found, &["WITHSCORES"]))
+        }
+        ("ZREM", members) => {
+            Answer::count(members.iter().filter_map(|it| scores.remove(*it)).count())
+        }
+        ("ZREMRANGEBYRANK", [first, last]) => remove(&by_rank(scores, first, last), scores),
+        ("ZREMRANGEBYSCORE", [low, high]) => remove(&by_score(scores, low, high), scores),
+        unknown => panic!("unknown command: {unknown:?}"),
+    }
+}
+
+fn add(scores: &mut Scores, args: &[&str]) -> Answer {
+    let flags = args.iter().take_while(|word| ["NX", "XX", "GT", "LT", "CH"].contains(word));
+    let (flags, pairs) = args.split_at(flags.count());
+    let has = |flag| flags.contains(&flag);
+    let mut counted = 0;
+    for pair in pairs.chunks(2) {
+        let score: f64 = pair[0].parse().unwrap();
+        let before = scores.get(pair[1]).copied();
+        let changes = before.map_or(!has("XX"), |before| {
+            !has("NX") && (score > before && !has("LT") || score < before && !has("GT"))
+        });
+        if changes {
+            scores.insert(pair[1].to_owned(), score);
+            counted += i64::from(before.is_none() || has("CH"));
+        }
+    }
+    Answer::Int(counted)
+}
+
+fn remove(members: &[(String, f64)], scores: &mut Scores) -> Answer {
+    Answer::count(members.iter().filter_map(|(member, _)| scores.remove(member)).count())
+}
+
+/// Members with the same score are in the order of their names.
+fn in_order(scores: &Scores) -> Vec<(String, f64)> {
+    let mut members: Vec<_> = scores.clone().into_iter().collect();
+    members.sort_by(|one, other| one.1.partial_cmp(&other.1).unwrap());
+    members
+}
+
+fn by_score(scores: &Scores, low: &str, high: &str) -> Vec<(String, f64)> {
+    use std::ops::RangeBounds as _;
+    let bound = |text: &str| match text.strip_prefix('(') {
+        Some(score) => Bound::Excluded(score.parse::<f64>().unwrap()),
+        None => Bound::Included(text.parse().unwrap()),
+    };
+    let range = (bound(low), bound(high));
+    in_order(scores).into_iter().filter(|(_, score)| range.contains(score)).collect()
+}
+
+/// Negative ranks count from the end.
+fn by_rank(scores: &Scores, first: &str, last: &str) -> Vec<(String, f64)> {
+    let length = i64::try_from(scores.len()).unwrap();
+    let [first, last] = [first, last].map(integer).map(|it| if it < 0 { it + length } else { it });
+    let members = (0..).zip(in_order(scores)).filter(|(rank, _)| (first..=last).contains(rank));
+    members.map(|(_, member)| member).collect()
+}
+
+/// Applies `LIMIT` and `WITHSCORES`.
+fn list(members: impl Iterator<Item = (String, f64)>, options: &[&str]) -> Answer {
+    let limit = after("LIMIT", options).unwrap_or(&["0", "-1"]);
+    let members = members.skip(limit[0].parse().unwrap());
+    let members = members.take(integer(limit[1]).try_into().unwrap_or(usize::MAX));
+    let words = if options.contains(&"WITHSCORES") { 2 } else { 1 };
+    Answer::texts(members.flat_map(|(it, score)| [it, score.to_string()].into_iter().take(words)))
+}
+
+/// The words after an option.
+fn after<'a>(option: &str, options: &'a [&'a str]) -> Option<&'a [&'a str]> {
+    Some(&options[options.iter().position(|word| *word == option)? + 1..])
+}
+
+fn is_found(name: &str, options: &[&str]) -> bool {
+    after("MATCH", options).is_none_or(|pattern| fits(name.as_bytes(), pattern[0].as_bytes()))
+}
+
+/// The client's patterns have only stars and escapes.
+fn fits(name: &[u8], pattern: &[u8]) -> bool {
+    match pattern {
+        [] => name.is_empty(),
+        [b'*', rest @ ..] => (0..=name.len()).any(|skipped| fits(&name[skipped..], rest)),
+        [b'\\', byte, rest @ ..] | [byte, rest @ ..] => {
+            name.first() == Some(byte) && fits(&name[1..], rest)
+        }
+    }
+}
+
+fn wrong_type() -> Answer {
+    Answer::Error("WRONGTYPE Operation against a key holding the wrong kind of value".to_owned())
+}
+
+fn integer(text: &str) -> i64 {
+    text.parse().unwrap()
+}
+
+fn millis(time: WallTime) -> i64 {
+    (time.as_micros() / 1_000).try_into().unwrap()
 }

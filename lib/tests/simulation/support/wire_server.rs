@@ -8,11 +8,23 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use super::prelude::*;
 use super::wire_clock::WireClock;
-use super::wire_data::{Answer, Data, Rule, script_name};
+use super::wire_data::{Answer, Data};
+use super::wire_scripts::Scripts;
 
 pub(crate) const PORT: u16 = 6379;
 /// Stalled connections check this often whether they can continue.
 const STEP: Duration = Duration::from_millis(10);
+/// The client adds parts to a script, but keeps its first line.
+const UNDO: &str = include_str!("../../../src/node/redis/scripts/undo.lua");
+
+/// A rule that servers can break, to show that the simulation notices it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
+pub(crate) enum Rule {
+    /// A call that is given up is undone.
+    Undo,
+    /// `CLIENT KILL` closes a connection. The server does not execute requests that it has not read yet.
+    Kill,
+}
 
 pub(crate) struct Server {
     pub(crate) name: String,
@@ -28,8 +40,7 @@ struct State {
     data: Data,
     run: u64,
     started: WallTime,
-    /// The names of the scripts, by their hashes.
-    scripts: BTreeMap<String, &'static str>,
+    scripts: Scripts,
     /// The connections of this run, by their ids.
     connections: BTreeMap<i64, AbortHandle>,
     /// The server does not read from the connections up to this one.
@@ -54,7 +65,7 @@ impl Server {
             let mut state = self.state.lock().unwrap();
             state.run += 1;
             state.started = self.clock.wall();
-            state.scripts.clear();
+            state.scripts = Scripts::default();
             state.connections.clear();
             state.stalled = 0;
         }
@@ -91,13 +102,19 @@ impl Server {
     }
 
     pub(crate) fn holder(&self, key: &str, elapsed: Duration) -> Option<String> {
-        let now = self.clock.wall_at(elapsed);
-        self.state.lock().unwrap().data.holder(key, now)
+        let state = self.state.lock().unwrap();
+        let value = state.data.text(key, self.clock.wall_at(elapsed))?;
+        Some(Entry::parse(value).unwrap().1.to_owned())
     }
 
     /// Whether its marker lets it vote.
     pub(crate) fn votes(&self, elapsed: Duration) -> bool {
-        self.state.lock().unwrap().data.votes(self.clock.wall_at(elapsed))
+        let (state, now) = (self.state.lock().unwrap(), self.clock.wall_at(elapsed));
+        state.data.text("everlock~marker", now).is_some_and(|marker| {
+            let votes_from: u64 = marker.split(' ').nth(4).unwrap().parse().unwrap();
+            let is_waiting = marker.contains(" lost:") || marker.contains(" numbered:");
+            !is_waiting && votes_from <= now.as_micros()
+        })
     }
 
     pub(crate) fn log(&self) -> Vec<String> {
@@ -136,7 +153,7 @@ impl Server {
                     Answer::Int(1)
                 })
             }
-            ["CLIENT", ..] => Answer::Ok,
+            ["CLIENT", ..] => Answer::ok(),
             ["INFO", ..] => Answer::text(self.info(&state, now)),
             ["CONFIG", "GET", directive] => {
                 let value = match *directive {
@@ -146,29 +163,20 @@ impl Server {
                 };
                 Answer::All(vec![Answer::text(*directive), Answer::text(value)])
             }
-            ["SCRIPT", "LOAD", code] => {
-                let hash = redis::Script::new(code).get_hash().to_owned();
-                state.scripts.insert(hash.clone(), script_name(code));
-                return Answer::text(hash);
-            }
+            ["SCRIPT", "LOAD", code] => return Answer::text(state.scripts.load(code)),
             ["EVALSHA", hash, keys, rest @ ..] => {
-                let Some(script) = state.scripts.get(*hash).copied() else {
-                    return Answer::Error("NOSCRIPT No matching script.");
+                let State { scripts, data, .. } = &mut *state;
+                let Some(code) = scripts.code(hash) else {
+                    return Answer::Error("NOSCRIPT No matching script.".to_owned());
                 };
-                let (keys, args) = rest.split_at(keys.parse().unwrap());
-                match script {
-                    "release" => state.data.release(&keys[1..], args, now),
-                    "read" => state.data.read(keys, now),
-                    "store" => state.data.store(&keys[2..], args, now),
-                    // A rebuild calls it for each placeholder. These clients take no shared locks.
-                    "copy_shares" if args[0] == "read" => {
-                        Answer::All(vec![Answer::Int(0), Answer::All(Vec::new())])
-                    }
-                    "copy_shares" => state.data.store(&keys[..1], &args[1..4], now),
-                    _ => state.data.script(script, (keys[0], args), now, self.without),
+                let call = rest.split_at(keys.parse().unwrap());
+                if self.without == Some(Rule::Undo) && code.lines().next() == UNDO.lines().next() {
+                    scripts.run(hash, call, &mut data.clone(), now)
+                } else {
+                    scripts.run(hash, call, data, now)
                 }
             }
-            plain => state.data.plain(plain, now),
+            plain => state.data.execute(plain, now),
         };
         let at = now.as_micros();
         let (name, request) = (&self.name, words.join(" "));

@@ -9,8 +9,7 @@ use turmoil::Sim;
 
 use super::prelude::*;
 use super::wire_clock::{WireClock, elapsed};
-use super::wire_data::Rule;
-use super::wire_server::{PORT, Server};
+use super::wire_server::{PORT, Rule, Server};
 
 /// In the log of a server, a rebuild writes or deletes the lock.
 const REBUILD_STORES: &str = " everlock~marker everlock~tokens r ";

@@ -1,0 +1,125 @@
+//! Runs the scripts that the client loads, in Lua 5.1 as Redis does.
+
+use mlua::{Function, Lua, RegistryKey, Value, Variadic};
+
+use super::prelude::*;
+use super::wire_data::{Answer, Data};
+
+/// The part of Redis's API that needs no data.
+const API: &str = "
+    redis = {LOG_WARNING = 3, log = function() end}
+    function redis.call(...)
+      local reply = redis.pcall(...)
+      if type(reply) == 'table' and reply.err then error(reply.err) end
+      return reply
+    end";
+
+pub(crate) struct Scripts {
+    lua: Lua,
+    /// The code of each script and its function, by its hash.
+    loaded: BTreeMap<String, (String, RegistryKey)>,
+}
+
+impl Default for Scripts {
+    fn default() -> Self {
+        // Scripts must not catch the panic about an unknown command.
+        let options = mlua::LuaOptions::new().catch_rust_panics(false);
+        let lua = Lua::new_with(mlua::StdLib::ALL_SAFE, options).unwrap();
+        lua.load(API).exec().unwrap();
+        {
+            let sha1hex = lua.create_function(|_, text: String| Ok(sha1(&text))).unwrap();
+            let redis: mlua::Table<'_> = lua.globals().get("redis").unwrap();
+            redis.set("sha1hex", sha1hex).unwrap();
+        }
+        Self { lua, loaded: BTreeMap::new() }
+    }
+}
+
+impl Scripts {
+    /// Returns the script's hash.
+    pub(crate) fn load(&mut self, code: &str) -> String {
+        let hash = sha1(code);
+        self.loaded.entry(hash.clone()).or_insert_with(|| {
+            let chunk = self.lua.load(code).set_name(code.lines().next().unwrap());
+            let function = self.lua.create_registry_value(chunk.into_function().unwrap());
+            (code.to_owned(), function.unwrap())
+        });
+        hash
+    }
+
+    pub(crate) fn code(&self, hash: &str) -> Option<&str> {
+        self.loaded.get(hash).map(|(code, _)| code.as_str())
+    }
+
+    /// Runs a script that is loaded. Panics if it fails, since no other application writes to these servers.
+    pub(crate) fn run(
+        &self,
+        hash: &str,
+        (keys, args): (&[&str], &[&str]),
+        data: &mut Data,
+        now: WallTime,
+    ) -> Answer {
+        let (lua, globals) = (&self.lua, self.lua.globals());
+        let answer = lua.scope(|scope| {
+            // Numbers become texts as in Redis: Lua itself would keep only 14 digits.
+            let execute = scope.create_function_mut(|lua, words: Variadic<Value<'_>>| {
+                let words: Vec<_> = words.iter().map(word).collect();
+                let words: Vec<_> = words.iter().map(String::as_str).collect();
+                to_lua(lua, data.execute(&words, now))
+            })?;
+            globals.get::<_, mlua::Table<'_>>("redis")?.set("pcall", execute)?;
+            globals.set("KEYS", keys.to_vec())?;
+            globals.set("ARGV", args.to_vec())?;
+            let script: Function<'_> = lua.registry_value(&self.loaded[hash].1)?;
+            from_lua(script.call(())?)
+        });
+        answer.unwrap_or_else(|error| panic!("{keys:?} {args:?}: {error}"))
+    }
+}
+
+fn sha1(text: &str) -> String {
+    sha1_smol::Sha1::from(text).digest().to_string()
+}
+
+fn word(value: &Value<'_>) -> String {
+    match value {
+        Value::String(text) => text.to_str().unwrap().to_owned(),
+        Value::Integer(number) => number.to_string(),
+        Value::Number(number) => number.to_string(),
+        other => panic!("an argument of a command is {other:?}"),
+    }
+}
+
+fn to_lua(lua: &Lua, answer: Answer) -> mlua::Result<Value<'_>> {
+    Ok(match answer {
+        Answer::Nil => Value::Boolean(false),
+        Answer::Int(number) => Value::Integer(number),
+        Answer::Text(text) => Value::String(lua.create_string(text)?),
+        Answer::Status(status) => Value::Table(lua.create_table_from([("ok", status)])?),
+        Answer::Error(error) => Value::Table(lua.create_table_from([("err", error)])?),
+        Answer::All(all) => {
+            let all: mlua::Result<Vec<_>> = all.into_iter().map(|it| to_lua(lua, it)).collect();
+            Value::Table(lua.create_sequence_from(all?)?)
+        }
+    })
+}
+
+fn from_lua(value: Value<'_>) -> mlua::Result<Answer> {
+    Ok(match value {
+        Value::Nil | Value::Boolean(false) => Answer::Nil,
+        Value::Boolean(true) => Answer::Int(1),
+        Value::Integer(number) => Answer::Int(number),
+        #[expect(clippy::cast_possible_truncation, reason = "Redis drops the fraction, too")]
+        Value::Number(number) => Answer::Int(number as i64),
+        Value::String(text) => Answer::text(text.to_str()?),
+        Value::Table(table) => match (table.get("err")?, table.get("ok")?) {
+            (Some(error), _) => Answer::Error(error),
+            (_, Some(status)) => Answer::Status(status),
+            _ => {
+                let all = table.sequence_values().map(|value| from_lua(value?));
+                Answer::All(all.collect::<mlua::Result<_>>()?)
+            }
+        },
+        other => panic!("a script returns {other:?}"),
+    })
+}
