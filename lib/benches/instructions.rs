@@ -19,7 +19,7 @@
 use std::hint::black_box;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -35,6 +35,8 @@ use everlock_testkit::{RedisCluster, RedisServer, TempDir};
 const TOLERANCE: i64 = 10;
 /// How often a count above that is measured.
 const TRIES: usize = 4;
+/// The steps of `connect` have fixed timeouts, which valgrind may exceed on a busy machine. Then the run is repeated.
+const NOT_CONNECTED: &str = "the client can't connect";
 /// The Redis version of the expected numbers.
 const REDIS: &str = "v=7.0.";
 
@@ -163,9 +165,16 @@ fn count(index: usize, case: &Case, times: u64) -> i64 {
         }
     };
     command.args(["do", &index.to_string(), &times.to_string()]);
-    let status = command.stdout(Stdio::null()).status().unwrap();
+    // A second connection in the same run would be counted.
+    let mut output = command.output().unwrap();
+    for _ in 1..TRIES {
+        if String::from_utf8_lossy(&output.stderr).contains(NOT_CONNECTED) {
+            output = command.output().unwrap();
+        }
+    }
+    let (status, errors) = (output.status, String::from_utf8_lossy(&output.stderr));
     let log = std::fs::read_to_string(&log).unwrap_or_default();
-    assert!(status.success(), "{}: {status}\n{log}", case.name);
+    assert!(status.success(), "{}: {status}\n{errors}\n{log}", case.name);
     let collected = log.rsplit_once("Collected : ").map(|(_, rest)| rest);
     let number = collected.and_then(|rest| rest.split_whitespace().next());
     number
@@ -321,7 +330,7 @@ async fn over(urls: impl IntoIterator<Item = String>) -> Redlock {
         .initialise(None)
         .connect()
         .await
-        .unwrap()
+        .expect(NOT_CONNECTED)
 }
 
 /// Acquires and releases `times` locks with `width` tasks, which use `locks` different names.

@@ -151,8 +151,7 @@ class Play {
         await deleteUntil(this.#lastKey, signal);
         break;
       case "restart":
-        await this.#ownProxy!.stop();
-        this.#ownProxy = await proxyBeside(cluster, ...FLAGS);
+        await this.#restartProxy();
         await sleep(times.shortLease);
         await this.#check(kind);
         break;
@@ -161,6 +160,14 @@ class Play {
       await once(signal, "abort", { signal: AbortSignal.timeout(times.patience) });
     }
     return "done";
+  }
+
+  // On a busy machine, a start may take longer than the lease. So the next proxy is ready before the first one stops.
+  async #restartProxy(): Promise<void> {
+    const next = await proxyBeside(cluster, ...FLAGS);
+    await this.#ownProxy!.stop();
+    await sleep(times.shortWait);
+    this.#ownProxy = next;
   }
 
   // Returns the kind of lock after the conversions.
@@ -192,7 +199,10 @@ class Play {
     const { admits, refuses } = kinds[kind]!;
     const keys = this.#has("overrun") ? [] : this.#keys;
     await Promise.all(keys.map(async (key) => {
-      await assert.rejects(rival.acquire({ ...refuses, key, wait: 0 }), ContendedError);
+      const refusal: unknown = await rival.acquire({ ...refuses, key, wait: 0 }).catch((error: unknown) => error);
+      // After the signal, a rival that gets the lock is no second holder.
+      assert.ok(!this.#signal!.aborted, `the holder has lost the lock: ${this.#signal!.reason}`);
+      assert.ok(refusal instanceof ContendedError, refusal instanceof Error ? refusal.message : "a second holder");
       if (admits !== undefined) {
         await (await take(key, admits)).release();
       }

@@ -8,7 +8,7 @@ const AWAY: Mishap = Mishap::Refused(FaultKind::Refused);
 
 /// A lock that was granted, but of which only these nodes know. It outlasts the holder's.
 async fn leave_key(cluster: &RedisCluster, name: &str, kind: AcquireOptions, nodes: &[usize]) {
-    let rival = client(cluster, MAX_LEASE).await;
+    let rival = client_in_a_crowd(cluster).await;
     let owner = OwnerId::new("dead").unwrap();
     let _ = rival.acquire(name, kind.owner(owner).lease(MAX_LEASE)).await.unwrap();
     let is_on = |server: &RedisServer| server.command(&["EXISTS", name]) == "1";

@@ -61,6 +61,19 @@ async fn concurrent_initialisations_agree_on_one_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_client_initialises_nodes_that_are_slow_but_answer_in_time() {
+    for delay in [500, 1_000, 1_500, 1_900].map(ms) {
+        let world = World::uninitialised(3);
+        for node in &world.faulty {
+            node.plan_marks(move || Mishap::ReplyDelayed(delay));
+        }
+        let opened = open(&world, 0, 0, ms(0)).await;
+        let is_done = opened.as_ref().is_ok_and(|it| it.is_new && it.guarded.is_empty());
+        assert!(is_done, "{delay:?}: {opened:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn slow_concurrent_initialisations_guard_no_node() {
     for seed in 0..1_000 {
         let dice = Arc::new(Dice::new(seed));

@@ -21,6 +21,15 @@ impl Network {
         Self { cluster, proxies, client }
     }
 
+    /// For faults that show without a timeout. Its node timeout allows for a busy machine.
+    async fn without_timeouts(nodes: usize) -> Self {
+        let network = Self::of(nodes).await;
+        let builder = bare().node_urls(network.proxies.iter().map(FaultProxy::url));
+        let client = builder.node_timeout(SLOW_STEP).connect().await.unwrap();
+        assert!(all_vote(&client, SLOW_STEP).await, "{:?}", client.readiness().await);
+        Self { client, ..network }
+    }
+
     async fn shut(&self, node: usize, door: Door) {
         self.proxies[node].door(door).await;
         self.proxies[node].reset_connections();
@@ -56,7 +65,11 @@ impl Network {
 /// With two of five nodes gone, requests succeed. With three gone, each operation fails within a second, with
 /// faults of these kinds. When the nodes are back, the client uses all of them again.
 async fn a_minority_is_tolerated(gone: impl AsyncFn(&Network, usize), kinds: &[FaultKind]) {
-    let network = Network::of(5).await;
+    let network = if kinds.contains(&FaultKind::Timeout) {
+        Network::of(5).await
+    } else {
+        Network::without_timeouts(5).await
+    };
     let client = &network.client;
     let held = client.acquire("held", once()).await.unwrap();
     held_everywhere(&network.cluster, &held).await;
@@ -124,7 +137,7 @@ async fn a_minority_with_hanging_handshakes_is_tolerated() {
 
 #[tokio::test]
 async fn requests_succeed_on_slow_nodes_within_the_timeout() {
-    let network = Network::of(5).await;
+    let network = Network::without_timeouts(5).await;
     for proxy in &network.proxies {
         proxy.both(Flow::Delay(ms(40)));
     }

@@ -20,8 +20,14 @@ pub(crate) async fn real(nodes: usize) -> (RedisCluster, Redlock) {
 /// Like [`real`], with a node timeout that allows for many clients on a busy machine.
 pub(crate) async fn real_for_a_crowd(nodes: usize) -> (RedisCluster, Redlock) {
     let cluster = RedisCluster::start(nodes);
-    let builder = builder(&cluster).node_timeout(SLOW_STEP).initialise(Some(MAX_LEASE));
-    (cluster, builder.connect().await.unwrap())
+    let client = client_in_a_crowd(&cluster).await;
+    (cluster, client)
+}
+
+/// Like [`client`], with the node timeout of [`real_for_a_crowd`].
+pub(crate) async fn client_in_a_crowd(cluster: &RedisCluster) -> Redlock {
+    let builder = builder(cluster).node_timeout(SLOW_STEP).initialise(Some(MAX_LEASE));
+    builder.connect().await.unwrap()
 }
 
 /// A client's configuration for these servers.

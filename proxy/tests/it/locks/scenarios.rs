@@ -200,7 +200,8 @@ async fn the_commands_play_the_table_through_a_proxy() {
     stage.play("cli", way).await;
 }
 
-#[tokio::test]
+/// The links need a thread of their own, since the test's task blocks while it starts the commands.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_commands_play_the_table_on_the_nodes() {
     let stage = Stage::start().await;
     let way = async |scenario: &Scenario| {

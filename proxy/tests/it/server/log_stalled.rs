@@ -45,8 +45,8 @@ async fn a_full_log_pipe_does_not_block_requests() {
             }
         });
     }
-    let asked = tokio::time::timeout(WITHIN, asking.join_all()).await;
-    asked.expect("no request waits for the log");
+    // A request that waited for the log would never get a response, and exceed the client's timeout.
+    asking.join_all().await;
     // The log reports the lost lines when it is read again.
     let reading = tokio::task::spawn_blocking(move || {
         let mut lines = log.lines().map_while(Result::ok);

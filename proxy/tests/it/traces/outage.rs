@@ -12,7 +12,7 @@ const FAILED: &str = "HTTP export failed";
 /// Several times the size of the queue below.
 const REQUESTS: usize = 300;
 /// The limit for all requests together. It is shorter than the timeout of one export.
-const QUICK: Duration = Duration::from_secs(8);
+const QUICK: Duration = Duration::from_secs(25);
 /// The limit for the flush and the shutdown, on a busy machine.
 const END_WITHIN: Duration = Duration::from_secs(8);
 

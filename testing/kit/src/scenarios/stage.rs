@@ -159,8 +159,12 @@ impl Stage {
             "overrun" => soon("the signal", client.signalled(&mut work)).await,
             "restart" => {
                 client.restart().await;
-                sleep(TABLE.times.short_lease).await;
-                self.check(scenario, kind).await;
+                // After the signal, a rival that gets the lock is no second holder. The loss fails the test below.
+                tokio::select! {
+                    biased;
+                    () = client.signalled(&mut work) => {}
+                    () = sleep(TABLE.times.short_lease).then(|()| self.check(scenario, kind)) => {}
+                }
             }
             _ => {}
         }
