@@ -42,7 +42,9 @@ pub use crate::redlock::{
     Extension, Grant, Guard, Held, Holder, LockRef, LockStatus, Outcome, Readiness, Redlock,
     RedlockBuilder, Released,
 };
-pub use crate::redlock::{ListedHolder, ListedLock, LockPage, Revocation, UpgradeError};
+pub use crate::redlock::{
+    Leftover, ListedHolder, ListedLock, LockPage, Occupants, Revocation, UpgradeError,
+};
 
 /// The commands, the votes and the rules of the protocol.
 ///

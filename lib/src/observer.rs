@@ -96,6 +96,12 @@ pub enum Event<'a> {
         /// How long it has held the lock.
         held: Duration,
     },
+    /// This client is about to [release a lock by force](crate::Redlock::force_release).
+    #[non_exhaustive]
+    ForceReleasing {
+        /// The earliest acquisition that it ends. `None` for placeholders, and for the key of another Redlock client.
+        acquisition: Option<Acquisition>,
+    },
     /// A node responded to a clean-up command, or the command was given up. These are undos, repeated
     /// releases, and removals from the queue.
     CleanedUp {

@@ -28,10 +28,11 @@ pub use self::holding::extend::Extension;
 pub use self::holding::guard::{Guard, Held, UpgradeError};
 pub use self::holding::release::Released;
 pub use self::holding::with_lock::Outcome;
+pub use self::operator::force::Occupants;
 pub use self::operator::list::{ListedLock, LockPage};
 pub use self::operator::revoke::Revocation;
 pub use self::operator::status::{Holder, LockStatus};
-pub use self::operator::survey::ListedHolder;
+pub use self::operator::survey::{Leftover, ListedHolder};
 pub use builder::RedlockBuilder;
 pub use grant::Grant;
 

@@ -100,6 +100,10 @@ fn write_operation(event: &Event<'_>) {
             debug!(target: TARGET, outcome = name(outcome), ?took, "extension ended");
         }
         Event::Lost { reason, held } => warn!(target: TARGET, ?reason, ?held, "lock lost"),
+        Event::ForceReleasing { acquisition } => {
+            let acquisition = acquisition.map(|acquisition| acquisition.to_string());
+            warn!(target: TARGET, acquisition, "releasing a lock by force");
+        }
         Event::Revoking { acquisition, held } => {
             warn!(target: TARGET, %acquisition, ?held, "revoking a lock");
         }

@@ -11,8 +11,8 @@ mod locks;
 pub(crate) use self::acquired::AcquireResponse;
 pub(crate) use self::held::{ExtendRequest, ExtendResponse, Held, ReleaseRequest, ReleaseResponse};
 pub(crate) use self::listing::{
-    ListRequest, ListResponse, ListedHolder, ListedLock, RevokeRequest, RevokeResponse,
-    check_acquisition, keep_first,
+    ForceReleaseRequest, ForceReleaseResponse, Leftover, ListRequest, ListResponse, ListedHolder,
+    ListedLock, RevokeRequest, RevokeResponse, check_acquisition, keep_first,
 };
 pub(crate) use self::locks::{AcquireRequest, Config};
 
@@ -137,6 +137,7 @@ impl StatusRequest {
     "locked": true, "note": "web-1 import", "heldFor": 2_310, "remaining": 27_690, "queueLength": 0,
     "permitsHeld": 0,
 }))]
+#[allow(clippy::struct_excessive_bools, reason = "they are fields of the API")]
 pub(crate) struct StatusResponse {
     /// Whether a quorum of nodes has the lock.
     pub(crate) locked: bool,
@@ -169,6 +170,14 @@ pub(crate) struct StatusResponse {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) writers_waiting: Option<u32>,
+    /// Only if it is true: no owner holds the lock, but so many nodes have `leftovers` that no writer can get it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub(crate) blocked: bool,
+    /// What nodes have of the lock besides the values of its holders. Only if there is any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub(crate) leftovers: Vec<Leftover>,
 }
 
 /// An owner that holds a lock with `permits` or `shared`.
@@ -208,6 +217,8 @@ impl From<LockStatus> for StatusResponse {
             remaining: holder.and_then(|holder| holder.remaining).map(millis_up),
             note: status.holder.and_then(|holder| holder.note),
             queue_length: status.queue_length,
+            blocked: status.is_blocked,
+            leftovers: status.leftovers.into_iter().map(Into::into).collect(),
             permits_held: status.permits_held,
             holders: status.holders.into_iter().map(sharing).collect(),
             writers_waiting: Some(status.writers_waiting).filter(|count| *count > 0),

@@ -15,6 +15,7 @@ mod client;
 mod cluster;
 mod endpoints;
 mod examples;
+mod force;
 mod http;
 mod keys;
 mod listing;
@@ -53,6 +54,11 @@ The lock is reached through the proxy at --base-url, or on the Redis nodes with 
 
 Exit codes: 0 success, 1 no response or refused, 2 invalid arguments, 75 another owner held the
 lock until the wait ended, 76 the lock is not held.";
+const RELEASE_EXAMPLES: &str = "\
+Examples:
+  everlock release deploy --uuid \"$UUID\"    as the holder
+  everlock release deploy --force           show the holder, ask, and free the name
+  everlock release deploy --force --yes     the same in a script, such as after a cancelled job";
 const LOCK_AFTER: &str = "\
 The environment of the command has EVERLOCK_KEY, EVERLOCK_UUID and EVERLOCK_TOKEN (the fencing
 token), with --also EVERLOCK_TOKENS (the token of each key), and with --permits
@@ -107,8 +113,8 @@ enum Commands {
     #[command(after_help = STEP_AFTER)]
     Extend(Box<steps::ExtendArgs>),
     /// Release a lock
-    #[command(after_help = STEP_AFTER)]
-    Release(Box<steps::HeldArgs>),
+    #[command(after_help = format!("{RELEASE_EXAMPLES}\n\n{STEP_AFTER}"))]
+    Release(Box<steps::ReleaseArgs>),
     /// Show whether a lock is held, by which holder and for how long
     Status(Box<status::StatusArgs>),
     /// Show the held locks, with their holders and waiters

@@ -139,8 +139,9 @@ pub struct Settings {
     /// Allow an admin listener without a token on an address that other machines can reach
     #[arg(long)]
     allow_unauthenticated_admin: bool,
-    /// Let operators revoke locks in the console, and end them by force through the admin listener. Needs the admin token, except on a
-    /// loopback address
+    /// Serve `everlock release --force`, and let the console revoke locks and release them by force.
+    /// If the proxy has an admin token, these need it. Otherwise each client may release all locks of
+    /// its identity
     #[arg(long)]
     pub(crate) allow_force_release: bool,
     /// The token in the file or the variable.
@@ -244,8 +245,9 @@ impl Settings {
         let token = reader.token(flag, self.admin_token_file.as_ref(), ADMIN_TOKEN_ENV);
         self.admin_token = token.and_then(|token| reader.accept(flag, secrets::secret(&token)));
         let Some(listen) = self.admin_listen else {
-            let flags = [flag, "allow-unauthenticated-admin", "allow-force-release"];
-            return reader.refuse(&flags, "has no effect without --admin-listen");
+            let flags = [flag, "allow-unauthenticated-admin"];
+            let flags = &flags[usize::from(self.allow_force_release)..];
+            return reader.refuse(flags, "has no effect without --admin-listen");
         };
         if listen.port() != 0 && self.listen.contains(&Listen::Tcp(listen)) {
             let problem = format!("{listen} is the address of --listen");

@@ -1,5 +1,6 @@
 //! The handlers of the routes. They call the library and the authenticator, and create the response.
 
+pub(crate) mod force;
 pub(crate) mod health;
 mod linked;
 pub(crate) mod listing;

@@ -8,6 +8,7 @@ mod api_key;
 mod authenticator;
 mod caller;
 mod endings;
+mod forcing;
 mod licences;
 mod limits;
 mod links;

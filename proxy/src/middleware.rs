@@ -171,6 +171,11 @@ async fn respond(
             let request = body::parse(&lock_body().await?)?;
             Box::pin(handlers::listing::revoke(app, &caller, request)).await
         }
+        Operation::ForceRelease => {
+            let caller = caller().await?;
+            let request = body::parse(&lock_body().await?)?;
+            Box::pin(handlers::force::release(app, &caller, request)).await
+        }
         Operation::CreateApiKey => {
             Box::pin(handlers::create_api_key(app, body::json(headers, body, limits).await?)).await
         }

@@ -12,8 +12,9 @@ use utoipa::openapi::{RefOr, Schema};
 
 use crate::api::{
     AcquireRequest, AcquireResponse, ApiKeyResponse, CreateKeyRequest, DeleteKeyRequest,
-    ExtendRequest, ExtendResponse, ListRequest, ListResponse, ReleaseRequest, ReleaseResponse,
-    RevokeRequest, RevokeResponse, StatusRequest, StatusResponse, UsageResponse,
+    ExtendRequest, ExtendResponse, ForceReleaseRequest, ForceReleaseResponse, ListRequest,
+    ListResponse, ReleaseRequest, ReleaseResponse, RevokeRequest, RevokeResponse, StatusRequest,
+    StatusResponse, UsageResponse,
 };
 use crate::handlers::health::{Health, Readiness};
 use crate::problem::{Code, Problem};
@@ -56,6 +57,12 @@ pub(crate) enum Operation {
     /// releases it or its lease ends, so the next holder does not overlap with it. Repeat the request
     /// only with an `acquisition`: without one, it may revoke the next holder.
     Revoke,
+    /// Release a lock by force
+    ///
+    /// Frees the key at once, whatever is on it. A holder that is alive works on until its next
+    /// extension fails, and overlaps with the next holder. Only proxies with `--allow-force-release`
+    /// serve it. Repeat the request only with `latest`: without it, it may release the next holder.
+    ForceRelease,
     /// Create an API key
     ///
     /// For the holder of a licence key. The path exists only on deployments with licences.
@@ -95,6 +102,10 @@ impl Operation {
             Self::Release => Some("released"),
             _ => None,
         }
+    }
+
+    pub(crate) fn path(self) -> &'static str {
+        ROUTES.iter().find(|route| route.operation == self).expect("each has a route").path
     }
 
     /// Whether it is a health check. The limit on connections does not apply to health checks.
@@ -166,7 +177,7 @@ const LOCK: &[Code] = &[Code::NotALock, Code::Unavailable];
 const HELD: &[Code] = &[Code::HeldByAnother, Code::NotHeld];
 const WAIT: &[Code] = &[Code::Contended, Code::QueueFull, Code::AllowanceUsed, Code::Draining];
 
-pub(crate) static ROUTES: [Route; 13] = [
+pub(crate) static ROUTES: [Route; 14] = [
     Route {
         operation: Operation::Acquire,
         method: Method::POST,
@@ -219,6 +230,15 @@ pub(crate) static ROUTES: [Route; 13] = [
         request: Some(schema::<RevokeRequest>),
         success: "The lock is revoked.",
         response: Some(schema::<RevokeResponse>),
+        errors: &[ANY, BODY, KEY, LICENCE, HELD, &[Code::Unavailable]],
+    },
+    Route {
+        operation: Operation::ForceRelease,
+        method: Method::POST,
+        path: "/lock/force-release",
+        request: Some(schema::<ForceReleaseRequest>),
+        success: "What was released. With `dryRun`, what would be.",
+        response: Some(schema::<ForceReleaseResponse>),
         errors: &[ANY, BODY, KEY, LICENCE, HELD, &[Code::Unavailable]],
     },
     Route {

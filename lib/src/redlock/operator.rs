@@ -1,5 +1,6 @@
-//! What others than the holder do: they look at locks, list them and revoke them.
+//! What others than the holder do: they look at locks, list them, revoke them and release them by force.
 
+pub(crate) mod force;
 pub(crate) mod list;
 pub(crate) mod revoke;
 pub(crate) mod status;

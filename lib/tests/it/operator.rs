@@ -1,6 +1,7 @@
 //! What operators see and do.
 
 pub(crate) mod commands;
+pub(crate) mod forcing;
 pub(crate) mod listing;
 pub(crate) mod revoking;
 pub(crate) mod status;

@@ -1,4 +1,4 @@
-//! `POST /console/force-release`: releases a lock under its holder's own uuid.
+//! `POST /console/force-release`: releases a lock under its holder's own uuid, or frees its name.
 //!
 //! The holder does not notice until its next extension fails. Until then, only storage that checks fencing
 //! tokens is safe from it.
@@ -11,9 +11,12 @@ use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::inspect::{Inspection, Subject};
+use super::inspect::{Inspection, Subject, TOKEN_STEP};
+use crate::api::check_acquisition;
 use crate::app::App;
+use crate::handlers::force;
 use crate::handlers::listing::fingerprint;
+use crate::identity::Identity;
 use crate::insights::TroubleKind;
 use crate::problem::{Answer, Code, Handled, Problem};
 
@@ -26,13 +29,18 @@ pub(super) struct Request {
     /// These two are from the response of `/console/inspect`.
     holder: Option<String>,
     token: Option<u64>,
+    /// From the response of `/console/locks`, instead of these two.
+    latest: Option<String>,
 }
 
 pub(super) async fn release(app: &App, request: Request) -> Handled {
     let (identity, resource) = request.subject.check(app)?;
-    let (identity, key) = (identity.as_str(), &request.subject.key);
+    let key = &request.subject.key;
     if request.confirm.as_ref() != Some(key) {
         return Err(Problem::invalid("confirm must be the same as key: nothing was released"));
+    }
+    if let Some(latest) = &request.latest {
+        return free(app, &identity, key, latest).await;
     }
     let inspection = Inspection::of(app, &resource).await?;
     let holder = inspection.holder().ok_or_else(changed)?;
@@ -40,7 +48,12 @@ pub(super) async fn release(app: &App, request: Request) -> Handled {
     if (request.holder.as_ref(), request.token) != (Some(&shown), token) {
         return Err(changed());
     }
-    let owner = OwnerId::new(holder.owner).map_err(|_| changed())?;
+    let Ok(owner) = OwnerId::new(holder.owner) else {
+        // No client has the owner of a placeholder or of a finished job.
+        let latest = token.ok_or_else(changed)? + TOKEN_STEP - 1;
+        return free(app, &identity, key, &format!("{latest:016}")).await;
+    };
+    let identity = identity.as_str();
     let lock = match token {
         Some(token) => LockRef::under(&resource, &owner, FencingToken::new(token)),
         None => LockRef::from((&resource, &owner)),
@@ -70,8 +83,20 @@ pub(super) async fn release(app: &App, request: Request) -> Handled {
     let what = format!("was released by force from holder {shown}");
     app.insights.trouble(TroubleKind::Forced, &format!("{identity} {key}"), &what);
     app.insights.released(identity, key, holder.owner, None);
+    Ok(released_answer())
+}
+
+/// Releases all that is on a name, unless an owner has acquired it after the `latest` acquisition.
+async fn free(app: &App, identity: &Identity, key: &str, latest: &str) -> Handled {
+    let latest = Some(check_acquisition(latest)?);
+    let released = force::release_key(app, identity, key, latest, "the console").await;
+    released.map_err(|error| force::refusal(app, &error))?;
+    Ok(released_answer())
+}
+
+fn released_answer() -> Answer {
     let message = "The lock is released. Its holder may work on until its next extension fails.";
-    Ok(Answer::json(StatusCode::OK, &json!({"released": true, "message": message})))
+    Answer::json(StatusCode::OK, &json!({"released": true, "message": message}))
 }
 
 fn changed() -> Problem {

@@ -19,7 +19,7 @@ use crate::problem::Problem;
 
 /// Nodes report the time of an acquire, not its token. The library proposes that time, rounded down to a
 /// multiple of this.
-const TOKEN_STEP: u64 = 64;
+pub(super) const TOKEN_STEP: u64 = 64;
 
 /// The lock that a request is about.
 #[derive(Deserialize)]

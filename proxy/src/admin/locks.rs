@@ -41,6 +41,8 @@ struct Row {
     #[serde(flatten)]
     lock: ListedLock,
     holder_count: usize,
+    /// The latest acquisition of all holders and leftovers, for a release by force.
+    latest: String,
 }
 
 impl Row {
@@ -49,8 +51,12 @@ impl Row {
         let (identity, key) = lock.key.split_once(':').unwrap_or(("", &lock.key));
         let (identity, key, holder_count) =
             (identity.to_owned(), key.to_owned(), lock.holders.len());
+        let of_leftovers = lock.leftovers.iter().map(|it| &it.acquisition);
+        let all = lock.holders.iter().map(|it| &it.acquisition).chain(of_leftovers);
+        let latest = all.flatten().max().cloned().unwrap_or_else(|| format!("{:016}", 0));
         lock.holders.truncate(MAX_HOLDERS);
-        Self { identity, lock: ListedLock { key, ..lock }, holder_count }
+        lock.leftovers.truncate(MAX_HOLDERS);
+        Self { identity, lock: ListedLock { key, ..lock }, holder_count, latest }
     }
 }
 
@@ -70,7 +76,7 @@ impl Locks {
         let (mut held, mut awaited, mut cursor) = (Vec::new(), Vec::new(), None);
         let (mut total, mut matching, mut with_waiters) = (0, 0, 0);
         loop {
-            let page = app.redlock.list(&start, cursor.as_deref()).await;
+            let page = app.redlock.list_with_leftovers(&start, cursor.as_deref()).await;
             let page = page.map_err(|error| failure(app, "list", &error, false))?;
             let page = ListResponse::of(page, start.len());
             for mut lock in page.locks {

@@ -1,10 +1,10 @@
-//! The requests and responses of `/lock/list` and `/lock/revoke`.
+//! The requests and responses of `/lock/list`, `/lock/revoke` and `/lock/force-release`.
 //!
 //! Invariant: of a holder's uuid, they contain only the note.
 
 use std::cmp::Reverse;
 
-use everlock::{Acquisition, LockPage, Revocation};
+use everlock::{Acquisition, LockPage, Occupants, Revocation};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -21,6 +21,10 @@ pub(crate) struct ListRequest {
     prefix: Option<String>,
     /// The `cursor` of the previous page. It is valid for ten minutes, with the same `prefix`.
     cursor: Option<String>,
+    /// Also show the leftovers of each lock, and the keys that have only these. This reads all nodes instead of a
+    /// quorum.
+    #[schema(default = false)]
+    pub(crate) leftovers: Option<bool>,
 }
 
 impl ListRequest {
@@ -58,12 +62,46 @@ pub(crate) struct ListResponse {
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 pub(crate) struct ListedLock {
     pub(crate) key: String,
-    /// How it is held: `exclusive`, `shared`, `permits`, or `finished` during the minimum hold of a job that has ended. More kinds may be added.
+    /// How it is held: `exclusive`, `shared`, `permits`, or `finished` during the minimum hold of a job that has ended. With `placeholder`, placeholders block it, and one holder stands for them. With `leftover`, it has no holder. More kinds may be added.
     pub(crate) kind: String,
     /// At least this many requests wait. Each one with `fifo` counts. Of the others, one counts for each proxy.
     pub(crate) waiters: u32,
     /// The earliest first.
     pub(crate) holders: Vec<ListedHolder>,
+    /// Only if the request has `leftovers`, and there are any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub(crate) leftovers: Vec<Leftover>,
+}
+
+/// What some nodes have of a lock, although it is no holder's. They grant the lock to nobody else meanwhile.
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
+pub(crate) struct Leftover {
+    /// `placeholder` if a rebuild has found several owners, or `leftover` for the value of an owner that too few nodes have.
+    pub(crate) kind: String,
+    /// The number of nodes that have it.
+    pub(crate) nodes: usize,
+    /// The acquisition that has left it. Null for a placeholder, and for the key of another Redlock client.
+    #[schema(required)]
+    pub(crate) acquisition: Option<String>,
+    /// The part of its owner's `uuid` after the first `#`. Null if it has none.
+    #[schema(required)]
+    pub(crate) note: Option<String>,
+    /// Milliseconds until it has expired on all of these nodes. Null if it never does.
+    #[schema(required)]
+    pub(crate) remaining: Option<u64>,
+}
+
+impl From<everlock::Leftover> for Leftover {
+    fn from(leftover: everlock::Leftover) -> Self {
+        Self {
+            kind: if leftover.is_placeholder { "placeholder" } else { "leftover" }.to_owned(),
+            nodes: leftover.nodes,
+            acquisition: leftover.acquisition.map(|acquisition| acquisition.to_string()),
+            note: leftover.note,
+            remaining: leftover.remaining.map(millis_up),
+        }
+    }
 }
 
 /// A holder of a lock.
@@ -106,6 +144,7 @@ impl ListResponse {
             kind: lock.kind.to_string(),
             waiters: lock.waiters,
             holders: lock.holders.into_iter().map(Into::into).collect(),
+            leftovers: lock.leftovers.into_iter().map(Into::into).collect(),
         };
         Self { locks: page.locks.into_iter().map(lock).collect(), cursor: page.cursor }
     }
@@ -171,5 +210,63 @@ pub(crate) struct RevokeResponse {
 impl From<Revocation> for RevokeResponse {
     fn from(revocation: Revocation) -> Self {
         Self { revoked: true, holders: revocation.holders.into_iter().map(Into::into).collect() }
+    }
+}
+
+/// A request to release a lock by force.
+#[derive(Deserialize, ToSchema)]
+// A misspelt `dryRun` must not release the lock.
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(example = json!({ "key": "orders:42", "dryRun": true }))]
+pub(crate) struct ForceReleaseRequest {
+    /// The resource that the lock is for: any text of 1 to 512 bytes of UTF-8.
+    #[schema(min_length = 1, max_length = 512)]
+    pub(crate) key: String,
+    /// Only show what would be released.
+    #[schema(default = false)]
+    pub(crate) dry_run: Option<bool>,
+    /// `latest` in the response to a dry run. If an owner has acquired the lock since, nothing is released.
+    #[schema(pattern = "^[0-9]{16}$")]
+    latest: Option<String>,
+    /// The admin token, if the proxy has one.
+    pub(crate) admin_token: Option<String>,
+}
+
+impl ForceReleaseRequest {
+    /// Checks the request against the bounds of its fields. Returns the latest acquisition.
+    pub(crate) fn check(&self) -> Result<Option<Acquisition>, Problem> {
+        check_length("key", &self.key, MAX_KEY_BYTES)?;
+        let invalid = |_| Problem::invalid("latest is not valid: it takes the latest of a dry run");
+        self.latest.as_deref().map(|text| text.parse().map_err(invalid)).transpose()
+    }
+}
+
+/// What a release by force has ended, or would end.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ForceReleaseResponse {
+    /// False after a dry run.
+    pub(crate) released: bool,
+    /// How it was held, as in a list. It is `leftover` without holders.
+    pub(crate) kind: String,
+    /// The owners that may hold the lock. One that is alive works on until its next extension fails.
+    pub(crate) holders: Vec<ListedHolder>,
+    pub(crate) leftovers: Vec<Leftover>,
+    /// The latest of their acquisitions.
+    pub(crate) latest: String,
+    /// The number of nodes that did not answer. They may keep the lock: repeat the request when they are back.
+    pub(crate) silent_nodes: usize,
+}
+
+impl ForceReleaseResponse {
+    pub(crate) fn of(occupants: Occupants, released: bool) -> Self {
+        Self {
+            released,
+            kind: occupants.kind.to_string(),
+            holders: occupants.holders.into_iter().map(Into::into).collect(),
+            leftovers: occupants.leftovers.into_iter().map(Into::into).collect(),
+            latest: occupants.latest.to_string(),
+            silent_nodes: occupants.silent.len(),
+        }
     }
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::client::{ClientArgs, KeyArgs, ListClient, Owner};
 use super::output::{JsonArg, Result, is_json, print, print_stderr, show_result};
-use crate::api::{ListedHolder, ListedLock, keep_first};
+use crate::api::{Leftover, ListedHolder, ListedLock, keep_first};
 use crate::config::{number, shown};
 use crate::printable;
 
@@ -22,13 +22,16 @@ const DEFAULT_LIMIT: u32 = 50;
 const MAX_RESTARTS: u32 = 2;
 const HEAD: [&str; 7] = ["KEY", "KIND", "WAITERS", "HELD", "REMAINING", "ACQUISITION", "NOTE"];
 /// The widths of the columns if the rows are not known before.
-const WIDTHS: [usize; 7] = [32, 9, 7, 8, 9, 16, 0];
+const WIDTHS: [usize; 7] = [32, 11, 7, 8, 9, 16, 0];
 /// A longer key shifts only its own row.
 const MAX_WIDTH: usize = 48;
 
 pub(super) const LIST_AFTER: &str = "\
 Locks with waiters are first, and then those that have been held longest. WAITERS is a lower bound:
-each request with --fifo counts, and of the others one for each proxy or process.";
+each request with --fifo counts, and of the others one for each proxy or process.
+
+The kinds `leftover` and `placeholder` are values that some nodes have, and no holder. They keep these
+nodes from granting the lock. `everlock release KEY --force` deletes them.";
 pub(super) const REVOKE_AFTER: &str = "\
 The holder learns it at its next renewal. The lock is free when the holder releases it or its lease
 ends, so the next holder does not overlap with it.
@@ -49,6 +52,9 @@ pub(super) struct ListArgs {
     /// Show all locks, in no order
     #[arg(long, conflicts_with = "limit")]
     all: bool,
+    /// With --json: also show leftovers, as the table does
+    #[arg(long)]
+    leftovers: bool,
     #[command(flatten)]
     json: JsonArg,
     #[command(flatten)]
@@ -57,7 +63,9 @@ pub(super) struct ListArgs {
 
 impl ListArgs {
     pub(super) async fn run(self, matches: &ArgMatches) -> Result<ExitCode> {
-        let client = self.client.open_to_list(matches, &self.start, PATIENCE).await?;
+        let mut client = self.client.open_to_list(matches, &self.start, PATIENCE).await?;
+        // Scripts take each line for a lock that is held.
+        client.with_leftovers = self.leftovers || !is_json();
         match self.limit {
             None if self.all || is_json() => show_all(&client).await?,
             limit => show_first(&client, limit.unwrap_or(DEFAULT_LIMIT) as usize).await?,
@@ -140,7 +148,21 @@ fn text(locks: &[ListedLock], widths: &[usize; 7]) -> String {
 
 fn rows(lock: &ListedLock) -> impl Iterator<Item = Row> {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-    lock.holders.iter().map(move |holder| {
+    // The holder of a placeholder only stands for that.
+    let is_shown = lock.kind != "placeholder" || lock.leftovers.is_empty();
+    let leftovers = lock.leftovers.iter().map(move |leftover| {
+        let note = leftover.note.as_deref().map(|note| format!("{} ", printable::line(note)));
+        [
+            printable::line(&lock.key).into_owned(),
+            printable::line(&leftover.kind).into_owned(),
+            lock.waiters.to_string(),
+            or_dash(None),
+            or_dash(leftover.remaining.map(time)),
+            or_dash(leftover.acquisition.clone()),
+            format!("{}({})", note.unwrap_or_default(), on_nodes(leftover)),
+        ]
+    });
+    let holders = lock.holders.iter().filter(move |_| is_shown).map(move |holder| {
         [
             printable::line(&lock.key).into_owned(),
             printable::line(if holder.revoked { "revoked" } else { &lock.kind }).into_owned(),
@@ -150,7 +172,23 @@ fn rows(lock: &ListedLock) -> impl Iterator<Item = Row> {
             or_dash(holder.acquisition.clone()),
             or_dash(holder.note.as_deref().map(|note| printable::line(note).into_owned())),
         ]
-    })
+    });
+    holders.chain(leftovers)
+}
+
+fn on_nodes(leftover: &Leftover) -> String {
+    format!("on {} {}", leftover.nodes, if leftover.nodes == 1 { "node" } else { "nodes" })
+}
+
+/// Such as `leftover of web-1 on 1 node, for 59m12s more`.
+pub(super) fn describe_leftover(leftover: &Leftover) -> String {
+    let note = leftover.note.as_deref().map(|note| format!(" of {}", printable::line(note)));
+    let (kind, note) = (printable::line(&leftover.kind), note.unwrap_or_default());
+    format!("{kind}{note} {}, {}", on_nodes(leftover), rest(leftover.remaining))
+}
+
+pub(super) fn rest(remaining: Option<u64>) -> String {
+    remaining.map_or_else(|| "without end".to_owned(), |left| format!("for {} more", time(left)))
 }
 
 fn line(row: &Row, widths: &[usize; 7]) -> String {
@@ -160,7 +198,7 @@ fn line(row: &Row, widths: &[usize; 7]) -> String {
 }
 
 /// A time in its two largest units, without spaces, such as `2h5m`.
-fn time(millis: u64) -> String {
+pub(super) fn time(millis: u64) -> String {
     let millis = if millis < 1_000 { millis } else { millis / 1_000 * 1_000 };
     shown(Duration::from_millis(millis)).split(' ').take(2).collect()
 }

@@ -8,6 +8,7 @@ use everlock::OwnerId;
 use serde_json::json;
 
 use super::client::{ClientArgs, KeyArgs, Owner};
+use super::listing::describe_leftover;
 use super::output::{JsonArg, Result, show_result};
 use crate::api::StatusResponse;
 use crate::config::shown;
@@ -36,7 +37,7 @@ impl StatusArgs {
 }
 
 /// The state of a lock in one line, such as `held by web-1 import for 2.3s, free in 27.7s at most`. Each
-/// reader or holder of permits has another line.
+/// reader, holder of permits and leftover has another line.
 pub(super) fn describe(status: &StatusResponse) -> String {
     // Milliseconds of long times would only distract.
     let time = |millis: u64| {
@@ -44,6 +45,7 @@ pub(super) fn describe(status: &StatusResponse) -> String {
         shown(Duration::from_millis(millis / unit * unit))
     };
     let state = match (status.locked, status.permits_held) {
+        _ if status.blocked => "blocked without a holder".to_owned(),
         (true, _) => "held".to_owned(),
         (false, 0) => "free".to_owned(),
         (false, owners) => format!("held by {owners} with permits or shared"),
@@ -51,7 +53,7 @@ pub(super) fn describe(status: &StatusResponse) -> String {
     let note = status.note.as_ref();
     let note = note.map(|note| format!(" by {}", printable::line(note)));
     let held_for = status.held_for.map(time);
-    let remaining = status.remaining.map(time);
+    let remaining = status.remaining.map(time).filter(|_| !status.blocked);
     let queue = Some(status.queue_length).filter(|length| *length > 0);
     let parts = [
         Some(state),
@@ -80,5 +82,7 @@ pub(super) fn describe(status: &StatusResponse) -> String {
             if holder.revoked { ", revoked" } else { "" }
         )
     });
-    parts.into_iter().flatten().chain(holders).collect()
+    let leftovers = status.leftovers.iter().map(|it| format!("\n  {}", describe_leftover(it)));
+    let remedy = status.blocked.then(|| "\n`everlock release KEY --force` frees it".to_owned());
+    parts.into_iter().flatten().chain(holders).chain(leftovers).chain(remedy).collect()
 }

@@ -5,6 +5,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::parser::ValueSource;
 use clap::{ArgGroup, ArgMatches, Args};
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::cluster::LONGEST_MAX_LEASE;
@@ -15,6 +16,7 @@ use serde_json::json;
 use super::client::{
     Acquired, ClientArgs, KeyArgs, LockClient, Options, Owner, RetryArgs, explain_step, note, step,
 };
+use super::force::ForceArgs;
 use super::output::{
     FAILED, Failure, JsonArg, Result, is_json, print_exact, print_stderr, show_result,
 };
@@ -146,7 +148,8 @@ pub(super) struct HeldArgs {
     /// The uuid with which the lock was acquired
     #[arg(long, value_name = "ID", env = "EVERLOCK_UUID")]
     #[arg(value_parser = |id: &str| OwnerId::new(id))]
-    uuid: OwnerId,
+    #[arg(required = true)]
+    uuid: Option<OwnerId>,
     /// The --note of `acquire`. The uuid that `acquire` prints has it already
     #[arg(long, value_name = "TEXT", value_parser = note)]
     note: Option<String>,
@@ -199,16 +202,38 @@ impl ExtendArgs {
 
 impl HeldArgs {
     async fn open(self, matches: &ArgMatches) -> Result<LockClient> {
-        let lacks = |note: &String| !self.uuid.as_str().ends_with(&format!("#{note}"));
+        let uuid = self.uuid.ok_or_else(|| "--uuid is missing".to_owned())?;
+        let lacks = |note: &String| !uuid.as_str().ends_with(&format!("#{note}"));
         let uuid = match self.note.filter(lacks) {
-            Some(note) => self.uuid.with_note(&note).map_err(Error::from)?,
-            None => self.uuid,
+            Some(note) => uuid.with_note(&note).map_err(Error::from)?,
+            None => uuid,
         };
         self.client.open(matches, &self.keys, Owner::given(uuid, self.step), PATIENCE).await
     }
+}
 
+#[derive(Args)]
+#[command(mut_arg("uuid", |uuid| uuid.required(false).required_unless_present("force")))]
+pub(super) struct ReleaseArgs {
+    #[command(flatten)]
+    force: ForceArgs,
+    #[command(flatten)]
+    held: HeldArgs,
+}
+
+impl ReleaseArgs {
     pub(super) async fn release(self, matches: &ArgMatches) -> Result<ExitCode> {
-        let client = self.open(matches).await?;
+        if self.force.force {
+            // The variable may be left from another lock.
+            if matches.value_source("uuid") == Some(ValueSource::CommandLine) {
+                let problem = "--force releases all holders, so it can't be combined with --uuid";
+                return Err(problem.to_owned().into());
+            }
+            let (held, owner) = (self.held, Owner::own(OwnerId::fresh()));
+            let client = held.client.open(matches, &held.keys, owner, PATIENCE).await?;
+            return self.force.release(client).await;
+        }
+        let client = self.held.open(matches).await?;
         if let Err(failure) = client.release().await {
             return Err(client.explain(failure).await);
         }

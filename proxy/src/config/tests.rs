@@ -126,8 +126,7 @@ fn a_secret_is_never_given_twice_and_is_text() {
 #[test]
 fn force_release_needs_a_token_where_other_machines_reach_it() {
     let force = [("dev", "true"), ("allow-force-release", "true")];
-    let problems = read(&force, &[]).err().unwrap();
-    assert_eq!(problems, ["flag --allow-force-release: has no effect without --admin-listen"]);
+    assert!(read(&force, &[]).unwrap().allow_force_release);
     let local = [force[0], ("admin-listen", "127.0.0.1:0")];
     assert!(!read(&local, &[]).unwrap().allow_force_release);
     assert!(read(&local, &[("EVERLOCK_ALLOW_FORCE_RELEASE", "1")]).unwrap().allow_force_release);

@@ -121,7 +121,7 @@ fn after(options: AcquireOptions, step: Option<&Step>) -> AcquireOptions {
 }
 
 const fn is_free(status: &LockStatus) -> bool {
-    status.holder.is_none() && status.permits_held == 0
+    status.holder.is_none() && status.permits_held == 0 && !status.is_blocked
 }
 
 /// Acquires a lock. If it has two names, the grant is that of the customer's name, and the step that of both.

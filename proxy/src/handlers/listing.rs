@@ -22,7 +22,7 @@ pub(crate) fn fingerprint(text: &str) -> String {
 }
 
 /// The identity under which all locks of the client have their waiters, and a second one if they have two names.
-async fn identities(app: &App, caller: &Caller) -> (Identity, Option<Identity>) {
+pub(super) async fn identities(app: &App, caller: &Caller) -> (Identity, Option<Identity>) {
     match app.authenticator.namespaces(caller).await {
         Namespaces::One => (caller.identity.clone(), None),
         Namespaces::Two { customer, user } => (customer, Some(user)),
@@ -31,10 +31,15 @@ async fn identities(app: &App, caller: &Caller) -> (Identity, Option<Identity>) 
 
 /// `POST /lock/list`
 pub(crate) async fn list(app: &App, caller: &Caller, request: ListRequest) -> Handled {
+    let with_leftovers = request.leftovers == Some(true);
     let (prefix, cursor) = request.check()?;
     let (identity, _) = identities(app, caller).await;
     let start = app.resource(&identity, &prefix);
-    let page = app.redlock.list(start.as_str(), cursor.as_deref()).await;
+    let page = if with_leftovers {
+        app.redlock.list_with_leftovers(start.as_str(), cursor.as_deref()).await
+    } else {
+        app.redlock.list(start.as_str(), cursor.as_deref()).await
+    };
     let page = page.map_err(|error| failure(app, "list", &error, false))?;
     Ok(Answer::json(StatusCode::OK, &ListResponse::of(page, start.as_str().len() - prefix.len())))
 }
@@ -95,6 +100,6 @@ fn refusal(app: &App, error: &Error) -> Problem {
 }
 
 /// The messages of a revocation that finds nothing to revoke.
-pub(crate) const NOT_HELD: &str =
-    "no lock with this key is held, so nothing was revoked: a list shows the held ones";
+pub(crate) const NOT_HELD: &str = "no lock with this key is held, so nothing was revoked: a list shows the held ones, and \
+     `everlock release KEY --force` deletes placeholders and leftovers";
 pub(crate) const HAS_ENDED: &str = "this acquisition does not hold the lock, so nothing was revoked: a list shows the present holder";

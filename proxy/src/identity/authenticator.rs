@@ -9,6 +9,7 @@ use everlock::{AttemptCounter, Redlock};
 use super::api_key::{Secrets, Verified};
 use super::caller::{Caller, Namespaces};
 use super::endings::Endings;
+use super::forcing::Forcing;
 use super::licences::{Licence, Licences, Unlicensed};
 use super::links::{Link, Links};
 use super::revocations::Revocations;
@@ -22,6 +23,7 @@ pub struct Authenticator {
     keys: Option<Keys>,
     /// Whether clients may revoke the locks of their identity.
     pub(crate) allows_revoke: bool,
+    pub(crate) forcing: Forcing,
 }
 
 struct Keys {
@@ -42,16 +44,16 @@ struct Licensing {
 impl Authenticator {
     /// Requires no API keys: all clients have the same identity.
     pub const fn open() -> Self {
-        Self { keys: None, allows_revoke: true }
+        Self { keys: None, allows_revoke: true, forcing: Forcing::OFF }
     }
 
     /// Creates the authenticator for these settings. The error says which setting is wrong. Starts tasks that
     /// run as long as the runtime.
     pub fn new(settings: &Settings, redlock: &Redlock) -> Result<Self, String> {
         let auth = &settings.auth;
-        let allows_revoke = !auth.forbid_revoke;
+        let (allows_revoke, forcing) = (!auth.forbid_revoke, Forcing::of(settings));
         if auth.mode == AuthMode::None {
-            return Ok(Self { keys: None, allows_revoke });
+            return Ok(Self { keys: None, allows_revoke, forcing });
         }
         let store = Store::new(redlock.data_nodes());
         if store.nodes().is_empty() && !settings.dev {
@@ -78,7 +80,7 @@ impl Authenticator {
         }
         revocations.watch();
         let keys = Keys { secrets, revocations, endings, licensing: licensing.transpose()? };
-        Ok(Self { keys: Some(keys), allows_revoke })
+        Ok(Self { keys: Some(keys), allows_revoke, forcing })
     }
 
     /// Whether valid API keys are accepted at the moment.

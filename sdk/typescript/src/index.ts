@@ -37,6 +37,7 @@ export type {
   Extended,
   Failure,
   HeldLock,
+  Leftover,
   LockOptions,
   NotAcquired,
   NotExtended,

@@ -1,6 +1,6 @@
 /** The options and results of `list` and `revoke`. */
 
-import type { Abortable } from "./types.js";
+import type { Abortable, Leftover } from "./types.js";
 
 /** The options of `list`. */
 export interface ListOptions extends Abortable {
@@ -8,6 +8,8 @@ export interface ListOptions extends Abortable {
   readonly prefix?: string | undefined;
   /** The `cursor` of the previous page. It is valid for ten minutes, with the same `prefix`. */
   readonly cursor?: string | null | undefined;
+  /** Also shows the leftovers of each lock, and the keys that have only these. */
+  readonly leftovers?: boolean | undefined;
 }
 
 /** A page of the held locks. */
@@ -23,11 +25,13 @@ export interface ListedLock {
   /** The key, without the client's prefix. */
   readonly key: string;
   /** How it is held. More kinds may be added. */
-  readonly kind: "exclusive" | "shared" | "permits" | "finished" | (string & {});
+  readonly kind: "exclusive" | "shared" | "permits" | "finished" | "placeholder" | "leftover" | (string & {});
   /** At least this many requests wait. Each one with `fifo` counts. Of the others, one counts for each proxy. */
   readonly waiters: number;
   /** The earliest first. */
   readonly holders: readonly ListedHolder[];
+  /** Only with the option `leftovers`, and if there are any. */
+  readonly leftovers?: readonly Leftover[];
 }
 
 /** A holder of a lock. */

@@ -142,8 +142,8 @@ export class Operations {
   }
 
   /** Reads a page of the held locks. */
-  async list({ prefix, cursor, signal }: ListOptions): Promise<ListResponse> {
-    const fields = { prefix: this.#prefix + (prefix ?? ""), cursor };
+  async list({ prefix, cursor, leftovers, signal }: ListOptions): Promise<ListResponse> {
+    const fields = { prefix: this.#prefix + (prefix ?? ""), cursor, leftovers };
     const send = (): Promise<Reply<ListResponse>> => post(this.#target, "list", fields, this.#timeoutMs, signal);
     const { body } = await retrying(this.#retry, signal, isTransient, send);
     return { ...body, locks: body.locks.map((lock) => ({ ...lock, key: lock.key.slice(this.#prefix.length) })) };

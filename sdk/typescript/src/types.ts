@@ -300,4 +300,22 @@ export interface StatusResponse {
   readonly finished?: boolean;
   /** Whether the holder is revoked, and can't extend the lock. */
   readonly revoked?: boolean;
+  /** Whether no owner holds the lock, but so many nodes have `leftovers` that no writer can get it. */
+  readonly blocked?: boolean;
+  /** What nodes have of the lock besides the values of its holders. Only if there is any. */
+  readonly leftovers?: readonly Leftover[];
+}
+
+/** What some nodes have of a lock, although it is no holder's. `everlock release KEY --force` deletes it. */
+export interface Leftover {
+  /** A rebuild stores a placeholder if it finds several owners. */
+  readonly kind: "placeholder" | "leftover" | (string & {});
+  /** The number of nodes that have it. */
+  readonly nodes: number;
+  /** The acquisition that has left it. Null for a placeholder, and for the key of another Redlock client. */
+  readonly acquisition: string | null;
+  /** The `note` of its owner. Null if it has none. */
+  readonly note: string | null;
+  /** Milliseconds until it has expired on all of these nodes. Null if it never does. */
+  readonly remaining: number | null;
 }

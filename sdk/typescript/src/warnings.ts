@@ -12,7 +12,7 @@ import type { AcquireOptions, ClientOptions, ExtendOptions, LockOptions, Release
 type Synonyms<T> = Readonly<Record<keyof T, string>>;
 
 const STATUS: Synonyms<StatusOptions> = { key: "name resource lock lockname lockkey", signal: "abortsignal" };
-const LIST: Synonyms<ListOptions> = { prefix: "match pattern startswith", cursor: "next page", signal: STATUS.signal };
+const LIST: Synonyms<ListOptions> = { prefix: "match pattern startswith", cursor: "next page", leftovers: "placeholders", signal: STATUS.signal };
 const REVOKE: Synonyms<RevokeOptions> = { ...STATUS, acquisition: "id holder" };
 const RELEASE: Synonyms<ReleaseOptions> = {
   ...STATUS,

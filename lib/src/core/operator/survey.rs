@@ -3,6 +3,7 @@
 //! Invariant: an owner is left out only if it can't have the lock on a quorum, also if all nodes that were not read
 //! have it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -35,6 +36,12 @@ pub enum ListedKind {
     Permits,
     /// By a job that has ended. The lock stays for its [`min_hold`](crate::AcquireOptions::min_hold).
     Finished,
+    /// By nobody, but [placeholders](crate::Leftover::is_placeholder) block it. One holder without an acquisition stands
+    /// for them.
+    Placeholder,
+    /// By nobody, but nodes have [leftovers](crate::Leftover). Only
+    /// [`list_with_leftovers`](crate::Redlock::list_with_leftovers) shows this kind.
+    Leftover,
 }
 
 impl ListedKind {
@@ -62,7 +69,7 @@ impl Seen {
     /// An owner that has upgraded may have two entries. The later one stands for both.
     pub(crate) fn new(mut holders: Vec<SeenHolder>, waiters: u32) -> Self {
         holders.sort_unstable_by(|one, other| {
-            (&one.owner, other.since).cmp(&(&other.owner, one.since))
+            (&one.owner, other.since()).cmp(&(&other.owner, one.since()))
         });
         holders.dedup_by(|earlier, later| {
             let is_same = earlier.owner == later.owner;
@@ -81,7 +88,7 @@ pub(crate) struct SeenHolder {
     pub(crate) owner: String,
     pub(crate) kind: ListedKind,
     /// `None` if another Redlock client wrote the key.
-    pub(crate) since: Option<u64>,
+    pub(crate) entry: Option<Entry>,
     /// `None` if the key never expires.
     pub(crate) remaining: Option<Duration>,
     pub(crate) is_revoked: bool,
@@ -98,7 +105,15 @@ impl SeenHolder {
         let entry = Entry::parse(value);
         let owner = entry.map_or(value, |(_, owner)| owner).to_owned();
         let kind = ListedKind::of(&owner, total);
-        Self { owner, kind, since: entry.map(|(entry, _)| entry.since()), remaining, is_revoked }
+        Self { owner, kind, entry: entry.map(|(entry, _)| entry), remaining, is_revoked }
+    }
+
+    pub(crate) fn since(&self) -> Option<u64> {
+        self.entry.map(Entry::since)
+    }
+
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.since().map(Blocker::of) == Some(Blocker::Placeholder)
     }
 }
 
@@ -112,7 +127,7 @@ pub(crate) struct Owner<'a> {
 impl Owner<'_> {
     /// When it took the lock on each node. These differ if it has repeated its request.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
-        self.copies.iter().filter_map(|copy| copy.since)
+        self.copies.iter().filter_map(|copy| copy.since())
     }
 
     /// The longest of its leases; `None` if one never ends.
@@ -140,8 +155,7 @@ pub(crate) fn is_unanimous(seen: &[&Seen]) -> bool {
 pub(crate) fn owners<'a>(seen: &[&'a Seen], nodes: usize) -> Vec<Owner<'a>> {
     let mut all: Vec<_> = seen.iter().flat_map(|node| &node.holders).collect();
     // A placeholder stands for any owner.
-    let placeholders =
-        all.extract_if(.., |one| one.since.map(Blocker::of) == Some(Blocker::Placeholder)).count();
+    let placeholders = all.extract_if(.., |one| one.is_placeholder()).count();
     let unknown = nodes - seen.len() + placeholders;
     all.sort_by_key(|one| &one.owner);
     let same = all.chunk_by(|one, other| one.owner == other.owner);
@@ -153,28 +167,66 @@ pub(crate) fn owners<'a>(seen: &[&'a Seen], nodes: usize) -> Vec<Owner<'a>> {
     owners
 }
 
+/// The placeholders of all nodes, as one owner.
+pub(crate) fn placeholders<'a>(seen: &[&'a Seen]) -> Option<Owner<'a>> {
+    let all = seen.iter().flat_map(|node| &node.holders);
+    let copies: Vec<_> = all.filter(|one| one.is_placeholder()).collect();
+    (!copies.is_empty()).then_some(Owner { id: StoredOwner::PLACEHOLDER, copies })
+}
+
+/// All that the nodes have besides the [`owners`]. The placeholders are first.
+pub(crate) fn leftovers<'a>(seen: &[&'a Seen], nodes: usize) -> Vec<Owner<'a>> {
+    let holding: BTreeSet<_> = owners(seen, nodes).iter().map(|owner| owner.id).collect();
+    let mut all: Vec<_> = seen.iter().flat_map(|node| &node.holders).collect();
+    all.retain(|one| !one.is_placeholder() && !holding.contains(&*one.owner));
+    all.sort_by_key(|one| &one.owner);
+    let same = all.chunk_by(|one, other| one.owner == other.owner);
+    let others = same.map(|copies| Owner { id: &copies[0].owner, copies: copies.to_vec() });
+    placeholders(seen).into_iter().chain(others).collect()
+}
+
+/// Whether too few of these nodes are free for a writer.
+pub(crate) fn is_blocked(seen: &[&Seen], nodes: usize) -> bool {
+    seen.iter().filter(|node| node.holders.is_empty()).count() < majority(nodes)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// Each character is a node that was read: `-` is free, `?` has a placeholder, and a digit is an owner.
-    fn found(read: &str, nodes: usize) -> String {
+    fn seen(read: &str) -> Vec<Seen> {
         let node = |char: char| {
-            let since = Some(
-                char.to_digit(10).map_or(Blocker::Placeholder.since(), |it| 10 + u64::from(it)),
-            );
-            let owner = char.to_string();
-            let holder = SeenHolder {
-                owner,
-                kind: ListedKind::Exclusive,
-                since,
-                remaining: None,
-                is_revoked: false,
-            };
+            let since =
+                char.to_digit(10).map_or(Blocker::Placeholder.since(), |it| 10 + u64::from(it));
+            let value = format!("{}{char}", Entry::Held { number: 20, since }.head());
+            let holder = SeenHolder::of(&value, None, false, 0);
             Seen { holders: Vec::from_iter((char != '-').then_some(holder)), ..Seen::default() }
         };
-        let seen: Vec<_> = read.chars().map(node).collect();
-        owners(&seen.iter().collect::<Vec<_>>(), nodes).iter().map(|owner| owner.id).collect()
+        read.chars().map(node).collect()
+    }
+
+    fn found(read: &str, nodes: usize) -> String {
+        owners(&seen(read).iter().collect::<Vec<_>>(), nodes).iter().map(|owner| owner.id).collect()
+    }
+
+    #[test]
+    fn each_value_is_of_an_owner_or_a_leftover() {
+        for (read, expected, blocks) in [
+            ("11-", "", true),
+            ("1--", "1", false),
+            ("211", "2", true),
+            ("123", "123", true),
+            ("1?-", "?", true),
+            ("??-", "??", true),
+            ("?--", "?", false),
+        ] {
+            let seen = seen(read);
+            let seen: Vec<_> = seen.iter().collect();
+            let left = leftovers(&seen, 3);
+            let left: String = left.iter().flat_map(|it| &it.copies).map(|it| &*it.owner).collect();
+            assert_eq!((&*left, is_blocked(&seen, 3)), (expected, blocks), "{read}");
+        }
     }
 
     #[test]

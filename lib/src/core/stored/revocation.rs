@@ -17,6 +17,8 @@ use crate::core::vote::Vote;
 pub(crate) const KEY_PREFIX: &str = "everlock~revoked:";
 /// The owner in the value of a revocation.
 pub(crate) const OWNER: &str = "revoked";
+/// The owner in the record of a release by force. It revokes nobody, and is stored so that the nodes log it.
+pub(crate) const FORCED: &str = "forced";
 /// A revocation lasts this much longer than the lease, for the time that storing it takes.
 const MARGIN: Duration = Duration::from_secs(10);
 

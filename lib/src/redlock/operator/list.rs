@@ -2,7 +2,7 @@
 //!
 //! Each held lock is on a node of any quorum. So the list scans the index of a quorum of nodes, one after another, and
 //! takes from each the locks that the earlier ones lack. It reads these on the same quorum, and on the other nodes
-//! only if those differ.
+//! only if those differ. Leftovers may be on any node, so a list with these scans and reads all nodes that vote.
 //!
 //! Invariant: a page is complete or an error, and the memory does not grow with the number of locks.
 
@@ -14,10 +14,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use self::cursor::{Cursor, hash, unknown};
-use super::survey::ListedHolder;
+use super::survey::{Leftover, ListedHolder, of_lock};
 use crate::core::members::marker::stored::Marked;
 use crate::core::names::Resource;
-use crate::core::operator::survey::{ListedKind, Seen, is_unanimous, owners};
+use crate::core::operator::survey::{ListedKind, is_blocked, is_unanimous, owners, placeholders};
 use crate::core::vote::Vote;
 use crate::error::{ConfigError, Error};
 use crate::redlock::{Inner, Redlock};
@@ -51,6 +51,8 @@ pub struct ListedLock {
     /// At least this many requests wait. Each one with [`fifo`](crate::AcquireOptions::fifo) counts. Of the others,
     /// the nodes know one for each client.
     pub waiters: u32,
+    /// Empty unless the list is one [with leftovers](Redlock::list_with_leftovers).
+    pub leftovers: Vec<Leftover>,
 }
 
 impl Redlock {
@@ -77,6 +79,25 @@ impl Redlock {
     /// # }
     /// ```
     pub async fn list(&self, prefix: &str, cursor: Option<&str>) -> Result<LockPage, Error> {
+        self.page(prefix, cursor, false).await
+    }
+
+    /// Like [`Redlock::list`], with the [leftovers](Leftover) of each lock. Names that have only these are listed, too,
+    /// without holders. It reads all nodes instead of a quorum.
+    pub async fn list_with_leftovers(
+        &self,
+        prefix: &str,
+        cursor: Option<&str>,
+    ) -> Result<LockPage, Error> {
+        self.page(prefix, cursor, true).await
+    }
+
+    async fn page(
+        &self,
+        prefix: &str,
+        cursor: Option<&str>,
+        with_leftovers: bool,
+    ) -> Result<LockPage, Error> {
         let start = [self.inner.namespace.prefix(), prefix].concat();
         let parse = |text| Cursor::parse(text, &start, self.inner.number());
         let mut at = cursor.map(parse).transpose()?.unwrap_or_default();
@@ -86,14 +107,18 @@ impl Redlock {
         let (mut locks, mut steps) = (Vec::new(), 0);
         while let Some(group) = self.groups.get(at.group) {
             group.open(&mut at).await?;
-            while at.pass < group.quorum() {
+            while at.pass < if with_leftovers { at.voters.len() } else { group.quorum() } {
                 if locks.len() >= PAGE || steps == MAX_STEPS {
                     let cursor = Some(at.text(&start, group.number()));
                     return Ok(LockPage { locks, cursor });
                 }
                 steps += 1;
-                let keys = group.next_keys(&start, &mut at).await?;
-                locks.extend(group.listed(keys, &mut at).await?);
+                match group.next_keys(&start, &mut at).await {
+                    Ok(keys) => locks.extend(group.listed(keys, &mut at, with_leftovers).await?),
+                    // The other nodes only add leftovers.
+                    Err(_) if at.pass >= group.quorum() => (at.pass, at.place) = (at.pass + 1, 0),
+                    Err(error) => return Err(error),
+                }
             }
             at = Cursor { group: at.group + 1, ..Cursor::default() };
         }
@@ -163,6 +188,7 @@ impl Inner {
         &self,
         keys: Arc<[Resource]>,
         at: &mut Cursor,
+        with_leftovers: bool,
     ) -> Result<Vec<ListedLock>, Error> {
         if keys.is_empty() {
             return Ok(Vec::new());
@@ -172,28 +198,41 @@ impl Inner {
         if !failures.is_empty() {
             return Err(self.too_few(failures));
         }
-        if !(0..keys.len()).all(|index| is_unanimous(&of_lock(&answers, index))) {
+        if with_leftovers || !(0..keys.len()).all(|index| is_unanimous(&of_lock(&answers, index))) {
             let (more, failures) = self.survey(others, &keys, self.settings.node_timeout).await;
             answers.extend(more);
             // A node that hangs must not delay each page.
-            at.voters.retain(|node| failures.iter().all(|(failed, _)| failed != node));
+            let reached = at.voters.get(at.pass).copied().filter(|_| with_leftovers);
+            let stays = |node: &usize| failures.iter().all(|(failed, _)| failed != node);
+            at.voters.retain(|node| stays(node) || Some(*node) <= reached);
         }
+        let mut leftovers = if with_leftovers {
+            self.lasting_leftovers(&at.voters, &keys, &answers).await
+        } else {
+            vec![Vec::new(); keys.len()]
+        };
         let (now, prefix) = (self.number(), self.namespace.prefix());
         let listed = |(index, key): (usize, &Resource)| {
             let seen = of_lock(&answers, index);
-            let owners = Some(owners(&seen, self.nodes.len())).filter(|all| !all.is_empty())?;
+            let mut owners = owners(&seen, self.nodes.len());
+            let leftovers = std::mem::take(&mut leftovers[index]);
+            let kind = match (owners.first(), placeholders(&seen)) {
+                (Some(first), _) => first.copies[0].kind,
+                (None, Some(blocking)) if is_blocked(&seen, self.nodes.len()) => {
+                    owners.push(blocking);
+                    ListedKind::Placeholder
+                }
+                _ if leftovers.is_empty() => return None,
+                _ => ListedKind::Leftover,
+            };
             Some(ListedLock {
                 name: Resource::new(key.as_str().strip_prefix(prefix)?).ok()?,
-                kind: owners[0].copies[0].kind,
+                kind,
+                leftovers,
                 holders: owners.iter().map(|owner| ListedHolder::of(owner, now)).collect(),
                 waiters: seen.iter().map(|node| node.waiters).max().unwrap_or_default(),
             })
         };
         Ok(keys.iter().enumerate().filter_map(listed).collect())
     }
-}
-
-/// One lock in the answers of all nodes.
-pub(crate) fn of_lock(answers: &[Vec<Seen>], index: usize) -> Vec<&Seen> {
-    answers.iter().map(|locks| &locks[index]).collect()
 }

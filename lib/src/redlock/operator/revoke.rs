@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::list::of_lock;
-use super::survey::ListedHolder;
+use super::survey::{ListedHolder, of_lock};
 use crate::core::names::Resource;
 use crate::core::op::Op;
 use crate::core::operator::survey::{Acquisition, ListedKind, Owner, Seen, owners};

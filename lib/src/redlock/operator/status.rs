@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::survey::{Leftover, ListedHolder, of_lock};
 use crate::core::members::marker::change::Change;
 use crate::core::names::{NodeId, Resource, note};
 use crate::core::op::Op;
 use crate::core::operator::lock_state::LockState;
 use crate::core::operator::share_state;
 use crate::core::operator::share_state::ShareHolder;
+use crate::core::operator::survey::{ListedKind, Seen, is_blocked, owners, placeholders};
 use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::vote::{Reply, Vote};
 use crate::error::Error;
@@ -23,7 +25,8 @@ use crate::redlock::{Inner, Redlock, quorum};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockStatus {
-    /// The holder; `None` if the lock is free, or shared by readers or permits.
+    /// The holder; `None` if the lock is free, or shared by readers or permits. If placeholders
+    /// [block](Self::is_blocked) it, this stands for them.
     pub holder: Option<Holder>,
     /// The number of requests that wait with [`fifo`](crate::AcquireOptions::fifo). Other waiters are not counted.
     pub queue_length: u32,
@@ -35,6 +38,10 @@ pub struct LockStatus {
     /// The number of writers that wait for them, and keep new readers and permits out. Of the waiters of one client,
     /// only the first is counted.
     pub writers_waiting: u32,
+    /// What nodes have of the lock besides the values of its holders.
+    pub leftovers: Vec<Leftover>,
+    /// Whether no owner holds the lock, but so many nodes have leftovers that no writer can get it.
+    pub is_blocked: bool,
 }
 
 /// The holder of a lock.
@@ -92,18 +99,26 @@ impl Redlock {
         let resource = self.inner.namespace.key(&name)?;
         let group = self.group(&resource);
         let inspect = Op::Inspect { lock: resource.clone() };
-        let (replies, queue_length, old_permits, revoked) = tokio::join!(
+        let (nodes, keys): (Vec<_>, _) =
+            ((0..group.nodes.len()).collect(), Arc::from([resource.clone()]));
+        let (replies, queue_length, old_permits, (answers, _)) = tokio::join!(
             group.ask(&inspect),
             self.queue_length(&name),
             self.old_permits_held(&resource),
-            group.revoked_owners(&resource)
+            group.survey(&nodes, &keys, group.settings.node_timeout)
         );
+        let seen = of_lock(&answers, 0);
+        let possible = owners(&seen, nodes.len());
+        let revoked = possible.iter().filter(|owner| owner.is_revoked());
+        let revoked = revoked.map(|owner| owner.id.to_owned()).collect();
+        let has_placeholders = seen.len() >= group.quorum() && placeholders(&seen).is_some();
         let votes = || replies.iter().map(|reply| &reply.vote);
         let report = || quorum::report(&group.nodes, votes().map(Some));
         if votes().filter(|vote| **vote != Vote::NotALock).count() < group.quorum() {
             return Err(Error::NotALock { attempts: 0, report: report() });
         }
-        let is_shared = votes().any(|vote| vote.found() == Some(Blocker::Shares));
+        let is_shared =
+            has_placeholders || votes().any(|vote| vote.found() == Some(Blocker::Shares));
         let (mut holders, writers_waiting) = if is_shared {
             tokio::join!(
                 group.holders_of_shared(&resource, &revoked),
@@ -117,6 +132,7 @@ impl Redlock {
             LockState::Held { since: Some(since), .. } if Blocker::of(since) == Blocker::Shares => {
                 upgraded
             }
+            _ if has_placeholders => upgraded.or_else(|| group.beside_placeholders(&seen)),
             LockState::Unknown => return Err(Error::unavailable(report())),
             state => group.holder(state, Vec::new(), &revoked),
         };
@@ -126,7 +142,11 @@ impl Redlock {
         );
         holders.sort_by_key(|holder| Reverse(holder.held_for));
         let permits_held = u32::try_from(holders.len()).unwrap_or(u32::MAX);
+        let leftovers = group.lasting_leftovers(&nodes, &keys, &answers).await.concat();
+        let is_held = !possible.is_empty() || !holders.is_empty();
         Ok(LockStatus {
+            is_blocked: !is_held && !leftovers.is_empty() && is_blocked(&seen, nodes.len()),
+            leftovers,
             holder,
             queue_length: queue_length?,
             permits_held,
@@ -159,6 +179,19 @@ impl Inner {
             is_revoked: revoked.contains(&*owner),
             permits,
         })
+    }
+
+    /// The holder that a list shows if some nodes have placeholders, which stand for any owner.
+    fn beside_placeholders(&self, seen: &[&Seen]) -> Option<Holder> {
+        let blocking = || placeholders(seen).filter(|_| is_blocked(seen, self.nodes.len()));
+        let owner = owners(seen, self.nodes.len()).into_iter().next().or_else(blocking)?;
+        let kind = owner.copies[0].kind;
+        let ListedHolder { note, held_for, remaining, is_revoked, .. } =
+            ListedHolder::of(&owner, self.number());
+        let finished = kind == ListedKind::Finished;
+        let holder =
+            Holder { note, held_for, remaining, permits: Vec::new(), finished, is_revoked };
+        (finished || kind == ListedKind::Exclusive).then_some(holder)
     }
 
     /// The owners whose entries are on a quorum of nodes.

@@ -13,11 +13,14 @@ use crate::core::members::marker::NotVoting;
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::Marked;
 use crate::core::names::{Resource, note};
-use crate::core::operator::survey::{Acquisition, Owner, Seen, owners};
+use crate::core::operator::survey::{Acquisition, Owner, Seen, leftovers, owners};
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::error::{ConfigError, Error};
 use crate::node::{RecoveryClient, serves};
 use crate::redlock::{Inner, quorum};
+
+/// A value counts as a leftover if it is still there after this time. Attempts and releases that are under way take less.
+const SETTLE: Duration = Duration::from_millis(50);
 
 impl FromStr for Acquisition {
     type Err = ConfigError;
@@ -50,7 +53,7 @@ pub struct ListedHolder {
 impl ListedHolder {
     /// `now` is the token clock.
     pub(crate) fn of(owner: &Owner<'_>, now: u64) -> Self {
-        let since = owner.numbers().min();
+        let since = owner.numbers().min().filter(|_| !owner.copies[0].is_placeholder());
         Self {
             acquisition: since.map(Acquisition),
             // Other clients may use `#` in secrets.
@@ -60,6 +63,37 @@ impl ListedHolder {
             is_revoked: owner.is_revoked(),
         }
     }
+}
+
+/// What some nodes have of a lock, although it is no holder's. Such a node grants the lock to nobody else until the
+/// leftover expires, the next holder deletes it, or it is [released by force](crate::Redlock::force_release).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Leftover {
+    /// Whether a rebuild has stored it, because it found several owners. Otherwise it is the value of one owner, which
+    /// too few nodes have.
+    pub is_placeholder: bool,
+    /// The number of nodes that have it.
+    pub nodes: usize,
+    /// The acquisition that has left it; `None` for placeholders, and if another Redlock client wrote the key.
+    pub acquisition: Option<Acquisition>,
+    /// The [note](crate::OwnerId::with_note) of its owner.
+    pub note: Option<String>,
+    /// The time until it has expired on all of these nodes; `None` if it never does.
+    pub remaining: Option<Duration>,
+}
+
+impl Leftover {
+    pub(crate) fn of(owner: &Owner<'_>) -> Self {
+        let ListedHolder { acquisition, note, remaining, .. } = ListedHolder::of(owner, 0);
+        let (is_placeholder, nodes) = (owner.copies[0].is_placeholder(), owner.copies.len());
+        Self { is_placeholder, nodes, acquisition, note, remaining }
+    }
+}
+
+/// One lock in the answers of all nodes.
+pub(crate) fn of_lock(answers: &[Vec<Seen>], index: usize) -> Vec<&Seen> {
+    answers.iter().map(|locks| &locks[index]).collect()
 }
 
 impl Inner {
@@ -100,6 +134,32 @@ impl Inner {
         let (answers, _) = self.survey(&nodes, &keys, self.settings.node_timeout).await;
         let all = owners(&answers.iter().flatten().collect::<Vec<_>>(), nodes.len());
         all.iter().filter(|owner| owner.is_revoked()).map(|owner| owner.id.to_owned()).collect()
+    }
+
+    /// The leftovers of each of these locks that are in the `answers` of these nodes, and in later ones.
+    pub(crate) async fn lasting_leftovers(
+        &self,
+        nodes: &[usize],
+        keys: &[Resource],
+        answers: &[Vec<Seen>],
+    ) -> Vec<Vec<Leftover>> {
+        let of = |answers: &[Vec<Seen>], index| -> Vec<_> {
+            leftovers(&of_lock(answers, index), self.nodes.len()).iter().map(Leftover::of).collect()
+        };
+        let mut all: Vec<_> = (0..keys.len()).map(|index| of(answers, index)).collect();
+        let (keys, doubtful): (Vec<_>, Vec<_>) =
+            keys.iter().cloned().zip(&mut all).filter(|(_, first)| !first.is_empty()).unzip();
+        if !keys.is_empty() {
+            tokio::time::sleep(SETTLE).await;
+            let (later, _) = self.survey(nodes, &keys.into(), self.settings.node_timeout).await;
+            let id = |one: &Leftover| (one.is_placeholder, one.acquisition);
+            for (index, first) in doubtful.into_iter().enumerate() {
+                let earlier: HashSet<_> = first.iter().map(id).collect();
+                *first = of(&later, index);
+                first.retain(|one| earlier.contains(&id(one)));
+            }
+        }
+        all
     }
 
     /// The error if too few nodes are left after these failures.

@@ -11,7 +11,9 @@ use everlock::config::MAX_PERMITS;
 use everlock::{ConfigError, MAX_OWNER_BYTES, Redlock};
 use tokio::time::Instant;
 
-use super::{Failure, ListClient, Lock, LockClient, Options, Owner, Proxy, Result, Server};
+use super::{
+    Failure, ListClient, Lock, LockClient, MAX_PAGE_BYTES, Options, Owner, Proxy, Result, Server,
+};
 use crate::api::MAX_KEY_BYTES;
 use crate::cli::endpoints::Endpoints;
 use crate::cli::http::{read_file, set_token};
@@ -24,8 +26,6 @@ use crate::identity::Identity;
 pub(in crate::cli) const MAX_NOTE_BYTES: usize = MAX_OWNER_BYTES - 37;
 /// Turns the global prefix off, also in a variable, where an empty value counts as not set. No prefix has a colon.
 const NO_PREFIX: &str = ":none";
-/// A page of a list may have a thousand long keys, each with many holders.
-const MAX_PAGE_BYTES: usize = 64 << 20;
 const DEFAULT_URL: &str = "http://127.0.0.1:8080";
 /// The variables with the URLs of the proxies. The first one that is set is used.
 const URL_ENV: [&str; 2] = ["EVERLOCK_ENDPOINT", "EVERMIND_BASE_URL"];
@@ -197,7 +197,7 @@ impl ClientArgs {
                 proxy.max_body = MAX_PAGE_BYTES;
             }
         }
-        Ok(ListClient { server, start, prefix: prefix.len() })
+        Ok(ListClient { server, start, prefix: prefix.len(), with_leftovers: false })
     }
 
     /// The text before each key.

@@ -1,10 +1,12 @@
-//! Lists and revokes locks, on the nodes or through a proxy.
+//! Lists locks, revokes them and releases them by force, on the nodes or through a proxy.
 
 use everlock::{Acquisition, Error};
 use serde_json::json;
 
-use super::{Failure, LockClient, Result, Server, nodes};
-use crate::api::{ListResponse, RevokeResponse};
+use super::{Failure, LockClient, MAX_PAGE_BYTES, Result, Server, nodes};
+use crate::api::{ForceReleaseResponse, ListResponse, RevokeResponse};
+use crate::cli::http::warn_about_plain;
+use crate::handlers::force::{HAS_CHANGED, IS_FREE};
 use crate::handlers::listing::{HAS_ENDED, NOT_HELD};
 use crate::routes::Operation;
 
@@ -15,17 +17,22 @@ pub(in crate::cli) struct ListClient {
     pub(super) start: String,
     /// The length of the client's prefix in each key.
     pub(super) prefix: usize,
+    pub(in crate::cli) with_leftovers: bool,
 }
 
 impl ListClient {
     /// One page, with the keys as other commands take them.
     pub(in crate::cli) async fn page(&self, cursor: Option<&str>) -> Result<ListResponse> {
         match &self.server {
+            Server::Nodes(redlock) if self.with_leftovers => {
+                let page = redlock.list_with_leftovers(&self.start, cursor).await?;
+                Ok(ListResponse::of(page, self.prefix))
+            }
             Server::Nodes(redlock) => {
                 Ok(ListResponse::of(redlock.list(&self.start, cursor).await?, self.prefix))
             }
             Server::Proxy(proxy) => {
-                let body = json!({"prefix": self.start, "cursor": cursor});
+                let body = json!({"prefix": self.start, "cursor": cursor, "leftovers": self.with_leftovers});
                 let mut page: ListResponse = proxy.ask(Operation::List, &body).await?;
                 for lock in &mut page.locks {
                     lock.key = lock.key.get(self.prefix..).unwrap_or_default().to_owned();
@@ -58,6 +65,57 @@ impl LockClient {
                 proxy
                     .ask_once(Operation::Revoke, &json!({"key": key, "acquisition": acquisition}))
                     .await
+            }
+        }
+    }
+
+    /// Prepares for releases by force, whose responses may have thousands of readers.
+    pub(in crate::cli) fn prepare_force(&mut self, has_admin_token: bool) {
+        if let Server::Proxy(proxy) = &mut self.server {
+            let all = proxy.0.all_mut();
+            for proxy in &mut *all {
+                proxy.max_body = MAX_PAGE_BYTES;
+            }
+            if has_admin_token {
+                warn_about_plain(all, "the admin token");
+            }
+        }
+    }
+
+    /// Releases the lock by force, unless an owner has acquired it after `latest`. Without that, it changes nothing.
+    pub(in crate::cli) async fn force(
+        &self,
+        latest: Option<&str>,
+        admin_token: Option<&str>,
+    ) -> Result<ForceReleaseResponse> {
+        let key = self.lock.key.as_str();
+        match &self.server {
+            Server::Nodes(redlock) => {
+                let occupants = match latest {
+                    Some(latest) => redlock.force_release(key, Some(latest.parse()?)).await,
+                    None => redlock.occupants(key).await,
+                };
+                nodes::finish(redlock).await;
+                let occupants = occupants.map_err(|error| match error {
+                    Error::NotHeld { .. } => Failure::new(error.code(), IS_FREE),
+                    Error::HeldByAnother { .. } => Failure::new(error.code(), HAS_CHANGED),
+                    error => Failure::new(error.code(), error),
+                })?;
+                Ok(ForceReleaseResponse::of(occupants, latest.is_some()))
+            }
+            Server::Proxy(proxy) => {
+                let body = json!({
+                    "key": key, "dryRun": latest.is_none(), "latest": latest, "adminToken": admin_token,
+                });
+                let answer = proxy.ask(Operation::ForceRelease, &body).await;
+                answer.map_err(|failure| match failure.code() {
+                    "not_found" => {
+                        let message =
+                            format!("{failure}; a proxy before 0.4.0 lacks --force: use --node");
+                        failure.with("message", message)
+                    }
+                    _ => failure,
+                })
             }
         }
     }

@@ -305,10 +305,8 @@ impl Proxy {
         body: &Value,
         within: Duration,
     ) -> Result<Done, Refused> {
-        let name: &str = operation.into();
-        let path = format!("/lock/{name}");
         let sent = SystemClock.now();
-        let response = proxy.request(Method::POST, &path, Some(body), within).await;
+        let response = proxy.request(Method::POST, operation.path(), Some(body), within).await;
         let response = response.inspect_err(|_| self.0.avoid(proxy))?;
         let mut answer = response.json();
         let config = answer.as_object_mut().and_then(|answer| answer.remove("config"));

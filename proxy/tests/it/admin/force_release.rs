@@ -105,3 +105,18 @@ async fn requests_of_other_sites_are_refused() {
     assert!(unnamed.message().contains("acquisition is missing"), "{unnamed:?}");
     assert_eq!(post(&admin, "force-release", &own, &body).await.status, 200);
 }
+
+#[tokio::test]
+async fn the_console_shows_a_leftover_and_deletes_it() {
+    let nodes = RedisCluster::start(3);
+    let mut proxy = Proxy::over(&nodes, &FORCE).await.ready().await;
+    let admin = Client::new(admin_of(&mut proxy).await);
+    let key = "Evermind:anonymous:customer-key";
+    nodes[2].command(&["SET", key, "1700000000000000+1700000000000000 secret-uuid#old"]);
+    nodes[2].command(&["ZADD", "everlock~tokens", "1", key]);
+    let lock = post(&admin, "locks", &[OWN], &json!({})).await.json["held"][0].clone();
+    assert_eq!((&lock["kind"], &lock["leftovers"][0]["note"]), (&json!("leftover"), &json!("old")));
+    let body = json!({"key": lock["key"], "confirm": lock["key"], "latest": lock["latest"]});
+    assert_eq!(post(&admin, "force-release", &[OWN], &body).await.status, 200);
+    assert_eq!(nodes[2].get(key), None);
+}

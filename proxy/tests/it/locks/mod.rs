@@ -7,6 +7,7 @@ mod contended;
 mod descendants;
 mod earlier;
 mod endings;
+mod forced;
 mod gateway;
 mod jobs;
 mod late;

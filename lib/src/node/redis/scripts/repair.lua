@@ -21,7 +21,8 @@ redis.call('ZADD', KEYS[2], 'GT', 1, KEYS[1])
 redis.call('SET', KEYS[1], value, 'PX', lease)
 -- Revocations are stored like copies. A client without a log of its own may send them.
 local is_new = not present or present.number < copy.number
-if is_new and copy.owner == 'revoked' and string.find(KEYS[1], 'REVOCATION%x+$') then
-  pcall(redis.log, redis.LOG_WARNING, 'everlock: the acquisition ' .. copy.since .. ' is revoked')
+if is_new and (copy.owner == 'revoked' or copy.owner == 'forced') and string.find(KEYS[1], 'REVOCATION%x+$') then
+  local what = copy.owner == 'forced' and ' is released by force' or ' is revoked'
+  pcall(redis.log, redis.LOG_WARNING, 'everlock: the acquisition ' .. copy.since .. what)
 end
 return 1

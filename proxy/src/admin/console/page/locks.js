@@ -1,4 +1,4 @@
-// The held locks of the whole cluster, their search, and the dialog that revokes one.
+// The held locks of the whole cluster, their search, and the dialogs that revoke one or release it by force.
 //
 // Each update reads all locks from the nodes. So the pause grows with the time of that, and a hidden page reads none.
 
@@ -14,19 +14,38 @@ const TYPING = 300;
 /** Ends the pause before the next update. */
 let wake = () => {};
 
-function action({ identity, key }, { acquisition, note, revoked }, canRevoke) {
-  if (revoked) return element('span', { class: 'warn' }, 'revoked');
+function action(lock, { acquisition, note, revoked }, canRevoke) {
+  const { identity, key } = lock;
+  if (revoked) return element('span', {}, element('span', { class: 'warn' }, 'revoked'), ' ', force(lock, canRevoke));
   if (!canRevoke || !acquisition) return '';
   const subject = JSON.stringify({ identity, key, acquisition, note });
   return element('button', { type: 'button', 'data-subject': subject }, 'Revoke');
 }
 
-/** One row for each holder. */
+/** The button that frees a name. Holders are revoked first, since that has no overlap. */
+function force({ identity, key, latest, holders, holderCount, kind }, canRevoke) {
+  if (!canRevoke) return '';
+  const notes = holders.map((holder) => holder.note ?? 'without a note').join(', ');
+  const held = kind === 'placeholder' || kind === 'leftover' ? 'none' : `${notes}${holderCount > holders.length ? ', …' : ''}`;
+  return element('button', { type: 'button', 'data-force': JSON.stringify({ identity, key, latest, held }) }, 'Release by force');
+}
+
+/** One row for each holder, and one for each leftover. The holder of a placeholder only stands for that. */
 function rows(locks, canRevoke) {
-  return locks.flatMap((lock) => lock.holders.map((holder) => [
-    lock.key, lock.identity, lock.holderCount > 1 ? `${lock.kind}, ${number(lock.holderCount)} holders` : lock.kind,
-    holder.note ?? '–', duration(holder.heldFor), duration(holder.remaining), number(lock.waiters), action(lock, holder, canRevoke),
-  ]));
+  return locks.flatMap((lock) => {
+    const leftovers = lock.leftovers ?? [];
+    const holders = lock.kind === 'placeholder' && leftovers.length > 0 ? [] : lock.holders;
+    return [
+      ...holders.map((holder) => [
+        lock.key, lock.identity, lock.holderCount > 1 ? `${lock.kind}, ${number(lock.holderCount)} holders` : lock.kind,
+        holder.note ?? '–', duration(holder.heldFor), duration(holder.remaining), number(lock.waiters), action(lock, holder, canRevoke),
+      ]),
+      ...leftovers.map(({ kind, nodes, note, remaining }) => [
+        lock.key, lock.identity, `${kind} on ${number(nodes)} ${nodes === 1 ? 'node' : 'nodes'}`,
+        note ?? '–', '–', duration(remaining), number(lock.waiters), holders.length > 0 ? '' : force(lock, canRevoke),
+      ]),
+    ];
+  });
 }
 
 const part = (shown, all) => (shown < all ? `the first ${number(shown)} of ${number(all)}` : number(all));
@@ -61,6 +80,25 @@ function confirm({ note, ...subject }) {
   byId('revoke').showModal();
 }
 
+/** Asks before it releases by force. The proxy refuses if an owner has acquired the lock since the table was read. */
+function confirmForce({ held, ...subject }) {
+  say('force-key', `${subject.key} (${subject.identity})`);
+  say('force-holder', held);
+  say('force-error', '');
+  byId('force-yes').onclick = async () => {
+    try {
+      await post('force-release', { ...subject, confirm: subject.key }, TIMEOUT);
+      say('revoked', `${subject.key} is released.`);
+      byId('revoked').hidden = false;
+      byId('force').close();
+    } catch (error) {
+      say('force-error', `This failed: ${error.message}.`);
+    }
+    wake();
+  };
+  byId('force').showModal();
+}
+
 export async function followLocks() {
   let typing;
   byId('search').addEventListener('input', () => {
@@ -70,7 +108,9 @@ export async function followLocks() {
   document.addEventListener('visibilitychange', () => wake());
   byId('content').addEventListener('click', ({ target }) => {
     if (target.dataset.subject) confirm(JSON.parse(target.dataset.subject));
+    if (target.dataset.force) confirmForce(JSON.parse(target.dataset.force));
   });
+  byId('force-no').addEventListener('click', () => byId('force').close());
   byId('revoke-no').addEventListener('click', () => byId('revoke').close());
   for (;;) {
     const woken = new Promise((done) => { wake = done; });

@@ -1,0 +1,209 @@
+//! Releases a lock by force: reads what the nodes have of it, sends the release of each owner, and reads them again.
+//!
+//! These are ordinary releases. So they leave the records that keep copies and rebuilds from restoring the values, and
+//! the next token is higher. `core/operator/force.rs` chooses them.
+//!
+//! Invariant: it succeeds only if a quorum of nodes answers, and none that answers has any of these values left.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::survey::{Leftover, ListedHolder, of_lock};
+use crate::core::names::{NodeId, OwnerId, Resource};
+use crate::core::operator::force::{Ending, Target};
+use crate::core::operator::survey::{Acquisition, ListedKind, Seen, leftovers, owners};
+use crate::core::shared::{Access, MOST_OLD_PERMITS};
+use crate::core::stored::codes::StoredOwner;
+use crate::core::stored::revocation;
+use crate::core::vote::{Fault, FaultKind, Report, Vote};
+use crate::error::Error;
+use crate::observer::Event;
+use crate::redlock::{Inner, LockRef, Redlock};
+
+/// The releases are repeated at most this often, since holders may extend their locks meanwhile.
+const MAX_ROUNDS: u32 = 8;
+/// A release returns when a quorum has answered. The other nodes get this time for each round so far.
+const PAUSE: Duration = Duration::from_millis(20);
+/// The most owners that are released at once. A lock may have thousands of readers.
+const AT_ONCE: usize = 100;
+
+/// All that the nodes have of one lock: the result of [`Redlock::occupants`] and [`Redlock::force_release`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Occupants {
+    /// How it is held. Without holders, this is [`ListedKind::Leftover`].
+    pub kind: ListedKind,
+    /// The owners that may hold it, the earliest first.
+    pub holders: Vec<ListedHolder>,
+    /// All other values. Some may be of attempts that are under way.
+    pub leftovers: Vec<Leftover>,
+    /// The latest of their acquisitions, for [`Redlock::force_release`].
+    pub latest: Acquisition,
+    /// The nodes that did not answer. They may have more.
+    pub silent: Vec<NodeId>,
+}
+
+/// A lock on the nodes that answer, also on those that don't vote.
+struct Reading {
+    /// Its key, and then those of its permits of format 2.
+    keys: Arc<[Resource]>,
+    answers: Vec<Vec<Seen>>,
+    silent: Vec<NodeId>,
+}
+
+impl Redlock {
+    /// Returns what [`Redlock::force_release`] would end, and changes nothing. Fails with [`Error::NotHeld`] if the
+    /// nodes have nothing of the lock.
+    pub async fn occupants<R>(&self, resource: R) -> Result<Occupants, Error>
+    where
+        R: TryInto<Resource, Error: Into<Error>>,
+    {
+        let key = self.inner.namespace.key(&resource.try_into().map_err(Into::into)?)?;
+        let group = self.group(&key);
+        group.read_all(&key).await?.occupants(group)
+    }
+
+    /// Frees a name at once, whatever is on it: a lock, a minimum hold, readers, permits, placeholders or
+    /// [leftovers](Leftover). Returns what it has ended. The nodes log it.
+    ///
+    /// **A holder that is alive works on until its next renewal, and overlaps with the next one.** Only storage that
+    /// checks fencing tokens is safe from it. [`Redlock::revoke`] has no overlap.
+    ///
+    /// With the `latest` acquisition of [`Redlock::occupants`], it fails with [`Error::HeldByAnother`] if an owner has
+    /// acquired the lock since. [`Error::NotHeld`] means that the name is free. Nothing was changed in these cases.
+    /// After [`Error::Unavailable`], or if the future is dropped, the lock may be released in whole or in part. It is
+    /// safe to repeat the call with the same `latest`.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), everlock::Error> {
+    /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
+    /// # let _guard = redlock.mutex("deploy").lock().await?;
+    /// let seen = redlock.occupants("deploy").await?;
+    /// println!("make sure that {:?} has stopped", seen.holders[0].note);
+    /// redlock.force_release("deploy", Some(seen.latest)).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn force_release<R>(
+        &self,
+        resource: R,
+        latest: Option<Acquisition>,
+    ) -> Result<Occupants, Error>
+    where
+        R: TryInto<Resource, Error: Into<Error>>,
+    {
+        let key = self.inner.namespace.key(&resource.try_into().map_err(Into::into)?)?;
+        let group = self.group(&key);
+        let present = group.number();
+        let mut reading = group.read_all(&key).await?;
+        let occupants = reading.occupants(group)?;
+        let is_unseen = |holder: &&ListedHolder| {
+            holder.acquisition.zip(latest).is_some_and(|(own, latest)| own.0 > latest.0)
+        };
+        if let Some(holder) = occupants.holders.iter().find(is_unseen) {
+            let retry_after = holder.remaining;
+            return Err(Error::HeldByAnother { retry_after, report: Report::default() });
+        }
+        let ending = |seen: Vec<&Seen>| Ending::of(&seen, present, latest.map(|it| it.0));
+        let endings: Vec<_> = reading.locks().map(ending).collect();
+        let number = endings.iter().map(|ending| ending.number).max().unwrap_or(present);
+        tokio::join!(group.record_step(&key, number), group.log_force(&key, &occupants, number))
+            .0?;
+        let has_entries = group.require_format_3().await.is_ok();
+        for round in 1..=MAX_ROUNDS {
+            for (lock, targets) in reading.keys.iter().zip(reading.targets(&endings)) {
+                for some in targets.chunks(AT_ONCE) {
+                    let all = some.iter().flat_map(|it| releases(lock, it, has_entries));
+                    // Most of them find no quorum of their owner. The next reading shows the result.
+                    join_all(all.map(|held| Box::pin(self.release_found(held, None)))).await;
+                }
+            }
+            tokio::time::sleep(PAUSE * round).await;
+            reading = group.read_keys(reading.keys).await?;
+            if reading.targets(&endings).iter().all(Vec::is_empty) {
+                return Ok(Occupants { silent: reading.silent, ..occupants });
+            }
+        }
+        let stays = Fault::maybe_executed(FaultKind::Unexpected, "a value of the lock may stay");
+        Err(group.too_few((0..group.nodes.len()).map(|node| (node, Vote::Failed(stays.clone())))))
+    }
+}
+
+/// The releases of all that an owner may have. A reading does not tell an upgrade from a whole lock.
+fn releases(lock: &Resource, target: &Target, has_entries: bool) -> Vec<LockRef> {
+    let whole = LockRef::by_key(lock.clone(), OwnerId::unchecked(&target.owner));
+    let entries = [Access::Upgrade, Access::Read].map(|access| whole.entry(access));
+    let entries = entries.into_iter().filter(|_| has_entries && target.may_share);
+    entries.chain([whole]).map(|held| held.following(Some(target.up_to))).collect()
+}
+
+impl Inner {
+    async fn read_all(&self, key: &Resource) -> Result<Reading, Error> {
+        // The number of old permits is no owner's lock, and a new holder relies on it. So it stays.
+        let count = key.old_permit(None).ok();
+        let first = self.read_keys([key.clone()].into_iter().chain(count).collect()).await?;
+        if first.locks().skip(1).flatten().all(|node| node.holders.is_empty()) {
+            return Ok(Reading { keys: Arc::from([key.clone()]), ..first });
+        }
+        let permits = (1..=MOST_OLD_PERMITS).filter_map(|number| key.old_permit(Some(number)).ok());
+        self.read_keys([key.clone()].into_iter().chain(permits).collect()).await
+    }
+
+    async fn read_keys(&self, keys: Arc<[Resource]>) -> Result<Reading, Error> {
+        let nodes: Vec<_> = (0..self.nodes.len()).collect();
+        let (answers, failures) = self.survey(&nodes, &keys, self.settings.node_timeout).await;
+        if answers.len() < self.quorum() {
+            return Err(self.too_few(failures));
+        }
+        let silent = failures.iter().map(|(node, _)| self.nodes[*node].id().clone()).collect();
+        Ok(Reading { keys, answers, silent })
+    }
+
+    /// Tells the observer and the nodes. A client without a log of its own may send a release by force.
+    async fn log_force(&self, key: &Resource, occupants: &Occupants, number: u64) {
+        let of_leftovers = occupants.leftovers.iter().map(|it| it.acquisition);
+        let all = occupants.holders.iter().map(|it| it.acquisition).chain(of_leftovers);
+        let acquisition = all.flatten().next();
+        self.event(&Event::ForceReleasing { acquisition });
+        let record = revocation::key(key, StoredOwner::Nobody.id().as_str());
+        let record = LockRef::by_key(record, OwnerId::unchecked(revocation::FORCED));
+        let (since, life) =
+            (acquisition.map_or(number, |it| it.0), revocation::life(Duration::ZERO));
+        self.ask_for(&record.hold().copy(number, since, life, false), &Vote::Granted).await;
+    }
+}
+
+impl Reading {
+    /// Each key on all nodes that have answered.
+    fn locks(&self) -> impl Iterator<Item = Vec<&Seen>> {
+        (0..self.keys.len()).map(|index| of_lock(&self.answers, index))
+    }
+
+    fn targets(&self, endings: &[Ending]) -> Vec<Vec<Target>> {
+        self.locks().zip(endings).map(|(seen, ending)| ending.targets(&seen)).collect()
+    }
+
+    fn occupants(&self, group: &Inner) -> Result<Occupants, Error> {
+        let (nodes, now) = (group.nodes.len(), group.number());
+        let mut holders: Vec<_> = self.locks().flat_map(|seen| owners(&seen, nodes)).collect();
+        holders.sort_by_key(|owner| owner.numbers().min());
+        let rest: Vec<_> = self.locks().flat_map(|seen| leftovers(&seen, nodes)).collect();
+        let kind = match owners(&of_lock(&self.answers, 0), nodes).first() {
+            Some(first) => first.copies[0].kind,
+            None if !holders.is_empty() => ListedKind::Permits,
+            None if !rest.is_empty() => ListedKind::Leftover,
+            None => return Err(Error::NotHeld { report: Report::default() }),
+        };
+        let latest = holders.iter().chain(&rest).filter_map(|owner| owner.numbers().max()).max();
+        Ok(Occupants {
+            kind,
+            holders: holders.iter().map(|owner| ListedHolder::of(owner, now)).collect(),
+            leftovers: rest.iter().map(Leftover::of).collect(),
+            latest: Acquisition(latest.unwrap_or_default()),
+            silent: self.silent.clone(),
+        })
+    }
+}
