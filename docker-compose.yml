@@ -48,6 +48,9 @@ x-proxy: &proxy
   environment:
     # The load balancer needs two seconds to detect that a proxy shuts down.
     EVERLOCK_DRAIN_DELAY: 3s
+    # Limits for each identity on each proxy. Without authentication, all clients have the same one.
+    EVERLOCK_IDENTITY_MAX_STORED: 256MiB
+    EVERLOCK_IDENTITY_RATE: "10000"
     EVERLOCK_NODES: redis://redis-1:6379,redis://redis-2:6379,redis://redis-3:6379,redis://redis-4:6379,redis://redis-5:6379
   # The proxy is ready when it reaches a quorum of nodes.
   healthcheck:

@@ -11,6 +11,10 @@ data:
   EVERLOCK_ADMIN_TOKEN_FILE: /secrets/admin-token
   # Each may take 50 KiB. If you raise this, also raise the limit of memory below.
   EVERLOCK_MAX_WAITERS: "10000"
+  # Limits for each identity on each proxy. Through three proxies, one fills about half of a node's 200 MB at most.
+  EVERLOCK_IDENTITY_MAX_STORED: 32MiB
+  EVERLOCK_IDENTITY_RATE: "2000"
+  EVERLOCK_IDENTITY_MAX_WAITERS: "2500"
   # The proxy continues to serve until Kubernetes has removed its endpoint everywhere.
   EVERLOCK_DRAIN_DELAY: 5s
 ---

@@ -36,8 +36,6 @@ pub use crate::core::token::FencingToken;
 pub use crate::core::validity::LossReason;
 pub use crate::core::vote::{Fault, FaultKind, Reply, Report, Vote, majority};
 pub use crate::error::{ConfigError, Error};
-#[doc(hidden)]
-pub use crate::redlock::Tentative;
 pub use crate::redlock::{
     Extension, Grant, Guard, Held, Holder, LockRef, LockStatus, Outcome, Readiness, Redlock,
     RedlockBuilder, Released,
@@ -45,6 +43,8 @@ pub use crate::redlock::{
 pub use crate::redlock::{
     Leftover, ListedHolder, ListedLock, LockPage, Occupants, Revocation, UpgradeError,
 };
+#[doc(hidden)]
+pub use crate::redlock::{Presence, Tentative};
 
 /// The commands, the votes and the rules of the protocol.
 ///

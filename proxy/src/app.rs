@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::config::{Limits, Settings};
-use crate::identity::{Authenticator, Identity, IdentityLimits};
+use crate::identity::{Authenticator, Identity, IdentityLimits, Storage};
 use crate::insights::Insights;
 use crate::metrics::Metrics;
 use crate::problem::{Code, Problem};
@@ -39,6 +39,7 @@ pub struct App {
     pub(crate) limits: Limits,
     pub(crate) authenticator: Authenticator,
     pub(crate) identity_limits: IdentityLimits,
+    pub(crate) storage: Storage,
     /// The time of the last health check of the nodes, and its result.
     pub(crate) checked: Mutex<Option<(Moment, Arc<[Readiness]>)>>,
     pub(crate) insights: Arc<Insights>,
@@ -68,6 +69,7 @@ impl App {
         Arc::new(Self {
             metrics: recorders.metrics,
             insights: recorders.insights,
+            storage: Storage::new(authenticator.max_stored),
             authenticator,
             identity_limits: IdentityLimits::new(limits.identity_rate, limits.identity_max_waiters),
             checked: Mutex::default(),
@@ -125,8 +127,9 @@ impl App {
     fn count_acquires(&self, count: usize) -> Result<SemaphorePermit<'_>, Problem> {
         self.waiters.try_acquire_many(u32::try_from(count).unwrap_or(u32::MAX)).map_err(|_| {
             let most = self.limits.max_waiters;
-            let message =
-                format!("{most} acquires are in progress, which is the limit of this proxy");
+            let message = format!(
+                "{most} acquires are in progress, which is the limit of this proxy: --max-waiters"
+            );
             Problem::new(Code::TooManyRequests, message)
         })
     }

@@ -155,6 +155,10 @@ pub struct Settings {
     /// only --idle-timeout limits it
     #[arg(long, value_name = "TIME", value_parser = limits::timeout())]
     pub(crate) header_timeout: Option<Duration>,
+    /// About the most memory on each node that one identity may fill through this proxy, such as
+    /// 32MiB. A key counts for an hour after its last use. Further keys get status 429
+    #[arg(long, value_name = "SIZE", value_parser = parse::size(64 << 10, 1 << 31))]
+    pub(crate) identity_max_stored: Option<usize>,
     /// Number of threads that serve. One for two CPU cores by default
     #[arg(long, value_name = "N", value_parser = number(1, MAX_THREADS))]
     pub threads: Option<usize>,

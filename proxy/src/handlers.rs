@@ -2,6 +2,7 @@
 
 pub(crate) mod force;
 pub(crate) mod health;
+mod limited;
 mod linked;
 pub(crate) mod listing;
 mod outage;
@@ -26,11 +27,16 @@ use crate::telemetry;
 /// `POST /lock/extend`
 pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -> Handled {
     let (held, lease) = request.check(caller.max_lease(app.max_lease()), app.redlock.now())?;
+    let refusal = app.identity_limits.request(caller, true).err();
+    let _turn = limited::if_held(app, caller, &held, refusal).await?;
     let namespaces = app.authenticator.namespaces_to_extend(caller).await?;
     let extended = linked::extend(app, caller, namespaces, &held, lease).await;
     let (identity, owner) = (caller.identity.as_str(), held.owner.as_str());
     match &extended {
-        Ok(_) => app.insights.extended(identity, &held.key),
+        Ok((extension, _)) => {
+            app.insights.extended(identity, &held.key);
+            limited::extended(app, caller, &held, extension.remaining());
+        }
         Err(Error::NotHeld { .. } | Error::HeldByAnother { .. } | Error::Lost) => {
             app.insights.late_extension(identity, &held.key, owner);
         }
@@ -53,7 +59,7 @@ pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -
 /// `POST /lock/release`
 pub(crate) async fn release(app: &App, caller: &Caller, request: ReleaseRequest) -> Handled {
     let held = request.check()?;
-    let released = linked::release(app, caller, &held).await;
+    let released = limited::release(app, caller, &held).await?;
     let (identity, owner) = (caller.identity.as_str(), held.owner.as_str());
     match &released {
         Ok((released, _)) => app.insights.released(identity, &held.key, owner, released.held_for),
@@ -187,6 +193,7 @@ pub(crate) async fn acquire(
     if app.draining.is_cancelled() {
         return Err(draining());
     }
+    limited::reserve(app, caller, &config)?;
     // The attempts are counted until this is dropped, also if the client disconnects.
     let _metered = app.authenticator.meter(caller, attempts).await?;
     let namespaces = app.authenticator.namespaces_to_acquire(caller).await?;
@@ -200,6 +207,7 @@ pub(crate) async fn acquire(
         acquired = acquiring => acquired,
         () = app.draining.cancelled() => return Ok(failed(config, attempts.made(), &draining(), None)),
     };
+    limited::acquired(app, caller, &config, acquired.is_ok());
     if let Some(pending) = &mut pending {
         pending.outcome = match &acquired {
             Ok(_) => Outcome::Acquired,

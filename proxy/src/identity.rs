@@ -17,6 +17,7 @@ mod prefixes;
 mod restore;
 mod revocations;
 mod script;
+mod storage;
 mod store;
 mod usage;
 
@@ -29,6 +30,7 @@ pub(crate) use self::limits::IdentityLimits;
 pub(crate) use self::prefixes::prefix_in_use;
 pub(crate) use self::restore::{restore, transfer};
 pub(crate) use self::revocations::Revocations;
+pub(crate) use self::storage::{Storage, Stored};
 pub(crate) use self::store::Store;
 pub(crate) use self::usage::reindex::reindex;
 

@@ -128,8 +128,10 @@ async fn respond(
     // Authenticates before the body is read.
     let caller = async || {
         let caller = app.authenticator.authenticate(headers::bearer(headers)).await?;
-        let of_held = matches!(route.operation, Operation::Extend | Operation::Release);
-        app.identity_limits.request(&caller, of_held)?;
+        // Their handlers count these, since a lock that is held passes each limit.
+        if !matches!(route.operation, Operation::Extend | Operation::Release) {
+            app.identity_limits.request(&caller, false)?;
+        }
         Ok::<_, Problem>(caller)
     };
     let mut lock_body = async || {

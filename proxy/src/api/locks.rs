@@ -263,7 +263,7 @@ pub(crate) struct Config {
     /// Only if it was given.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    take: Option<u32>,
+    pub(crate) take: Option<u32>,
     #[serde(skip)]
     #[schema(ignore)]
     pub(crate) is_reader: bool,

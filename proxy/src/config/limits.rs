@@ -40,7 +40,8 @@ pub struct Limits {
     /// Most acquires in progress at once. Further ones get status 429
     #[arg(long, value_name = "N", default_value = "10000", value_parser = number(1, MAX_COUNT))]
     pub max_waiters: usize,
-    /// Most requests per second of one identity to this proxy. Further ones get status 429
+    /// Most requests per second of one identity to this proxy. Further ones get status 429, unless
+    /// they extend or release a lock that is held
     #[arg(long, value_name = "N", value_parser = number(1, 1_000_000_u32))]
     pub identity_rate: Option<u32>,
     /// Most acquires of one identity in progress at once on this proxy. Further ones get status 429

@@ -18,7 +18,8 @@ use everlock::clock::{Clock as _, SystemClock};
 use everlock::config::MIN_LEASE;
 use everlock::protocol::NewLease;
 use everlock::{
-    AcquireOptions, Error, Extension, Grant, LockRef, LockStatus, Released, Step, Tentative,
+    AcquireOptions, Error, Extension, Grant, LockRef, LockStatus, Presence, Released, Step,
+    Tentative,
 };
 use futures_util::future::{Either, TryFutureExt as _};
 
@@ -111,7 +112,7 @@ impl<'a> Names<'a> {
 }
 
 /// A release that has succeeded, and the step of what a minority of nodes has kept.
-type Ended = (Released, Option<Step>);
+pub(super) type Ended = (Released, Option<Step>);
 
 fn after(options: AcquireOptions, step: Option<&Step>) -> AcquireOptions {
     match step {
@@ -281,6 +282,28 @@ async fn release_both(customer: Names<'_>, user: Names<'_>, held: &Held) -> Resu
     // A waiter may have the customer's name of a lock that an earlier release has granted.
     let (released, _) = of_user.or_else(|error| either(of_customer, Err(error)))?;
     Ok((released, rest))
+}
+
+/// What the nodes have of a lock, under any of its names.
+pub(super) async fn presence(
+    app: &App,
+    caller: &Caller,
+    held: &Held,
+    is_thorough: bool,
+) -> Presence {
+    let own = Names::of_held(app, &caller.identity, held);
+    let Namespaces::Two { customer, user } = app.authenticator.namespaces(caller).await else {
+        return app.redlock.presence(&own.lock(held, held.step.as_ref()), is_thorough).await;
+    };
+    let [first, second] = own.split(held.step.as_ref());
+    let first = own.under(&customer).lock(held, first.as_ref());
+    let second = own.under(&user).lock(held, second.as_ref());
+    let look = |lock| app.redlock.presence(lock, is_thorough);
+    match tokio::join!(look(&first), look(&second)) {
+        (Presence::Owned, _) | (_, Presence::Owned) => Presence::Owned,
+        (Presence::Unused, Presence::Unused) => Presence::Unused,
+        _ => Presence::Other,
+    }
 }
 
 /// The state of a lock: that of the customer's name, unless only the user's name is held.

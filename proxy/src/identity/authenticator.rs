@@ -24,6 +24,8 @@ pub struct Authenticator {
     /// Whether clients may revoke the locks of their identity.
     pub(crate) allows_revoke: bool,
     pub(crate) forcing: Forcing,
+    /// The most bytes that an identity may store on the nodes.
+    pub(crate) max_stored: Option<usize>,
 }
 
 struct Keys {
@@ -44,16 +46,17 @@ struct Licensing {
 impl Authenticator {
     /// Requires no API keys: all clients have the same identity.
     pub const fn open() -> Self {
-        Self { keys: None, allows_revoke: true, forcing: Forcing::OFF }
+        Self { keys: None, allows_revoke: true, forcing: Forcing::OFF, max_stored: None }
     }
 
     /// Creates the authenticator for these settings. The error says which setting is wrong. Starts tasks that
     /// run as long as the runtime.
     pub fn new(settings: &Settings, redlock: &Redlock) -> Result<Self, String> {
         let auth = &settings.auth;
+        let max_stored = settings.identity_max_stored;
         let (allows_revoke, forcing) = (!auth.forbid_revoke, Forcing::of(settings));
         if auth.mode == AuthMode::None {
-            return Ok(Self { keys: None, allows_revoke, forcing });
+            return Ok(Self { keys: None, allows_revoke, forcing, max_stored });
         }
         let store = Store::new(redlock.data_nodes());
         if store.nodes().is_empty() && !settings.dev {
@@ -80,7 +83,7 @@ impl Authenticator {
         }
         revocations.watch();
         let keys = Keys { secrets, revocations, endings, licensing: licensing.transpose()? };
-        Ok(Self { keys: Some(keys), allows_revoke, forcing })
+        Ok(Self { keys: Some(keys), allows_revoke, forcing, max_stored })
     }
 
     /// Whether valid API keys are accepted at the moment.

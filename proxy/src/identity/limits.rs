@@ -4,7 +4,7 @@
 //! is judged by the lower of the proxy's limit and that of its own licence.
 //!
 //! Invariant: memory is bounded by the number of identities. Only the operator and the licence backend
-//! create them. A request above a limit gets an error at once, and never waits for a permit.
+//! create them. An acquire above a limit gets an error at once, and never waits for a permit.
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;
@@ -15,6 +15,7 @@ use governor::clock::{Clock as _, DefaultClock};
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 use hyper::header::RETRY_AFTER;
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{Caller, Identity};
 use crate::millis::millis_up;
@@ -22,6 +23,9 @@ use crate::problem::{Code, Problem};
 
 /// A second in nanoseconds. With a limit of four per second, a request uses a quarter of it.
 const SECOND: NonZeroU32 = NonZeroU32::new(1_000_000_000).expect("it is not zero");
+
+/// The most extensions and releases of an identity over its limits that are on the nodes at once.
+const MAX_BEYOND: usize = 32;
 
 /// The limits of this proxy, and the current usage of each identity.
 #[derive(Debug)]
@@ -31,6 +35,7 @@ pub(crate) struct IdentityLimits {
     requests: DefaultKeyedRateLimiter<(Identity, bool)>,
     max_acquires: Option<usize>,
     acquires: Mutex<HashMap<Identity, Arc<AtomicUsize>>>,
+    beyond: Mutex<HashMap<Identity, Arc<Semaphore>>>,
 }
 
 /// Counts an acquire until it is dropped.
@@ -46,7 +51,15 @@ impl IdentityLimits {
     /// `rate` is the number of requests per second. `None` is no limit.
     pub(crate) fn new(rate: Option<u32>, max_acquires: Option<usize>) -> Self {
         let requests = RateLimiter::keyed(Quota::per_second(SECOND));
-        Self { rate, requests, max_acquires, acquires: Mutex::default() }
+        Self { rate, requests, max_acquires, acquires: Mutex::default(), beyond: Mutex::default() }
+    }
+
+    /// Waits until an extension or a release that is over a limit may go to the nodes.
+    pub(crate) async fn turn(&self, caller: &Caller) -> OwnedSemaphorePermit {
+        let new = || Arc::new(Semaphore::new(MAX_BEYOND));
+        let turns =
+            Arc::clone(self.beyond.lock().entry(caller.account().clone()).or_insert_with(new));
+        turns.acquire_owned().await.expect("it is never closed")
     }
 
     /// Counts a request, or an extension or release of a lock that is held. Returns an error if the identity has sent
@@ -61,7 +74,13 @@ impl IdentityLimits {
             let wait = until.wait_time_from(DefaultClock::default().now());
             // Rounded up, so that the retry is not too early.
             let seconds = millis_up(wait).div_ceil(1_000).max(1);
-            let message = "too many requests per second from this identity";
+            let setting = if self.rate == Some(rate.get()) {
+                "--identity-rate"
+            } else {
+                "the rate of its licence"
+            };
+            let message =
+                format!("too many requests per second from this identity: {setting} is {rate}");
             Problem {
                 header: Some(Box::new((RETRY_AFTER, seconds.into()))),
                 ..Problem::new(Code::TooManyRequests, message)
@@ -102,8 +121,12 @@ impl IdentityLimits {
         let added = added(most);
         let more = |count: usize| count.checked_add(added).filter(|count| *count <= most);
         if count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_err() {
-            let message =
-                format!("{most} acquires are in progress, which is the limit of this identity");
+            let is_own = self.max_acquires == Some(most);
+            let setting =
+                if is_own { "--identity-max-waiters" } else { "max-waiters of its licence" };
+            let message = format!(
+                "{most} acquires are in progress, which is the limit of this identity: {setting}"
+            );
             return Err(Problem::new(Code::TooManyRequests, message));
         }
         Ok(Some(AcquirePermit(count, added)))

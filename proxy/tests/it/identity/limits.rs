@@ -1,9 +1,10 @@
-//! Hazard: the requests of one identity delay those of others.
+//! Hazard: the requests of one identity delay those of others, fill the nodes, or cost it its own locks.
 
 use std::time::Duration;
 
 use everlock_testkit::{RedisCluster, eventually};
-use serde_json::json;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
 
 use crate::support::{Proxy, SOON, init};
 
@@ -28,7 +29,10 @@ async fn too_many_requests_of_an_identity_get_a_429() {
         let refused = [first, second].into_iter().find(|answer| answer.status == 429);
         if let Some(answer) = &refused {
             assert_eq!(answer.header("retry-after"), Some("1"));
-            assert_eq!(answer.message(), "too many requests per second from this identity");
+            assert_eq!(
+                answer.message(),
+                "too many requests per second from this identity: --identity-rate is 2"
+            );
             assert_eq!(answer.json["released"], false);
         }
         refused.is_some()
@@ -70,7 +74,7 @@ async fn waiters_are_limited_per_identity() {
     let waiting = [wait(), wait()];
     let full = eventually(SOON, || async {
         let answer = holder.try_acquire("other", "u").await;
-        let message = "2 acquires are in progress, which is the limit of this identity";
+        let message = "2 acquires are in progress, which is the limit of this identity: --identity-max-waiters";
         answer.status == 429 && answer.message() == message
     });
     assert!(full.await);
@@ -81,4 +85,104 @@ async fn waiters_are_limited_per_identity() {
     }
     let free = eventually(SOON, || async { holder.try_acquire("other", "u").await.status == 200 });
     assert!(free.await, "a disconnect frees the slot");
+}
+
+/// A key of the longest size.
+fn long(number: usize) -> String {
+    format!("{number:0512}")
+}
+
+/// The memory for the tokens and the records of releases.
+fn stored(nodes: &RedisCluster) -> usize {
+    let usage = nodes[1].command(&["MEMORY", "USAGE", "everlock~tokens", "SAMPLES", "0"]);
+    usage.trim_matches(|char: char| !char.is_ascii_digit()).parse().unwrap()
+}
+
+/// 50 clients send a request for each of `count` long keys. Returns the status of each.
+async fn flood(proxy: &Proxy, key: &str, path: &str, count: usize) -> Vec<u16> {
+    let client = async |first| {
+        let (holder, mut all) = (Holder::new(proxy.client(), key), Vec::new());
+        for number in (first..count).step_by(50) {
+            all.push(holder.post(path, &json!({"key": long(number), "uuid": "u"})).await.status);
+        }
+        all
+    };
+    join_all((0..50).map(client)).await.concat()
+}
+
+/// Acquires a lock of each kind. Returns the requests that extend and release them.
+async fn hold_each_kind(holder: &Holder) -> Vec<Value> {
+    let mut all = Vec::new();
+    for (key, (field, value)) in [
+        ("fifo", json!(false)),
+        ("shared", json!(true)),
+        ("permits", json!(3)),
+        ("also", json!(["second"])),
+        ("minHold", json!(1)),
+    ]
+    .map(|option| (option.0, option))
+    {
+        let body = json!({"key": key, "uuid": "u", "lease": 120_000, "wait": 10_000, field: value});
+        assert_eq!(holder.post("/lock/acquire", &body).await.status, 200);
+        all.push(body);
+    }
+    all
+}
+
+async fn renew_and_release(holder: &Holder, locks: &[Value]) {
+    for path in ["/lock/extend", "/lock/extend", "/lock/release"] {
+        for lock in locks {
+            let answer = holder.post(path, lock).await;
+            assert_eq!(answer.status, 200, "{path} {lock}: {answer:?}");
+        }
+    }
+}
+
+const PATIENT: [&str; 2] = ["--node-timeout", "10s"];
+
+/// `EVERLOCK_RELEASES=20000` is the long form.
+#[tokio::test]
+async fn releases_of_unknown_keys_store_little_and_others_still_stop_a_late_acquire() {
+    let count = std::env::var("EVERLOCK_RELEASES").map_or(2_000, |count| count.parse().unwrap());
+    let (nodes, proxy) = limited(&PATIENT).await;
+    let key = issue("hasty", SECRET).await;
+    let hasty = Holder::new(proxy.client(), &key);
+    let locks = hold_each_kind(&hasty).await;
+    assert_eq!(flood(&proxy, &key, "/lock/release", count).await, vec![404; count]);
+    println!("{count} releases have stored {} bytes", stored(&nodes));
+    assert!(stored(&nodes) < 1_500_000);
+    renew_and_release(&hasty, &locks).await;
+
+    // The acquire has reached one node so far. The others must refuse its token when it arrives.
+    let late = "Evermind:hasty:late";
+    nodes[0].command(&["SET", late, "1700000000000000:00000000000000ff u", "PX", "60000"]);
+    assert_eq!(hasty.release("late", "u").await.status, 404);
+    let has_record = |key: &str| nodes[1].command(&["ZSCORE", "everlock~tokens", key]).len() > 15;
+    assert!(eventually(SOON, async || has_record(late) && nodes[0].get(late).is_none()).await);
+    let calm = Holder::new(proxy.client(), &issue("calm", SECRET).await);
+    assert_eq!(calm.release("late", "u").await.status, 404);
+    assert!(eventually(SOON, async || has_record("Evermind:calm:late")).await);
+}
+
+#[tokio::test]
+async fn an_identity_over_each_limit_keeps_the_locks_that_another_proxy_has_granted() {
+    let (nodes, granting) = limited(&PATIENT).await;
+    nodes.kill(0);
+    let key = issue("hasty", SECRET).await;
+    for (setting, limit) in [("--identity-rate", "2"), ("--identity-max-stored", "256KiB")] {
+        let flags = [setting, limit, PATIENT[0], PATIENT[1]];
+        let proxy = guarded(&nodes.urls(), SECRET, &flags).await.ready().await;
+        let locks = hold_each_kind(&Holder::new(granting.client(), &key)).await;
+        let hasty = Holder::new(proxy.client(), &key);
+        for path in ["/lock/acquire", "/lock/release"] {
+            assert!(flood(&proxy, &key, path, 400).await.contains(&429), "{setting} {path}");
+        }
+        let is_named =
+            async || hasty.try_acquire(&long(999), "u").await.message().contains(setting);
+        assert!(eventually(SOON, is_named).await);
+        assert!(stored(&nodes) < 300_000, "{}", stored(&nodes));
+        renew_and_release(&hasty, &locks).await;
+        let calm = Holder::new(proxy.client(), &issue("calm", SECRET).await);
+        assert_eq!(calm.try_acquire(&long(999), "u").await.status, 200);
+    }
 }

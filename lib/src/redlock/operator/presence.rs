@@ -1,0 +1,98 @@
+//! Finds out whether an owner has a lock, and stores nothing. The proxy asks this for clients that are over a limit.
+//!
+//! Invariant: a lock that a quorum has never counts as unused, unless a node has lost it.
+
+use futures_util::future::{join_all, select_ok};
+
+use crate::core::holding::step::RELEASED;
+use crate::core::op::Op;
+use crate::core::quorum::replies::Replies;
+use crate::core::shared::Access;
+use crate::core::stored::codes::StoredOwner;
+use crate::core::vote::Vote;
+use crate::redlock::{Inner, LockRef, Redlock};
+
+/// What the nodes have of a lock. This is for the proxy, and not part of the stable interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Presence {
+    /// For each of its keys, a node has a value of the owner.
+    Owned,
+    /// A quorum has answered, and no node has any value under its keys.
+    Unused,
+    /// Neither.
+    Other,
+}
+
+impl Redlock {
+    /// Looks for a lock until a node shows it, or all have answered. Unless it `is_thorough`, a quorum is enough. This is
+    /// for the proxy, and not part of the stable interface.
+    #[doc(hidden)]
+    pub async fn presence(&self, held: &LockRef, is_thorough: bool) -> Presence {
+        let parts: Vec<_> = held.parts.iter().map(|part| &part.held).collect();
+        let parts = if parts.is_empty() { vec![held] } else { parts };
+        let open = parts.into_iter().filter(|part| part.follows != Some(RELEASED));
+        let all = join_all(open.map(async |part| {
+            let Ok(part) = part.clone().with_key(&self.inner.namespace) else {
+                return Presence::Other;
+            };
+            self.group(&part.resource).presence(&part, is_thorough).await
+        }));
+        let same = |one, other| if one == other { one } else { Presence::Other };
+        all.await.into_iter().reduce(same).unwrap_or(Presence::Owned)
+    }
+}
+
+impl Inner {
+    async fn presence(&self, held: &LockRef, is_thorough: bool) -> Presence {
+        let owner = Some(held.owner.as_str());
+        let mut asked = vec![(held.hold().inspect(), owner)];
+        if self.knows_format_3() {
+            let entries = held.permits.map(|_| Access::Read).into_iter().chain([Access::Upgrade]);
+            asked.extend(entries.map(|access| (held.entry(access).hold().inspect(), owner)));
+        }
+        // While there are permits of format 2, any of them may be the owner's.
+        let count = held.permits.and_then(|_| held.resource.old_permit(None).ok());
+        asked.extend(count.map(|lock| (Op::Inspect { lock }, None)));
+        let is_unused = parking_lot::Mutex::new(true);
+        let look = async |(op, owner): &(Op, Option<&str>)| {
+            let found = self.look_for(op, *owner, is_thorough).await;
+            *is_unused.lock() &= found == Presence::Unused;
+            (found == Presence::Owned).then_some(()).ok_or(())
+        };
+        let is_owned = select_ok(asked.iter().map(|one| Box::pin(look(one)))).await.is_ok();
+        match (is_owned, is_unused.into_inner()) {
+            (true, _) => Presence::Owned,
+            (false, true) => Presence::Unused,
+            (false, false) => Presence::Other,
+        }
+    }
+
+    /// Sends an inspection. Without an `owner`, each value counts as owned.
+    async fn look_for(&self, op: &Op, owner: Option<&str>, is_thorough: bool) -> Presence {
+        let count = |replies: &Replies, which: &dyn Fn(&Vote) -> bool| {
+            replies.votes().flatten().filter(|vote| which(vote)).count()
+        };
+        let is_own = |vote: &Vote| {
+            let Vote::Holder { owner: found, .. } = vote else { return false };
+            owner.is_none_or(|owner| StoredOwner::job(found.as_bytes()) == owner.as_bytes())
+        };
+        let verdict = |replies: &Replies| {
+            let answered = count(replies, &|vote| !matches!(vote, Vote::Failed(_)));
+            let has_quorum = answered >= self.quorum();
+            if count(replies, &is_own) > 0 {
+                Some(Presence::Owned)
+            } else if replies.pending() > 0 && (is_thorough || !has_quorum) {
+                None
+            } else if has_quorum && count(replies, &|vote| *vote == Vote::Absent) == answered {
+                Some(Presence::Unused)
+            } else {
+                Some(Presence::Other)
+            }
+        };
+        let (mut replies, mut driver) =
+            (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
+        driver.send(&self.nodes, op);
+        driver.outcome(&*self.clock, &mut replies, verdict).await.unwrap_or(Presence::Other)
+    }
+}

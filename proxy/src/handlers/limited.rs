@@ -1,0 +1,119 @@
+//! Applies the limits of an identity to acquires, extensions and releases.
+//!
+//! Invariant: no limit refuses the extension or the release of a lock that is held, whichever proxy has granted it.
+
+use std::time::Duration;
+
+use everlock::{Error, Presence, Report};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::linked;
+use crate::api::{Config, Held};
+use crate::app::App;
+use crate::identity::{Caller, Stored};
+use crate::problem::Problem;
+
+/// Keeps further requests that are over a limit from the nodes until it is dropped.
+pub(super) type Turn = Option<OwnedSemaphorePermit>;
+
+/// Lets a request pass in spite of a `refusal`, if its lock is held.
+pub(super) async fn if_held(
+    app: &App,
+    caller: &Caller,
+    held: &Held,
+    refusal: Option<Problem>,
+) -> Result<Turn, Problem> {
+    let Some(refusal) = refusal else { return Ok(None) };
+    let turn = app.identity_limits.turn(caller).await;
+    let presence = Box::pin(linked::presence(app, caller, held, false)).await;
+    if presence == Presence::Owned { Ok(Some(turn)) } else { Err(refusal) }
+}
+
+fn keys<'a>(key: &'a str, also: &'a [String]) -> impl Iterator<Item = &'a str> {
+    std::iter::once(key).chain(also.iter().map(String::as_str))
+}
+
+fn entry(config: &Config) -> Option<Stored<'_>> {
+    let permits = config.take.unwrap_or(1) as usize;
+    config.permits.map(|_| Stored::Entry { key: &config.key, owner: &config.uuid, permits })
+}
+
+/// Counts what an acquire will store. Returns an error if that is too much.
+pub(super) fn reserve(app: &App, caller: &Caller, config: &Config) -> Result<(), Problem> {
+    if !app.storage.has_limit() {
+        return Ok(());
+    }
+    let all: Vec<_> =
+        keys(&config.key, &config.also).map(Stored::Key).chain(entry(config)).collect();
+    app.storage.reserve(caller, &all, app.redlock.now(), config.longest_wait() + RESERVED)
+}
+
+/// What an acquire has reserved counts for this long after its wait, if its client disconnects.
+const RESERVED: Duration = Duration::from_secs(5);
+
+/// Replaces the reservation of an acquire that has ended.
+pub(super) fn acquired(app: &App, caller: &Caller, config: &Config, is_granted: bool) {
+    if !app.storage.has_limit() {
+        return;
+    }
+    let now = app.redlock.now();
+    if let Some(entry) = entry(config) {
+        app.storage.remove(caller, entry, now);
+    }
+    if is_granted {
+        let all: Vec<_> =
+            keys(&config.key, &config.also).map(Stored::Key).chain(entry(config)).collect();
+        let held = Duration::from_millis(config.lease.max(config.min_hold.unwrap_or(0)));
+        app.storage.add(caller, &all, now, held);
+    }
+}
+
+/// Counts a lock that is now held for this time.
+pub(super) fn extended(app: &App, caller: &Caller, held: &Held, time: Duration) {
+    if !app.storage.has_limit() {
+        return;
+    }
+    let (key, owner) = (&*held.key, held.owner.as_str());
+    let mut all: Vec<_> = keys(key, &held.also).map(Stored::Key).collect();
+    if held.permits.is_some() {
+        // The release of an entry that was extended leaves a record.
+        all.extend([Stored::Entry { key, owner, permits: 1 }, Stored::Release { key, owner }]);
+    }
+    app.storage.add(caller, &all, app.redlock.now(), time);
+}
+
+/// Releases a lock, unless that would only store more than the identity may.
+///
+/// A release that finds nothing leaves records, which stop an acquire that it has overtaken. After many of these, the
+/// proxy looks first. It still sends the release if any node has the key.
+pub(super) async fn release(
+    app: &App,
+    caller: &Caller,
+    held: &Held,
+) -> Result<Result<linked::Ended, Error>, Problem> {
+    let (now, owner) = (app.redlock.now(), held.owner.as_str());
+    let records: Vec<_> =
+        keys(&held.key, &held.also).map(|key| Stored::Release { key, owner }).collect();
+    let may_record = app.identity_limits.request(caller, true);
+    let may_record = may_record.and_then(|()| app.storage.may_record(caller, &records, now));
+    if matches!(may_record, Ok(false))
+        && Box::pin(linked::presence(app, caller, held, true)).await == Presence::Unused
+    {
+        return Ok(Err(Error::NotHeld { report: Report::default() }));
+    }
+    let _turn = if_held(app, caller, held, may_record.err()).await?;
+    let released = linked::release(app, caller, held).await;
+    match &released {
+        Ok(_) if held.permits.is_some() => {
+            app.storage.remove(caller, Stored::Entry { key: &held.key, owner, permits: 1 }, now);
+        }
+        Ok(_) => {}
+        Err(error) => {
+            if matches!(error, Error::NotHeld { .. }) {
+                app.storage.missed(caller, &records, now);
+            }
+            app.storage.add(caller, &records, now, Duration::ZERO);
+        }
+    }
+    Ok(released)
+}

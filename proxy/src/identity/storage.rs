@@ -1,0 +1,203 @@
+//! Estimates what the requests of each identity to this proxy have stored on the nodes.
+//!
+//! Nodes keep the token of each key for an hour after its last use, an entry for each reader and each holder of permits,
+//! and a record of each release that has found nothing.
+//!
+//! Invariant: without a limit, the memory for an identity is constant. With one, it is a fraction of the limit, and of
+//! what the identity holds.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, Hash, RandomState};
+use std::time::Duration;
+
+use everlock::clock::Moment;
+use parking_lot::Mutex;
+
+use super::{Caller, Identity};
+use crate::problem::{Code, Problem};
+
+/// How long nodes keep tokens and records.
+const KEPT: Duration = Duration::from_hours(1);
+/// The bytes of a record without its texts, and those of each permit without its owner.
+const RECORD_BYTES: usize = 400;
+const PERMIT_BYTES: usize = 100;
+/// Releases of keys that nobody holds may store this much in an hour. Further ones are not recorded.
+const MAX_MISSED_BYTES: usize = 1 << 20;
+/// Expired records are forgotten this often.
+const SWEEP_EVERY: Duration = Duration::from_secs(2);
+
+/// Something that nodes keep.
+#[derive(Clone, Copy, Hash)]
+pub(crate) enum Stored<'a> {
+    /// A lock, and its token.
+    Key(&'a str),
+    /// The entry of an owner with this many permits.
+    Entry { key: &'a str, owner: &'a str, permits: usize },
+    /// The record of an owner's release.
+    Release { key: &'a str, owner: &'a str },
+}
+
+impl Stored<'_> {
+    const fn bytes(self) -> usize {
+        RECORD_BYTES
+            + match self {
+                Self::Key(key) => 2 * key.len(),
+                Self::Entry { key, owner, permits } => {
+                    2 * key.len() + permits * (PERMIT_BYTES + owner.len())
+                }
+                Self::Release { key, owner } => 2 * key.len() + owner.len(),
+            }
+    }
+
+    /// How long it stays if the lock is `held` for this time.
+    fn life(self, held: Duration) -> Duration {
+        if matches!(self, Self::Entry { .. }) { held } else { held.max(KEPT) }
+    }
+}
+
+struct Account {
+    /// The bytes and the expiry of each record, by its hash.
+    records: HashMap<u64, (usize, Moment)>,
+    bytes: usize,
+    swept: Moment,
+    /// The bytes of the releases that have found nothing, and when their hour ends.
+    missed: (usize, Moment),
+}
+
+pub(crate) struct Storage {
+    limit: Option<usize>,
+    hasher: RandomState,
+    accounts: Mutex<HashMap<Identity, Account>>,
+}
+
+impl Storage {
+    pub(crate) fn new(limit: Option<usize>) -> Self {
+        Self { limit, hasher: RandomState::new(), accounts: Mutex::default() }
+    }
+
+    pub(crate) const fn has_limit(&self) -> bool {
+        self.limit.is_some()
+    }
+
+    fn id(&self, stored: Stored<'_>) -> u64 {
+        // Extensions and releases don't name the number of permits.
+        self.hasher.hash_one(match stored {
+            Stored::Entry { key, owner, .. } => Stored::Entry { key, owner, permits: 0 },
+            stored => stored,
+        })
+    }
+
+    fn with<T>(&self, caller: &Caller, now: Moment, work: impl FnOnce(&mut Account) -> T) -> T {
+        let new = || Account { records: HashMap::new(), bytes: 0, swept: now, missed: (0, now) };
+        let mut accounts = self.accounts.lock();
+        let account = accounts.entry(caller.account().clone()).or_insert_with(new);
+        if now >= account.swept + SWEEP_EVERY {
+            account.records.retain(|_, (_, expires)| *expires > now);
+            account.bytes = account.records.values().map(|(bytes, _)| bytes).sum();
+            account.swept = now;
+        }
+        if now >= account.missed.1 {
+            account.missed = (0, now + KEPT);
+        }
+        work(account)
+    }
+
+    fn insert(&self, account: &mut Account, all: &[Stored<'_>], now: Moment, held: Duration) {
+        for stored in all {
+            let (bytes, expires) = account.records.entry(self.id(*stored)).or_insert((0, now));
+            account.bytes += stored.bytes().saturating_sub(*bytes);
+            (*bytes, *expires) =
+                (stored.bytes().max(*bytes), (now + stored.life(held)).max(*expires));
+        }
+    }
+
+    /// Counts what an acquire will store, unless that exceeds the limit. What is counted already always fits.
+    pub(crate) fn reserve(
+        &self,
+        caller: &Caller,
+        all: &[Stored<'_>],
+        now: Moment,
+        held: Duration,
+    ) -> Result<(), Problem> {
+        let Some(limit) = self.limit else { return Ok(()) };
+        self.with(caller, now, |account| {
+            let new = all.iter().filter(|it| !account.records.contains_key(&self.id(**it)));
+            let added: usize = new.map(|it| it.bytes()).sum();
+            if added > 0 && account.bytes + added > limit {
+                return Err(full(limit));
+            }
+            self.insert(account, all, now, held);
+            Ok(())
+        })
+    }
+
+    /// Counts what is stored already, also beyond the limit.
+    pub(crate) fn add(&self, caller: &Caller, all: &[Stored<'_>], now: Moment, held: Duration) {
+        if self.has_limit() {
+            self.with(caller, now, |account| self.insert(account, all, now, held));
+        }
+    }
+
+    pub(crate) fn remove(&self, caller: &Caller, stored: Stored<'_>, now: Moment) {
+        if self.has_limit() {
+            self.with(caller, now, |account| {
+                account.bytes -= account.records.remove(&self.id(stored)).map_or(0, |it| it.0);
+            });
+        }
+    }
+
+    /// Whether a release may store these records if it finds nothing. The error is that of the limit.
+    pub(crate) fn may_record(
+        &self,
+        caller: &Caller,
+        all: &[Stored<'_>],
+        now: Moment,
+    ) -> Result<bool, Problem> {
+        let added: usize = all.iter().map(|it| it.bytes()).sum();
+        self.with(caller, now, |account| match self.limit {
+            Some(limit) if account.bytes + added > limit => Err(full(limit)),
+            _ => Ok(account.missed.0 < MAX_MISSED_BYTES),
+        })
+    }
+
+    /// Counts the records of a release whose keys nobody holds.
+    pub(crate) fn missed(&self, caller: &Caller, all: &[Stored<'_>], now: Moment) {
+        let added: usize = all.iter().map(|it| it.bytes()).sum();
+        self.with(caller, now, |account| account.missed.0 += added);
+    }
+}
+
+fn full(limit: usize) -> Problem {
+    let message = format!(
+        "this identity would store more than {} KiB on the nodes, which is --identity-max-stored: each \
+         key counts for an hour after its last use. Such keys still work, and so do held locks",
+        limit / 1024
+    );
+    Problem::new(Code::TooManyRequests, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use everlock::clock::{Clock as _, SystemClock};
+
+    use super::*;
+
+    #[test]
+    fn a_key_counts_for_an_hour_or_while_it_is_held_and_an_entry_until_it_ends() {
+        let (caller, start) = (Caller::anonymous(), SystemClock.now());
+        let entry = |permits| Stored::Entry { key: "k", owner: "u", permits };
+        for (first, held, frees_after) in [
+            (Stored::Key("k"), Duration::ZERO, KEPT),
+            (Stored::Key("k"), 24 * KEPT, 24 * KEPT),
+            (entry(1), KEPT / 60, KEPT / 60),
+        ] {
+            let storage = Storage::new(Some(600));
+            let fits =
+                |stored, after| storage.reserve(&caller, &[stored], start + after, held).is_ok();
+            assert!(!fits(entry(5), Duration::ZERO));
+            assert!(fits(first, Duration::ZERO) && fits(first, Duration::ZERO));
+            assert!(!fits(Stored::Key("l"), frees_after / 2));
+            assert!(fits(Stored::Key("l"), frees_after));
+        }
+    }
+}
