@@ -41,6 +41,7 @@ use self::background::cleanup::Cleanup;
 use self::background::copies::Copies;
 use self::quorum::first_quorum::FirstQuorum;
 use self::shared::freed_slots::FreedSlots;
+use self::shared::pace::Pace;
 use crate::clock::{Clock, Moment, WallTime};
 use crate::cluster::{Admissions, Cluster, Maintenance, NodeStatus, within};
 use crate::config::Namespace;
@@ -88,6 +89,7 @@ pub(crate) struct Inner {
     waiting: Waiting,
     first_quorum: FirstQuorum,
     freed_slots: FreedSlots,
+    pace: Pace,
     /// Whether a reply has shown an upgrade that the upkeep may not know yet.
     has_seen_format_3: AtomicBool,
 }

@@ -107,11 +107,15 @@ impl Redlock {
         let mut must_try = !may_join || !waiting.has_waiters(&request.key);
         loop {
             if must_try {
+                let turn = group.pace.turn(options.access).await;
                 let started = group.clock.now();
                 // A request that waits does not need the memory of an attempt.
                 let attempt =
                     Box::pin(request.run_attempt(Round::send(&request, None, ticket.as_ref())));
                 let acquired = attempt.await;
+                if let Some(turn) = turn {
+                    group.pace.end(turn, group.clock.now().saturating_since(started));
+                }
                 waiting.tried(&request, acquired.is_some());
                 if let Some(acquired) = acquired {
                     return Ok(acquired);

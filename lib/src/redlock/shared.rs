@@ -4,6 +4,7 @@
 //! each permit is a lock of its own (`compat/permits.rs`). Such permits stay valid after an upgrade.
 
 pub(crate) mod freed_slots;
+pub(crate) mod pace;
 
 use std::sync::Arc;
 use std::time::Duration;

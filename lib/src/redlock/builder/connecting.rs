@@ -28,6 +28,7 @@ use crate::redlock::background::copies::Copies;
 use crate::redlock::background::upkeep;
 use crate::redlock::quorum::first_quorum::FirstQuorum;
 use crate::redlock::shared::freed_slots::FreedSlots;
+use crate::redlock::shared::pace::Pace;
 use crate::redlock::waiting::Waiting;
 use crate::redlock::{Inner, Redlock};
 
@@ -120,6 +121,7 @@ impl RedlockBuilder {
             waiting: Waiting::default(),
             first_quorum: FirstQuorum::default(),
             freed_slots: FreedSlots::default(),
+            pace: Pace::default(),
             has_seen_format_3: false.into(),
         });
         let ((), markers) = tokio::join!(inner.learn_time(), inner.maintenance.round());

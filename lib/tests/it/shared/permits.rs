@@ -287,3 +287,21 @@ async fn in_format_2_an_owner_never_has_two_permits() {
         assert_eq!(again.unwrap().permit(), grant.permit());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn requests_for_all_permits_take_turns_and_others_pass_them() {
+    let (world, client, _) = pair_of_format(3, 3).await;
+    world.always(Mishap::ReplyDelayed(ms(30)));
+    let granted = AtomicUsize::new(0);
+    let take_all = async |number: usize| {
+        let options = once().permits(10_000).take(10_000);
+        drop(client.acquire(format!("k{number}"), options).await.unwrap());
+        granted.fetch_add(1, Ordering::Relaxed);
+    };
+    let other = async {
+        drop(client.acquire("other", once().permits(10_000)).await.unwrap());
+        granted.load(Ordering::Relaxed)
+    };
+    let (_, before) = tokio::join!(biased; join_all((0..16).map(take_all)), other);
+    assert!(before <= 1, "{before}");
+}
