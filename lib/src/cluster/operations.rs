@@ -141,7 +141,8 @@ impl Cluster {
             let first = present.before(max_lease, wait, nonce);
             self.store_settings(&mut markers, &first).await?;
             let now = markers.iter().flatten().map(|marked| marked.time).max().unwrap_or_default();
-            self.store_settings(&mut markers, &first.with_limits(max_lease, wait, now)).await?;
+            let second = first.with_limits(max_lease, wait, now).after(&present, now);
+            self.store_settings(&mut markers, &second).await?;
         }
         self.describe(seen, &markers, &[])
     }
@@ -156,7 +157,7 @@ impl Cluster {
         *markers = self.maintenance.round().await;
         let all = Markers(markers);
         let has_them =
-            |marked: &Marked| marked.recovery().is_some_and(|it| it.settings == *settings);
+            |marked: &Marked| marked.recovery().is_some_and(|it| it.settings.is_same(settings));
         let problem = "it failed, or another operator changed the limits at the same time";
         let failed = (0..markers.len())
             .filter(|node| !all.0[*node].as_ref().is_some_and(has_them) || all.is_outdated(*node));

@@ -41,6 +41,9 @@ pub(crate) struct ClusterSettings {
     pub(crate) addresses: Vec<u32>,
     /// A random number of the change of the limits, so that it can tell its own version from another one's.
     pub(crate) nonce: u32,
+    /// Leases that were granted under an earlier maximum may last until then. `None` if that is not recorded: in the
+    /// first version, during a change, and after a client of release 5d5406dc has written the marker.
+    pub(crate) old_leases_end: Option<WallTime>,
 }
 
 impl ClusterSettings {
@@ -54,6 +57,7 @@ impl ClusterSettings {
             protected_until: WallTime::default(),
             addresses,
             nonce: 0,
+            old_leases_end: None,
         }
     }
 
@@ -74,6 +78,7 @@ impl ClusterSettings {
         Self {
             version: self.version + 1,
             nonce,
+            old_leases_end: None,
             max_lease: self.max_lease.min(whole_millis(max_lease)),
             recovery_wait: self.recovery_wait.max(whole_millis(recovery_wait)),
             ..self.clone()
@@ -88,6 +93,25 @@ impl ClusterSettings {
         }
         let new = Self::new(max_lease, wait, self.addresses.clone());
         Self { version: self.version + 1, protected_until, nonce: self.nonce, ..new }
+    }
+
+    /// Records when the leases of the `earlier` settings end, which no node grants any more at `now`.
+    pub(crate) fn after(self, earlier: &Self, now: WallTime) -> Self {
+        Self { old_leases_end: Some(now.plus(earlier.longest_validity(now))), ..self }
+    }
+
+    /// The longest time from `now` for which any holder may rely on its lock.
+    pub(crate) fn longest_validity(&self, now: WallTime) -> Duration {
+        match self.old_leases_end {
+            Some(end) => self.max_lease.max(end.saturating_since(now)),
+            None if self.version == 1 => self.max_lease,
+            None => LONGEST_MAX_LEASE,
+        }
+    }
+
+    /// Whether this is the same change. Clients of release 5d5406dc don't keep all of it.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        *self == Self { old_leases_end: self.old_leases_end, ..other.clone() }
     }
 }
 
@@ -118,6 +142,20 @@ mod tests {
         for (after, wait) in [(0, 5), (3, 2), (4, 1), (9, 1)] {
             assert_eq!(new.wait(NOW.plus(after * MINUTE)), wait * MINUTE + LONGEST_DISCOVERY);
         }
+    }
+
+    #[test]
+    fn a_holder_may_rely_on_an_earlier_maximum_until_its_leases_end() {
+        let set = |old: &ClusterSettings, max| {
+            old.before(max, Duration::ZERO, 7).with_limits(max, Duration::ZERO, NOW).after(old, NOW)
+        };
+        let old = ClusterSettings::new(60 * MINUTE, Duration::ZERO, Vec::new());
+        let twice = set(&set(&old, 5 * MINUTE), MINUTE);
+        for (after, longest) in [(0, 60), (50, 10), (70, 1)] {
+            assert_eq!(twice.longest_validity(NOW.plus(after * MINUTE)), longest * MINUTE);
+        }
+        let unfinished = twice.before(MINUTE, MINUTE, 7);
+        assert_eq!(set(&unfinished, MINUTE).longest_validity(NOW), LONGEST_MAX_LEASE);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Hazard: a revoked holder keeps its lock, a revocation hits a later holder, or two holders overlap.
 
 use everlock::ListedKind;
+use everlock::cluster::Limits;
 
 use super::listing::listed;
 use crate::support::pair_of_format;
@@ -207,4 +208,19 @@ async fn the_lock_of_another_redlock_client_is_left_alone() {
     let error = client.revoke("r", None).await.unwrap_err();
     assert!(matches!(error, Error::Config(ConfigError::ForeignLock)), "{error}");
     assert!(cluster[0].keys().iter().all(|key| !key.contains("revoked")));
+}
+
+#[tokio::test]
+async fn a_minimum_hold_ends_after_a_change_of_the_limits_but_no_earlier_lease_does() {
+    let (cluster, client) = real_for_a_crowd(3).await;
+    let old = client.acquire("old", once().lease(MAX_LEASE)).await.unwrap();
+    let _job = client.lock("job", once().min_hold(30 * 24 * 60 * MINUTE)).await.unwrap();
+    client.drained(SLOW_STEP).await;
+    let limits = Limits::new().max_lease(MINUTE).recovery_wait(MINUTE);
+    operator(cluster.urls()).set(limits).await.unwrap();
+    for key in ["old", "job"] {
+        client.revoke(key, None).await.unwrap();
+        let remaining = listed(&client, key).await[0].holders[0].remaining.unwrap();
+        assert!(old.remaining() <= remaining && remaining <= MAX_LEASE, "{key}: {remaining:?}");
+    }
 }

@@ -57,7 +57,12 @@ impl fmt::Display for StoredMarker {
             settings.nonce,
         )?;
         // The marker is read with each write, so it is shorter on servers that evict no keys.
-        if *evictions == EvictionRecord::default() { Ok(()) } else { write!(f, " {evictions}") }
+        match settings.old_leases_end {
+            // Release 5d5406dc ignores this word.
+            Some(end) => write!(f, " {evictions} {}", end.as_micros()),
+            None if *evictions == EvictionRecord::default() => Ok(()),
+            None => write!(f, " {evictions}"),
+        }
     }
 }
 
@@ -113,7 +118,7 @@ impl StoredMarker {
             own: word()?.parse().ok()?,
             known: numbers(word()?, nodes)?,
         };
-        let recovery = Recovery {
+        let mut recovery = Recovery {
             generations: Arc::new(generations),
             phase,
             is_indexed: word()? == "1",
@@ -125,9 +130,11 @@ impl StoredMarker {
                 protected_until: time(word()?)?,
                 addresses: numbers(word()?, nodes)?,
                 nonce: word()?.parse().ok()?,
+                old_leases_end: None,
             },
             evictions: word().map_or(Some(EvictionRecord::default()), EvictionRecord::parse)?,
         };
+        recovery.settings.old_leases_end = word().and_then(time);
         Some(Self { marker, recovery: Some(recovery) })
     }
 }
@@ -147,7 +154,7 @@ mod tests {
             ("3 5 2002 4 0 -", "numbered:0 0 7 7,0,0 0 -"),
             ("3 5 2002 4 0 -", "lost:0 - 0 0,0,0 1 -"),
         ] {
-            for evictions in ["", " 5:100:10:1:0:77"] {
+            for evictions in ["", " 5:100:10:1:0:77", " 5:100:10:1:0:77 88"] {
                 let text = format!("{head} {COMMON} {recovery} {SETTINGS}{evictions}");
                 assert_eq!(StoredMarker::parse(&text).expect(&text).to_string(), text);
             }

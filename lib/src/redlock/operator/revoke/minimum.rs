@@ -8,20 +8,16 @@ use futures_util::future::join_all;
 
 use super::{Reading, Target};
 use crate::core::members::marker::stored::Marked;
-use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::core::operator::survey::ListedKind;
 use crate::core::stored::codes::StoredOwner;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::error::Error;
 use crate::redlock::{LockRef, Redlock};
 
-/// The longest time for which a holder may rely on a lock from now on. If the settings have changed, the lock may have
-/// been granted under any maximum lease.
+/// The longest time for which a holder may rely on a lock from now on.
 pub(super) fn longest_validity(markers: &[Marked]) -> Option<Duration> {
-    let of = |marked: &Marked| {
-        let settings = marked.stored.as_ref()?.settings()?;
-        Some(if settings.version == 1 { settings.max_lease } else { LONGEST_MAX_LEASE })
-    };
+    let of =
+        |marked: &Marked| Some(marked.stored.as_ref()?.settings()?.longest_validity(marked.time));
     markers.iter().filter_map(of).max()
 }
 
