@@ -21,6 +21,7 @@ pub(crate) enum Attachment {
     Find { owner: Arc<str>, is_upgrade: bool },
     Stale(Option<Arc<Slots>>),
     Overtaken,
+    Burial,
     Mark { limit: u16 },
 }
 

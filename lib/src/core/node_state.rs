@@ -215,6 +215,7 @@ impl NodeState {
             Op::Release { owner, up_to, tombstone, .. } => {
                 self.release(now, lock, owner, *up_to, *tombstone)
             }
+            Op::Bury { up_to, .. } => self.tombstones.bury(reading, lock, *up_to),
             Op::Finish { owner, up_to, min_hold, .. } => {
                 self.finish(now, lock, owner, *up_to, *min_hold)
             }
@@ -345,11 +346,25 @@ impl NodeState {
             if lock.owner != copy.owner {
                 return Vote::Exists;
             }
-            copy.entry = lock.entry.held_at(copy.entry.number());
+            let owner = copy.owner.as_str();
+            if !self.is_revoked_before(resource, owner, [lock.entry, copy.entry], reading.time) {
+                copy.entry = lock.entry.held_at(copy.entry.number());
+            }
             copy.expires = copy.expires.max(lock.expires);
         }
         self.set(resource, copy.entry, &copy.owner, copy.expires);
         Vote::Granted
+    }
+
+    /// Whether the owner's `present` value is of a revoked acquisition that has ended before that of a `copy`.
+    fn is_revoked_before(
+        &self,
+        lock: &Resource,
+        owner: &str,
+        [present, copy]: [Entry; 2],
+        now: WallTime,
+    ) -> bool {
+        present.number() < copy.since() && self.if_revoked(lock, owner, present, now).is_some()
     }
 
     /// Adds a waiter to the queue, or renews its ticket.

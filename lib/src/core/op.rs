@@ -54,6 +54,8 @@ pub(crate) enum Op {
     /// Deletes the owner's lock, unless its number is above `up_to`: `release.lua`. Only a release that goes to all
     /// nodes may leave a [tombstone](super::rebuild::tombstone).
     Release { lock: Resource, owner: OwnerId, up_to: u64, publish: bool, tombstone: bool },
+    /// Stores the tombstone for a release that another node has missed, under its `key`: `bury.lua`.
+    Bury { key: Resource, up_to: u64 },
     /// A release that leaves the lock for the rest of its [minimum hold](super::stored::minimum): `finish.lua`.
     Finish { lock: Resource, owner: OwnerId, up_to: u64, publish: bool, min_hold: Duration },
     /// Deletes the lock if only this call has taken it: `undo.lua`.
@@ -145,6 +147,7 @@ impl Op {
             | Self::Inspect { lock }
             | Self::RecordStep { lock, .. }
             | Self::Revoke { key: lock, .. }
+            | Self::Bury { key: lock, .. }
             | Self::AcquireShare { lock, .. }
             | Self::ExtendShare { lock, .. }
             | Self::CopyShare { lock, .. }
@@ -172,6 +175,7 @@ impl Op {
             Self::Copy { .. }
             | Self::CopyShare { .. }
             | Self::Revoke { .. }
+            | Self::Bury { .. }
             | Self::DeleteStale { .. }
             | Self::DeleteOvertaken { .. } => "repair",
             Self::Release { .. }

@@ -54,6 +54,10 @@ impl From<Op> for Command {
                 let owner = OwnerId::unchecked(revocation::OWNER);
                 Self::Repair { resource, owner, number, since, lease }
             }
+            Op::Bury { key, up_to: number } => {
+                let (resource, owner) = (key.attach(Attachment::Burial), StoredOwner::Nobody.id());
+                Self::Repair { resource, owner, number, since: number, lease: NO_TIME }
+            }
             Op::DeleteStale { lock, owner, slots, cutoff: number, since } => {
                 let resource = lock.attach(Attachment::Stale(slots));
                 Self::Repair { resource, owner, number, since, lease: NO_TIME }
@@ -114,7 +118,9 @@ impl From<Command> for Op {
 impl From<&Command> for Op {
     #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
     fn from(command: &Command) -> Self {
-        use Attachment::{Entry, Find, Mark, MinHold, Overtaken, Slots, Stale, Take, Tombstone};
+        use Attachment::{
+            Burial, Entry, Find, Mark, MinHold, Overtaken, Slots, Stale, Take, Tombstone,
+        };
         let Some(resource) = command.resource() else { return Self::Ping };
         let (lock, attachment) = resource.detach();
         let min_hold = if let Some(MinHold(time)) = attachment { time } else { NO_TIME };
@@ -161,6 +167,7 @@ impl From<&Command> for Op {
                         cutoff: number,
                         since,
                     },
+                    Some(Burial) => Self::Bury { key: lock, up_to: number },
                     Some(Overtaken) => Self::DeleteOvertaken {
                         lock,
                         owner: owner.clone(),

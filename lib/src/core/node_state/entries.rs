@@ -81,7 +81,9 @@ impl NodeState {
         }
         if let Some(own) = self.entry_of(lock, &id) {
             copy.slots.merge(&own.slots);
-            copy.entry = own.entry.held_at(copy.entry.number());
+            if !self.is_revoked_before(lock, &id.0, [own.entry, copy.entry], reading.time) {
+                copy.entry = own.entry.held_at(copy.entry.number());
+            }
             copy.expires = copy.expires.max(own.expires);
         }
         if self.held_by_another(lock, key, reading.time).is_some()
@@ -116,7 +118,7 @@ impl NodeState {
         };
         self.remove_entry(lock, id, now);
         if leaves_tombstone {
-            self.tombstones.leave(lock, tombstone::Holder::of_entry(&id.0, id.1), entry, now);
+            self.tombstones.leave(lock, tombstone::Holder::of_entry(&id.0, id.1), entry, None, now);
         }
         Vote::Released { since: Some(entry.since()) }
     }

@@ -57,8 +57,9 @@ impl Holders {
     pub(super) fn trim_stale(&mut self, owner: &str, slots: Option<&Slots>, cutoff: u64) -> bool {
         let whole = Slots::any(Access::Upgrade);
         let (slots, mut has_changed) = (slots.unwrap_or(&whole), false);
-        self.entries.retain(|(of, _), Holder { entry, slots: other, .. }| {
-            if **of == *owner || entry.number() > cutoff || !slots.conflicts_with(other) {
+        self.entries.retain(|(of, is_upgrade), Holder { entry, slots: other, .. }| {
+            let is_own = **of == *owner && (slots.is_exclusive() || !is_upgrade);
+            if is_own || entry.number() > cutoff || !slots.conflicts_with(other) {
                 return true;
             }
             other.numbers.retain(|it| *it <= slots.total && !slots.numbers.contains(it));

@@ -55,7 +55,14 @@ impl NodeState {
             && let Some(lock) = self.locks.remove(resource)
             && tombstone
         {
-            self.tombstones.leave(resource, Holder::of_lock(owner.as_str()), lock.entry, now);
+            let minimum = (lock.owner != *owner).then_some(lock.expires);
+            self.tombstones.leave(
+                resource,
+                Holder::of_lock(owner.as_str()),
+                lock.entry,
+                minimum,
+                now,
+            );
         }
         vote
     }

@@ -109,7 +109,9 @@ impl NodeState {
         };
         let (is_old, expires) = (present.entry.number() <= cutoff, present.expires);
         if key == Key::Exclusive {
-            return is_old && !present.belongs_to(owner) && self.locks.remove(lock).is_some();
+            // The holder of an entry may have left its own key, on a node that has missed its downgrade.
+            let stays = present.belongs_to(owner) && (slots.is_none() || present.owner != *owner);
+            return is_old && !stays && self.locks.remove(lock).is_some();
         }
         let holders = self.shares.get_mut(lock);
         let has_trimmed = holders.is_some_and(|all| all.trim_stale(owner.as_str(), slots, cutoff));

@@ -1,8 +1,9 @@
 //! *Tombstones*: they show a rebuild that a lock was released, although a peer still has it.
 //!
 //! A node may miss a release for good, if the client ends before the node is back. Rebuilds would spread that value,
-//! and block the next holder on more nodes. So a release leaves the entry that it deletes under a key of its own
-//! (`tombstone.lua`). It does so only for locks that were extended: short ones are too many.
+//! and block the next holder on more nodes. So the client stores a tombstone on the other nodes as soon as one fails
+//! (`bury.lua`). The client may end even before that. So a release also leaves one itself (`tombstone.lua`), but only
+//! for locks that were extended and for finished jobs: short locks are too many.
 //!
 //! Invariant: a rebuild ignores only values that the release would delete, if it arrived at their peers.
 
@@ -13,13 +14,65 @@ use sha1_smol::Sha1;
 
 use super::shares::StoredShare;
 use super::{StoredLock, shared_value};
-use crate::core::names::Resource;
+use crate::core::names::{OwnerId, Resource};
+use crate::core::op::Op;
+use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::entry::Entry;
 
 /// The beginning of the keys of all tombstones.
 pub(crate) const KEY_PREFIX: &str = "everlock~tombstone:";
-/// Three default leases. The memory of a node grows with this time.
+/// The least life: three default leases. The memory of a node grows with this time.
 pub(crate) const LIFE: Duration = Duration::from_secs(30);
+
+/// What a tombstone says about the values of its holder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tombstone {
+    /// A release has deleted this acquisition, up to this number.
+    Deleted { since: u64, number: u64 },
+    /// A node has missed the release of all values up to this number.
+    Missed { up_to: u64 },
+}
+
+impl Tombstone {
+    /// Reads the value of its key. That is the head of an entry, with the same number twice for a missed release.
+    pub(crate) fn read(value: &[u8]) -> Option<Self> {
+        let entry = Entry::of_value(value)?;
+        let (since, number) = (entry.since(), entry.number());
+        Some(if since == number {
+            Self::Missed { up_to: number }
+        } else {
+            Self::Deleted { since, number }
+        })
+    }
+
+    pub(crate) const fn entry(self) -> Entry {
+        match self {
+            Self::Deleted { since, number } => Entry::Held { number, since },
+            Self::Missed { up_to } => Entry::Held { number: up_to, since: up_to },
+        }
+    }
+
+    pub(crate) fn covers(self, value: Entry) -> bool {
+        match self {
+            Self::Deleted { since, number } => value.since() == since && value.number() <= number,
+            Self::Missed { up_to } => value.number() <= up_to,
+        }
+    }
+}
+
+/// The operation that stores the tombstone for a release that a node has missed. `None` if it may leave none.
+pub(crate) fn burial(release: &Op) -> Option<Op> {
+    let (holder, lock, up_to) = match release {
+        Op::Release { lock, owner, up_to, tombstone: true, .. } => {
+            (Holder::of_lock(owner.as_str()), lock, *up_to)
+        }
+        Op::ReleaseShare { lock, owner, is_upgrade, up_to, tombstone: true, .. } => {
+            (Holder::of_entry(owner.as_str(), *is_upgrade), lock, *up_to)
+        }
+        _ => return None,
+    };
+    Some(Op::Bury { key: holder.key(lock), up_to })
+}
 
 /// The owner of the whole lock, or of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +91,16 @@ impl<'a> Holder<'a> {
         Self { kind: if is_exclusive { 'x' } else { 's' }, owner }
     }
 
+    /// The release of its values up to a number, for a node that has missed that.
+    pub(crate) fn release(self, lock: &Resource, up_to: u64) -> Op {
+        let (lock, owner) = (lock.clone(), OwnerId::unchecked(self.owner));
+        let (is_upgrade, publish, tombstone) = (self.kind == 'x', true, false);
+        if self.kind == 'w' {
+            return Op::Release { lock, owner, up_to, publish, tombstone };
+        }
+        Op::ReleaseShare { lock, owner, is_upgrade, up_to, publish, tombstone }
+    }
+
     /// The key of its tombstone.
     pub(crate) fn key(self, lock: &Resource) -> Resource {
         let (lock, Self { kind, owner }) = (lock.as_str(), self);
@@ -53,14 +116,33 @@ fn of_share(share: &StoredShare) -> (Holder<'_>, Entry) {
 /// `None` for a shared lock, a placeholder, and the value of another Redlock client.
 fn of_whole(lock: &StoredLock) -> Option<(Holder<'_>, Entry)> {
     let (entry, owner) = Entry::parse(std::str::from_utf8(&lock.value).ok()?)?;
+    let owner = if let StoredOwner::Finished(job) = StoredOwner::of(owner) { job } else { owner };
     (!lock.may_have_shares()).then_some((Holder::of_lock(owner), entry))
+}
+
+fn holders(lock: &StoredLock) -> impl Iterator<Item = (Holder<'_>, Entry)> {
+    lock.shares.iter().flatten().map(of_share).chain(of_whole(lock))
+}
+
+fn is_covered((holder, entry): (Holder<'_>, Entry), by: &[(Holder<'_>, Tombstone)]) -> bool {
+    by.iter().any(|(of, tombstone)| tombstone.covers(entry) && *of == holder)
+}
+
+/// The releases that a peer with this value has missed.
+pub(crate) fn missed_releases(
+    name: &Resource,
+    lock: &StoredLock,
+    tombstones: &[(Holder<'_>, Tombstone)],
+) -> Vec<Op> {
+    let released = holders(lock).filter(|value| is_covered(*value, tombstones));
+    released.map(|(holder, entry)| holder.release(name, entry.number())).collect()
 }
 
 /// The holders in a witness that some peers lack. Only these can have a tombstone that matters.
 pub(crate) fn doubted<'a>(witness: &[Option<&'a StoredLock>]) -> Vec<Holder<'a>> {
     let mut peers: BTreeMap<_, usize> = BTreeMap::new();
     for lock in witness.iter().flatten() {
-        for (holder, _) in lock.shares.iter().flatten().map(of_share).chain(of_whole(lock)) {
+        for (holder, _) in holders(lock) {
             *peers.entry(holder).or_default() += 1;
         }
     }
@@ -71,21 +153,16 @@ pub(crate) fn doubted<'a>(witness: &[Option<&'a StoredLock>]) -> Vec<Holder<'a>>
 /// The value of a peer without what these tombstones cover.
 pub(crate) fn without_released(
     lock: &StoredLock,
-    tombstones: &[(Holder<'_>, Entry)],
+    tombstones: &[(Holder<'_>, Tombstone)],
 ) -> Option<StoredLock> {
-    let is_released = |(holder, entry): (Holder<'_>, Entry)| {
-        tombstones.iter().any(|(of, last)| {
-            last.since() == entry.since() && last.number() >= entry.number() && *of == holder
-        })
-    };
-    if of_whole(lock).is_some_and(is_released) {
+    if of_whole(lock).is_some_and(|value| is_covered(value, tombstones)) {
         return None;
     }
     let mut rest = lock.clone();
     let Some(shares) = rest.shares.as_mut().filter(|all| !all.is_empty()) else {
         return Some(rest);
     };
-    shares.retain(|share| !is_released(of_share(share)));
+    shares.retain(|share| !is_covered(of_share(share), tombstones));
     // A placeholder may stand for other owners.
     (!shares.is_empty() || lock.value != shared_value().as_bytes()).then_some(rest)
 }
@@ -94,9 +171,9 @@ pub(crate) fn without_released(
 mod tests {
     use super::*;
     use crate::core::shared::Slots;
-    use crate::core::stored::codes::StoredOwner;
 
     const LAST: Entry = Entry::Held { number: 8, since: 5 };
+    const DELETED: Tombstone = Tombstone::Deleted { number: 8, since: 5 };
 
     fn whole(owner: &str, since: u64, number: u64) -> StoredLock {
         let value = (Entry::Held { number, since }.head() + owner).into_bytes();
@@ -119,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_tombstone_covers_only_its_acquisition_up_to_its_number() {
-        let tombstones = [(Holder::of_lock("a"), LAST)];
+        let tombstones = [(Holder::of_lock("a"), DELETED)];
         for released in [whole("a", 5, 8), whole("a", 5, 5)] {
             assert_eq!(without_released(&released, &tombstones), None);
         }
@@ -131,9 +208,25 @@ mod tests {
     }
 
     #[test]
+    fn a_missed_release_covers_each_acquisition_of_its_owner_up_to_its_number() {
+        let missed = Tombstone::Missed { up_to: 8 };
+        assert_eq!(Tombstone::read(&missed.entry().head_bytes()), Some(missed));
+        let (name, tombstones) = (Resource::new("r").unwrap(), [(Holder::of_lock("a"), missed)]);
+        let finished = StoredOwner::Finished("a").to_string();
+        for released in [whole("a", 5, 7), whole("a", 7, 7), whole(&finished, 2, 7)] {
+            assert_eq!(without_released(&released, &tombstones), None);
+            let release = Holder::of_lock("a").release(&name, 7);
+            assert_eq!(missed_releases(&name, &released, &tombstones), [release]);
+        }
+        for kept in [whole("a", 5, 9), whole("b", 5, 8), shared(&["a"])] {
+            assert_eq!(missed_releases(&name, &kept, &tombstones), []);
+        }
+    }
+
+    #[test]
     fn a_shared_lock_ends_with_its_last_entry_and_a_placeholder_stays() {
         let tombstones =
-            [(Holder::of_entry("a", false), LAST), (Holder::of_entry("b", true), LAST)];
+            [(Holder::of_entry("a", false), DELETED), (Holder::of_entry("b", true), DELETED)];
         let placeholder =
             |owners| with_entries(whole(StoredOwner::PLACEHOLDER, 0, 8).value, owners);
         for (lock, rest) in [

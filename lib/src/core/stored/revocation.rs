@@ -36,17 +36,39 @@ pub(crate) fn life(remaining: Duration) -> Duration {
 
 /// Whether more nodes have refused a request because its owner is revoked than because another owner has the lock.
 pub(crate) fn is_refused<'a>(votes: impl IntoIterator<Item = Option<&'a Vote>>) -> bool {
-    let weight = |vote: Option<&Vote>| match vote {
-        Some(vote) if vote.blocker() == Some(Blocker::Revocation) => 1,
-        Some(Vote::Held { .. }) => -1,
-        _ => 0,
-    };
-    votes.into_iter().map(weight).sum::<i32>() > 0
+    let (revoked, taken) = refusals(votes);
+    revoked > taken
+}
+
+/// The same for a request of a holder, for which as many are enough. It ends when any quorum has refused it, and a
+/// rival's attempt or a stale value may be on one of these nodes.
+pub(crate) fn is_holder_refused<'a>(votes: impl IntoIterator<Item = Option<&'a Vote>>) -> bool {
+    let (revoked, taken) = refusals(votes);
+    revoked >= taken.max(1)
+}
+
+/// The nodes that have a revocation, and those that have another owner's value.
+fn refusals<'a>(votes: impl IntoIterator<Item = Option<&'a Vote>>) -> (usize, usize) {
+    votes.into_iter().flatten().fold((0, 0), |(revoked, taken), vote| match vote {
+        vote if vote.blocker() == Some(Blocker::Revocation) => (revoked + 1, taken),
+        Vote::Held { .. } => (revoked, taken + 1),
+        _ => (revoked, taken),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_holder_learns_of_its_revocation_beside_a_stale_value() {
+        let revoked = Vote::blocked_by(Blocker::Revocation, MARGIN);
+        let stale = Vote::Held { remaining: None, since: Some(1 << 50) };
+        let votes = [Some(&stale), Some(&revoked), None];
+        assert!(is_holder_refused(votes) && !is_refused(votes));
+        assert!(!is_holder_refused([Some(&stale), Some(&revoked), Some(&stale)]));
+        assert!(!is_holder_refused([Some(&Vote::Absent), None]));
+    }
 
     #[test]
     fn each_lock_and_owner_have_a_key_of_their_own() {

@@ -102,6 +102,7 @@ scripts! {
     EXTEND = "extend.lua";
     REPAIR = "repair.lua";
     RELEASE = "release.lua";
+    BURY = "bury.lua";
     FINISH = "finish.lua";
     UNDO = "undo.lua";
     LEAVE_QUEUE = "leave_queue.lua";
@@ -126,11 +127,12 @@ scripts! {
 }
 
 /// The scripts that each connection loads. The others are loaded when they are needed.
-pub(super) static ALL: [&LazyLock<Script>; 14] = [
+pub(super) static ALL: [&LazyLock<Script>; 15] = [
     &ACQUIRE,
     &EXTEND,
     &REPAIR,
     &RELEASE,
+    &BURY,
     &FINISH,
     &UNDO,
     &LEAVE_QUEUE,

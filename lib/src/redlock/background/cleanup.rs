@@ -3,11 +3,12 @@
 //! Each command is sent at once, so that it arrives after the command that it cancels and before later
 //! commands of the client. If the node does not respond, or responds with an error, one task for each node
 //! sends the command again. While the node fails, it gets one command at a time, after pauses that double.
+//! The process may end first, so the other nodes get a tombstone for each release that has failed.
 //!
 //! Invariant: each command is executed or given up, and the observer receives one event for it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -15,6 +16,7 @@ use tokio::sync::Notify;
 
 use crate::clock::Moment;
 use crate::core::op::Op;
+use crate::core::rebuild::tombstone::burial;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
 use crate::entropy::roll;
 use crate::environment::Environment;
@@ -52,6 +54,8 @@ struct Queue {
     state: Arc<Mutex<State>>,
     /// Notified when no command is left, and when one has failed.
     changed: Notify,
+    /// The clean-ups of the other nodes.
+    others: OnceLock<Vec<Weak<Self>>>,
 }
 
 #[derive(Default)]
@@ -110,9 +114,14 @@ impl Cleanup {
                 environment: Arc::clone(environment),
                 state: Arc::default(),
                 changed: Notify::new(),
+                others: OnceLock::new(),
             })
         };
         let queues: Vec<_> = nodes.iter().map(queue).collect();
+        for queue in &queues {
+            let others = queues.iter().filter(|other| !Arc::ptr_eq(other, queue));
+            queue.others.get_or_init(|| others.map(Arc::downgrade).collect());
+        }
         let states: Vec<_> = queues.iter().map(|queue| Arc::clone(&queue.state)).collect();
         let wait_until = move || may_end(&states);
         environment.background.wait_until(wait_until);
@@ -128,18 +137,7 @@ impl Cleanup {
         retry_for: Duration,
         trace: Option<&Arc<dyn Trace>>,
     ) {
-        let queue = Arc::clone(&self.queues[node]);
-        let now = queue.environment.clock.now();
-        let pending = Pending { op: op.clone(), until: now + retry_for, has_failed: false };
-        let (number, given_up) = queue.state.lock().add(pending);
-        queue.give_up(given_up);
-        let replied = Arc::clone(&queue);
-        let on_reply = move |_, reply| replied.replied(number, &reply);
-        // The driver is dropped here, so the reply goes to the closure.
-        let driver = Driver::with_late(now + REPLY_TIMEOUT, on_reply).traced(trace);
-        driver.send_to(&*queue.node, 0, op);
-        drop(driver);
-        self.environment.background.wait_at_end();
+        self.queues[node].send(op, retry_for, trace);
     }
 
     /// Repeats a command for `retry_for` that was sent before and failed.
@@ -172,6 +170,28 @@ impl Cleanup {
 }
 
 impl Queue {
+    fn send(self: &Arc<Self>, op: Op, retry_for: Duration, trace: Option<&Arc<dyn Trace>>) {
+        let now = self.environment.clock.now();
+        let pending = Pending { op: op.clone(), until: now + retry_for, has_failed: false };
+        let (number, given_up) = self.state.lock().add(pending);
+        self.give_up(given_up);
+        let replied = Arc::clone(self);
+        let on_reply = move |_, reply| replied.replied(number, &reply);
+        // The driver is dropped here, so the reply goes to the closure.
+        let driver = Driver::with_late(now + REPLY_TIMEOUT, on_reply).traced(trace);
+        driver.send_to(&*self.node, 0, op);
+        drop(driver);
+        self.environment.background.wait_at_end();
+    }
+
+    /// Stores a tombstone on the other nodes that are up.
+    fn bury(&self, burial: &Op) {
+        let others = self.others.get().into_iter().flatten().filter_map(Weak::upgrade);
+        for other in others.filter(|other| serves(&*other.node)) {
+            other.send(burial.clone(), REPLY_TIMEOUT, None);
+        }
+    }
+
     fn replied(self: &Arc<Self>, number: u64, reply: &Reply) {
         let mut state = self.state.lock();
         let Some(pending) = state.commands.remove(&number) else {
@@ -194,6 +214,9 @@ impl Queue {
         mut pending: Pending,
         fault: FaultKind,
     ) {
+        // A long outage must not fill the other nodes.
+        let is_new = !pending.has_failed && state.commands.len() < MAX_COMMANDS;
+        let burial = is_new.then(|| burial(&pending.op)).flatten();
         pending.has_failed = true;
         // Waiters may have found the lock held since.
         pending.op.publish();
@@ -202,6 +225,9 @@ impl Queue {
         let repeats = std::mem::replace(&mut state.repeats, true);
         drop(state);
         self.give_up(given_up);
+        if let Some(burial) = burial {
+            self.bury(&burial);
+        }
         self.changed.notify_waiters();
         if !repeats {
             let queue = Arc::clone(self);

@@ -8,6 +8,7 @@
 //!
 //! Invariant: a copy is sent only within the validity of the lock, and its lease is the rest of that validity.
 
+mod released;
 mod stale;
 mod table;
 
@@ -196,8 +197,13 @@ impl Inner {
 
     async fn take_step(self: Arc<Self>, step: Step) {
         match step {
-            Step::Copy { lock, needs_new_number, blocked } => {
-                let number = if needs_new_number { self.number() } else { lock.number };
+            Step::Copy { lock, refused_by, blocked } => {
+                let number = refused_by.map_or(lock.number, |_| self.number());
+                if let Some(node) = refused_by
+                    && self.end_if_released(&lock, node).await
+                {
+                    return;
+                }
                 // A cutoff that waits for a silent node must not delay the copies.
                 join(self.delete_stale(&lock, &blocked), self.try_to_copy(&lock, number)).await;
             }

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use crate::core::holding::step::{RELEASED, Step};
 use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::quorum::replies::Replies;
-use crate::core::stored::revocation::is_refused;
+use crate::core::stored::revocation::is_holder_refused;
 use crate::core::vote::Vote;
 use crate::error::Error;
 use crate::redlock::{Grant, Inner, LockRef, Redlock, quorum};
@@ -152,7 +152,9 @@ impl Inner {
         let report = quorum::report(&self.nodes, replies.counted());
         let usable = replies.votes().filter(|vote| *vote != Some(&Vote::NotALock)).count();
         match outcome {
-            HoldOutcome::HeldByAnother | HoldOutcome::NotHeld if is_refused(replies.votes()) => {
+            HoldOutcome::HeldByAnother | HoldOutcome::NotHeld
+                if is_holder_refused(replies.votes()) =>
+            {
                 Error::Revoked { report }
             }
             HoldOutcome::HeldByAnother => {

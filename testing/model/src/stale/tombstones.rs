@@ -1,15 +1,16 @@
 //! The model of a rebuild that ignores released locks.
 //!
-//! A release that deletes an extended lock leaves a *tombstone*. A rebuild ignores the values that a tombstone on any peer
-//! covers. The release may reach each node at any time or never, the lock may be acquired again, and its holder may
-//! delete a copy from a single node.
+//! A release that deletes an extended lock leaves a *tombstone*, and its client stores one if a node misses the release.
+//! A rebuild ignores the values that a tombstone on any peer covers, and deletes them. The release may reach each node
+//! at any time or never, the lock may be acquired again, and its holder may delete a copy from a single node.
 
 use stateright::{Model, Property};
 
 use super::{KEPT, NODES, is_quorum};
 
 /// The name of the promise in the output.
-pub const DROPPED: &str = "P3: a rebuild copies no extended lock that a peer has released";
+pub const DROPPED: &str =
+    "P3: a rebuild copies and leaves no lock for which a peer has a tombstone";
 
 /// The first lock, after its extension. Its release has the same number.
 const FIRST: Lock = Lock { owner: 0, since: 2, number: 4 };
@@ -32,6 +33,10 @@ rules! {
     compares_numbers,
     /// A copy that is deleted from a single node leaves none.
     only_releases,
+    /// The owner's next lock has a higher number than a release whose client has stored a tombstone.
+    orders_steps,
+    /// A rebuild sends the release to the peers that have missed it.
+    repeats_releases,
 }
 
 /// The configuration of the model.
@@ -53,6 +58,8 @@ struct Node {
     value: Option<Lock>,
     tombstone: Option<Lock>,
     has_released: bool,
+    /// Whether the client has stored a tombstone here. That covers each `since`.
+    is_buried: bool,
 }
 
 /// A state of the model.
@@ -74,6 +81,8 @@ pub enum Action {
     DeleteCopy(usize),
     /// The release of the first lock arrives at a node.
     Release(usize),
+    /// A node has not answered the release, and the client's tombstone arrives at this one.
+    Bury(usize),
     /// The next acquire arrives at a node.
     Acquire(usize),
     /// The first node loses its data, and gets that of the others.
@@ -81,20 +90,26 @@ pub enum Action {
 }
 
 impl Config {
-    fn covers(self, tombstone: Lock, value: Lock) -> bool {
-        self.rules.reads_tombstones
-            && (tombstone.owner == value.owner || !self.rules.compares_owners)
-            && (tombstone.since == value.since || !self.rules.compares_since)
-            && (tombstone.number >= value.number || !self.rules.compares_numbers)
+    fn covers(self, node: &Node, value: Lock) -> bool {
+        let covers = |tombstone: Lock, has_any_since: bool| {
+            self.rules.reads_tombstones
+                && (tombstone.owner == value.owner || !self.rules.compares_owners)
+                && (tombstone.since == value.since || has_any_since)
+                && (tombstone.number >= value.number || !self.rules.compares_numbers)
+        };
+        node.tombstone.is_some_and(|it| covers(it, !self.rules.compares_since))
+            || node.is_buried && covers(FIRST, true)
     }
 }
 
 impl State {
-    fn acquire(&mut self, node: usize) -> Option<()> {
+    fn acquire(&mut self, node: usize, rules: Rules) -> Option<()> {
         let next = self.next;
         // The limit of processes that share an owner id: a late release would delete this lock, too.
         let is_behind = next.owner == FIRST.owner && next.number <= FIRST.number;
         (!is_behind || self.nodes.iter().all(|node| node.has_released)).then_some(())?;
+        let is_buried = self.nodes.iter().any(|node| node.is_buried);
+        (!(is_behind && is_buried && rules.orders_steps)).then_some(())?;
         let value = &mut self.nodes[node].value;
         let present = value.unwrap_or(next);
         (present.owner == next.owner).then_some(())?;
@@ -129,7 +144,7 @@ impl Model for Config {
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         if state.rebuilt.is_none() {
-            let steps = [Action::DeleteCopy, Action::Release, Action::Acquire];
+            let steps = [Action::DeleteCopy, Action::Release, Action::Bury, Action::Acquire];
             actions.extend((0..NODES).flat_map(|node| steps.map(|step| step(node))));
             actions.push(Action::Rebuild);
         }
@@ -151,14 +166,19 @@ impl Model for Config {
                 node.tombstone = deleted.filter(|it| it.number > it.since).or(node.tombstone);
                 state.first_votes = [false; NODES];
             }
-            Action::Acquire(node) => state.acquire(node)?,
+            Action::Bury(node) => {
+                last.nodes.iter().any(|node| !node.has_released).then_some(())?;
+                (state.nodes[node].is_buried, state.first_votes) = (true, [false; NODES]);
+            }
+            Action::Acquire(node) => state.acquire(node, self.rules)?,
             Action::Rebuild => {
                 let peers = &last.nodes[1..];
-                let is_released = |value: &Lock| {
-                    peers.iter().filter_map(|it| it.tombstone).any(|it| self.covers(it, *value))
-                };
+                let is_released = |value: &Lock| peers.iter().any(|it| self.covers(it, *value));
                 let values = peers.iter().filter_map(|peer| peer.value);
                 state.rebuilt = Some(values.filter(|value| !is_released(value)).collect());
+                for peer in &mut state.nodes[1..] {
+                    peer.value.take_if(|value| self.rules.repeats_releases && is_released(value));
+                }
             }
         }
         (state != *last).then_some(state)
@@ -174,12 +194,16 @@ impl Model for Config {
                 })
             }),
             Property::always(DROPPED, |_, state: &State| {
-                let is_released = state.nodes[1..].iter().any(|it| it.tombstone == Some(FIRST));
-                !(is_released && state.rebuilt.iter().flatten().any(|value| *value == FIRST))
+                let peers = &state.nodes[1..];
+                let is_released =
+                    peers.iter().any(|it| it.tombstone == Some(FIRST) || it.is_buried);
+                let is_left = peers.iter().any(|it| it.value == Some(FIRST));
+                !is_released
+                    || state.rebuilt.as_ref().is_none_or(|it| !it.contains(&FIRST) && !is_left)
             }),
             Property::sometimes("a rebuild ignores a released lock", |_, state: &State| {
-                let has_first = state.nodes[1..].iter().any(|it| it.value == Some(FIRST));
-                has_first && state.rebuilt == Some(vec![state.next])
+                let is_missed = state.nodes[1..].iter().any(|it| !it.has_released);
+                is_missed && state.nodes[1].is_buried && state.rebuilt == Some(vec![state.next])
             }),
         ]
     }

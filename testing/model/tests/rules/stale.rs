@@ -166,3 +166,13 @@ fn a_tombstone_hides_the_next_lock_on_a_node_that_has_missed_the_release() {
 fn the_tombstone_of_a_stray_copy_hides_a_valid_lock() {
     breaks_by_a_tombstone(KEPT, |rules| rules.only_releases = false);
 }
+
+#[test]
+fn the_tombstone_of_a_missed_release_hides_the_next_lock_unless_steps_are_ordered() {
+    breaks_by_a_tombstone(KEPT, |rules| rules.orders_steps = false);
+}
+
+#[test]
+fn a_released_lock_stays_on_the_peer_that_has_missed_the_release() {
+    breaks_by_a_tombstone(tombstones::DROPPED, |rules| rules.repeats_releases = false);
+}

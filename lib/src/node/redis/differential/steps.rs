@@ -116,6 +116,7 @@ impl Theme {
                     (O::Extend, 3),
                     (O::Copy, 2),
                     (O::Release, 2),
+                    (O::Bury, 1),
                     (O::Finish, 2),
                     (O::Undo, 1),
                     (O::Revoke, 1),

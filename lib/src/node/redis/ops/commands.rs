@@ -12,6 +12,7 @@ use super::shares;
 use crate::core::members::marker::KEEP_TOKENS;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{NewLease, Op, Turn};
+use crate::core::rebuild::tombstone::{self, Tombstone};
 use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::entry::{Entry, digits};
 use crate::core::stored::minimum::rest;
@@ -21,7 +22,8 @@ use crate::core::token::FencingToken;
 use crate::node::redis::codec::arguments::{Joined, release_sign};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::scripts::{
-    ACQUIRE, EXTEND, FINISH, LEAVE_QUEUE, MARK, RELEASE, REPAIR, TRIM, UNDO, begin, script, variant,
+    ACQUIRE, BURY, EXTEND, FINISH, LEAVE_QUEUE, MARK, RELEASE, REPAIR, TRIM, UNDO, begin, script,
+    variant,
 };
 
 const PING_LIFE: Duration = Duration::from_secs(1);
@@ -63,6 +65,11 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duratio
             copy(write, keys, key, &value, *life);
         }
         Op::Release { .. } | Op::RecordStep { .. } => release(write, keys, iter::once(op)),
+        Op::Bury { key, up_to } => {
+            let value = Tombstone::Missed { up_to: *up_to }.entry().head();
+            let life = millis_ceil(max_lease.max(tombstone::LIFE));
+            script(write, &BURY, &[keys.of(key.as_str())]).arg(value).arg(life);
+        }
         Op::Finish { lock, owner, up_to, publish, min_hold } => {
             let finish = script(
                 write,

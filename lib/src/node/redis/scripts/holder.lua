@@ -59,7 +59,10 @@ if own then
     if not seen[slot] then all[#all + 1], seen[slot] = slot, true end
   end
   table.sort(all)
-  head, expiry = held_at(own, number), math.max(expiry, own.expiry)
+  -- The node may have missed the release of a revoked acquisition. The owner's next one is not revoked.
+  local has_ended = own.number < sub(head, 18, 33) and is_revoked(TOKENS, LOCK, sub(field, 2), own.since)
+  if not has_ended then head = held_at(own, number) end
+  expiry = math.max(expiry, own.expiry)
   total, slots = math.min(total, own.total), table.concat(all, ',')
 end
 if is_blocked or state == 'shared' and conflicts(field, total, slots, own) then return {'exists'} end

@@ -25,6 +25,7 @@ local function release(key, order)
     -- A value begins with its number. A lock that was taken or extended later stays.
     local own = sub(held, 1, 16)
     if kind and own > number then return {'newer', held} end
+    local minimum = kind == '+' and #held > 34 + #owner and call('PTTL', key)
     call('DEL', key)
     -- Another process may extend the lock at the same time. Its client must not restore the key later.
     if kind == '+' then

@@ -68,7 +68,7 @@ end
 if not (own and string.byte(own, 17) == 58) then
   redis.pcall('ZADD', KEYS[4], 'GT', number, lock, number, 'RELEASED' .. lock .. ' ' .. field)
   if own and (not ARGV[3] or ARGV[3] == '-') then
-    local tokens, key, holder, deleted = KEYS[4], lock, field, own
+    local tokens, key, holder, deleted, minimum = KEYS[4], lock, field, own, false
     --include tombstone.lua
   end
 elseif sub(own, 1, 16) ~= number then

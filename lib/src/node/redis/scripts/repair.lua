@@ -14,7 +14,10 @@ local value, present = ARGV[1], redis.call('GET', KEYS[1])
 if present then
   present = entry(present)
   if not present or present.owner ~= copy.owner then return -1 end
-  value, lease = held_at(present, copy.number), math.max(lease, redis.call('PTTL', KEYS[1]))
+  -- The node may have missed the release of a revoked acquisition. The owner's next one is not revoked.
+  local has_ended = present.number < copy.since and is_revoked(KEYS[2], KEYS[1], copy.owner, present.since)
+  if not has_ended then value = held_at(present, copy.number) end
+  lease = math.max(lease, redis.call('PTTL', KEYS[1]))
 end
 -- A rebuild finds locks by their names in this set.
 redis.call('ZADD', KEYS[2], 'GT', 1, KEYS[1])

@@ -44,14 +44,17 @@ if ARGV[1] == 'overtake' then
   if not lock.request or tonumber(ahead) > tonumber(cutoff) then return {'undone', 0} end
 end
 if state == 'exclusive' then
-  if lock.number > cutoff or lock.owner == owner or lock.owner == 'FINISHED' .. owner then return {'undone', 0} end
+  -- The holder of an entry may have left its own key, on a node that has missed its downgrade.
+  local stays = lock.owner == owner and not total or lock.owner == 'FINISHED' .. owner
+  if lock.number > cutoff or stays then return {'undone', 0} end
   return {'undone', call('DEL', LOCK)}
 end
 
 local changed = 0
 -- Takes from an entry only what conflicts with the holder's. Its owner may hold the rest.
 local function trim(other)
-  local holder = sub(other, 2) ~= owner and read(other)
+  local is_own = sub(other, 2) == owner and (other == field or (total or 0) == 0)
+  local holder = not is_own and read(other)
   if not holder or holder.number > cutoff then return end
   local numbers, kept = numbers_of(holder.slots), {}
   for _, slot in ipairs(numbers) do

@@ -39,8 +39,8 @@ struct Entry {
     blocked: BTreeSet<usize>,
     /// The copies that were not checked yet.
     sent: Option<Sent>,
-    /// Whether a node has refused a copy for its number.
-    was_refused: bool,
+    /// The last node that has refused a copy for its number.
+    refused_by: Option<usize>,
     pause: Duration,
     phase: Phase,
 }
@@ -71,7 +71,8 @@ enum Phase {
 pub(super) enum Step {
     Copy {
         lock: HeldLock,
-        needs_new_number: bool,
+        /// The node for which the copy needs a new number.
+        refused_by: Option<usize>,
         /// The nodes whose stale values are deleted first.
         blocked: Vec<usize>,
     },
@@ -135,7 +136,7 @@ impl Table {
             lacking: BTreeSet::new(),
             blocked: BTreeSet::new(),
             sent: None,
-            was_refused: false,
+            refused_by: None,
             pause: FIRST_PAUSE,
             phase: Phase::Parked,
         });
@@ -149,7 +150,7 @@ impl Table {
         if gap.is_blocked && lock.share.is_none() {
             entry.blocked.insert(gap.node);
         }
-        (entry.lock, entry.pause, entry.was_refused) = (lock, FIRST_PAUSE, false);
+        (entry.lock, entry.pause, entry.refused_by) = (lock, FIRST_PAUSE, None);
         let is_later = match entry.phase {
             Phase::Parked => true,
             Phase::Due(at) => at > soon,
@@ -199,10 +200,10 @@ impl Table {
             if lock.remaining(now).is_zero() {
                 self.remove(lock.hold());
             } else if entry.lacking.iter().any(|node| are_up[*node]) {
-                let needs_new_number = entry.was_refused && entry.pause >= RELEASE_ARRIVED;
+                let refused_by = entry.refused_by.filter(|_| entry.pause >= RELEASE_ARRIVED);
                 let blocked = entry.blocked.intersection(&entry.lacking).copied();
                 let blocked = blocked.filter(|node| are_up[*node]).collect();
-                return Some(Step::Copy { lock, needs_new_number, blocked });
+                return Some(Step::Copy { lock, refused_by, blocked });
             } else if let Some(sent) = entry.sent.take_if(|sent| sent.check_at <= now) {
                 let again =
                     Sent { check_at: now + SECOND_CHECK, was_checked: true, ..sent.clone() };
@@ -274,7 +275,9 @@ impl Table {
     /// Notes a node's reply to a copy.
     pub(super) fn replied(&mut self, hold: Hold<'_>, node: usize, vote: &Vote) {
         let Some(entry) = self.entry(hold) else { return };
-        entry.was_refused |= *vote == Vote::Absent;
+        if *vote == Vote::Absent {
+            entry.refused_by = Some(node);
+        }
         if *vote == Vote::Exists {
             entry.blocked.insert(node);
         } else {

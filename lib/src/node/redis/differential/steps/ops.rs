@@ -9,6 +9,7 @@ use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::node_state::contents::{Contents, Held, Record};
 use crate::core::op::{NewLease, Op, OpDiscriminants, Turn};
+use crate::core::rebuild::tombstone::Holder;
 use crate::core::shared::{Access, Slots, Take, UPGRADABLE_SLOT};
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::stored::heir::Heir;
@@ -341,7 +342,7 @@ impl Steps {
         let rival = || if self.dice.one_in(4) { owner.clone() } else { self.owner() };
         Some(match kind {
             // A client takes the maximum lease from the marker.
-            O::Extend | O::ExtendShare if data.marker.is_none() => return None,
+            O::Extend | O::ExtendShare | O::Bury if data.marker.is_none() => return None,
             // In the last millisecond of a lease, a server has no time left for the finished entry.
             O::Finish if data.keys.iter().any(|it| millis(it.expires) == millis(self.now)) => {
                 return None;
@@ -366,6 +367,11 @@ impl Steps {
             O::Extend => Op::Extend { lock, owner, number, lease: self.new_lease(data) },
             O::Copy => Op::Copy { lock, owner, number, since, lease: self.lease(data), min_hold },
             O::Release => Op::Release { lock, owner, up_to: number, publish, tombstone },
+            O::Bury => {
+                let edge = self.now.plus(TOKEN_LEAD).as_micros();
+                let up_to = self.pick(&[number, number, number, edge, edge + 1]);
+                Op::Bury { key: Holder::of_lock(owner.as_str()).key(&lock), up_to }
+            }
             O::Finish => {
                 Op::Finish { lock, owner, up_to: number, publish, min_hold: self.lease(data) }
             }
