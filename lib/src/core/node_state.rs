@@ -269,6 +269,7 @@ impl NodeState {
         }
         let lease = *min_hold.max(lease);
         let (mut entry, mut expires) = (Entry::Call(*call), now.plus(lease));
+        let mut is_of_other_request = false;
         if let Some(lock) = self.lock(resource, now) {
             if *plain {
                 self.tokens.raise(resource, *token);
@@ -281,17 +282,20 @@ impl NodeState {
             if let Some(refusal) = self.if_revoked(resource, owner.as_str(), lock.entry, now) {
                 return reading.guarded(false).unwrap_or(refusal);
             }
-            if !lock.is_of(*call) || lock.entry.number() > call.number() {
+            is_of_other_request = !lock.is_of(*call);
+            if is_of_other_request || lock.entry.number() > call.number() {
                 entry = lock.entry.held_at(call.number());
             }
             expires = expires.max(lock.expires);
         }
-        self.set(resource, entry, owner, expires);
         let floor = (!plain).then(|| {
             self.tokens.lower_if_too_high(resource, reading);
             self.tokens.highest(resource)
         });
         let is_highest = self.tokens.raise(resource, *token);
+        if is_highest || !is_of_other_request {
+            self.set(resource, entry, owner, expires);
+        }
         if is_highest && !plain && !self.stale.admits(resource, *call, *token) {
             return reading.taken(*token, false, Some(*token));
         }

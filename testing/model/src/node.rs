@@ -176,7 +176,12 @@ impl Key {
         let ahead = ticket.map_or(0, |ticket| self.queue.join(now, ticket));
         // An earlier attempt of this request is being undone. It must not let the request skip the queue.
         let repeated = |lock: &Lock| matches!(lock.entry, Entry::Call(earlier) if earlier.request == call.request);
+        let mut floor = self.floor;
+        floor.lower_to(marker.highest_token(now));
+        let fenced = floor.raise_if_greater(token);
         match &mut self.lock {
+            // This vote does not count, so the other request's undo may still delete the lock.
+            Some(lock) if lock.owner == owner && !repeated(lock) && !fenced => {}
             Some(lock) if lock.owner == owner && (ahead == 0 || !repeated(lock)) => {
                 lock.entry = match lock.entry {
                     // An earlier attempt of this request, which is being undone.
@@ -194,8 +199,7 @@ impl Key {
             }
             _ => return Acquired::Refused { ahead },
         }
-        self.floor.lower_to(marker.highest_token(now));
-        let fenced = self.floor.raise_if_greater(token);
+        self.floor = floor;
         Acquired::Taken { fenced }
     }
 

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use super::step::began_after;
 use crate::core::names::OwnerId;
 use crate::core::stored::codes::Blocker;
 use crate::core::vote::{Vote, majority};
@@ -24,16 +25,23 @@ pub(crate) fn is_own(vote: &Vote, owner: &OwnerId) -> bool {
     matches!(vote, Vote::Holder { owner: holder, .. } if **holder == *owner.as_str())
 }
 
-/// Whether the owner may still hold the lock, by the replies to an inspection so far. `None` if that is not
-/// known yet.
+/// Whether the owner may still hold the lock of the step with this `number`, by the replies to an inspection so far.
+/// `None` if that is not known yet.
 pub(crate) fn may_be_held<'a>(
     votes: impl IntoIterator<Item = Option<&'a Vote>>,
     owner: &OwnerId,
+    number: u64,
 ) -> Option<bool> {
-    let (mut nodes, mut own, mut hidden, mut pending, mut failed) = (0, 0, 0, 0, 0);
+    let (mut nodes, mut own, mut later, mut hidden, mut pending, mut failed) = (0, 0, 0, 0, 0, 0);
     for vote in votes {
         nodes += 1;
         match vote {
+            // This may be a repetition, or the owner's next lock.
+            Some(vote @ Vote::Holder { since, .. })
+                if is_own(vote, owner) && began_after(*since, number) =>
+            {
+                later += 1
+            }
             Some(vote) if is_own(vote, owner) => own += 1,
             Some(vote) if vote.found() == Some(Blocker::Placeholder) => hidden += 1,
             Some(Vote::Failed(_)) => failed += 1,
@@ -42,7 +50,10 @@ pub(crate) fn may_be_held<'a>(
         }
     }
     let quorum = majority(nodes);
-    if own + hidden + pending + failed < quorum {
+    if later >= quorum {
+        return Some(false);
+    }
+    if own + later + hidden + pending + failed < quorum {
         // The caller must know whether any node has the lock: the others may have lost it.
         return (own > 0 || pending == 0).then_some(false);
     }
@@ -80,19 +91,23 @@ mod tests {
     use super::*;
     use crate::core::vote::{Fault, FaultKind};
 
-    /// `o`: the owner has the lock, `r`: a rival has it, `-`: free, `x`: failed, `?`: no reply yet.
+    /// `o`: the owner has the lock, `l`: a later one, `r`: a rival has it, `-`: free, `x`: failed, `?`: no reply yet.
     fn verdict(nodes: &str) -> Option<bool> {
-        let holder =
-            |owner: &str| Vote::Holder { owner: owner.into(), remaining: None, since: None };
+        let holder = |owner: &str, since| Vote::Holder {
+            owner: owner.into(),
+            remaining: None,
+            since: Some(since),
+        };
         let vote = |node| match node {
-            'o' => Some(holder("owner")),
-            'r' => Some(holder("rival")),
+            'o' => Some(holder("owner", 5)),
+            'l' => Some(holder("owner", 6)),
+            'r' => Some(holder("rival", 5)),
             '-' => Some(Vote::Absent),
             'x' => Some(Vote::Failed(Fault::unsent(FaultKind::Refused, ""))),
             _ => None,
         };
         let votes: Vec<_> = nodes.chars().map(vote).collect();
-        may_be_held(votes.iter().map(Option::as_ref), &OwnerId::new("owner").unwrap())
+        may_be_held(votes.iter().map(Option::as_ref), &OwnerId::new("owner").unwrap(), 5)
     }
 
     #[test]
@@ -107,6 +122,8 @@ mod tests {
             ("??---", None),
             ("x----", Some(false)),
             ("xorr-", Some(false)),
+            ("ool--", Some(true)),
+            ("lllo-", Some(false)),
         ] {
             assert_eq!(verdict(nodes), expected, "{nodes}");
         }

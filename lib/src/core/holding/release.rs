@@ -1,7 +1,11 @@
-//! Decides up to which number a release deletes its owner's values.
+//! Decides up to which number a release deletes its owner's values, and whether it may answer that there were none.
 //!
 //! Invariant: a release never goes beyond the step or the grant that it names. One by the owner id alone goes only as
 //! far as its own clock and the numbers that nodes have shown it.
+
+use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
+use crate::core::quorum::replies::Replies;
+use crate::core::vote::Vote;
 
 /// The number of a step may be this many microseconds ahead of the clock. A higher one is used only if a node has it,
 /// since callers could make it up.
@@ -46,6 +50,39 @@ impl Bounds {
     pub(crate) fn next(self, up_to: u64, newer: Option<u64>) -> Option<u64> {
         let newer = newer.filter(|newer| *newer > up_to && *newer <= self.last)?;
         Some(newer.max(self.at_once))
+    }
+}
+
+/// The outcome of a release whose `replies` say that the lock is not held, without the nodes that don't vote by the
+/// `pings` that followed it. `deleted` says which nodes have deleted the lock by now. `None` if that is not known yet.
+pub(crate) fn on_voters(
+    replies: &Replies,
+    deleted: impl Iterator<Item = bool>,
+    pings: &Replies,
+) -> Option<HoldOutcome> {
+    let (mut counts, mut is_any_silent) = (Counts::default(), false);
+    for (((vote, has_deleted), ping), votes) in
+        replies.votes().zip(deleted).zip(pings.votes()).zip(pings.voting())
+    {
+        let has_failed = |vote| matches!(vote, Some(&Vote::Failed(_)));
+        let is_silent = has_failed(vote) || vote.is_none() && has_failed(ping);
+        is_any_silent |= is_silent;
+        *if has_deleted {
+            &mut counts.done
+        } else if ping.is_none() && !is_silent {
+            &mut counts.pending
+        } else if is_silent || !votes && !has_failed(ping) {
+            &mut counts.unknown
+        } else {
+            &mut counts.absent
+        } += 1;
+    }
+    match counts.release()? {
+        // No node has the lock any more, unless one is silent.
+        HoldOutcome::Unavailable if !is_any_silent && counts.pending > 0 => None,
+        HoldOutcome::Unavailable if !is_any_silent && counts.done > 0 => Some(HoldOutcome::Done),
+        HoldOutcome::Unavailable if !is_any_silent => Some(HoldOutcome::NotHeld),
+        outcome => Some(outcome),
     }
 }
 

@@ -221,7 +221,7 @@ impl Inner {
         let mut driver = self.driver();
         driver.send(&self.nodes, &lock.hold().inspect());
         let mut replies = Replies::new(self.nodes.len(), started);
-        let verdict = |replies: &Replies| may_be_held(replies.votes(), &lock.owner);
+        let verdict = |replies: &Replies| may_be_held(replies.votes(), &lock.owner, lock.number);
         let mut is_held = driver.outcome(&*self.clock, &mut replies, verdict).await;
         let has_lock = |vote: &Vote| is_own(vote, &lock.owner);
         if is_held == Some(false) && replies.votes().flatten().any(has_lock) {
@@ -246,6 +246,7 @@ impl Inner {
         may_be_held(
             votes.map(|(vote, votes)| vote.filter(|_| votes).or(Some(&unknown))),
             &lock.owner,
+            lock.number,
         )
     }
 

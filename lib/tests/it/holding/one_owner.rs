@@ -102,6 +102,53 @@ async fn a_lock_that_another_client_releases_at_once_leaves_no_key() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_repetition_that_arrives_after_the_release_leaves_no_key() {
+    let (world, b, _) = pair_of_format(3, 3).await;
+    let (a, links) = world.client_with_links(3).await;
+    links[2].always(Mishap::RequestDelayed(ms(100)));
+    for _ in 0..2 {
+        let _grant = a.acquire("r", as_owner()).await.unwrap();
+    }
+    b.release(by_name("r")).await.unwrap();
+    sleep(5 * SECOND).await;
+    assert_eq!(world.left(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_copies_of_a_released_lock_leave_the_next_one_of_its_owner_as_it_is() {
+    let (world, b, _) = pair_of_format(3, 3).await;
+    let (a, links) = world.client_with_links(3).await;
+    links[2].always(CUT);
+    let _first = a.acquire("r", as_owner()).await.unwrap();
+    b.release(by_name("r")).await.unwrap();
+    let second = b.acquire("r", as_owner()).await.unwrap();
+    links[2].heal();
+    sleep(5 * SECOND).await;
+    let (_, rest) = b.release_step(by_name("r").after(&second.step())).await.unwrap();
+    assert_eq!(rest, None);
+    world.is_clean(&b).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_just_lost_its_data_does_not_deny_a_release() {
+    for (last, is_known) in [(Mishap::ReplyDelayed(ms(10)), true), (CUT, false)] {
+        let (world, _, _) = pair_of_format(3, 3).await;
+        let (a, of_a) = world.client_with_links(3).await;
+        let (b, of_b) = world.client_with_links(4).await;
+        of_a[2].always(CUT);
+        let _grant = a.acquire("r", as_owner()).await.unwrap();
+        world.memory[0].restart(Some(NodeState::default()));
+        of_b[1].always(last);
+        let released = b.release(by_name("r")).await;
+        if is_known {
+            released.unwrap();
+        } else {
+            assert_unavailable(&released);
+        }
+    }
+}
+
 /// A request for two locks that has waited twice in vain, and whose last replies are late.
 async fn stalled_in_its_last_round(
     world: &World,

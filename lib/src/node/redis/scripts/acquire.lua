@@ -42,9 +42,10 @@ elseif ahead > 0 then
 elseif held then
   return {'held', call('PTTL', KEYS[1]), held, accepted}
 end
-call('SET', KEYS[1], value, 'PX', lease)
 
 local fenced, floor = raise(KEYS[2], KEYS[3], now, KEYS[1], ARGV[3])
+-- A vote without a token does not count. If the lock was released meanwhile, the other request's undo must delete it.
+if fenced == 1 or repeated or not is_own then call('SET', KEYS[1], value, 'PX', lease) end
 -- The highest token is not below the cutoff. So only a token above its round's number can pass that.
 local number = string.sub(ARGV[1], 1, 16)
 if fenced == 1 and ARGV[3] + 0 > number + 0 then

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::Ended;
 use crate::clock::Moment;
-use crate::core::holding::release::Bounds;
+use crate::core::holding::release::{Bounds, on_voters};
 use crate::core::holding::step::{Sighting, Step, UNKNOWN};
 use crate::core::op::Op;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
@@ -152,7 +152,10 @@ impl Inner {
             Some(step) => Box::pin(self.find_later_step(&release, step)).await?,
             None => (release.outcome(&replies).unwrap_or(HoldOutcome::Unavailable), None),
         };
-        let (outcome, rest) = ended;
+        let (mut outcome, rest) = ended;
+        if outcome == HoldOutcome::NotHeld && newer(&replies).is_none() {
+            outcome = Box::pin(self.outcome_on_voters(&release, &replies)).await;
+        }
         let held_for = since.map(|since| age.unwrap_or_else(|| self.age(since)));
         let took = self.clock.now().saturating_since(started);
         self.event(&Event::Released { outcome: Some(outcome), held: held_for, took });
@@ -227,6 +230,23 @@ impl Inner {
         }
         release.awaited.store(0, Ordering::Release);
         replies
+    }
+
+    /// Judges a release again that a quorum has found nothing for. One of them may have just lost its data, and the
+    /// reply to a release does not show that.
+    async fn outcome_on_voters(&self, release: &Release, replies: &Replies) -> HoldOutcome {
+        let deleted = || release.deleted.iter().map(|it| it.load(Ordering::Acquire));
+        let counts = release.counts(replies);
+        if counts.done + counts.unknown + counts.pending == 0 {
+            return HoldOutcome::NotHeld;
+        }
+        let (mut pings, mut driver) =
+            (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
+        // A node answers the release first.
+        driver.send(&self.nodes, &Op::Ping);
+        let verdict = |pings: &Replies| on_voters(replies, deleted(), pings);
+        let outcome = driver.outcome(&*self.clock, &mut pings, verdict).await;
+        outcome.unwrap_or(HoldOutcome::NotHeld)
     }
 
     /// The outcome of a release after this step if nodes have kept later values, and the step that ends these.
