@@ -172,9 +172,12 @@ async fn a_lock_with_a_tombstone_stays_released_although_an_old_node_has_it() {
     let link = FaultProxy::in_front_of(&old[2]).await;
     let client = connected(&[old[0].url(), old[1].url(), link.url()]).await;
     let mut released = Vec::new();
-    for (name, kind) in [("writer", once()), ("reader", once().shared())] {
+    let names = ["writer", "reader", "extended"];
+    for (name, kind) in names.into_iter().zip([once(), once().shared(), once()]) {
         let grant = client.acquire(name, kind.retries(20)).await.unwrap();
-        client.extend(&grant, MINUTE).await.unwrap();
+        if name == "extended" {
+            client.extend(&grant, MINUTE).await.unwrap();
+        }
         assert!(eventually(SLOW_STEP, async || old[2].get(name).is_some()).await);
         released.push(grant);
     }
@@ -184,12 +187,14 @@ async fn a_lock_with_a_tombstone_stays_released_although_an_old_node_has_it() {
     for grant in &released {
         client.release(grant).await.unwrap();
     }
+    let tombstones = || old[1].keys().iter().filter(|key| key.contains("~tombstone:")).count();
+    assert!(eventually(SLOW_STEP, async || tombstones() == names.len()).await);
     old.kill(0);
-    assert!(old[2].get("writer").is_some() && old[2].get("reader").is_some());
+    assert!(names.iter().all(|name| old[2].get(name).is_some()));
     assert_eq!(finish(&old.urls(), &new.urls()).await.unwrap().locks, Some(1));
     assert_kept(&new.urls(), &grant).await;
     let client = connected(&new.urls()).await;
-    for name in ["writer", "reader"] {
+    for name in names {
         client.release(&client.acquire(name, once()).await.unwrap()).await.unwrap();
     }
 }
