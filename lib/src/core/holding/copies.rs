@@ -40,7 +40,7 @@ pub(crate) fn may_be_held<'a>(
             Some(vote @ Vote::Holder { since, .. })
                 if is_own(vote, owner) && began_after(*since, number) =>
             {
-                later += 1
+                later += 1;
             }
             Some(vote) if is_own(vote, owner) => own += 1,
             Some(vote) if vote.found() == Some(Blocker::Placeholder) => hidden += 1,
