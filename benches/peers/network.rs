@@ -33,11 +33,13 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
                     apart(locker, terms).await
                 };
                 let wait = |quantile| seen.waits.value_at_quantile(quantile) as f64 / 1e3;
+                let round_trip = relays.iter().map(Relay::round_trip).min().unwrap_or_default();
+                assert!(round_trip >= ROUND_TRIP, "a relay took only {round_trip:?}");
                 vec![
                     ("locks/s", seen.waits.len() as f64 / seen.took.as_secs_f64()),
                     ("acquire p50, ms", wait(0.5)),
                     ("p99, ms", wait(0.99)),
-                    ("round trip, ms", relays[0].round_trip().as_secs_f64() * 1e3),
+                    ("round trip, ms", round_trip.as_secs_f64() * 1e3),
                 ]
             };
             rows.extend(plan.compare(&nodes, load, &lockers, measure).await);
@@ -46,8 +48,9 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     });
     vec![Table {
         title: "A round trip of 1 ms",
-        about: "A relay in front of each of the five nodes delays the requests. It shares the \
-                cores with them. The round trip is the median time of a `PING` after each run. \
+        about: "A relay in front of each of the five nodes delays the requests by 1 ms. It \
+                shares the cores with them. The round trip is the median time of a `PING` to the \
+                nearest node, after each run. \
                 Each task has its own key, except in the last rows.",
         rows,
     }]

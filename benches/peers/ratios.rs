@@ -1,4 +1,4 @@
-//! The first table of a report. It is computed from the medians of the other tables.
+//! The first table of a report. It is computed from the rounds of the other tables.
 
 use crate::failover;
 use crate::table::{Row, Table};
@@ -75,23 +75,27 @@ pub(crate) fn of(tables: &[Table]) -> Option<Table> {
         let Some(table) = tables.iter().find(|table| table.title == source.table) else {
             continue;
         };
-        let median = |(load, client): Of| {
+        let rounds = |(load, client): Of| {
             let row = table.rows.iter().find(|row| row.load == load && row.locker == client);
-            let median = row.and_then(|row| Some(row.of_column(source.column)?.1));
-            assert!(median.is_some() || client == "etcd", "no figure for {load}, {client}");
-            median
+            let values = row.map(|row| row.values(source.column)).unwrap_or_default();
+            assert!(!values.is_empty() || client == "etcd", "no figure for {load}, {client}");
+            values
         };
         for (case, unit, own, other) in source.lines {
-            if let (Some(own), Some(other)) = (median(*own), other.map_or(Some(1.0), median)) {
+            let own = rounds(*own);
+            let other = other.map_or_else(|| vec![1.0; own.len()], rounds);
+            if !other.is_empty() {
                 let mut row = Row::of(case, unit);
-                row.add(vec![("everlock", own / other)]);
+                own.iter()
+                    .zip(other)
+                    .for_each(|(own, other)| row.add(vec![("everlock", own / other)]));
                 rows.push(row);
             }
         }
     }
     (!rows.is_empty()).then_some(Table {
         title: "Ratios",
-        about: "Each line is computed from the medians of the [tables](benchmark-tables.md). More \
+        about: "Each ratio is computed for each round of the [tables](benchmark-tables.md). More \
                 is better for locks per second, and less for everything else.",
         rows,
     })

@@ -37,13 +37,18 @@ impl Row {
         rounds.get(rounds.len() / 2).copied()
     }
 
-    /// The lowest, median and highest value of a column.
-    pub(crate) fn of_column(&self, column: &str) -> Option<(f64, f64, f64)> {
+    /// The value of a column in each round.
+    pub(crate) fn values(&self, column: &str) -> Vec<f64> {
         let of_round = |round: &Figures| {
             let found = round.iter().find(|(name, _)| *name == column);
             found.map(|(_, value)| *value)
         };
-        let mut values: Vec<_> = self.rounds.iter().filter_map(of_round).collect();
+        self.rounds.iter().filter_map(of_round).collect()
+    }
+
+    /// The lowest, median and highest value of a column.
+    pub(crate) fn of_column(&self, column: &str) -> Option<(f64, f64, f64)> {
+        let mut values = self.values(column);
         values.sort_by(f64::total_cmp);
         let middle = *values.get(values.len() / 2)?;
         Some((*values.first()?, middle, *values.last()?))

@@ -5,7 +5,6 @@
 
 use std::io::{Read as _, Write as _, copy};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak, mpsc};
 use std::thread;
 use std::time::Duration;
@@ -18,23 +17,17 @@ const PINGS: usize = 101;
 #[derive(Debug)]
 pub struct Relay {
     addr: SocketAddr,
-    /// The delay of each request, in microseconds.
-    delay: Arc<AtomicU64>,
+    delay: Arc<Duration>,
 }
 
 impl Relay {
-    /// Starts a relay, and adjusts its delay so that a `PING` takes `round_trip` in all.
-    pub fn start(server: SocketAddr, round_trip: Duration) -> Self {
-        let micros = |time: Duration| u64::try_from(time.as_micros()).expect("a short time");
+    /// Starts a relay that delays each request by this time. A round trip takes a little longer.
+    pub fn start(server: SocketAddr, delay: Duration) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
         let addr = listener.local_addr().expect("it has an address");
-        let relay = Self { addr, delay: Arc::new(micros(round_trip).into()) };
+        let relay = Self { addr, delay: Arc::new(delay) };
         let delay = Arc::downgrade(&relay.delay);
         thread::spawn(move || accept(&listener, server, &delay));
-        for _ in 0..2 {
-            let delay = relay.delay.load(Ordering::Relaxed) + micros(round_trip);
-            relay.delay.store(delay.saturating_sub(micros(relay.round_trip())), Ordering::Relaxed);
-        }
         relay
     }
 
@@ -72,9 +65,9 @@ fn connect(addr: SocketAddr) -> TcpStream {
     stream
 }
 
-fn accept(listener: &TcpListener, server: SocketAddr, delay: &Weak<AtomicU64>) {
+fn accept(listener: &TcpListener, server: SocketAddr, delay: &Weak<Duration>) {
     while let (Ok((client, _)), Some(delay)) = (listener.accept(), delay.upgrade()) {
-        let delay = Duration::from_micros(delay.load(Ordering::Relaxed));
+        let delay = *delay;
         client.set_nodelay(true).expect("TCP has the option");
         thread::spawn(move || relay(&client, &connect(server), delay));
     }
