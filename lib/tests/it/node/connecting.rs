@@ -272,3 +272,19 @@ async fn urls_can_select_a_socket_a_database_and_a_protocol() {
         assert_eq!(server.keys(), Vec::<String>::new(), "not in database 1");
     }
 }
+
+#[tokio::test]
+async fn a_client_loads_only_the_scripts_that_a_server_lacks() {
+    let (cluster, _first) = real_for_a_crowd(1).await;
+    let received = || cluster[0].info("total_net_input_bytes").unwrap().parse::<u64>().unwrap();
+    let one_lock = async || {
+        let before = received();
+        let client = builder(&cluster).node_timeout(SLOW_STEP).connect().await.unwrap();
+        client.release(&client.acquire("r", once()).await.unwrap()).await.unwrap();
+        received() - before
+    };
+    let with_scripts = one_lock().await;
+    cluster[0].command(&["SCRIPT", "FLUSH"]);
+    let without = one_lock().await;
+    assert!(10 * with_scripts < without, "{with_scripts} and {without} bytes");
+}

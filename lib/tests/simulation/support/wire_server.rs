@@ -164,6 +164,10 @@ impl Server {
                 Answer::All(vec![Answer::text(*directive), Answer::text(value)])
             }
             ["SCRIPT", "LOAD", code] => return Answer::text(state.scripts.load(code)),
+            ["SCRIPT", "EXISTS", hashes @ ..] => {
+                let exists = |hash: &&str| Answer::Int(state.scripts.code(hash).is_some().into());
+                return Answer::All(hashes.iter().map(exists).collect());
+            }
             ["EVALSHA", hash, keys, rest @ ..] => {
                 let State { scripts, data, .. } = &mut *state;
                 let Some(code) = scripts.code(hash) else {

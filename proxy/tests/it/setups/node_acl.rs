@@ -15,8 +15,9 @@ use crate::support::{Proxy, SOON, cluster};
 const DOCUMENT: &str = include_str!("../../../../docs/operations.md");
 const PASSWORD: &str = "s3cret";
 /// Commands that the connection needs, besides those in scripts.
-const CONNECTION: [&str; 8] = [
+const CONNECTION: [&str; 9] = [
     "evalsha",
+    "script|exists",
     "script|load",
     "info",
     "ping",

@@ -115,12 +115,28 @@ impl Connection {
         script.load_async(&mut self.redis).await.map(drop)
     }
 
+    fn scripts(&self) -> impl Iterator<Item = &'static Script> + use<> {
+        let is_sharded = self.listener.is_sharded();
+        scripts::ALL.iter().map(move |script| scripts::variant(script, is_sharded))
+    }
+
+    /// Adds the command that asks which scripts the server has.
+    pub(crate) fn ask_for_scripts(&self, commands: &mut Pipeline) {
+        let hashes: Vec<_> = self.scripts().map(Script::get_hash).collect();
+        commands.cmd("SCRIPT").arg("EXISTS").arg(hashes);
+    }
+
     /// Loads the scripts into the server.
     pub(crate) async fn load_scripts(&mut self) -> RedisResult<()> {
+        self.load_missing_scripts(&[]).await
+    }
+
+    /// Loads the scripts that the server's answer to [`Connection::ask_for_scripts`] does not show as `present`.
+    pub(crate) async fn load_missing_scripts(&mut self, present: &[Value]) -> RedisResult<()> {
         let load = async |script: &Script| script.load_async(&mut self.redis.clone()).await;
-        let is_sharded = self.listener.is_sharded();
-        try_join_all(scripts::ALL.iter().map(|script| load(scripts::variant(script, is_sharded))))
-            .await?;
+        let is_missing = |(index, _): &(usize, _)| present.get(*index) != Some(&Value::Int(1));
+        let missing = self.scripts().enumerate().filter(is_missing);
+        try_join_all(missing.map(|(_, script)| load(script))).await?;
         Ok(())
     }
 }

@@ -72,6 +72,7 @@ impl Connector {
             let connect = Arc::clone(&self.connect);
             let mut connection = Connection::open(connect, self.response_timeout).await?;
             let mut commands = Pipeline::new();
+            connection.ask_for_scripts(&mut commands);
             // Client ids start again with each run of the server.
             if let Some((run_id, id)) = &self.earlier
                 && *run_id == connection.run_id
@@ -83,7 +84,9 @@ impl Connector {
             // If the server does not permit CLIENT KILL, locks that it takes late stay until their leases end.
             let id = answers.last().and_then(values::number);
             self.earlier = id.map(|id| (Arc::clone(&connection.run_id), id));
-            connection.load_scripts().await.map_err(|error| {
+            // A user who may not ask loads all scripts.
+            let present = answers.first().and_then(redis::Value::as_sequence).unwrap_or_default();
+            connection.load_missing_scripts(present).await.map_err(|error| {
                 crate::node::redis::codec::errors::lacks("scripts", error.into())
             })?;
             Ok(connection)
