@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::holders::{Holder, Holders};
 use super::{NodeState, Reading, marks, unexpected};
 use crate::core::members::marker::stored::StoredMarker;
+use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::Op;
 use crate::core::rebuild::shares::ShareId;
@@ -271,6 +272,11 @@ impl NodeState {
         if let Some(held) = self.held_by_another(lock, key, now).filter(|_| !(converts && has_key))
         {
             return Err(held);
+        }
+        // The request has come after its owner's release. A number that is far ahead is from a wrong clock.
+        let released = self.releases.highest(&lock.of_holder(id)).as_u64();
+        if (call.number()..=now.plus(TOKEN_LEAD).as_micros()).contains(&released) {
+            return Err(Vote::Newer { number: released });
         }
         let mut holder = Holder {
             entry: Entry::Call(*call),

@@ -88,9 +88,7 @@ impl HeldLock {
     /// The operation that stores a copy. `None` if the validity has ended.
     fn copy(&self, number: u64, now: Moment) -> Option<Op> {
         let lease = self.remaining(now);
-        // With a new number, the copy might delete the slots of the owner's next request.
-        let trims = self.has_all_slots && number == self.number;
-        (!lease.is_zero()).then(|| self.hold().copy(number, self.since, lease, trims))
+        (!lease.is_zero()).then(|| self.hold().copy(number, self.since, lease, self.has_all_slots))
     }
 }
 
@@ -198,7 +196,9 @@ impl Inner {
     async fn take_step(self: Arc<Self>, step: Step) {
         match step {
             Step::Copy { lock, refused_by, blocked } => {
-                let number = refused_by.map_or(lock.number, |_| self.number());
+                // Nodes record the release of an entry for its owner, and that of a whole lock for any.
+                let may_be_for_another = refused_by.is_some() && lock.share.is_none();
+                let number = if may_be_for_another { self.number() } else { lock.number };
                 if let Some(node) = refused_by
                     && self.end_if_released(&lock, node).await
                 {

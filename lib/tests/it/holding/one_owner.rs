@@ -116,6 +116,25 @@ async fn a_repetition_that_arrives_after_the_release_leaves_no_key() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_downgrade_or_an_extension_that_arrives_after_the_release_leaves_no_reader() {
+    for downgrades in [true, false] {
+        let (world, b, _) = pair_of_format(3, 3).await;
+        let (a, links) = world.client_with_links(3).await;
+        links[2].always(Mishap::RequestDelayed(ms(100)));
+        if downgrades {
+            let _writer = a.acquire("r", as_owner()).await.unwrap();
+            let _reader = a.acquire("r", as_owner().downgrade()).await.unwrap();
+        } else {
+            let reader = a.acquire("r", as_owner().shared()).await.unwrap();
+            a.extend(&reader, MINUTE).await.unwrap();
+        }
+        b.release(by_name("r").permits(1)).await.unwrap();
+        sleep(5 * SECOND).await;
+        assert_eq!(world.left(), 0, "downgrade: {downgrades}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_copies_of_a_released_lock_leave_the_next_one_of_its_owner_as_it_is() {
     let (world, b, _) = pair_of_format(3, 3).await;
     let (a, links) = world.client_with_links(3).await;
