@@ -12,6 +12,7 @@
 //! changes of the maximum lease and the recovery wait, and [`evictions`] servers that delete locks.
 //! [`shares`] and [`share_tokens`] explore the readers and permits of format 3.
 //! [`minimum`] explores locks that stay after their job has ended.
+//! [`reclaims`] explores holders that keep their locks while a single node waits.
 //! [`revocations`] explores how an operator ends a stuck lock.
 //! [`refills`] explores extensions by name that fill free nodes, and [`strays`] the slots of failed attempts.
 //! [`stale`] explores how a holder deletes the keys of dead rivals, and [`pauses`] replies that are read late.
@@ -50,6 +51,7 @@ pub mod node;
 pub mod pauses;
 pub mod permits;
 pub mod rebuild;
+pub mod reclaims;
 pub mod refills;
 pub mod revocations;
 pub mod run;

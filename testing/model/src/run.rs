@@ -29,6 +29,8 @@ impl Explorable for crate::moving::Config {}
 impl Explorable for crate::pauses::Config {}
 impl Explorable for permits::Config {}
 impl Explorable for rebuild::Config {}
+impl Explorable for crate::reclaims::Config {}
+impl Explorable for crate::reclaims::values::Config {}
 impl Explorable for refills::Config {}
 impl Explorable for stale::Config {}
 impl Explorable for stale::entries::Config {}

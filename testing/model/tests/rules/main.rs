@@ -15,6 +15,7 @@ mod node;
 mod pauses;
 mod permits;
 mod rebuild;
+mod reclaims;
 mod refills;
 mod revocations;
 mod settings;

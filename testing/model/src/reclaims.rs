@@ -1,0 +1,220 @@
+//! The model of holders that reclaim their lock on a single node, during its recovery wait.
+//!
+//! The node's address moves to an empty server, and the old one keeps answering. Requests and replies may be late.
+//! [`values`] explores which values a reclaim replaces. All times here count down to zero.
+
+pub mod values;
+
+use stateright::{Model, Property};
+
+/// The name of the promise in the output.
+pub const ONE_HOLDER: &str = "P1: a lock that is reclaimed has one holder";
+
+/// Also the recovery wait.
+const LEASE: u8 = 2;
+const DISCOVERY_TIME: u8 = 1;
+/// That of format 3.
+const OLD_DISCOVERY_TIME: u8 = 3;
+
+rules! {
+    /// A reclaim counts only when the discovery time has passed since the wait began.
+    follows_discovery,
+    /// It counts only if its reply arrives within the validity.
+    within_validity,
+    /// It stores nothing after the wait.
+    only_while_waiting,
+    /// A vote counts only if its reply arrives within the discovery time.
+    limits_arrival,
+    /// Another loss of data begins the wait again.
+    waits_again,
+    /// After an upgrade, the old discovery time is kept for as long as it lasts.
+    keeps_old_discovery,
+}
+
+/// The configuration of the model.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Config {
+    /// The rules.
+    pub rules: Rules,
+    /// Whether the node was just upgraded, and the second client only knows format 3.
+    pub is_upgraded: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Server {
+    /// The owner and the rest of the lease.
+    key: Option<(usize, u8)>,
+    /// The time until it votes.
+    wait: u8,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Request {
+    is_renewal: bool,
+    /// The validity that it gives.
+    validity: u8,
+    is_confirmed: bool,
+    is_reclaim: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Client {
+    is_on_old_server: bool,
+    /// The rest of the discovery time.
+    trust: u8,
+    validity: u8,
+    request: Option<Request>,
+}
+
+/// A state of the model.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct State {
+    /// The present server and the old one.
+    servers: [Server; 2],
+    clients: [Client; 2],
+    /// The time until clients of format 3 count no server any more.
+    old_discovery: u8,
+    has_reclaimed: bool,
+}
+
+/// A step. The number is a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Action {
+    /// Time passes.
+    Tick,
+    /// The address moves to an empty server, whose wait begins.
+    Replace,
+    /// The client looks up the address.
+    LookUp(usize),
+    /// It sends a renewal if it holds the lock, and otherwise an acquire.
+    Send(usize),
+    /// Its server executes the request.
+    Execute(usize),
+    /// The reply arrives, or the request is lost.
+    End(usize),
+}
+
+impl State {
+    fn tick(&mut self) {
+        let fall = |time: &mut u8| *time = time.saturating_sub(1);
+        fall(&mut self.old_discovery);
+        for server in &mut self.servers {
+            fall(&mut server.wait);
+            server.key = server.key.map(|(owner, left)| (owner, left - 1)).filter(|it| it.1 > 0);
+        }
+        for client in &mut self.clients {
+            fall(&mut client.trust);
+            fall(&mut client.validity);
+            client.request.iter_mut().for_each(|request| fall(&mut request.validity));
+        }
+    }
+}
+
+impl Config {
+    fn replace(self, state: &mut State) {
+        let old = if self.rules.keeps_old_discovery { state.old_discovery } else { 0 };
+        let (left, whole) = (state.servers[0].wait, LEASE + DISCOVERY_TIME.max(old));
+        let wait = if left > 0 && !self.rules.waits_again { left } else { whole };
+        state.servers = [Server { key: None, wait }, state.servers[0]];
+        for client in &mut state.clients {
+            if std::mem::replace(&mut client.is_on_old_server, true) {
+                // The model has two servers, so the oldest one stops.
+                client.trust = 0;
+                client.request = None;
+            }
+        }
+    }
+
+    fn execute(self, state: &mut State, owner: usize) -> Option<()> {
+        let client = &mut state.clients[owner];
+        let server = &mut state.servers[usize::from(client.is_on_old_server)];
+        let mut request = client.request.take().filter(|it| !it.is_confirmed)?;
+        let is_own = server.key.is_some_and(|(holder, _)| holder == owner);
+        request.is_reclaim =
+            request.is_renewal && (server.wait > 0 || !self.rules.only_while_waiting);
+        // The worst case after the wait: the key is that of a call, which any reclaim replaces.
+        let replaces = request.is_reclaim && server.wait == 0;
+        let may_store = request.is_reclaim || !request.is_renewal;
+        if is_own || replaces || may_store && server.key.is_none() {
+            server.key = Some((owner, LEASE));
+            let is_open = server.wait <= LEASE || !self.rules.follows_discovery;
+            request.is_confirmed = server.wait == 0 || request.is_reclaim && is_open;
+        }
+        client.request = Some(request).filter(|it| it.is_confirmed);
+        Some(())
+    }
+
+    fn end(self, state: &mut State, client: usize) -> Option<()> {
+        let client = &mut state.clients[client];
+        let request = client.request.take()?;
+        let is_late = request.is_renewal && client.validity == 0 && self.rules.within_validity;
+        if request.is_confirmed && !is_late && (client.trust > 0 || !self.rules.limits_arrival) {
+            client.validity = client.validity.max(request.validity);
+            state.has_reclaimed |= request.is_reclaim;
+        }
+        Some(())
+    }
+}
+
+impl Model for Config {
+    type State = State;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<State> {
+        let mut state = State::default();
+        if self.is_upgraded {
+            // Its server has not got the upgrade.
+            (state.old_discovery, state.clients[1].trust) = (OLD_DISCOVERY_TIME, OLD_DISCOVERY_TIME);
+        }
+        vec![state]
+    }
+
+    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        actions.extend([Action::Tick, Action::Replace]);
+        for (index, client) in state.clients.iter().enumerate() {
+            let may_look_up = !(self.is_upgraded && index == 1)
+                && (client.request.is_none() || !client.is_on_old_server);
+            actions.extend(may_look_up.then_some(Action::LookUp(index)));
+            if client.request.is_some() {
+                actions.extend([Action::Execute(index), Action::End(index)]);
+            } else if client.trust > 0 {
+                actions.push(Action::Send(index));
+            }
+        }
+    }
+
+    fn next_state(&self, last: &State, action: Action) -> Option<State> {
+        let mut state = *last;
+        match action {
+            Action::Tick => state.tick(),
+            Action::Replace => self.replace(&mut state),
+            Action::LookUp(client) => {
+                let client = &mut state.clients[client];
+                (client.is_on_old_server, client.trust) = (false, DISCOVERY_TIME);
+            }
+            Action::Send(client) => {
+                let client = &mut state.clients[client];
+                client.request = Some(Request {
+                    is_renewal: client.validity > 0,
+                    validity: LEASE,
+                    is_confirmed: false,
+                    is_reclaim: false,
+                });
+            }
+            Action::Execute(client) => self.execute(&mut state, client)?,
+            Action::End(client) => self.end(&mut state, client)?,
+        }
+        (state != *last).then_some(state)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always(ONE_HOLDER, |_, state: &State| {
+                state.clients.iter().any(|client| client.validity == 0)
+            }),
+            Property::sometimes("a holder reclaims its lock", |_, state: &State| {
+                state.has_reclaimed
+            }),
+        ]
+    }
+}

@@ -1,0 +1,152 @@
+//! The model of the values that a reclaim replaces, on a node that waits.
+//!
+//! Three acquisitions have followed each other, each with one or both of two slots; a whole lock has both. Those that
+//! no later one conflicts with are still held. Reclaims of all three arrive in any order, and a rival makes attempts.
+
+use std::collections::BTreeSet;
+
+use stateright::{Model, Property};
+
+/// The name of the promise in the output.
+pub const STAYS: &str = "P1: the value of a holder stays once it is reclaimed";
+/// The name of the promise in the output.
+pub const SUCCEEDS: &str = "P3: no value keeps a holder from its reclaim";
+
+const ACQUISITIONS: usize = 3;
+const RIVAL: usize = ACQUISITIONS;
+
+rules! {
+    /// A reclaim replaces the values of earlier acquisitions.
+    replaces_earlier,
+    /// It replaces the values of calls, whatever their numbers.
+    replaces_calls,
+    /// It does not replace the held values of later acquisitions.
+    keeps_later,
+    /// It replaces only values that conflict with it.
+    only_conflicts,
+    /// If the owner's value is of an earlier acquisition, it gets the later `since`.
+    raises_since,
+}
+
+/// The configuration of the model.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Config {
+    /// The rules.
+    pub rules: Rules,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+struct Value {
+    owner: usize,
+    /// One bit for each slot.
+    slots: u8,
+    since: usize,
+}
+
+impl Value {
+    const fn excludes(self, other: Self) -> bool {
+        self.owner == other.owner || self.slots & other.slots != 0
+    }
+}
+
+/// A state of the model.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct State {
+    /// In the order of their tokens.
+    acquisitions: [Value; ACQUISITIONS],
+    stored: BTreeSet<Value>,
+    is_reclaimed: [bool; ACQUISITIONS],
+    was_refused: bool,
+    was_replaced: bool,
+}
+
+/// A step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Action {
+    /// The reclaim of this acquisition arrives. If that has ended, this also stands for a release that was lost.
+    Reclaim(usize),
+    /// The rival takes these slots, although the node does not vote.
+    Attempt(u8),
+}
+
+impl State {
+    fn is_held(&self, index: usize) -> bool {
+        !self.acquisitions[index + 1..].iter().any(|it| it.excludes(self.acquisitions[index]))
+    }
+}
+
+impl Config {
+    fn reclaim(self, state: &mut State, index: usize) {
+        let (rules, asked) = (self.rules, state.acquisitions[index]);
+        let is_same = |it: &Value| (it.owner, it.slots) == (asked.owner, asked.slots);
+        let yields = |it: &Value| match it.owner {
+            RIVAL => rules.replaces_calls,
+            _ if it.since < asked.since => rules.replaces_earlier,
+            _ => !rules.keeps_later,
+        };
+        let is_in_the_way = |it: &Value| it.excludes(asked) || !rules.only_conflicts && yields(it);
+        let (gone, mut kept): (BTreeSet<_>, BTreeSet<_>) =
+            state.stored.iter().copied().partition(is_in_the_way);
+        if !gone.iter().all(|it| is_same(it) || yields(it)) {
+            state.was_refused |= state.is_held(index);
+            return;
+        }
+        let own = gone.iter().find(|it| is_same(it)).map_or(asked.since, |it| it.since);
+        kept.insert(Value { since: if rules.raises_since { own.max(asked.since) } else { own }, ..asked });
+        state.was_replaced |= (0..ACQUISITIONS).any(|other| {
+            let Value { owner, slots, .. } = state.acquisitions[other];
+            state.is_reclaimed[other] && !kept.iter().any(|it| (it.owner, it.slots) == (owner, slots))
+        });
+        (state.is_reclaimed[index], state.stored) = (state.is_held(index), kept);
+    }
+}
+
+impl Model for Config {
+    type State = State;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<State> {
+        // Each acquisition has one of the earlier owners or a new one.
+        let of = |since| {
+            (0..=since).flat_map(move |owner| (1..=3).map(move |slots| Value { owner, slots, since }))
+        };
+        let pairs = of(0).flat_map(|first| of(1).map(move |second| (first, second)));
+        let all = pairs.flat_map(|(first, second)| of(2).map(move |third| [first, second, third]));
+        all.map(|acquisitions| State {
+            acquisitions,
+            stored: BTreeSet::new(),
+            is_reclaimed: [false; ACQUISITIONS],
+            was_refused: false,
+            was_replaced: false,
+        })
+        .collect()
+    }
+
+    fn actions(&self, _: &State, actions: &mut Vec<Action>) {
+        actions.extend((0..ACQUISITIONS).map(Action::Reclaim).chain((1..=3).map(Action::Attempt)));
+    }
+
+    fn next_state(&self, last: &State, action: Action) -> Option<State> {
+        let mut state = last.clone();
+        match action {
+            Action::Reclaim(index) => self.reclaim(&mut state, index),
+            Action::Attempt(slots) => {
+                let call = Value { owner: RIVAL, slots, since: ACQUISITIONS };
+                if !state.stored.iter().any(|it| it.excludes(call)) {
+                    state.stored.insert(call);
+                }
+            }
+        }
+        (state != *last).then_some(state)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always(STAYS, |_, state: &State| !state.was_replaced),
+            Property::always(SUCCEEDS, |_, state: &State| !state.was_refused),
+            Property::sometimes("two holders reclaim their permits", |_, state: &State| {
+                state.is_reclaimed.iter().filter(|it| **it).count() == 2
+            }),
+        ]
+    }
+}

@@ -1,0 +1,74 @@
+//! Holders that reclaim their locks on a single node.
+
+use everlock_model::reclaims::values::{self, STAYS, SUCCEEDS};
+use everlock_model::reclaims::{Config, ONE_HOLDER, Rules};
+
+#[track_caller]
+fn gives_two_holders(change: impl FnOnce(&mut Rules)) {
+    let mut config = Config::default();
+    change(&mut config.rules);
+    super::breaks(config, ONE_HOLDER);
+}
+
+#[track_caller]
+fn breaks(promise: &'static str, change: impl FnOnce(&mut values::Rules)) {
+    let mut config = values::Config::default();
+    change(&mut config.rules);
+    super::breaks(config, promise);
+}
+
+#[test]
+fn the_old_server_grants_a_lock_that_was_reclaimed_too_early() {
+    gives_two_holders(|rules| rules.follows_discovery = false);
+}
+
+#[test]
+fn a_lock_is_reclaimed_after_a_rival_has_got_it() {
+    gives_two_holders(|rules| rules.within_validity = false);
+}
+
+#[test]
+fn a_late_reclaim_replaces_the_first_lock_after_the_wait() {
+    gives_two_holders(|rules| rules.only_while_waiting = false);
+}
+
+#[test]
+fn a_late_request_gets_the_lock_on_the_old_server() {
+    gives_two_holders(|rules| rules.limits_arrival = false);
+}
+
+#[test]
+fn a_second_loss_forgets_the_reclaimed_lock() {
+    gives_two_holders(|rules| rules.waits_again = false);
+}
+
+#[test]
+fn a_client_of_format_3_counts_the_old_server_for_longer() {
+    let rules = Rules { keeps_old_discovery: false, ..Rules::default() };
+    super::breaks(Config { rules, is_upgraded: true }, ONE_HOLDER);
+}
+
+#[test]
+fn a_lost_release_keeps_the_holder_out() {
+    breaks(SUCCEEDS, |rules| rules.replaces_earlier = false);
+}
+
+#[test]
+fn the_attempt_of_a_rival_keeps_the_holder_out() {
+    breaks(SUCCEEDS, |rules| rules.replaces_calls = false);
+}
+
+#[test]
+fn a_former_holder_replaces_the_present_one() {
+    breaks(STAYS, |rules| rules.keeps_later = false);
+}
+
+#[test]
+fn a_permit_replaces_the_earlier_holder_of_another_one() {
+    breaks(STAYS, |rules| rules.only_conflicts = false);
+}
+
+#[test]
+fn a_holder_is_taken_for_its_own_earlier_acquisition() {
+    breaks(STAYS, |rules| rules.raises_since = false);
+}
