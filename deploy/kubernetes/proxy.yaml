@@ -153,7 +153,8 @@ spec:
             timeoutSeconds: 3
           readinessProbe:
             httpGet:
-              path: /readyz
+              # Holders must reach a proxy while a single node waits.
+              path: /readyz?for=holders
               port: http
             periodSeconds: 2
             timeoutSeconds: 3

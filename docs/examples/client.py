@@ -53,6 +53,7 @@ class Lock:
             self._headers["Authorization"] = f"Bearer {api_key}"
         self._name: Json = {"key": key, "uuid": str(uuid.uuid4())}
         self._step: str | None = None
+        self._receipt: str | None = None
         self._valid_until = 0.0
         self._validity = threading.Lock()
         self._is_done = threading.Event()
@@ -98,12 +99,15 @@ class Lock:
                 time.sleep(PAUSE)
             else:
                 self.token, self._step = answer["fencingToken"], answer.get("step")
+                self._receipt = answer.get("receipt")
                 return
 
     def _renew(self) -> None:
         pause = self.remaining() / 3
         while not self._is_done.wait(pause) and (left := self.remaining()) > 0:
             fields = {"lease": millis(self._lease), "validFor": millis(left), "step": self._step}
+            if self._receipt is not None:
+                fields["receipt"] = self._receipt
             try:
                 answer, valid_until = self._send("extend", fields, left / 2)
             except LockError as error:

@@ -26,7 +26,7 @@ pub mod tracing;
 pub use crate::compat::deprecated::Holding;
 pub use crate::config::{AcquireOptions, AttemptCounter, Credentials, NodeTls};
 #[doc(hidden)]
-pub use crate::core::holding::step::Step;
+pub use crate::core::holding::{receipt::Receipt, step::Step};
 pub use crate::core::members::marker::Cause;
 pub use crate::core::names::{
     InvalidName, MAX_OWNER_BYTES, MAX_RESOURCE_BYTES, NodeId, OwnerId, Resource,

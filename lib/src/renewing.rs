@@ -40,19 +40,33 @@ pub struct Renewal {
     valid_until: Mutex<Moment>,
     interval: Option<Duration>,
     not_after: Option<Moment>,
+    longest_retry: Duration,
 }
 
 impl Renewal {
     /// A lock that is valid until this moment. It is renewed when a third of its validity is over.
     #[must_use]
     pub const fn new(valid_until: Moment) -> Self {
-        Self { valid_until: Mutex::new(valid_until), interval: None, not_after: None }
+        Self {
+            valid_until: Mutex::new(valid_until),
+            interval: None,
+            not_after: None,
+            longest_retry: Duration::MAX,
+        }
     }
 
     /// Renews this long after each successful renewal.
     #[must_use]
     pub const fn interval(mut self, interval: Duration) -> Self {
         self.interval = Some(interval);
+        self
+    }
+
+    /// Tries again at most this long after a renewal that has failed. By default, the pause is a quarter of the
+    /// remaining validity.
+    #[must_use]
+    pub const fn retry_within(mut self, longest: Duration) -> Self {
+        self.longest_retry = longest;
         self
     }
 
@@ -133,7 +147,7 @@ impl Renewal {
                 Some(interval) => interval.min(left / 2),
                 None => left.mul_f64(1.0 - RENEW_AT),
             },
-            _ => left.mul_f64(RETRY_AFTER),
+            _ => left.mul_f64(RETRY_AFTER).min(self.longest_retry),
         };
         now + pause.max(SHORTEST_PAUSE)
     }

@@ -142,7 +142,7 @@ impl AdminState {
             "/console/uplot.txt" => file(TEXT, include_str!("admin/console/uplot/LICENSE")),
             "/console/icon.svg" => file(SVG, include_str!("admin/console/page/icon.svg")),
             "/healthz" => health::alive(),
-            "/readyz" => health::ready(app, is_operator).await,
+            "/readyz" => health::ready(app, is_operator, parts.uri.query()).await,
             "/metrics" => {
                 // The probe updates the metrics of the nodes.
                 let has_quorum = health::decisive(&health::check_nodes(app).await).is_ready();

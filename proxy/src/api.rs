@@ -8,7 +8,7 @@ mod held;
 mod listing;
 mod locks;
 
-pub(crate) use self::acquired::AcquireResponse;
+pub(crate) use self::acquired::{AcquireResponse, receipt};
 pub(crate) use self::held::{ExtendRequest, ExtendResponse, Held, ReleaseRequest, ReleaseResponse};
 pub(crate) use self::listing::{
     ForceReleaseRequest, ForceReleaseResponse, Leftover, ListRequest, ListResponse, ListedHolder,

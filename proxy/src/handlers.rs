@@ -219,12 +219,13 @@ pub(crate) async fn acquire(
         };
     }
     match acquired {
-        Ok((grant, step)) => {
+        Ok((grant, step, receipt)) => {
             let valid_from = SystemClock.now();
             let prefix = || grant.resource().as_str().len() - key.len();
             let prefix = (!config.also.is_empty()).then(prefix);
             let mut body = AcquireResponse::granted(&grant, prefix);
-            (body.config, body.step) = (Some(config), Some(step.to_string()));
+            (body.config, body.step, body.receipt) =
+                (Some(config), Some(step.to_string()), receipt);
             let mut answer = Answer::json(StatusCode::OK, &body);
             answer.valid_from = Some(valid_from);
             Ok(answer)

@@ -186,7 +186,9 @@ async fn respond(
         }
         Operation::Usage => Box::pin(handlers::usage(app, &caller().await?)).await,
         Operation::Healthz => Ok(handlers::health::alive()),
-        Operation::Readyz => Ok(Box::pin(handlers::health::ready(app, false)).await),
+        Operation::Readyz => {
+            Ok(Box::pin(handlers::health::ready(app, false, parts.uri.query())).await)
+        }
         Operation::Openapi => Ok(openapi::answer()),
         Operation::Docs => Ok(openapi::page::answer()),
     }

@@ -81,7 +81,8 @@ pub(crate) enum Operation {
     Healthz,
     /// Check that locks can be served
     ///
-    /// Sends requests to the nodes, at most five times per second.
+    /// Sends requests to the nodes, at most five times per second. With `?for=holders`, it also
+    /// succeeds while a single node waits, if holders can extend their locks meanwhile.
     Readyz,
     /// Get this document
     ///

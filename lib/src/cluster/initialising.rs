@@ -74,6 +74,9 @@ impl Cluster {
             return Err(ConfigError::NoNodes);
         }
         options.check_format(options.format.unwrap_or(self.default_format))?;
+        if options.format == Some(4) && self.nodes().len() > 1 {
+            return Err(ConfigError::out_of_bounds("format", &4, "2 or 3 with several nodes"));
+        }
         if options.format > Some(self.default_format) {
             self.require_support().await?;
         }
@@ -233,7 +236,16 @@ impl Cluster {
             let (max_lease, wait) =
                 options.limits.resolve((cluster.max_lease, cluster.max_lease))?;
             let addresses = order.iter().map(|node| self.maintenance.address(*node)).collect();
-            settings = Some(ClusterSettings::new(max_lease, wait, addresses));
+            let new = ClusterSettings::new(max_lease, wait, addresses);
+            let now = markers.iter().flatten().map(|marked| marked.time).max().unwrap_or_default();
+            settings = Some(match options.format {
+                // The node may have had format 3 before it lost its data.
+                Some(4) if options.unattended => {
+                    ClusterSettings { version: new.version, ..new.clone().succeeding(&new, now) }
+                }
+                Some(4) => new.in_format_4(),
+                _ => new,
+            });
         }
         if options.unattended {
             self.guard(cluster, settings, markers).await;

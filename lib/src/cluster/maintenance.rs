@@ -109,6 +109,11 @@ impl Maintenance {
         self.max_lease.load(Ordering::Acquire) > 0 && self.token_lead().is_none()
     }
 
+    /// Whether the newest settings that the rounds have shown are of format 4.
+    pub(crate) fn has_format_4(&self) -> bool {
+        self.memory.lock().settings.as_ref().is_some_and(|settings| settings.format() == 4)
+    }
+
     /// Whether too many clocks have jumped, so that no quorum of votes can count.
     pub(crate) fn clocks_disagree(&self) -> bool {
         self.clocks.lock().disagree()

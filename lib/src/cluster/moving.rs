@@ -195,7 +195,11 @@ impl Move {
         let sources = try_join_all(survey.old.iter_mut().map(|side| copying::retire(side, id)));
         let sources = sources.await?;
         (self.progress)(MoveStep::Retired);
-        let (old, settings) = (survey.source()?.clone(), survey.settings()?);
+        let (old, mut settings) = (survey.source()?.clone(), survey.settings()?);
+        if self.new.nodes().len() != 1 {
+            // Format 4 is only for a single server.
+            settings.old_discovery_end = None;
+        }
         let claim = self.old.maintenance.entropy.bits();
         let stage = &Stage::Prepared { source: old.id.clone(), claim };
         let cluster = &ClusterInfo { id: id.to_owned(), ..old };

@@ -49,7 +49,8 @@ impl Limits {
 pub struct InitOptions {
     /// The limits of the cluster.
     pub(crate) limits: Limits,
-    /// The format of the nodes, 2 or 3. Format 2 has no rebuilds, but older clients can use it. The default is 3,
+    /// The format of the nodes, 2 to 4. Format 2 has no rebuilds, but older clients can use it. Format 4 is for a single
+    /// node, whose holders then keep their locks if it loses its data; release 0.3.0 can't use it. The default is 3,
     /// unless the application has given its own [`Node`](crate::node::Node)s.
     pub(super) format: Option<u32>,
     /// Whether the new cluster begins with the recovery wait. Nodes that have all lost their data look like new
@@ -100,7 +101,7 @@ impl InitOptions {
 
     /// Fails unless a cluster of this format can have these limits.
     pub(super) fn check_format(&self, format: u32) -> Result<(), ConfigError> {
-        ConfigError::check_number("format", format, 2..=3)?;
+        ConfigError::check_number("format", format, 2..=4)?;
         let shape = [("groups", self.groups), ("group size", self.group_size)];
         if let Some((field, Some(value))) = shape.into_iter().find(|(_, value)| value.is_some()) {
             return Err(ConfigError::out_of_bounds(

@@ -8,7 +8,6 @@ use super::{Admissions, Cluster};
 use crate::core::members::marker::stored::{Marked, Phase};
 use crate::core::members::marker::{Cause, NotVoting};
 use crate::core::members::recovery::Markers;
-use crate::core::members::settings::discovery_time;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;
@@ -26,6 +25,8 @@ pub struct Overview {
     pub extra_wait: Duration,
     /// The nodes, in the order of the configuration, or of the groups of a Redis Cluster.
     pub nodes: Vec<NodeOverview>,
+    /// How long clients may count a server that is replaced now.
+    discovery_time: Duration,
 }
 
 /// The recovery of one node.
@@ -92,10 +93,10 @@ impl Overview {
         Ok(all)
     }
 
-    /// How long a node of format 3 does not vote after a loss of data, if it can't be rebuilt: the recovery wait, and
+    /// How long a node does not vote after a loss of data, if it can't be rebuilt: the recovery wait, and
     /// the time in which clients may still count its old server.
     pub fn pause(&self) -> Duration {
-        self.recovery_wait + self.extra_wait + discovery_time(self.recovery_wait)
+        self.recovery_wait + self.extra_wait + self.discovery_time
     }
 
     /// Whether all nodes vote.
@@ -142,6 +143,7 @@ impl Cluster {
         let (max_lease, recovery_wait) = limits.unwrap_or((first.max_lease(), first.max_lease()));
         let now = markers.iter().flatten().map(|marked| marked.time).max();
         let protected = all.settings().zip(now);
+        let discovery_time = protected.map(|(it, now)| it.discovery_left(now)).unwrap_or_default();
         let protected = protected.map(|(it, now)| it.protected_until.saturating_since(now));
         let node = |(index, marked): (usize, &Option<Marked>)| {
             let id = self.nodes()[index].id().clone();
@@ -161,6 +163,7 @@ impl Cluster {
             recovery_wait,
             extra_wait: protected.unwrap_or_default().saturating_sub(recovery_wait),
             nodes: markers.iter().enumerate().map(node).collect(),
+            discovery_time,
         })
     }
 }

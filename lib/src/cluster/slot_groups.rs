@@ -198,6 +198,6 @@ impl SlotGroups {
         let cluster = seen.largest.ok_or(ConfigError::NotInitialised)?;
         let nodes = groups.iter().flat_map(Cluster::nodes);
         let nodes = nodes.map(|node| (node.id().clone(), NodeUpgrade::Current)).collect();
-        Ok(Upgrade { cluster, nodes })
+        Ok(Upgrade { cluster, nodes, format: 3 })
     }
 }

@@ -20,7 +20,8 @@ use crate::error::ConfigError;
 use crate::node::redis::format::{self, Converted, Server, Stored};
 use crate::node::{Node, RecoveryClient};
 
-/// The format in which this version stores data on the nodes. It rises with later versions.
+/// The newest format in which this version stores data on the nodes. It rises with later versions. Format 4 is only for
+/// a single node; several nodes and a Redis Cluster have format 3.
 pub const FORMAT: u32 = format::FORMAT;
 
 /// The result of [`Cluster::upgrade`].
@@ -31,6 +32,8 @@ pub struct Upgrade {
     pub cluster: ClusterInfo,
     /// The outcome for each node, in the order of the nodes.
     pub nodes: Vec<(NodeId, NodeUpgrade)>,
+    /// The current format for these nodes: see [`FORMAT`].
+    pub format: u32,
 }
 
 /// The outcome of an upgrade for one node.
@@ -94,8 +97,7 @@ impl Cluster {
             Ok(found)
         });
         let mut found: Vec<Result<Found, Fault>> = join_all(outcomes).await;
-        let is_old =
-            |found: &Found| matches!(found.stored, Stored::Marked(from, _) if from < FORMAT);
+        let is_old = |found: &Found| matches!(found.stored, Stored::Marked(from, _) if from < 3);
         let old: Vec<_> =
             (0..found.len()).filter(|node| found[*node].as_ref().is_ok_and(is_old)).collect();
         for (node, indexed) in old.iter().zip(self.upgrade_format_2(&old).await) {
@@ -106,6 +108,11 @@ impl Cluster {
                 }
                 _ => {}
             }
+        }
+        if matches!(found[..], [Ok(Found { stored: Stored::Marked(..FORMAT, _), .. })])
+            && let Err(fault) = self.upgrade_format_3().await
+        {
+            found[0] = Err(fault);
         }
         let mut upgrade = self.outcome(cluster, found);
         self.add_empty_nodes(&mut upgrade).await;
@@ -135,16 +142,17 @@ impl Cluster {
     }
 
     fn outcome(&self, cluster: ClusterInfo, found: Vec<Result<Found, Fault>>) -> Upgrade {
+        let format = if found.len() == 1 { FORMAT } else { 3 };
         let outcomes = found.into_iter().map(|found| match found {
             Err(fault) => NodeUpgrade::Failed(fault),
             Ok(Found { stored: Stored::Empty, .. }) => NodeUpgrade::Empty,
-            Ok(Found { stored: Stored::Marked(from, _), counted, .. }) if from < FORMAT => {
+            Ok(Found { stored: Stored::Marked(from, _), counted, .. }) if from < format => {
                 NodeUpgrade::Upgraded { from, locks: counted.locks, tokens: counted.tokens }
             }
             Ok(_) => NodeUpgrade::Current,
         });
         let ids = self.nodes().iter().map(|node| node.id().clone());
-        Upgrade { cluster, nodes: ids.zip(outcomes).collect() }
+        Upgrade { cluster, nodes: ids.zip(outcomes).collect(), format }
     }
 
     /// Guards the empty nodes now. Otherwise a client of the earlier format could give them that format.

@@ -20,6 +20,7 @@ pub(crate) enum Attachment {
     Slots { slots: Arc<Slots>, trims: bool },
     Find { owner: Arc<str>, is_upgrade: bool },
     Stale(Option<Arc<Slots>>),
+    Reclaim { slots: Option<Arc<Slots>>, since: u64 },
     Overtaken,
     Burial,
     Mark { limit: u16 },

@@ -10,6 +10,7 @@ mod holders;
 mod marks;
 mod reading;
 mod rebuilding;
+mod reclaiming;
 mod releasing;
 mod shares;
 mod stale;

@@ -42,6 +42,15 @@ pub(crate) enum Op {
     },
     /// Extends the owner's lease: `extend.lua`.
     Extend { lock: Resource, owner: OwnerId, number: u64, lease: NewLease },
+    /// Stores these slots, or else the whole lock, on a single node that waits: `reclaim.lua`. `since` is the token.
+    Reclaim {
+        lock: Resource,
+        owner: OwnerId,
+        slots: Option<Arc<Slots>>,
+        number: u64,
+        since: u64,
+        lease: Duration,
+    },
     /// Stores a lock that its holder has on other nodes, unless it was released since `number`: `repair.lua`.
     Copy {
         lock: Resource,
@@ -140,6 +149,7 @@ impl Op {
         match self {
             Self::Acquire { lock, .. }
             | Self::Extend { lock, .. }
+            | Self::Reclaim { lock, .. }
             | Self::Copy { lock, .. }
             | Self::Release { lock, .. }
             | Self::Finish { lock, .. }
@@ -171,7 +181,10 @@ impl Op {
     pub(crate) const fn name(&self) -> &'static str {
         match self {
             Self::Acquire { .. } | Self::AcquireShare { .. } => "acquire",
-            Self::Extend { .. } | Self::ExtendShare { .. } | Self::CutOff { .. } => "extend",
+            Self::Extend { .. }
+            | Self::ExtendShare { .. }
+            | Self::Reclaim { .. }
+            | Self::CutOff { .. } => "extend",
             Self::Copy { .. }
             | Self::CopyShare { .. }
             | Self::Revoke { .. }
@@ -201,6 +214,7 @@ impl Op {
         match self {
             Self::Extend { number, .. }
             | Self::ExtendShare { number, .. }
+            | Self::Reclaim { number, .. }
             | Self::CutOff { cutoff: number, .. } => Some(*number),
             _ => None,
         }
@@ -236,6 +250,7 @@ impl Op {
             self,
             Self::AcquireShare { .. }
                 | Self::ExtendShare { .. }
+                | Self::Reclaim { .. }
                 | Self::CopyShare { .. }
                 | Self::ReleaseShare { .. }
                 | Self::UndoShare { .. }

@@ -21,6 +21,12 @@ impl Redlock {
         if self.inner.knows_format_3() { MAX_PERMITS } else { MOST_OLD_PERMITS.into() }
     }
 
+    /// Whether holders can reclaim their locks while the node waits. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn has_reclaims(&self) -> bool {
+        self.inner.maintenance.has_format_4()
+    }
+
     /// Whether the nodes keep minimum holds. This is not part of the stable interface.
     #[doc(hidden)]
     pub fn keeps_minimums(&self) -> bool {

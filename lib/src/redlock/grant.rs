@@ -184,6 +184,7 @@ impl From<&Grant> for LockRef {
             min_hold: Duration::ZERO,
             validity: Some(grant.validity.clone()),
             stated_end: None,
+            stated: None,
             follows: None,
             token: Some(grant.token),
             permits: None,

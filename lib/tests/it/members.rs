@@ -10,5 +10,6 @@ pub(crate) mod membership;
 pub(crate) mod moving;
 pub(crate) mod one_server;
 pub(crate) mod power_loss;
-pub(crate) mod restart;
+pub(crate) mod reclaims;
+mod restart;
 pub(crate) mod spare_servers;

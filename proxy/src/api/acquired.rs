@@ -3,13 +3,22 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use everlock::{Grant, Resource};
+use everlock::{Grant, Receipt, Redlock, Resource};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Config;
 use crate::millis::millis;
 use crate::problem::Code;
+
+/// A longer receipt might not fit into the body of an extension. It takes hundreds of scattered permits.
+const MAX_RECEIPT_BYTES: usize = 4_096;
+
+/// The receipt for a response. Only a single node has reclaims, and it may be upgraded while the lock is held.
+pub(crate) fn receipt(redlock: &Redlock, of: impl FnOnce() -> Option<Receipt>) -> Option<String> {
+    let text = (redlock.node_count() == 1).then(of)??.to_string();
+    (text.len() <= MAX_RECEIPT_BYTES).then_some(text)
+}
 
 /// The response to an acquire; `acquired` says whether the lock is acquired.
 #[derive(Debug, Default, Serialize, ToSchema)]
@@ -64,6 +73,11 @@ pub(crate) struct AcquireResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) step: Option<String>,
+    /// On success on a single node: send it with each extension, together with `validFor`. Then the lock outlives a
+    /// restart or a failover of the node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) receipt: Option<String>,
     /// With `contended`: milliseconds until the holder's lease ends unless it is renewed, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use everlock::clock::Moment;
 use everlock::config::{MAX_MIN_HOLD, MIN_LEASE};
 use everlock::protocol::NewLease;
-use everlock::{LockRef, MAX_OWNER_BYTES, OwnerId, Resource, Step};
+use everlock::{LockRef, MAX_OWNER_BYTES, OwnerId, Receipt, Resource, Step};
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
@@ -43,6 +43,10 @@ pub(crate) struct ExtendRequest {
     /// lost.
     #[schema(value_type = Option<u64>, minimum = 0, maximum = 2_678_400_000_u64)]
     valid_for: Option<Number>,
+    /// `receipt` in the last response to an acquire, an upgrade or a downgrade. With it and `validFor`, the extension
+    /// succeeds while a single node of format 4 waits after a restart or a failover.
+    #[schema(pattern = r"^[0-9][0-9.:,-]*$")]
+    receipt: Option<String>,
     /// Whether errors of the lock operation (404, 409, 503) have status 200.
     #[schema(default = false)]
     soft_fail: Option<bool>,
@@ -108,6 +112,7 @@ pub(crate) struct Held {
     min_hold: Duration,
     /// The end of the validity, if the client has stated it.
     valid_until: Option<Moment>,
+    pub(crate) receipt: Option<Receipt>,
     /// The step that the request follows, if the client has named it.
     pub(crate) step: Option<Step>,
     pub(crate) soft_fail: bool,
@@ -142,7 +147,10 @@ impl ExtendRequest {
         };
         let valid_for = integer("validFor", self.valid_for, 0..=millis(MAX_MIN_HOLD))?;
         let valid_until = valid_for.map(|left| now + Duration::from_millis(left));
-        Ok((Held { valid_until, ..held.check()? }, lease))
+        let problem = || Problem::invalid("receipt is not one from the response to an acquire");
+        let receipt =
+            self.receipt.map(|text| Receipt::parse(&text).ok_or_else(problem)).transpose()?;
+        Ok((Held { valid_until, receipt, ..held.check()? }, lease))
     }
 }
 
@@ -165,6 +173,7 @@ impl ReleaseRequest {
         Ok(Held {
             min_hold: Duration::from_millis(min_hold),
             valid_until: None,
+            receipt: None,
             step: check_step(self.step.as_deref())?,
             key: self.key,
             also,

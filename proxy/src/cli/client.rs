@@ -187,6 +187,9 @@ impl LockClient {
                 Ok(mut acquired) => {
                     acquired.answer[ATTEMPTS] = attempts.into();
                     lock.owner.set_step(owner::step_of(&acquired.answer));
+                    lock.owner
+                        .receipt
+                        .replace(acquired.answer["receipt"].as_str().map(str::to_owned));
                     lock.remove_prefix(&mut acquired.answer);
                     return Ok(acquired);
                 }

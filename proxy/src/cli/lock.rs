@@ -143,7 +143,7 @@ impl LockArgs {
                 variables.push((variable, value.to_string()));
             }
         }
-        let held = HeldLock::new(&client, &acquired, self.max_hold);
+        let held = HeldLock::new(&client, &acquired, self.max_hold, kill_after);
         let program = Program { command: self.command, variables };
         let ended = supervise(program, &held, kill_after, &mut signals).await;
         // A command that can't run here may run on another machine.

@@ -88,11 +88,13 @@ pub(crate) fn alive() -> Answer {
     Answer::json(StatusCode::OK, &Health { status: "ok" })
 }
 
-/// `/readyz`. Operators also get the state of each node.
-pub(crate) async fn ready(app: &App, is_operator: bool) -> Answer {
+/// `/readyz`. Operators also get the state of each node. With `?for=holders`, a node that takes reclaims is enough.
+pub(crate) async fn ready(app: &App, is_operator: bool, query: Option<&str>) -> Answer {
     let seen = check_nodes(app).await;
     let decisive = decisive(&seen);
-    let problem = problem(app, decisive);
+    let is_for_holders = query.is_some_and(|it| it.split('&').any(|pair| pair == "for=holders"));
+    let problem =
+        problem(app, decisive).filter(|_| !(is_for_holders && takes_reclaims(app, decisive)));
     let (all, failed) = (seen.len(), seen.iter().filter(|group| !group.is_ready()).count());
     let warning =
         format!("no quorum in {failed} of {all} groups of nodes: their locks can't be served");
@@ -109,6 +111,20 @@ pub(crate) async fn ready(app: &App, is_operator: bool) -> Answer {
         None => Answer::json(StatusCode::OK, &body),
         Some(problem) => problem.with_body(&body),
     }
+}
+
+/// Whether holders can reclaim their locks through this proxy, now or within seconds.
+fn takes_reclaims(app: &App, seen: &everlock::Readiness) -> bool {
+    let waits = match &seen.nodes[..] {
+        [(_, Vote::Guarded { .. })] => true,
+        // This is the vote after an eviction.
+        [(_, Vote::Failed(fault))] => fault.kind == FaultKind::OutOfMemory,
+        _ => false,
+    };
+    waits
+        && app.redlock.has_reclaims()
+        && !app.leaving.is_cancelled()
+        && app.authenticator.is_ready()
 }
 
 /// The group that stands for all: one that is ready if most are, and one that is not otherwise.

@@ -18,12 +18,12 @@ use everlock::clock::{Clock as _, SystemClock};
 use everlock::config::MIN_LEASE;
 use everlock::protocol::NewLease;
 use everlock::{
-    AcquireOptions, Error, Extension, Grant, LockRef, LockStatus, Presence, Released, Step,
-    Tentative,
+    AcquireOptions, Error, Extension, Grant, LockRef, LockStatus, Presence, Receipt, Released,
+    Step, Tentative,
 };
 use futures_util::future::{Either, TryFutureExt as _};
 
-use crate::api::{Config, Held};
+use crate::api::{Config, Held, receipt};
 use crate::app::App;
 use crate::identity::{Caller, Identity, Namespaces};
 
@@ -91,10 +91,10 @@ impl<'a> Names<'a> {
     async fn extend(
         self,
         held: &Held,
-        step: Option<&Step>,
+        (step, receipt): (Option<&Step>, Option<&Receipt>),
         lease: NewLease,
     ) -> Result<Extension, Error> {
-        let lock = self.lock(held, step);
+        let lock = receipt.into_iter().fold(self.lock(held, step), LockRef::with_receipt);
         match lease {
             NewLease::AtLeast(lease) => self.app.redlock.extend(lock, lease).await,
             NewLease::LongerBy(by) => self.app.redlock.extend_by(lock, by).await,
@@ -114,6 +114,9 @@ impl<'a> Names<'a> {
 /// A release that has succeeded, and the step of what a minority of nodes has kept.
 pub(super) type Ended = (Released, Option<Step>);
 
+/// A grant, its step and its receipt.
+type Granted = (Grant, Step, Option<String>);
+
 fn after(options: AcquireOptions, step: Option<&Step>) -> AcquireOptions {
     match step {
         Some(step) => options.after(step),
@@ -125,21 +128,21 @@ const fn is_free(status: &LockStatus) -> bool {
     status.holder.is_none() && status.permits_held == 0 && !status.is_blocked
 }
 
-/// Acquires a lock. If it has two names, the grant is that of the customer's name, and the step that of both.
+/// Acquires a lock. If it has two names, the grant is that of the customer's name, and the rest that of both.
 pub(super) fn acquire<'a>(
     app: &'a App,
     caller: &'a Caller,
     namespaces: &'a Namespaces,
     config: &'a Config,
     options: AcquireOptions,
-) -> impl Future<Output = Result<(Grant, Step), Error>> {
+) -> impl Future<Output = Result<Granted, Error>> {
     let own = Names { app, identity: &caller.identity, key: &config.key, also: &config.also };
     // The boxes keep the future of other clients small.
     match namespaces {
         Namespaces::One => {
             Either::Left(own.acquire(after(options, config.step.as_ref())).map_ok(|grant| {
-                let step = grant.step();
-                (grant, step)
+                let (step, receipt) = (grant.step(), receipt(&app.redlock, || grant.receipt()));
+                (grant, step, receipt)
             }))
         }
         Namespaces::Two { customer, user } => Either::Right(Box::pin(acquire_both(
@@ -157,7 +160,7 @@ async fn acquire_both(
     user: Names<'_>,
     mut options: AcquireOptions,
     config: &Config,
-) -> Result<(Grant, Step), Error> {
+) -> Result<Granted, Error> {
     let deadline = SystemClock.now() + config.longest_wait();
     let left = || deadline.saturating_since(SystemClock.now());
     let (steps, count) = (customer.split(config.step.as_ref()), customer.count());
@@ -175,7 +178,9 @@ async fn acquire_both(
     let take = |first: Tentative, second: Tentative| {
         let (first, second) = (first.take(), second.take());
         let step = Step::join([&first.step(), &second.step()], count);
-        (first, step)
+        let both =
+            receipt(&customer.app.redlock, || Some(first.receipt()?.join(second.receipt()?)));
+        (first, step, both)
     };
     loop {
         let first = acquire(0, options.clone()).await?;
@@ -208,7 +213,8 @@ pub(super) async fn extend(
     let own = Names::of_held(app, &caller.identity, held);
     match namespaces {
         Namespaces::One => {
-            let extension = own.extend(held, held.step.as_ref(), lease).await?;
+            let extension =
+                own.extend(held, (held.step.as_ref(), held.receipt.as_ref()), lease).await?;
             let step = extension.step().clone();
             Ok((extension, step))
         }
@@ -226,9 +232,11 @@ async fn extend_both(
     lease: NewLease,
 ) -> Result<(Extension, Step), Error> {
     let [first, second] = customer.split(held.step.as_ref());
+    let halves = held.receipt.as_ref().and_then(|both| both.split(customer.count()));
+    let receipt = |half: usize| Some(&halves.as_ref()?[half]);
     let (of_user, of_customer) = tokio::join!(
-        user.extend(held, second.as_ref(), lease),
-        customer.extend(held, first.as_ref(), lease)
+        user.extend(held, (second.as_ref(), receipt(1)), lease),
+        customer.extend(held, (first.as_ref(), receipt(0)), lease)
     );
     let step =
         |of: &Result<Extension, _>| of.as_ref().map_or(Step::unknown(), |it| it.step().clone());

@@ -281,7 +281,8 @@ export class Hold {
     const validFor = Math.ceil(remaining(term.validity));
     const once = slowMs === undefined ? undefined : { slowMs, timeoutMs: validFor };
     try {
-      return await this.#operations.extend({ ...term.lock, lease, signal, step: term.step, validFor }, once);
+      const { receipt } = term.grant;
+      return await this.#operations.extend({ ...term.lock, lease, signal, step: term.step, validFor, receipt }, once);
     } catch (error) {
       if (term.perhaps === undefined || term.over.signal.aborted || !isAbsent(error)) {
         throw error;

@@ -105,8 +105,8 @@ export class Operations {
 
   /** Extends a lock. */
   async extend(options: ExtendOptions, once?: Once): Promise<Reply<Extended>> {
-    const { lease, extendBy, validFor, signal } = options;
-    const fields = { ...heldLock(options), validFor, ...(extendBy === undefined ? { lease } : { extendBy }) };
+    const { lease, extendBy, validFor, receipt, signal } = options;
+    const fields = { ...heldLock(options), validFor, receipt, ...(extendBy === undefined ? { lease } : { extendBy }) };
     if (once !== undefined) {
       return this.#post("extend", fields, once.timeoutMs, signal, once.slowMs);
     }

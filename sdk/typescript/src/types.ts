@@ -139,6 +139,8 @@ export type ExtendOptions = ReleaseOptions &
      * the lock. If the call takes longer, treat the lock as lost.
      */
     readonly validFor?: number | undefined;
+    /** `receipt` of the acquire. With it and `validFor`, the lock outlives a restart or a failover of a single node. */
+    readonly receipt?: string | undefined;
   } &
   (
     | {
@@ -210,6 +212,8 @@ export interface Acquired {
   validity: number;
   /** For the next extension, release, upgrade or downgrade. Servers of earlier releases send none. */
   step?: string;
+  /** On a single node: for each extension. */
+  receipt?: string;
 }
 
 /** Why an operation failed, with `softFail`. */

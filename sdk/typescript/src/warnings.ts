@@ -25,7 +25,13 @@ const RELEASE: Synonyms<ReleaseOptions> = {
   step: "",
 };
 const LEASE = "ttl duration expire expires expiry expiration expiresin leasetime leaseduration lockduration timeout";
-const EXTEND: Synonyms<ExtendOptions> = { ...RELEASE, lease: LEASE, extendBy: "by extend extension", validFor: "" };
+const EXTEND: Synonyms<ExtendOptions> = {
+  ...RELEASE,
+  lease: LEASE,
+  extendBy: "by extend extension",
+  validFor: "",
+  receipt: "",
+};
 const ACQUIRE: Synonyms<AcquireOptions> = {
   ...RELEASE,
   lease: LEASE,

@@ -77,6 +77,30 @@ export async function clusterProxy(...proxyFlags: string[]): Promise<Cluster> {
   };
 }
 
+// A proxy over one redis-server, which can be restarted without its data.
+export async function singleProxy(maxLease: string): Promise<Server & { restart(): Promise<void> }> {
+  const [port] = await freePorts(1);
+  let node = redis(port!);
+  const flags = ["--node", `redis://127.0.0.1:${port}`];
+  const args = ["cluster", "init", "--wait", "20s", "--max-lease", maxLease, ...flags];
+  const init = spawnSync(built("everlock"), args, { encoding: "utf8" });
+  if (init.status !== 0) {
+    throw new Error(`cluster init failed: ${init.stdout}${init.stderr}`);
+  }
+  const served = await proxy(flags);
+  return {
+    url: served.url,
+    restart: async () => {
+      await end(node, "SIGKILL");
+      node = redis(port!);
+    },
+    stop: async () => {
+      await served.stop();
+      await end(node, "SIGKILL");
+    },
+  };
+}
+
 // Another proxy over the nodes of a cluster.
 export async function proxyBeside({ nodes }: Cluster, ...flags: string[]): Promise<Server> {
   return proxy([...nodes.flatMap((url) => ["--node", url]), ...flags]);

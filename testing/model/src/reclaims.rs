@@ -11,10 +11,10 @@ use stateright::{Model, Property};
 pub const ONE_HOLDER: &str = "P1: a lock that is reclaimed has one holder";
 
 /// Also the recovery wait.
-const LEASE: u8 = 2;
-const DISCOVERY_TIME: u8 = 1;
+const LEASE: u8 = 3;
+const DISCOVERY_TIME: u8 = 2;
 /// That of format 3.
-const OLD_DISCOVERY_TIME: u8 = 3;
+const OLD_DISCOVERY_TIME: u8 = 4;
 
 rules! {
     /// A reclaim counts only when the discovery time has passed since the wait began.
@@ -74,7 +74,6 @@ pub struct State {
     clients: [Client; 2],
     /// The time until clients of format 3 count no server any more.
     old_discovery: u8,
-    has_reclaimed: bool,
 }
 
 /// A step. The number is a client.
@@ -150,7 +149,6 @@ impl Config {
         let is_late = request.is_renewal && client.validity == 0 && self.rules.within_validity;
         if request.is_confirmed && !is_late && (client.trust > 0 || !self.rules.limits_arrival) {
             client.validity = client.validity.max(request.validity);
-            state.has_reclaimed |= request.is_reclaim;
         }
         Some(())
     }
@@ -164,7 +162,8 @@ impl Model for Config {
         let mut state = State::default();
         if self.is_upgraded {
             // Its server has not got the upgrade.
-            (state.old_discovery, state.clients[1].trust) = (OLD_DISCOVERY_TIME, OLD_DISCOVERY_TIME);
+            (state.old_discovery, state.clients[1].trust) =
+                (OLD_DISCOVERY_TIME, OLD_DISCOVERY_TIME);
         }
         vec![state]
     }
@@ -213,7 +212,8 @@ impl Model for Config {
                 state.clients.iter().any(|client| client.validity == 0)
             }),
             Property::sometimes("a holder reclaims its lock", |_, state: &State| {
-                state.has_reclaimed
+                let reclaims = |it: &Client| it.request.is_some_and(|it| it.is_reclaim);
+                state.clients.iter().any(|it| reclaims(it) && it.validity > 0 && it.trust > 0)
             }),
         ]
     }

@@ -99,7 +99,7 @@ mod tests {
                 'c' => marked(2, "-", "own"),
                 'f' => marked(1, "-", "foreign"),
                 'p' => marked(1, "nonce", "foreign"),
-                'n' => Ok(Stored::Newer(4)),
+                'n' => Ok(Stored::Newer(5)),
                 'e' => Ok(Stored::Empty),
                 _ => Err(Fault::unsent(FaultKind::Timeout, "")),
             };
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn nothing_is_upgraded_without_a_quorum_or_beside_a_newer_format() {
         for (nodes, problem) in [
-            ("oooon", "4: it has format 4"),
+            ("oooon", "4: it has format 5"),
             ("ooddd", "a quorum is needed: 2: timeout"),
             ("ossss", "the same server as node 1"),
             ("ooo", "its cluster has 5 nodes, but 3 are configured"),

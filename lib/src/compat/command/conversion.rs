@@ -38,6 +38,10 @@ impl From<Op> for Command {
                 let resource = lock.attach(entry(is_upgrade, false));
                 Self::Extend { resource, owner, number, lease }
             }
+            Op::Reclaim { lock, owner, slots, number, since, lease } => {
+                let resource = lock.attach(Attachment::Reclaim { slots, since });
+                Self::Extend { resource, owner, number, lease: NewLease::AtLeast(lease) }
+            }
             Op::CutOff { lock, owner, slots, cutoff: number } => {
                 let resource = lock.attach(Attachment::Stale(slots));
                 Self::Extend { resource, owner, number, lease: NewLease::AtLeast(NO_TIME) }
@@ -119,7 +123,7 @@ impl From<&Command> for Op {
     #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
     fn from(command: &Command) -> Self {
         use Attachment::{
-            Burial, Entry, Find, Mark, MinHold, Overtaken, Slots, Stale, Take, Tombstone,
+            Burial, Entry, Find, Mark, MinHold, Overtaken, Reclaim, Slots, Stale, Take, Tombstone,
         };
         let Some(resource) = command.resource() else { return Self::Ping };
         let (lock, attachment) = resource.detach();
@@ -146,6 +150,10 @@ impl From<&Command> for Op {
                 }
                 Some(Stale(slots)) => {
                     Self::CutOff { lock, owner: owner.clone(), slots, cutoff: number }
+                }
+                Some(Reclaim { slots, since }) => {
+                    let (NewLease::AtLeast(lease) | NewLease::LongerBy(lease)) = lease;
+                    Self::Reclaim { lock, owner: owner.clone(), slots, number, since, lease }
                 }
                 _ => Self::Extend { lock, owner: owner.clone(), number, lease },
             },

@@ -156,7 +156,8 @@ impl Staged {
         let mut floor = stored.floor(highest, self.marked.time);
         if !source.wait.is_zero() {
             // The server that it has replaced may count for the discovery time.
-            let last = self.marked.time.plus(stored.discovery_time() + TOKEN_LEAD);
+            let left = stored.settings().map(|it| it.discovery_left(self.marked.time));
+            let last = self.marked.time.plus(left.unwrap_or(stored.discovery_time()) + TOKEN_LEAD);
             floor = floor.max(FencingToken::new(last.as_micros()));
         }
         floor.last_of_grant()

@@ -212,7 +212,7 @@ impl<'a> Markers<'a> {
         let times = self.answered().map(|(_, marked)| marked.time);
         let (lost_at, settings) = (times.clone().min()?, self.settings()?.max(remembered));
         // The old server may count for the discovery time.
-        let last_vote = median(times.collect())?.plus(settings.discovery_time());
+        let last_vote = median(times.collect())?.plus(settings.discovery_left(lost_at));
         let floor_base = FencingToken::new(last_vote.plus(TOKEN_LEAD).as_micros());
         let change = Change::Wait { generation: own, wait: settings.wait(lost_at), floor_base };
         (informed >= self.quorum()).then_some(change)

@@ -16,6 +16,9 @@ pub(crate) const TOKEN_LEAD: Duration = Duration::from_secs(2);
 const SHORTEST_DISCOVERY: Duration = Duration::from_secs(5);
 const LONGEST_DISCOVERY: Duration = Duration::from_secs(15);
 
+/// The discovery time of format 4, which has one node.
+pub(crate) const SHORT_DISCOVERY: Duration = Duration::from_secs(2);
+
 /// A client counts a server's votes for this long after it has last seen that the node's address leads to it.
 pub(crate) fn discovery_time(wait: Duration) -> Duration {
     (wait / 4).clamp(SHORTEST_DISCOVERY, LONGEST_DISCOVERY)
@@ -44,6 +47,8 @@ pub(crate) struct ClusterSettings {
     /// Leases that were granted under an earlier maximum may last until then. `None` if that is not recorded: in the
     /// first version, during a change, and after a client of release 5d5406dc has written the marker.
     pub(crate) old_leases_end: Option<WallTime>,
+    /// In format 4: clients of format 3 may count a server until then. `None` in format 3.
+    pub(crate) old_discovery_end: Option<WallTime>,
 }
 
 impl ClusterSettings {
@@ -58,18 +63,42 @@ impl ClusterSettings {
             addresses,
             nonce: 0,
             old_leases_end: None,
+            old_discovery_end: None,
         }
+    }
+
+    pub(crate) const fn format(&self) -> u32 {
+        if self.old_discovery_end.is_some() { 4 } else { 3 }
+    }
+
+    /// The same settings in format 4, for a node that no client of format 3 has used.
+    pub(crate) fn in_format_4(self) -> Self {
+        Self { old_discovery_end: self.old_discovery_end.or(Some(WallTime::default())), ..self }
+    }
+
+    /// The next version, for a node that gets it at `now` in place of `earlier` settings of format 3. Their clients
+    /// may still count another server, and don't check when its replies arrive.
+    pub(crate) fn succeeding(self, earlier: &Self, now: WallTime) -> Self {
+        let end = now.plus(earlier.discovery_time() + SHORT_DISCOVERY);
+        let old_discovery_end = self.old_discovery_end.max(Some(end));
+        Self { version: self.version + 1, old_discovery_end, ..self }
     }
 
     /// The time from a loss of data until the node votes without a rebuild. Other clients may count its old
     /// server for the discovery time.
     pub(crate) fn wait(&self, lost_at: WallTime) -> Duration {
         let wait = self.recovery_wait.max(self.protected_until.saturating_since(lost_at));
-        wait + self.discovery_time()
+        wait + self.discovery_left(lost_at)
     }
 
     pub(crate) fn discovery_time(&self) -> Duration {
-        discovery_time(self.recovery_wait)
+        self.old_discovery_end
+            .map_or_else(|| discovery_time(self.recovery_wait), |_| SHORT_DISCOVERY)
+    }
+
+    /// How long any client may still count a server that was replaced at `now`.
+    pub(crate) fn discovery_left(&self, now: WallTime) -> Duration {
+        self.discovery_time().max(self.old_discovery_end.unwrap_or_default().saturating_since(now))
     }
 
     /// The first step to new limits. All nodes must have it before the second one, so that no node grants a
@@ -92,7 +121,8 @@ impl ClusterSettings {
             protected_until = protected_until.max(now.plus(self.recovery_wait));
         }
         let new = Self::new(max_lease, wait, self.addresses.clone());
-        Self { version: self.version + 1, protected_until, nonce: self.nonce, ..new }
+        let (nonce, old_discovery_end) = (self.nonce, self.old_discovery_end);
+        Self { version: self.version + 1, protected_until, nonce, old_discovery_end, ..new }
     }
 
     /// Records when the leases of the `earlier` settings end, which no node grants any more at `now`.
@@ -156,6 +186,17 @@ mod tests {
         }
         let unfinished = twice.before(MINUTE, MINUTE, 7);
         assert_eq!(set(&unfinished, MINUTE).longest_validity(NOW), LONGEST_MAX_LEASE);
+    }
+
+    #[test]
+    fn after_an_upgrade_the_old_discovery_time_runs_out() {
+        let old = ClusterSettings::new(MINUTE, MINUTE, Vec::new());
+        let new = old.clone().in_format_4().succeeding(&old, NOW).with_limits(MINUTE, MINUTE, NOW);
+        for (after, left) in [(0, 17), (10, 7), (16, 2), (99, 2)] {
+            let wait = new.wait(NOW.plus(Duration::from_secs(after)));
+            assert_eq!(wait, MINUTE + Duration::from_secs(left));
+        }
+        assert_eq!((new.format(), new.discovery_time()), (4, SHORT_DISCOVERY));
     }
 
     #[test]

@@ -156,7 +156,7 @@ impl NodeState {
         for (name, is_queue) in held.chain(queues.map(|it| (it.lock, true))) {
             let numbers = if is_queue { &mut self.tickets } else { &mut self.tokens };
             let is_named = !is_queue || numbers.0.contains_key(&name);
-            if stored.format() == 3 && is_named && numbers.highest(&name) <= oldest {
+            if stored.format() >= 3 && is_named && numbers.highest(&name) <= oldest {
                 numbers.raise(&name, later);
             }
         }

@@ -65,6 +65,22 @@ impl Reading<'_> {
         Some(Vote::Guarded { remaining, taken })
     }
 
+    /// The vote on a reclaim, as it counts. `answer` is `None` if the node has not executed it.
+    pub(crate) fn of_reclaim(&self, answer: Option<Vote>) -> Vote {
+        let guarded = |remaining| Vote::Guarded { remaining, taken: false };
+        // The client then asks again with an ordinary extension.
+        let too_late = guarded(Some(Duration::ZERO));
+        let from = self.marker.and_then(|stored| stored.recovery.as_ref()?.reclaims_from);
+        match (self.not_voting(), from) {
+            (None, _) => too_late,
+            (Some(NotVoting::Guarded(_)), Some(from)) if self.time < from => {
+                guarded(Some(from.saturating_since(self.time)))
+            }
+            (Some(NotVoting::Guarded(_)), Some(_)) => answer.unwrap_or(too_late),
+            _ => guarded(None),
+        }
+    }
+
     /// The vote of a node that has taken the lock for the call. `is_highest` says whether the token is
     /// higher than all before it. If not, `floor` is the highest one, if it is known.
     pub(crate) fn taken(

@@ -51,6 +51,7 @@ impl NodeState {
         let id = match op {
             Op::AcquireShare { owner, take, .. } => id_of(owner, take.access == Access::Upgrade),
             Op::ExtendShare { owner, is_upgrade, .. } => id_of(owner, *is_upgrade),
+            Op::Reclaim { slots, .. } => return slots.as_deref().cloned(),
             _ => return None,
         };
         Some(self.entry_of(op.lock()?, &id)?.slots.clone())
@@ -59,7 +60,12 @@ impl NodeState {
     /// The number of the value that an extension or an inspection has just found.
     pub(crate) fn number_of(&self, op: &Op) -> Option<u64> {
         let entry = match op {
-            Op::Extend { lock, .. } | Op::Inspect { lock } => self.locks.get(lock)?.entry,
+            Op::Extend { lock, .. }
+            | Op::Inspect { lock }
+            | Op::Reclaim { lock, slots: None, .. } => self.locks.get(lock)?.entry,
+            Op::Reclaim { lock, owner, slots: Some(slots), .. } => {
+                self.entry_of(lock, &id_of(owner, slots.is_exclusive()))?.entry
+            }
             Op::ExtendShare { lock, owner, is_upgrade, .. }
             | Op::InspectShare { lock, owner, is_upgrade } => {
                 self.entry_of(lock, &id_of(owner, *is_upgrade))?.entry
@@ -102,6 +108,11 @@ impl NodeState {
                     extend,
                 );
                 reading.guarded(false).unwrap_or(vote)
+            }
+            Op::Reclaim { owner, slots, number, since, lease, .. } => {
+                let (of, entry) =
+                    ((owner, slots.as_deref()), Entry::Held { number: *number, since: *since });
+                reading.of_reclaim(self.reclaim(reading, (lock, key), of, entry, *lease))
             }
             Op::CopyShare { owner, slots, trims, number, since, lease, .. } => {
                 let entry = Entry::Held { number: *number, since: *since };

@@ -51,7 +51,7 @@ impl Server {
     /// Counts what [`Server::upgrade`] would convert, and changes nothing. It fails if the user may not read
     /// all of it.
     pub(crate) async fn count(&mut self, from: u32) -> Result<Converted, Fault> {
-        if from < FORMAT {
+        if from < 3 {
             let mut scans = redis::pipe();
             scans.cmd("SCAN").arg(&["0", "COUNT", "1"]);
             scans.cmd("ZSCAN").arg(&[self.0.keys.tokens(), "0", "COUNT", "1"]);

@@ -3,7 +3,7 @@
 //! From format 2 on, the marker is a text that begins with its format. During an upgrade it begins with
 //! `upgrading` and the old format, which no client accepts.
 //!
-//! Invariant: clients only use nodes of formats 2 and 3. `cluster/compat/format2.rs` has the step between these.
+//! Invariant: clients only use nodes of formats 2 to 4. `cluster/compat/` has the steps between these.
 
 use std::cmp::Ordering;
 
@@ -13,8 +13,8 @@ use crate::core::members::marker::stored::StoredMarker;
 use crate::core::members::moving::Stage;
 use crate::core::vote::{Fault, FaultKind};
 
-/// The format in which this version stores data.
-pub(crate) const FORMAT: u32 = 3;
+/// The newest format in which this version stores data.
+pub(crate) const FORMAT: u32 = 4;
 /// The first word of the marker during an upgrade.
 pub(super) const UPGRADING: &str = "upgrading";
 
@@ -35,10 +35,10 @@ pub(crate) enum Stored {
 }
 
 impl Stored {
-    /// The content by a marker of format 2 or 3. Without its index, the upgrade from format 2 is not finished.
+    /// The content by a marker of format 2 or later. Without its index, the upgrade from format 2 is not finished.
     pub(crate) fn of(stored: StoredMarker) -> Self {
-        let is_current = stored.recovery.is_some_and(|recovery| recovery.is_indexed);
-        Self::Marked(if is_current { FORMAT } else { 2 }, Box::new(stored.marker))
+        let is_indexed = stored.recovery.as_ref().is_some_and(|recovery| recovery.is_indexed);
+        Self::Marked(if is_indexed { stored.format() } else { 2 }, Box::new(stored.marker))
     }
 }
 
@@ -114,8 +114,8 @@ mod tests {
     fn each_marker_that_clients_refuse_has_its_remedy() {
         for (text, remedy) in [
             ("upgrading 1\nphase\nactive", "everlock cluster upgrade"),
-            ("upgrading 3 and more", "it has format 4"),
-            ("4 1 1 1", "it has format 4"),
+            ("upgrading 4 and more", "it has format 5"),
+            ("5 1 1 1", "it has format 5"),
             ("3 1 1", "replace the node"),
             ("2 1 1", "replace the node"),
             ("1", "replace the node"),

@@ -100,6 +100,7 @@ fn assemble(name: &str, files: &[File<'_>]) -> String {
 scripts! {
     ACQUIRE = "acquire.lua";
     EXTEND = "extend.lua";
+    RECLAIM = "reclaim.lua";
     REPAIR = "repair.lua";
     RELEASE = "release.lua";
     BURY = "bury.lua";
@@ -127,9 +128,10 @@ scripts! {
 }
 
 /// The scripts that each connection loads. The others are loaded when they are needed.
-pub(super) static ALL: [&LazyLock<Script>; 15] = [
+pub(super) static ALL: [&LazyLock<Script>; 16] = [
     &ACQUIRE,
     &EXTEND,
+    &RECLAIM,
     &REPAIR,
     &RELEASE,
     &BURY,

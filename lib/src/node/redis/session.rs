@@ -7,6 +7,7 @@ mod checks;
 pub(crate) mod discovery;
 pub(crate) mod hints;
 pub(crate) mod idle;
+mod late;
 pub(crate) mod reconnect;
 pub(crate) mod task;
 mod writes;
@@ -19,6 +20,7 @@ use redis::Pipeline;
 
 use self::discovery::Discovery;
 use self::idle::{Activity, Unwritten, asks_for_vote};
+use self::late::LateReply;
 use self::task::{NodeTask, QueuedOp};
 use self::writes::Answered;
 use super::connect::connection::Connection;
@@ -72,6 +74,7 @@ pub(super) struct Session<'a> {
     /// The warnings that were reported last; `None` if the node was reported as down since.
     reported: Option<Vec<String>>,
     discovery: Discovery,
+    late: Vec<LateReply>,
     /// The number of changes of the server that the last check has seen.
     changes: u64,
     /// When a write last asked for all of `INFO`.
@@ -109,6 +112,7 @@ impl<'a> Session<'a> {
             check_number: 0,
             reported: None,
             discovery,
+            late: Vec::new(),
             changes: 0,
             info_asked_at: None,
             own_tokens_until: Moment::default(),
@@ -157,6 +161,7 @@ impl<'a> Session<'a> {
                     let was_failing = self.discovery.warning().is_some();
                     self.discovery.ended(run_id)?;
                     self.looked_up(was_failing);
+                    self.pass_late_replies();
                 }
                 () = &mut self.trim => {}
                 // A timer costs a system call, so there is none while no command waits.
@@ -190,6 +195,7 @@ impl<'a> Session<'a> {
             return true;
         }
         self.activity.asked(now);
+        self.discovery.used();
         let is_outdated = self.marker.is_outdated(now) || self.is_emptied();
         if is_outdated {
             self.begin_short_check();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::shared_validity::Validity;
 use crate::clock::Moment;
 use crate::config::Namespace;
+use crate::core::holding::receipt::Acquisition;
 use crate::core::holding::release::Bounds;
 use crate::core::names::{InvalidName, OwnerId, Resource};
 use crate::core::op::Hold;
@@ -28,6 +29,8 @@ pub struct LockRef {
     pub(crate) validity: Option<Validity>,
     /// The end of the validity, as a caller without the grant states it. Only extensions read it.
     pub(crate) stated_end: Option<Moment>,
+    /// The acquisition, as such a caller states it. Only reclaims read it.
+    pub(crate) stated: Option<Arc<Acquisition>>,
     /// The number of the step that the request follows, if the caller has named one.
     pub(crate) follows: Option<u64>,
     /// The grant's token, if it is known.
@@ -75,6 +78,7 @@ impl LockRef {
             min_hold: Duration::ZERO,
             validity: None,
             stated_end: None,
+            stated: None,
             follows: None,
             token: None,
             permits: None,

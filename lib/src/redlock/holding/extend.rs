@@ -1,5 +1,6 @@
 //! Extends a lease. A quorum of the configured nodes must confirm it.
 
+mod reclaim;
 mod round;
 
 use std::sync::{Arc, OnceLock};
@@ -12,7 +13,7 @@ use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
 use crate::core::holding::refill::{Refill, to_fill};
 use crate::core::holding::step::Step;
-use crate::core::op::NewLease;
+use crate::core::op::{NewLease, Op};
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome, confirmed_for, unless_not_a_lock};
 use crate::core::quorum::replies::{Confirmed, Replies};
 use crate::core::token::FencingToken;
@@ -96,8 +97,8 @@ impl Redlock {
         let max_lease = inner.max_lease();
         ConfigError::check_lease(field, time, shortest..=max_lease)?;
         let named = held.named.then(|| held.clone());
-        let stated_end = held.stated_end;
-        let found = LockRef { stated_end, ..self.find(held, false).await? };
+        let (stated_end, stated) = (held.stated_end, held.stated.clone());
+        let found = LockRef { stated_end, stated, ..self.find(held, false).await? };
         let extended = self.extend_found(&found, lease).await;
         let (Err(error), Some(named)) = (&extended, named) else { return extended };
         if let Some(other) =
@@ -142,7 +143,7 @@ impl Inner {
     async fn extend_key(
         self: &Arc<Self>,
         held: &LockRef,
-        lease: NewLease,
+        mut lease: NewLease,
     ) -> Result<Extension, Error> {
         let (started, trace) = (self.clock.now(), self.follow());
         if let Some(step) = held.follows {
@@ -150,6 +151,10 @@ impl Inner {
         }
         let floor = held.validity.as_ref().map_or(0, Validity::number);
         let mut round = self.ask_to_extend(held, (lease, floor), None, trace.as_ref()).await;
+        if let Some((acquisition, time)) = self.to_reclaim(held, lease, &round) {
+            lease = NewLease::AtLeast(time);
+            round = Box::pin(self.reclaim(held, acquisition, (time, floor), trace.as_ref())).await;
+        }
         if round.was_cut_off() {
             self.pass_cutoffs(&round.replies, started);
         }
@@ -165,6 +170,10 @@ impl Inner {
         if let Some(lease) = round.if_behind(lease) {
             let asked = (lease, round.highest_number());
             round = Box::pin(self.ask_to_extend(held, asked, None, trace.as_ref())).await;
+            if let Some((acquisition, time)) = self.to_reclaim(held, lease, &round) {
+                let asked = (time, asked.1);
+                round = Box::pin(self.reclaim(held, acquisition, asked, trace.as_ref())).await;
+            }
         }
         if held.follows.is_some_and(|step| round.began_after(step) >= self.quorum()) {
             round.outcome = HoldOutcome::NotHeld;
@@ -215,10 +224,28 @@ impl Inner {
     }
 
     /// One round, whose number is not below `floor`.
-    async fn ask_to_extend(
+    fn ask_to_extend<'a>(
+        self: &'a Arc<Self>,
+        held: &'a LockRef,
+        (lease, floor): (NewLease, u64),
+        refill: Option<&'a mut Refill>,
+        trace: Option<&'a Arc<dyn Trace>>,
+    ) -> impl Future<Output = ExtendRound> {
+        self.ask_to_confirm(
+            held,
+            move |number| held.hold().extend(number, lease),
+            floor,
+            refill,
+            trace,
+        )
+    }
+
+    /// The same with the operation that `op` returns for the number.
+    async fn ask_to_confirm(
         self: &Arc<Self>,
         held: &LockRef,
-        (lease, floor): (NewLease, u64),
+        op: impl FnOnce(u64) -> Op,
+        floor: u64,
         refill: Option<&mut Refill>,
         trace: Option<&Arc<dyn Trace>>,
     ) -> ExtendRound {
@@ -233,7 +260,7 @@ impl Inner {
             }
         });
         let mut driver = driver.traced(trace);
-        driver.send(&self.nodes, &held.hold().extend(number, lease));
+        driver.send(&self.nodes, &op(number));
         let granted = held.share.as_deref().filter(|_| held.validity.is_some());
         let mut replies = Replies::of_extension(self.nodes.len(), started, granted);
         let verdict = |replies: &Replies| {

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use everlock::clock::Moment;
 use everlock::cluster::LONGEST_MAX_LEASE;
-use everlock::{Error, Extension, LockRef, Redlock, Report, Resource, Step};
+use everlock::{Error, Extension, LockRef, Receipt, Redlock, Report, Resource, Step};
 use serde_json::json;
 
 use super::{ATTEMPTS, Acquired, Extended, Failure, Lock, MAX_LATER_STEPS, Options, Result};
-use crate::api::{AcquireRequest, AcquireResponse};
+use crate::api::{AcquireRequest, AcquireResponse, receipt};
 use crate::cli::MAX_WAIT;
 use crate::millis::millis;
 
@@ -44,6 +44,9 @@ pub(super) async fn acquire(
             let prefix = (!lock.also.is_empty()).then_some(0);
             let mut answer = json!(AcquireResponse::granted(&grant, prefix));
             answer["step"] = grant.step().to_string().into();
+            if let Some(receipt) = receipt(redlock, || grant.receipt()) {
+                answer["receipt"] = receipt.into();
+            }
             Ok(Acquired {
                 answer,
                 lease: Duration::from_millis(config.lease),
@@ -68,6 +71,9 @@ pub(super) async fn extend(
     let mut held = named(lock)?.min_hold(min_hold);
     if let Some(end) = valid_until {
         held = held.valid_until(end);
+    }
+    if let Some(receipt) = lock.owner.receipt.borrow().as_deref().and_then(Receipt::parse) {
+        held = held.with_receipt(&receipt);
     }
     Ok(redlock.extend(held, lease).await?.into())
 }

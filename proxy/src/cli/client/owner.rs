@@ -17,17 +17,19 @@ pub(in crate::cli) struct Owner {
     pub(in crate::cli) is_own: bool,
     /// The step that the user or the latest response has given.
     step: RefCell<Option<String>>,
+    /// The receipt of the acquisition, if its response had one.
+    pub(super) receipt: RefCell<Option<String>>,
 }
 
 impl Owner {
     /// An owner with a uuid that this process has generated.
     pub(in crate::cli) const fn own(uuid: OwnerId) -> Self {
-        Self { uuid, is_own: true, step: RefCell::new(None) }
+        Self { uuid, is_own: true, step: RefCell::new(None), receipt: RefCell::new(None) }
     }
 
     /// An owner that the user has named.
     pub(in crate::cli) const fn given(uuid: OwnerId, step: Option<String>) -> Self {
-        Self { uuid, is_own: false, step: RefCell::new(step) }
+        Self { uuid, is_own: false, step: RefCell::new(step), receipt: RefCell::new(None) }
     }
 
     pub(in crate::cli) fn step(&self) -> Option<String> {

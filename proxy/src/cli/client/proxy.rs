@@ -173,6 +173,9 @@ impl Proxy {
     ) -> Result<Extended> {
         let mut body = lock.request_with(min_hold);
         body["lease"] = json!(millis(lease));
+        if let Some(receipt) = lock.owner.receipt.borrow().as_deref() {
+            body["receipt"] = receipt.into();
+        }
         let body = || {
             let mut body = body.clone();
             if let Some(end) = valid_until {
@@ -329,7 +332,12 @@ impl Proxy {
         }
         let is_temporary = is_of_proxy || failure.code() == "too_many_requests";
         let pause = response.retry_after().unwrap_or(RETRY_AFTER);
-        let most = if failure.code() == "unavailable" { OUTAGE_PAUSE } else { MAX_RETRY_AFTER };
+        let most = match failure.code() {
+            // A holder has only seconds to reclaim its lock.
+            "unavailable" if operation == Operation::Extend => RETRY_AFTER,
+            "unavailable" => OUTAGE_PAUSE,
+            _ => MAX_RETRY_AFTER,
+        };
         let pause = pause.clamp(RETRY_AFTER, most);
         let retry_after = is_temporary.then_some(pause);
         Err(Refused { failure, retry_after, is_unclear: is_temporary, is_of_proxy })

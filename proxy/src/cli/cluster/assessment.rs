@@ -11,6 +11,8 @@ use crate::config::shown;
 
 /// Clients need a quarter of the recovery wait, within these bounds, to notice that a server was replaced.
 const DISCOVERY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(15));
+/// The same in format 4.
+const SHORT_DISCOVERY: Duration = Duration::from_secs(2);
 /// A longer pause is worth a hint.
 const LONG_PAUSE: Duration = Duration::from_mins(2);
 /// The most moves that are listed. The next run lists the rest.
@@ -56,6 +58,8 @@ pub(super) struct Deployment {
     pub(super) is_initialised: bool,
     /// Whether a node of format 2 keeps all from being rebuilt.
     pub(super) has_old_format: bool,
+    /// Whether it is a single node that has format 4, or will get it.
+    pub(super) has_reclaims: bool,
     pub(super) recovery_wait: Duration,
     /// How much longer nodes still wait, because an operator has shortened the recovery wait.
     pub(super) extra_wait: Duration,
@@ -131,6 +135,7 @@ impl Deployment {
     /// The time without locks after a loss of data that can't be rebuilt.
     fn pause(&self) -> Duration {
         let discovery = (self.recovery_wait / 4).clamp(DISCOVERY.0, DISCOVERY.1);
+        let discovery = if self.has_reclaims { SHORT_DISCOVERY } else { discovery };
         let pause =
             self.recovery_wait + if self.has_old_format { Duration::ZERO } else { discovery };
         Duration::from_secs(pause.as_secs())
@@ -165,6 +170,14 @@ impl Deployment {
                             always` and `maxmemory-policy noeviction`, and allow CONFIG GET";
                 said.change.push(sync.to_owned());
             }
+        }
+        if self.has_reclaims {
+            said.survives
+                .push("a short outage that loses data, with the locks that are renewed".to_owned());
+        } else if !self.has_old_format {
+            let upgrade = "so that holders keep their locks during the pause, run `everlock cluster upgrade` \
+                           once no program of release 0.3.0 is left";
+            said.change.push(upgrade.to_owned());
         }
         let more =
             "for locks without a pause, use three nodes or a Redis Cluster of three primaries";

@@ -31,10 +31,11 @@ pub(in crate::cli) struct InitArgs {
     #[arg(long, value_name = "TIME", env = "EVERLOCK_CLUSTER_RECOVERY_WAIT")]
     #[arg(value_parser = crate::config::any_duration)]
     recovery_wait: Option<Duration>,
-    /// The format of a new cluster. Release 0.2.0 needs 2, which has no rebuilds and no
-    /// `cluster set` [default: 3]
+    /// The format of a new cluster. With 4, holders keep their locks when a single node restarts
+    /// or fails over. Release 0.3.0 needs 3 or 2. Release 0.2.0 needs 2, which has no rebuilds and no
+    /// `cluster set` [default: 4 for one node without --unattended, otherwise 3]
     #[arg(long, value_name = "N", env = "EVERLOCK_CLUSTER_FORMAT")]
-    #[arg(value_parser = clap::value_parser!(u32).range(2..=3))]
+    #[arg(value_parser = clap::value_parser!(u32).range(2..=4))]
     format: Option<u32>,
     /// In a Redis Cluster: the number of groups of nodes over which the locks are spread, up to 256.
     /// It can't be changed later [default: 2 for three primaries; otherwise two thirds of them, at least 4]
@@ -59,10 +60,12 @@ impl InitArgs {
         let limits = self.max_lease.into_iter().fold(Limits::new(), Limits::max_lease);
         let limits = self.recovery_wait.into_iter().fold(limits, Limits::recovery_wait);
         let options = InitOptions::new().limits(limits).unattended(self.unattended);
-        let options = self.format.into_iter().fold(options, InitOptions::format);
         let options = self.groups.into_iter().fold(options, InitOptions::groups);
         let options = self.group_size.into_iter().fold(options, InitOptions::group_size);
         let cluster = self.nodes.checked()?.builder().cluster()?;
+        // An unattended run may find a node empty that programs of release 0.3.0 still use.
+        let format = self.format.or((cluster.nodes().len() == 1 && !self.unattended).then_some(4));
+        let options = format.into_iter().fold(options, InitOptions::format);
         let done = init_within(&cluster, options, self.wait.wait).await;
         let done = done.map_err(Failure::internal)?;
         cluster.try_extensions().await.map_err(Failure::internal)?;
@@ -79,6 +82,11 @@ impl InitArgs {
             let mut notes = if done.is_new { notes(overview.max_lease, wait) } else { Vec::new() };
             if done.cluster.nodes == 1 && format > Some(2) {
                 notes.push(pause_of_one_node(&overview));
+                if format == Some(3) && groups.is_none() {
+                    let remedy = "in format 3, holders lose their locks in that pause: `everlock cluster upgrade` \
+                                  changes that, but release 0.3.0 can't use the node then";
+                    notes.push(remedy.to_owned());
+                }
             }
             if self.recovery_wait.is_some_and(|wanted| millis_up(wanted) != millis(wait)) {
                 notes.push("the recovery wait stays: `everlock cluster set` changes it".to_owned());
@@ -105,7 +113,7 @@ impl InitArgs {
 /// A single node has no peers that it could be rebuilt from.
 fn pause_of_one_node(overview: &Overview) -> String {
     format!(
-        "with one node, no lock is granted for {} after a failover, an eviction of any key, or a restart \
+        "with one node, no new lock is granted for {} after a failover, an eviction of any key, or a restart \
          unless the server syncs every write and has no replica; a lower --max-lease shortens this \
          pause, also with `everlock cluster set`, and three nodes avoid it",
         shown(Duration::from_secs(overview.pause().as_secs()))

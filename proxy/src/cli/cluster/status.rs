@@ -135,6 +135,8 @@ impl State {
             slots: self.placement.as_ref().map(slots),
             is_initialised: overview.is_some() || self.nodes.iter().any(is_marked),
             has_old_format: self.rows.iter().any(|row| row.format == Some(2)),
+            has_reclaims: self.placement.is_none()
+                && matches!(&self.rows[..], [row] if matches!(row.format, None | Some(4))),
             recovery_wait: overview.map_or(DEFAULT_MAX_LEASE, |overview| overview.recovery_wait),
             extra_wait: overview.map_or(Duration::ZERO, |overview| overview.extra_wait),
             spare: self.spare.iter().copied().min().flatten(),

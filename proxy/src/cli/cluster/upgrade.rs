@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use everlock::cluster::{FORMAT, NodeUpgrade, Upgrade};
+use everlock::cluster::{NodeUpgrade, Upgrade};
 use everlock::{Fault, FaultKind, NodeId};
 use serde::Serialize;
 use serde_json::json;
@@ -35,7 +35,7 @@ impl UpgradeArgs {
         print(&upgrade, self.dry_run, cluster.nodes().is_empty());
         // Release bc491ef can't have used nodes of format 1.
         let has_usage = |outcome: &NodeUpgrade| {
-            matches!(outcome, NodeUpgrade::Current | NodeUpgrade::Upgraded { from: 2, .. })
+            matches!(outcome, NodeUpgrade::Current | NodeUpgrade::Upgraded { from: 2.., .. })
         };
         if upgrade.nodes.iter().any(|(_, outcome)| has_usage(outcome))
             && !self.dry_run
@@ -66,7 +66,7 @@ struct Row {
 }
 
 impl Row {
-    fn of(node: &NodeId, outcome: &NodeUpgrade, dry_run: bool) -> Self {
+    fn of(node: &NodeId, outcome: &NodeUpgrade, format: u32, dry_run: bool) -> Self {
         let mut row = Self { node: node.to_string(), ..Self::default() };
         (row.outcome, row.text) = match outcome {
             // Tokens stay as they are, and only the upgrade itself counts the locks.
@@ -75,6 +75,11 @@ impl Row {
                 let done = |locks| format!("upgraded from format 2 (held locks: {locks})");
                 let planned = || "would be upgraded from format 2".to_owned();
                 ("upgraded", row.locks.map_or_else(planned, done))
+            }
+            NodeUpgrade::Upgraded { from: 3, .. } => {
+                row.from = Some(3);
+                let verb = if dry_run { "would be upgraded" } else { "upgraded" };
+                ("upgraded", format!("{verb} from format 3"))
             }
             NodeUpgrade::Upgraded { from, locks, tokens, .. } => {
                 (row.from, row.locks, row.tokens) = (Some(*from), Some(*locks), Some(*tokens));
@@ -89,7 +94,7 @@ impl Row {
                 row.why = Some(reason(fault));
                 ("failed", format!("is not upgraded: {}", reason(fault)))
             }
-            _ => ("current", format!("has format {FORMAT} already")),
+            _ => ("current", format!("has format {format} already")),
         };
         row
     }
@@ -103,14 +108,15 @@ fn reason(fault: &Fault) -> String {
 }
 
 fn print(upgrade: &Upgrade, dry_run: bool, is_redis_cluster: bool) {
-    let rows = upgrade.nodes.iter().map(|(node, outcome)| Row::of(node, outcome, dry_run));
+    let format = upgrade.format;
+    let rows = upgrade.nodes.iter().map(|(node, outcome)| Row::of(node, outcome, format, dry_run));
     let rows: Vec<_> = rows.collect();
     let cluster = &upgrade.cluster;
     if is_json() {
         let object = json!({
             "cluster": cluster.id,
             "maxLease": millis(cluster.max_lease),
-            "format": FORMAT,
+            "format": format,
             "dryRun": dry_run,
             "complete": upgrade.is_complete(),
             "nodes": rows,
@@ -119,7 +125,7 @@ fn print(upgrade: &Upgrade, dry_run: bool, is_redis_cluster: bool) {
         return;
     }
     if is_redis_cluster {
-        println!("this Redis Cluster has format {FORMAT}: there is nothing to upgrade");
+        println!("this Redis Cluster has format {format}: there is nothing to upgrade");
         return;
     }
     for Row { node, text, .. } in &rows {
@@ -127,7 +133,7 @@ fn print(upgrade: &Upgrade, dry_run: bool, is_redis_cluster: bool) {
     }
     let state = match (dry_run, upgrade.is_complete()) {
         (true, _) => "this dry run has upgraded nothing".to_owned(),
-        (false, true) => format!("it has format {FORMAT}"),
+        (false, true) => format!("it has format {format}"),
         (false, false) => "repair the nodes that are left, and run this command again".to_owned(),
     };
     let (id, count, lease) = (&cluster.id, cluster.nodes, shown(cluster.max_lease));

@@ -31,6 +31,11 @@ const SUSPENDED: Duration = Duration::from_secs(1);
 /// The longest timeout of a renewal, which is also at most half of the remaining validity. The next
 /// renewal may reach another proxy behind the load balancer.
 const LONGEST_RENEWAL: Duration = Duration::from_secs(3);
+/// The command is ended `kill_after` before the end of the validity. The lock is renewed this often within the rest of
+/// the lease, so that an outage may take most of it.
+const RENEWALS: u32 = 5;
+/// After a failure, it is tried this often within that time.
+const RETRIES: u32 = 40;
 /// How long the release waits for a renewal in progress.
 const FINISH_RENEWAL_WITHIN: Duration = Duration::from_millis(500);
 
@@ -54,14 +59,15 @@ impl<'a> HeldLock<'a> {
         client: &'a LockClient,
         acquired: &Acquired,
         max_hold: Option<Duration>,
+        kill_after: Duration,
     ) -> Self {
         let max_hold = max_hold.map(|time| (time, SystemClock.now() + time));
-        let mut renewal =
-            Renewal::new(acquired.valid_until).not_after(max_hold.map(|(_, end)| end));
-        if acquired.valid_until > SystemClock.now() + acquired.lease {
-            // The first lease covers a minimum hold. That must not delay the news of a revocation or a loss.
-            renewal = renewal.interval(acquired.lease / 3);
-        }
+        // The first lease may cover a minimum hold. That must not delay the news of a revocation or a loss.
+        let usable = acquired.lease.saturating_sub(kill_after);
+        let renewal = Renewal::new(acquired.valid_until)
+            .not_after(max_hold.map(|(_, end)| end))
+            .interval(usable / RENEWALS)
+            .retry_within(usable / RETRIES);
         Self {
             client,
             lease: acquired.lease,

@@ -17,6 +17,7 @@ mod names;
 mod nested;
 mod outages;
 mod proxies;
+mod reclaims;
 mod relay;
 mod renewals;
 mod scenarios;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use everlock::clock::{Clock as _, SystemClock};
-use everlock::cluster::{Cluster, FORMAT};
+use everlock::cluster::Cluster;
 use everlock::protocol::Entry;
 use everlock::{AcquireOptions, ConfigError, Error, OwnerId, Redlock, Resource};
 use everlock_testkit::{RedisCluster, RedisServer, Reply};
@@ -170,7 +170,7 @@ pub(super) fn contents(server: &RedisServer) -> BTreeMap<String, Reply> {
 }
 
 pub(super) fn has_current_format(server: &RedisServer) -> bool {
-    server.command(&["GET", MARKER]).starts_with(&format!("{FORMAT} "))
+    server.command(&["GET", MARKER]).starts_with("3 ")
 }
 
 pub(super) fn cluster(urls: &[String]) -> Cluster {

@@ -210,7 +210,7 @@ fn probes(field: &str, schema: &Value, required: bool) -> Vec<(Value, bool)> {
         probes.extend(
             [31, 32, 33].map(|length| (json!(format!("{:0<length$}", "0001")), length == 32)),
         );
-    } else if field == "step" {
+    } else if field == "step" || field == "receipt" {
         assert!(schema["pattern"].is_string(), "{schema}");
         probes.extend(
             [("0", true), ("7.8", true), ("", false), ("7.", false)]

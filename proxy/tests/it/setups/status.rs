@@ -17,12 +17,15 @@ async fn one_server_pauses_for_as_long_as_its_limits_say() {
     let urls = RedisCluster::start(1);
     let (_, output) = cluster("status", &urls.urls(), &[]).await;
     let before =
-        ["set-up: one server", "for 5m 15s after a restart", "cluster init --max-lease 30s"];
+        ["set-up: one server", "for 5m 2s after a restart", "cluster init --max-lease 30s"];
     assert_says(&output, &before);
     operate("init", &urls.urls(), &["--max-lease", "20s"]).await;
     let output = operate("status", &urls.urls(), &[]).await;
-    assert_says(&output, &["pauses: for 25s after a restart", "`appendfsync always`"]);
-    assert!(!output.contains("cluster init") && !output.contains("survives"), "{output}");
+    assert_says(
+        &output,
+        &["pauses: for 22s after a restart", "locks that are renewed", "`appendfsync always`"],
+    );
+    assert!(!output.contains("cluster init") && !output.contains("with all locks"), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

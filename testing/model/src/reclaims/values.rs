@@ -92,10 +92,14 @@ impl Config {
             return;
         }
         let own = gone.iter().find(|it| is_same(it)).map_or(asked.since, |it| it.since);
-        kept.insert(Value { since: if rules.raises_since { own.max(asked.since) } else { own }, ..asked });
+        kept.insert(Value {
+            since: if rules.raises_since { own.max(asked.since) } else { own },
+            ..asked
+        });
         state.was_replaced |= (0..ACQUISITIONS).any(|other| {
             let Value { owner, slots, .. } = state.acquisitions[other];
-            state.is_reclaimed[other] && !kept.iter().any(|it| (it.owner, it.slots) == (owner, slots))
+            state.is_reclaimed[other]
+                && !kept.iter().any(|it| (it.owner, it.slots) == (owner, slots))
         });
         (state.is_reclaimed[index], state.stored) = (state.is_held(index), kept);
     }
@@ -108,7 +112,8 @@ impl Model for Config {
     fn init_states(&self) -> Vec<State> {
         // Each acquisition has one of the earlier owners or a new one.
         let of = |since| {
-            (0..=since).flat_map(move |owner| (1..=3).map(move |slots| Value { owner, slots, since }))
+            (0..=since)
+                .flat_map(move |owner| (1..=3).map(move |slots| Value { owner, slots, since }))
         };
         let pairs = of(0).flat_map(|first| of(1).map(move |second| (first, second)));
         let all = pairs.flat_map(|(first, second)| of(2).map(move |third| [first, second, third]));

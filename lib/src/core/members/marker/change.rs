@@ -140,6 +140,11 @@ impl Change {
                 let time = now.plus(wait.max(recovery.settings.wait(now)));
                 recovery.phase = Phase::VotesFrom { time, claim: None };
                 marker.floor_base = marker.floor_base.max(floor_base);
+                if recovery.settings.format() == 4 {
+                    let last_vote = now.plus(recovery.settings.discovery_left(now));
+                    recovery.reclaims_from = Some(last_vote);
+                    marker.floor_base = marker.floor_base.max(token_at(last_vote.plus(lead)));
+                }
             }
             (Self::Resume { generation: seen }, Some(recovery)) if Some(seen) == generation => {
                 // Tokens that the node has forgotten may be ahead of the clocks.
@@ -167,12 +172,13 @@ impl Recovery {
             is_indexed: true,
             promotion: run.promotion.clone(),
             evictions,
+            reclaims_from: None,
         }
     }
 
     /// Records a loss of data.
     fn lose(&mut self, run: &ServerRun) {
-        self.phase = Phase::Lost;
+        (self.phase, self.reclaims_from) = (Phase::Lost, None);
         // After a rebuild or the wait, all locks that matter have their names in the index.
         self.is_indexed = true;
         self.promotion.clone_from(&run.promotion);
@@ -216,7 +222,12 @@ impl Recovery {
                     {
                         *time = now.plus(settings.wait(now)).max(*time);
                     }
-                    self.settings = settings;
+                    self.reclaims_from = self.reclaims_from.filter(|_| settings.format() == 4);
+                    self.settings = if settings.format() > self.settings.format() {
+                        settings.succeeding(&self.settings, now)
+                    } else {
+                        settings
+                    };
                 }
             }
             (Change::Claim { generation, id }, Phase::VotesFrom { time, claim })

@@ -1,7 +1,8 @@
 //! A marker of either format, as a node stores it.
 //!
 //! Format 3 adds [`Recovery`] to the marker of format 2. After a loss of data, the node passes through the
-//! [`Phase`]s, and a rebuild ends its wait early.
+//! [`Phase`]s, and a rebuild ends its wait early. Format 4 is the same for a single node, with a shorter discovery time
+//! and with reclaims.
 //!
 //! Invariant: a server that may have lost data votes only with a new generation, after that was announced.
 
@@ -53,6 +54,8 @@ pub(crate) struct Recovery {
     /// The last promotion of the server that clients have noticed.
     pub(crate) promotion: Option<Arc<str>>,
     pub(crate) evictions: EvictionRecord,
+    /// From then on until the end of the wait, reclaims count. `None` unless the wait has begun in format 4.
+    pub(crate) reclaims_from: Option<WallTime>,
 }
 
 /// The position of a server that does not know which node it is.
@@ -109,7 +112,10 @@ impl Recovery {
 
 impl StoredMarker {
     pub(crate) const fn format(&self) -> u32 {
-        if self.recovery.is_some() { 3 } else { 2 }
+        match &self.recovery {
+            Some(recovery) => recovery.settings.format(),
+            None => 2,
+        }
     }
 
     /// Why the node does not vote at `now`. `None` if it does.
@@ -186,7 +192,8 @@ impl StoredMarker {
     }
 
     pub(crate) fn discovery_time(&self) -> Duration {
-        discovery_time(self.settings().map_or(self.max_lease(), |settings| settings.recovery_wait))
+        self.settings()
+            .map_or_else(|| discovery_time(self.max_lease()), ClusterSettings::discovery_time)
     }
 
     /// How far a token may be ahead of the node's clock. Tokens follow the clocks of all nodes, and this one may be

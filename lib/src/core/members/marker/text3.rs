@@ -2,6 +2,8 @@
 //!
 //! Scripts read the first six words. Three of them differ from format 2: the third is the allowed lead of a token
 //! in milliseconds, the fifth the time from which the node votes, and the sixth the id of the claim.
+//!
+//! Format 4 has two more words after the settings: the end of the old discovery time, and the beginning of reclaims.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,12 +17,17 @@ use crate::core::members::generation::Generations;
 use crate::core::members::settings::ClusterSettings;
 use crate::core::time::{WallTime, millis_ceil};
 
-const VERSION: &str = "3";
-
 impl fmt::Display for StoredMarker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(Recovery { generations, phase, settings, is_indexed, promotion, evictions }) =
-            &self.recovery
+        let Some(Recovery {
+            generations,
+            phase,
+            settings,
+            is_indexed,
+            promotion,
+            evictions,
+            reclaims_from,
+        }) = &self.recovery
         else {
             return self.marker.fmt(f);
         };
@@ -38,7 +45,7 @@ impl fmt::Display for StoredMarker {
                 format!("rebuilding:{}:{copied}", until.as_micros())
             }
         };
-        text::write(f, VERSION, &common)?;
+        text::write(f, if settings.format() == 4 { "4" } else { "3" }, &common)?;
         let position = Some(generations.position).filter(|position| *position != NO_POSITION);
         write!(
             f,
@@ -56,6 +63,9 @@ impl fmt::Display for StoredMarker {
             joined(&settings.addresses),
             settings.nonce,
         )?;
+        if let Some(end) = settings.old_discovery_end {
+            write!(f, " {} {}", end.as_micros(), reclaims_from.unwrap_or_default().as_micros())?;
+        }
         // The marker is read with each write, so it is shorter on servers that evict no keys.
         match settings.old_leases_end {
             // Release 5d5406dc ignores this word.
@@ -84,10 +94,11 @@ fn millis(word: &str) -> Option<Duration> {
 }
 
 impl StoredMarker {
-    /// Reads the value of `everlock~marker`. `None` unless it has format 2 or 3.
+    /// Reads the value of `everlock~marker`. `None` unless it has format 2, 3 or 4.
     pub(crate) fn parse(value: &str) -> Option<Self> {
         let mut words = value.split(' ');
-        if words.next()? != VERSION {
+        let version = words.next()?;
+        if !matches!(version, "3" | "4") {
             return text::parse(value).map(Self::from);
         }
         let mut marker = text::read(&mut words)?;
@@ -131,9 +142,16 @@ impl StoredMarker {
                 addresses: numbers(word()?, nodes)?,
                 nonce: word()?.parse().ok()?,
                 old_leases_end: None,
+                old_discovery_end: None,
             },
-            evictions: word().map_or(Some(EvictionRecord::default()), EvictionRecord::parse)?,
+            evictions: EvictionRecord::default(),
+            reclaims_from: None,
         };
+        if version == "4" {
+            recovery.settings.old_discovery_end = Some(time(word()?)?);
+            recovery.reclaims_from = Some(time(word()?)?).filter(|it| *it != WallTime::default());
+        }
+        recovery.evictions = word().map_or(Some(recovery.evictions), EvictionRecord::parse)?;
         recovery.settings.old_leases_end = word().and_then(time);
         Some(Self { marker, recovery: Some(recovery) })
     }
@@ -157,6 +175,13 @@ mod tests {
             for evictions in ["", " 5:100:10:1:0:77", " 5:100:10:1:0:77 88"] {
                 let text = format!("{head} {COMMON} {recovery} {SETTINGS}{evictions}");
                 assert_eq!(StoredMarker::parse(&text).expect(&text).to_string(), text);
+                for times in ["0 0", "6 7"] {
+                    let text = format!(
+                        "4{} {COMMON} {recovery} {SETTINGS} {times}{evictions}",
+                        &head[1..]
+                    );
+                    assert_eq!(StoredMarker::parse(&text).expect(&text).to_string(), text);
+                }
             }
         }
     }

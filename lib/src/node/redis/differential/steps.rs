@@ -100,6 +100,8 @@ enum Theme {
     Placeholders,
     Stale,
     Tokens,
+    /// The node has format 4, and mostly waits.
+    Reclaims,
     Anything,
 }
 
@@ -218,6 +220,19 @@ impl Theme {
                 ],
                 &[],
                 &[Kind::Trim],
+            ),
+            Self::Reclaims => (
+                &[
+                    (O::Reclaim, 10),
+                    (O::Acquire, 1),
+                    (O::AcquireShare, 3),
+                    (O::CopyShare, 1),
+                    (O::Release, 1),
+                    (O::Finish, 1),
+                    (O::Revoke, 1),
+                ],
+                &[],
+                &[],
             ),
             Self::Anything => return all_kinds(),
         };
@@ -340,7 +355,9 @@ impl Steps {
             Some(stored) if stored.marker.highest_time < self.now => {
                 steps.push(self.write(self.marker()));
             }
-            Some(stored) if stored.not_voting(&self.run(), self.now).is_none() => {}
+            Some(stored)
+                if stored.not_voting(&self.run(), self.now).is_none()
+                    && self.theme != Theme::Reclaims => {}
             _ if self.dice.one_in(3) => steps.push(self.write(self.marker())),
             _ => {}
         }
@@ -404,7 +421,7 @@ impl Steps {
     fn marker(&self) -> StoredMarker {
         let behind = Baseline { offset: -300_000, width: 10, at: self.now };
         let baseline = (self.format == 3 && self.dice.one_in(4)).then_some(behind);
-        let marker = Marker {
+        let mut marker = Marker {
             cluster: Self::cluster(),
             nonce: None,
             run_id: self.run_id.clone(),
@@ -415,14 +432,31 @@ impl Steps {
             clock: ClockRecord { first: None, baseline },
             cause: None,
         };
-        let recovery = Recovery {
+        let mut recovery = Recovery {
             generations: Arc::new(Generations::first(0, 3)),
             phase: Phase::VotesFrom { time: WallTime::default(), claim: None },
             settings: Self::settings(),
             is_indexed: true,
             promotion: None,
             evictions: EvictionRecord::default(),
+            reclaims_from: None,
         };
+        if self.theme == Theme::Reclaims {
+            // The next tick is a microsecond earlier within its millisecond.
+            let end = if self.dice.one_in(6) {
+                self.near(self.now.as_micros() - 1)
+            } else {
+                self.now.plus(MAX_LEASE).as_micros()
+            };
+            recovery.phase = Phase::VotesFrom { time: WallTime::from_micros(end), claim: None };
+            recovery.settings = recovery.settings.in_format_4();
+            recovery.reclaims_from = Some(if self.dice.one_in(6) {
+                self.now.plus(HEADROOM)
+            } else {
+                self.now.minus(HEADROOM)
+            });
+            marker.floor_base = FencingToken::new(self.now.plus(MAX_LEASE).as_micros());
+        }
         StoredMarker { marker, recovery: (self.format == 3).then_some(recovery) }
     }
 

@@ -78,6 +78,7 @@ pub(crate) fn number_of(op: &Op, values: &[Value]) -> Option<u64> {
     let value = match (op, values) {
         (
             Op::Extend { .. }
+            | Op::Reclaim { .. }
             | Op::ExtendShare { .. }
             | Op::Inspect { .. }
             | Op::InspectShare { .. },

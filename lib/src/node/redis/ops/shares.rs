@@ -17,7 +17,9 @@ use crate::core::vote::{Reply, Vote};
 use crate::node::redis::codec::arguments::release_sign;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::values::{held, number, queued, text};
-use crate::node::redis::scripts::{HOLDER, RELEASE_SHARE, SHARE, STALE, WAITER, script, variant};
+use crate::node::redis::scripts::{
+    HOLDER, RECLAIM, RELEASE_SHARE, SHARE, STALE, WAITER, script, variant,
+};
 
 /// The field of an entry in the hash of holders.
 pub(crate) fn field(owner: &str, is_exclusive: bool) -> String {
@@ -103,6 +105,13 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duratio
             extend.arg(millis_ceil(*time)).arg(millis_ceil(max_lease));
             extend.arg(u8::from(matches!(lease, NewLease::LongerBy(_))));
         }
+        Op::Reclaim { owner, slots, number, since, lease, .. } => {
+            let (reclaim, slots) = (call(write, &RECLAIM, (keys, lock)), slots.as_deref());
+            reclaim.arg(field(owner.as_str(), slots.is_some_and(Slots::is_exclusive)));
+            reclaim.arg(Entry::Held { number: *number, since: *since }.head());
+            reclaim.arg(millis_ceil(*lease));
+            reclaim.arg(slots.map(|slots| (slots.total, Slots::text(&slots.numbers))));
+        }
         Op::CopyShare { owner, slots, trims, number, since, lease, .. } => {
             let head = Entry::Held { number: *number, since: *since }.head();
             let copy = holder(write, "copy", owner, slots.is_exclusive()).arg(head);
@@ -186,6 +195,9 @@ fn answer(values: &[Value]) -> Option<(&str, &[Value])> {
 
 /// The slots in the answer to an acquire or an extension.
 pub(crate) fn slots(op: &Op, values: &[Value]) -> Option<Slots> {
+    if let Op::Reclaim { slots, .. } = op {
+        return slots.as_deref().cloned();
+    }
     if !matches!(op, Op::AcquireShare { .. } | Op::ExtendShare { .. }) {
         return None;
     }
@@ -203,6 +215,19 @@ pub(crate) fn slots(op: &Op, values: &[Value]) -> Option<Slots> {
     Slots::parse(text(numbers)?, number(total)?)
 }
 
+/// The vote on a reclaim.
+fn reclaimed(values: &[Value], reading: &Reading<'_>) -> Option<Vote> {
+    Some(reading.of_reclaim(match answer(values)? {
+        ("reclaimed", [left, head]) => {
+            let since = Some(Entry::parse(text(head)?)?.0.since());
+            Some(Vote::Extended { remaining: Duration::from_millis(number(left)?), since })
+        }
+        ("held", [left, value]) => Some(held(left, value)?),
+        ("closed", []) => None,
+        _ => return None,
+    }))
+}
+
 /// `None` if the answer can't be read.
 pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Reply> {
     let entry = |head: &Value| Some(Entry::parse(text(head)?)?.0);
@@ -216,6 +241,7 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
             let vote = Vote::Released { since: Some(entry(own)?.since()) };
             return Some(Reply { subscribers: Some(0), ..Reply::without_clock(vote) });
         }
+        (Op::Reclaim { .. }, _) => return reclaimed(values, reading?).map(Reply::without_clock),
         _ => {}
     }
     let (word, mut fields) = answer(values)?;

@@ -4,7 +4,7 @@
 //! announced, before it votes.
 //!
 //! Invariant: a command that can grant a lock is sent only within the discovery time after a look-up, or after all
-//! other nodes have confirmed the server's generation.
+//! other nodes have confirmed the server's generation. Its confirmation counts only if it arrives within such a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::hints::Hints;
 use super::idle::IDLE_PAUSE;
 use crate::clock::Moment;
-use crate::core::members::settings::discovery_time;
+use crate::core::members::settings::{SHORT_DISCOVERY, discovery_time};
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::connect::connector::LookUp;
 use crate::node::redis::locate::moves::Signals;
@@ -56,6 +56,8 @@ pub(crate) struct Discovery {
     pub(crate) time: Duration,
     confirmed_at: Moment,
     started: Moment,
+    /// Whether a vote was asked for since the last look-up began.
+    is_used: bool,
     /// Why the last look-up failed.
     failure: Option<Fault>,
     pub(crate) running: Fuse<BoxFuture<'static, Result<Arc<str>, Fault>>>,
@@ -76,6 +78,7 @@ impl Discovery {
             time: discovery_time(Duration::MAX),
             confirmed_at: started,
             started,
+            is_used: false,
             failure: None,
             running: Fuse::terminated(),
         }
@@ -83,14 +86,20 @@ impl Discovery {
 
     fn begin(&mut self, now: Moment) {
         if self.running.is_terminated() {
-            self.started = now;
+            (self.started, self.is_used) = (now, false);
             self.running = self.look_up.run_id().fuse();
         }
     }
 
     /// Begins a look-up if one is due. An idle client needs a confirmation only before its next vote.
     pub(crate) fn tick(&mut self, now: Moment, is_idle: bool) {
-        let usual = if is_idle { IDLE_PAUSE } else { self.time * 2 / 3 };
+        let usual = match self.time {
+            _ if is_idle => IDLE_PAUSE,
+            // A holder that only renews now and then would need too many look-ups to stay confirmed.
+            SHORT_DISCOVERY if self.is_used => SHORT_DISCOVERY / 2,
+            SHORT_DISCOVERY => SHORT_DISCOVERY * 2,
+            time => time * 2 / 3,
+        };
         let pause = if self.failure.is_some() { RETRY_AFTER } else { usual };
         if std::mem::take(&mut self.hints.lock().has_moved) || self.started + pause <= now {
             self.begin(now);
@@ -108,7 +117,8 @@ impl Discovery {
         Ok(())
     }
 
-    fn is_confirmed(&mut self, now: Moment) -> bool {
+    /// Whether the server counts at this moment, which may be in the past.
+    pub(crate) fn is_confirmed(&mut self, now: Moment) -> bool {
         if now >= self.confirmed_at + self.time
             && let Some((run_id, at)) = &self.hints.lock().confirmed
             && *run_id == self.run_id
@@ -126,6 +136,11 @@ impl Discovery {
             self.begin(now);
         }
         must_wait
+    }
+
+    /// Notes a request for a vote.
+    pub(crate) const fn used(&mut self) {
+        self.is_used = true;
     }
 
     /// Why the server's votes don't count; `None` if they do.

@@ -21,8 +21,9 @@ use crate::observer::Event;
 /// The pause between two attempts to connect. It is short, so that a node that is back is used soon.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(25);
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_millis(200);
-/// With Sentinel, each attempt also asks all Sentinels, and their signal of a failover ends the pause.
-pub(crate) const LONGEST_WATCHED_PAUSE: Duration = Duration::from_secs(1);
+/// With Sentinel, each attempt also asks all Sentinels, and their signal of a failover ends the pause. A restart has
+/// no signal, and holders must reclaim their locks soon after it.
+pub(crate) const LONGEST_WATCHED_PAUSE: Duration = Duration::from_millis(400);
 
 impl NodeTask {
     /// Runs until the node is dropped. If the future is dropped, it can be run again.

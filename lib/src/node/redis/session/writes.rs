@@ -15,11 +15,13 @@ use redis::{Pipeline, RedisResult, Value};
 use super::Session;
 use super::batch::Batch;
 use super::idle::asks_for_vote;
+use super::late::LateReply;
 use super::task::QueuedOp;
 use crate::clock::Moment;
 use crate::core::members::generation::Generations;
 use crate::core::members::marker::MAX_MAX_LEASE;
 use crate::core::members::marker::stored::StoredMarker;
+use crate::core::members::settings::SHORT_DISCOVERY;
 use crate::core::node_state::Reading;
 use crate::core::op::Op;
 use crate::core::quorum::replies::Details;
@@ -203,7 +205,11 @@ impl Session<'_> {
             .is_some_and(|(it, voting)| voting.may_restore(it.run, it.time));
         let is_urgent = is_emptied || reading.as_ref().is_some_and(Reading::shows_new_loss);
         let generations = reading.and(marker).and_then(StoredMarker::generations);
-        let mut repeated = Vec::new();
+        if marker.is_some_and(|stored| stored.format() == 4) {
+            // The next check would be too late after an upgrade.
+            self.discovery.time = SHORT_DISCOVERY;
+        }
+        let (mut repeated, is_late) = (Vec::new(), !self.discovery.is_confirmed(now));
         for (index, request) in requests.into_iter().enumerate() {
             let count = commands::count(&request.op).min(answers.len());
             let (own, others) = answers.split_at(count);
@@ -222,7 +228,12 @@ impl Session<'_> {
                     reply.vote = to_ask_again(&request.op, reply.vote);
                 }
                 self.activity.answered(&request.op, &reply.vote, now);
-                request.sender.reply_with(reply, details(&request.op, own, generations));
+                let (sender, details) = (request.sender, details(&request.op, own, generations));
+                if is_late && request.op.can_grant() && reply.vote.is_confirmation() {
+                    self.late.push(LateReply { arrived: now, sender, reply, details });
+                } else {
+                    sender.reply_with(reply, details);
+                }
             } else if !request.op.can_grant() || request.sender.is_awaited() {
                 repeated.push(QueuedOp { is_repeated: true, ..request });
             } else {
@@ -232,6 +243,9 @@ impl Session<'_> {
             }
         }
         self.task.waiting.splice(..0, repeated);
+        if is_late {
+            self.pass_late_replies();
+        }
         // An emptied server may vote again at once. After a reset of its statistics, the counters soon pass the recorded
         // ones again.
         if is_urgent && self.is_member() {

@@ -154,7 +154,7 @@ impl Steps {
     fn total(&self) -> u16 {
         let is_mixed = matches!(
             self.theme,
-            Theme::Totals | Theme::Stale | Theme::OldPermits | Theme::Anything
+            Theme::Totals | Theme::Stale | Theme::Reclaims | Theme::OldPermits | Theme::Anything
         );
         if self.dice.one_in(if is_mixed { 2 } else { 20 }) {
             self.pick(&[1, 2, 3, 4, 5, 12])
@@ -322,7 +322,7 @@ impl Steps {
             O::ExtendShare | O::CopyShare | O::ReleaseShare | O::UndoShare | O::InspectShare => {
                 true
             }
-            O::Revoke | O::CutOff | O::DeleteStale => !data.shares.is_empty(),
+            O::Revoke | O::CutOff | O::DeleteStale | O::Reclaim => !data.shares.is_empty(),
             _ => false,
         };
         let subject = self.subject(data, has_entry);
@@ -365,6 +365,28 @@ impl Steps {
                 }
             }
             O::Extend => Op::Extend { lock, owner, number, lease: self.new_lease(data) },
+            O::Reclaim => {
+                let slots = (has_entry != self.dice.one_in(4)).then(|| self.slots_of(&subject));
+                let floor = data
+                    .marker
+                    .as_ref()
+                    .map(|it| it.marker.floor_base.as_u64())
+                    .filter(|it| *it > 0);
+                let since = match (self.dice.below(12), floor) {
+                    (0, Some(floor)) => self.near(floor),
+                    (..6, _) => self.near(since),
+                    _ => number,
+                };
+                let owner = if self.dice.one_in(2) { self.owner() } else { owner };
+                Op::Reclaim {
+                    lock,
+                    owner,
+                    slots,
+                    number: number.max(since),
+                    since,
+                    lease: self.lease(data),
+                }
+            }
             O::Copy => Op::Copy { lock, owner, number, since, lease: self.lease(data), min_hold },
             O::Release => Op::Release { lock, owner, up_to: number, publish, tombstone },
             O::Bury => {

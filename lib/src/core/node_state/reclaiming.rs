@@ -1,0 +1,128 @@
+//! The rules of a single node for a holder that reclaims its lock during the wait: the same as in `reclaim.lua`.
+//!
+//! Of two acquisitions that exclude each other, the earlier one has ended. A call may be an attempt during the wait,
+//! whatever its number.
+//!
+//! Invariant: a value that was reclaimed is held, and its `since` is not below its token. So only the reclaim of a
+//! later acquisition replaces it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::holders::Holder;
+use super::shares::Key;
+use super::{NodeState, Reading};
+use crate::core::members::marker::stored::Phase;
+use crate::core::names::{OwnerId, Resource};
+use crate::core::shared::Slots;
+use crate::core::stored::codes::Blocker;
+use crate::core::stored::entry::Entry;
+use crate::core::stored::revocation;
+use crate::core::time::WallTime;
+use crate::core::token::FencingToken;
+use crate::core::vote::Vote;
+
+/// The whole lock or an entry, in the way of a reclaim.
+struct Found {
+    owner: Arc<str>,
+    slots: Option<Slots>,
+    entry: Entry,
+    expires: WallTime,
+}
+
+/// Whether the node waits in format 4, and may have forgotten this token.
+fn is_open(reading: &Reading<'_>, token: u64) -> bool {
+    reading.marker.is_some_and(|stored| {
+        let phase = stored.recovery.as_ref().map(|recovery| recovery.phase);
+        stored.format() == 4
+            && matches!(phase, Some(Phase::VotesFrom { time, .. }) if reading.time < time)
+            && token <= stored.marker.floor_base.as_u64()
+    })
+}
+
+impl NodeState {
+    /// `None` if the node takes no such reclaim now.
+    pub(super) fn reclaim(
+        &mut self,
+        reading: &Reading<'_>,
+        (lock, key): (&Resource, Key),
+        (owner, slots): (&OwnerId, Option<&Slots>),
+        asked: Entry,
+        lease: Duration,
+    ) -> Option<Vote> {
+        let now = reading.time;
+        if !is_open(reading, asked.since()) {
+            return None;
+        }
+        let held = self.lock(lock, now).map(|held| held.held(now));
+        if key == Key::Placeholder {
+            return held;
+        }
+        let found = self.in_the_way(lock, key, (owner, slots), now);
+        let (mut number, mut since, mut expires) = (asked.number(), asked.since(), now.plus(lease));
+        let mut earliest = since;
+        for other in &found {
+            let is_own = *other.owner == *owner.as_str();
+            match other.entry {
+                Entry::Held { number: its_number, since: its_since }
+                    if is_own && other.slots.as_ref() == slots =>
+                {
+                    (number, since) = (number.max(its_number), since.max(its_since));
+                    earliest = earliest.min(its_since);
+                }
+                Entry::Held { since: later, .. } if later >= asked.since() => return held,
+                _ => {}
+            }
+            if is_own {
+                expires = expires.max(other.expires);
+            }
+        }
+        let revocation = self.lock(&revocation::key(lock, owner.as_str()), now);
+        if revocation.is_some_and(|it| earliest <= it.entry.number()) {
+            return Some(Vote::blocked_by(Blocker::Revocation, Duration::ZERO));
+        }
+
+        let entry = Entry::Held { number, since };
+        if let Some(slots) = slots.cloned() {
+            if let Some(holders) = self.shares.get_mut(lock) {
+                for other in found {
+                    let is_upgrade = other.slots.is_some_and(|it| it.is_exclusive());
+                    holders.entries.remove(&(other.owner, is_upgrade));
+                }
+            }
+            let id = (owner.as_str().into(), slots.is_exclusive());
+            self.put_entry(lock, id, Holder { entry, slots, expires });
+        } else {
+            self.shares.remove(lock);
+            self.set(lock, entry, owner, expires);
+        }
+        self.tokens.raise(lock, FencingToken::new(asked.number()));
+        Some(Vote::Extended { remaining: expires.saturating_since(now), since: Some(since) })
+    }
+
+    /// The owner's own value, and those that exclude it.
+    fn in_the_way(
+        &self,
+        lock: &Resource,
+        key: Key,
+        (owner, slots): (&OwnerId, Option<&Slots>),
+        now: WallTime,
+    ) -> Vec<Found> {
+        if let Some(whole) = self.lock(lock, now).filter(|_| key == Key::Exclusive) {
+            let owner = whole.owner.as_str().into();
+            return vec![Found { owner, slots: None, entry: whole.entry, expires: whole.expires }];
+        }
+        let entries = self.shares.get(lock).into_iter().flat_map(|holders| &holders.entries);
+        let found = entries.filter(|((of, _), other)| {
+            **of == *owner.as_str() || slots.is_none_or(|slots| slots.conflicts_with(&other.slots))
+        });
+        found
+            .map(|((of, _), it)| Found {
+                owner: Arc::clone(of),
+                slots: Some(it.slots.clone()),
+                entry: it.entry,
+                expires: it.expires,
+            })
+            .collect()
+    }
+}

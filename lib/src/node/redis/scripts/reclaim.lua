@@ -1,0 +1,85 @@
+-- Stores a holder's lock or entry on a single node that waits (see core/node_state/reclaiming.rs).
+-- KEYS[1…4]  see holders.lua   KEYS[5]  the marker
+-- ARGV[1]  the field   ARGV[2]  the head of a held entry, whose since is the token   ARGV[3]  the lease in milliseconds
+-- ARGV[4], ARGV[5]  the total and the slots, unless it is the whole lock
+-- Replies  reclaimed ttl head | held ttl value | closed
+
+--include holders.lua
+local field, asked, lease, total, slots = ARGV[1], entry(ARGV[2]), ARGV[3] + 0, tonumber(ARGV[4]), ARGV[5]
+local owner = sub(field, 2)
+local floor, votes_from = string.match(call('GET', KEYS[5]) or '', '^4 %d+ %d+ (%d+) (%d+)')
+-- After the wait, a call may be a grant. A token above the floor base is none that the node has forgotten.
+if not floor or clock[1] * 1000000 + clock[2] >= votes_from + 0 or asked.since + 0 > floor + 0 then return {'closed'} end
+local state, value = state_of_key()
+if state == 'not-a-lock' then return value end
+local refusal = value and {'held', call('PTTL', LOCK), call('GET', LOCK)}
+if state == 'placeholder' then return refusal end
+
+local function excludes(other)
+  if not total or total == 0 or other.total == 0 then return true end
+  local own = {}
+  for _, slot in ipairs(numbers_of(slots)) do
+    if slot > other.total then return true end
+    own[slot] = true
+  end
+  for _, slot in ipairs(numbers_of(other.slots)) do
+    if own[slot] or slot > total then return true end
+  end
+  return false
+end
+
+-- The owner's own value, and those that exclude it.
+local found = {}
+if state == 'exclusive' then
+  found[1] = entry(value)
+  -- Another Redlock client wrote the key.
+  if not found[1] then return refusal end
+  found[1].expiry = now_ms + call('PTTL', LOCK)
+elseif state == 'shared' then
+  remove_expired()
+  local is_alone = total and total > 0 and not conflicts(field, total, slots, read(field))
+  local all = is_alone and {field} or call('HGETALL', HOLDERS)
+  for i = 1, #all, 2 do
+    local name = all[i]
+    local other = read(name)
+    if other and other.expiry >= now_ms and (sub(name, 2) == owner or excludes(other)) then
+      other.field, other.owner = name, sub(name, 2)
+      found[#found + 1] = other
+    end
+  end
+end
+
+local number, since, earliest, expiry = asked.number, asked.since, asked.since, now_ms + lease
+for _, other in ipairs(found) do
+  local is_own = other.owner == owner
+  -- A call may be an attempt during the wait, whatever its number.
+  if not other.request then
+    if is_own and other.total == total and other.slots == slots then
+      if other.number > number then number = other.number end
+      if other.since > since then since = other.since else earliest = other.since end
+    elseif other.since >= asked.since then
+      return refusal
+    end
+  end
+  if is_own then expiry = math.max(expiry, other.expiry) end
+end
+if is_revoked(TOKENS, LOCK, owner, earliest) then return {'held', 0, REFUSAL} end
+
+-- A full server only lets scripts write that have written before.
+call('ZREM', INDEX, '')
+local head = number .. '+' .. since .. ' '
+if total then
+  if state ~= 'shared' then begin() end
+  -- The owner's entry is written anew, too: its part of the index may have been evicted.
+  for _, other in ipairs(found) do
+    if other.field then remove(other.field, other) end
+  end
+  write(field, head, expiry, total, slots)
+  settle(last_expiry(), 0)
+else
+  call('DEL', HOLDERS, INDEX)
+  call('SET', LOCK, head .. owner, 'PXAT', digits(expiry))
+end
+-- A later acquire must get a higher number.
+call('ZADD', TOKENS, 'GT', asked.number, LOCK)
+return {'reclaimed', expiry - now_ms, head}

@@ -1,0 +1,225 @@
+//! Hazard: holders lose their locks when a single server restarts or fails over, or keep them beside a second holder.
+
+use everlock::cluster::NodeUpgrade;
+use everlock::lease::{Lease, LeaseOptions};
+
+use crate::support::prelude::*;
+
+const LEASE: Duration = Duration::from_secs(8);
+
+fn held() -> AcquireOptions {
+    once().lease(LEASE)
+}
+
+async fn connect(url: String, format: u32) -> Redlock {
+    let builder = bare().node_urls([url]).node_timeout(SLOW_STEP);
+    builder.initialise_with(with_format(format, LEASE)).connect().await.unwrap()
+}
+
+async fn reclaim(client: &Redlock, grant: &Grant) {
+    while let Err(error) = client.extend(grant, LEASE).await {
+        assert!(matches!(error, Error::Unavailable { .. }), "{grant:?}: {error}");
+        sleep(ms(50)).await;
+    }
+}
+
+/// Waits until the node grants new locks, while this one is renewed.
+async fn renew_until_it_votes(client: &Redlock, grant: &Grant) {
+    let votes = async || {
+        reclaim(client, grant).await;
+        missing_votes(client).await == 0
+    };
+    assert!(eventually(MINUTE, votes).await);
+}
+
+/// Holds each kind of lock through a failure, against a rival.
+async fn each_kind_outlives(server: &RedisServer, fail: impl FnOnce()) {
+    let (client, rival) = (connect(server.url(), 4).await, connect(server.url(), 4).await);
+    let kinds = [
+        ("whole", held()),
+        ("minimum", held().min_hold(MINUTE)),
+        ("readers", held().shared()),
+        ("readers", held().shared()),
+        ("permits", held().permits(3).take(2)),
+        ("permits", held().permits(3)),
+    ];
+    let mut guards = Vec::new();
+    for (name, options) in kinds {
+        guards.push(client.lock(name, options).await.unwrap());
+    }
+    guards.push(client.lock_all(["one", "other"], held()).await.unwrap());
+    let reader = client.lock("upgraded", held().upgradable()).await.unwrap();
+    guards.push(reader.upgrade().await.unwrap());
+    guards.push(client.lock("downgraded", held()).await.unwrap().downgrade().await.unwrap());
+    let lease =
+        client.lease(LeaseOptions::builder("lease", "a").ttl(LEASE).build().unwrap()).unwrap();
+    assert!(lease.acquire().await.unwrap());
+
+    fail();
+    let names = ["whole", "minimum", "readers", "one", "other", "upgraded", "downgraded", "lease"];
+    let asked: Vec<_> = names
+        .map(|name| (name, held()))
+        .into_iter()
+        .chain([("permits", held().permits(3))])
+        .collect();
+    let mut has_waited = false;
+    let deadline = Instant::now() + MINUTE;
+    loop {
+        let votes = missing_votes(&rival).await == 0;
+        has_waited |= !votes;
+        for (name, options) in &asked {
+            let error = rival.acquire(*name, options.clone()).await.expect_err(name);
+            assert!(!(votes && has_waited) || matches!(error, Error::Contended { .. }), "{error}");
+        }
+        if votes && has_waited {
+            break;
+        }
+        assert!(Instant::now() < deadline, "the node does not wait, or does for ever");
+        sleep(ms(200)).await;
+    }
+    assert!(lease.check_alive());
+    for guard in guards {
+        assert!(guard.is_valid(), "{guard:?}");
+        guard.release().await.unwrap();
+    }
+    lease.release().await.unwrap();
+    for (name, options) in asked {
+        assert_eq!(rival.acquire(name, options).await.is_ok(), name != "minimum", "{name}");
+    }
+}
+
+/// The three servers wait at the same time.
+#[tokio::test(flavor = "multi_thread")]
+async fn each_kind_of_lock_outlives_restarts_and_an_eviction() {
+    let (empty, saved) = (RedisServer::start(), RedisServer::start());
+    let full = RedisServer::builder().config("maxmemory-policy", "volatile-lru").start();
+    let evict = || {
+        full.command(&["SET", "another application's", "", "EX", "100"]);
+        full.command(&["CONFIG", "SET", "maxmemory", "1"]);
+        full.command(&["CONFIG", "SET", "maxmemory", "0"]);
+        assert_ne!(full.info("evicted_keys").unwrap(), "0");
+    };
+    tokio::join!(
+        each_kind_outlives(&empty, || empty.restart()),
+        each_kind_outlives(&saved, || {
+            assert_eq!(saved.command(&["SAVE"]), "OK");
+            saved.restart();
+        }),
+        each_kind_outlives(&full, evict),
+    );
+}
+
+#[tokio::test]
+async fn a_holder_replaces_a_released_lock_and_keeps_its_own_through_a_second_loss() {
+    let server = RedisServer::start();
+    let client = connect(server.url(), 4).await;
+    let former = client.acquire("r", held()).await.unwrap();
+    client.extend(&former, LEASE).await.unwrap();
+    server.command(&["SAVE"]);
+    client.release(&former).await.unwrap();
+    let holder = client.acquire("r", held()).await.unwrap();
+    server.restart();
+    reclaim(&client, &holder).await;
+
+    // A request of the former holder was under way.
+    let late = LockRef::from((former.resource(), former.owner())).valid_until(client.now() + LEASE);
+    let error = client.extend(late.with_receipt(&former.receipt().unwrap()), LEASE).await;
+    assert!(matches!(error, Err(Error::HeldByAnother { .. })), "{error:?}");
+    let by_name = client.extend((holder.resource(), holder.owner()), LEASE).await;
+    assert!(matches!(by_name, Err(Error::Unavailable { .. })), "{by_name:?}");
+
+    // Now only the wait protects the lock, and a rival gets it after that.
+    reclaim(&client, &holder).await;
+    server.command(&["FLUSHALL"]);
+    let is_granted = async || {
+        let Ok(next) = client.acquire("r", held()).await else { return false };
+        assert!(!holder.is_valid() && next.token() > holder.token());
+        true
+    };
+    assert!(eventually(MINUTE, is_granted).await);
+}
+
+#[tokio::test]
+async fn the_old_server_grants_nothing_beside_a_reclaimed_lock() {
+    let (old, new) = (RedisServer::start(), RedisServer::start());
+    let (near, far) = (FaultProxy::in_front_of(&old).await, FaultProxy::in_front_of(&old).await);
+    let (holder, rival) = (connect(near.url(), 4).await, connect(far.url(), 4).await);
+    let grant = holder.acquire("r", held()).await.unwrap();
+    assert!(rival.acquire("r", held()).await.is_err());
+
+    // The rival keeps its connection to the old server, and its request reaches that late.
+    far.requests(Flow::Stall);
+    let late = acquiring(&rival, held());
+    sleep(ms(100)).await;
+    for address in [&near, &far] {
+        address.move_to(&new);
+    }
+    near.reset_connections();
+    reclaim(&holder, &grant).await;
+    // This stands for the end of the lease there.
+    old.command(&["DEL", "r"]);
+    far.requests(Flow::Pass);
+    assert!(late.await.unwrap().is_err(), "there are two holders");
+
+    renew_until_it_votes(&holder, &grant).await;
+    assert!(all_vote(&rival, SLOW_STEP).await);
+    assert!(matches!(rival.acquire("r", held()).await, Err(Error::Contended { .. })));
+}
+
+#[tokio::test]
+async fn a_slow_reply_counts_if_the_address_has_not_moved() {
+    let server = RedisServer::start();
+    let link = FaultProxy::in_front_of(&server).await;
+    let client = connect(link.url(), 4).await;
+    let _first = client.acquire("first", held()).await.unwrap();
+    link.replies(Flow::Stall);
+    let slow = acquiring(&client, held());
+    sleep(ms(2_500)).await;
+    link.replies(Flow::Pass);
+    assert_eq!(slow.await.unwrap().unwrap().attempts(), 1);
+}
+
+#[tokio::test]
+async fn an_upgrade_keeps_the_old_discovery_time_until_that_is_over() {
+    let server = RedisServer::start();
+    let client = connect(server.url(), 3).await;
+    let grant = client.acquire("r", held()).await.unwrap();
+    let cluster = operator([server.url()]);
+    let (before, upgrade) = (Instant::now(), cluster.upgrade().await.unwrap());
+    assert!(matches!(upgrade.nodes[0].1, NodeUpgrade::Upgraded { from: 3, .. }), "{upgrade:?}");
+    assert_eq!(cluster.upgrade().await.unwrap().nodes[0].1, NodeUpgrade::Current);
+    assert!(server.get("everlock~marker").unwrap().starts_with("4 "));
+    let follows = async || client.extend(&grant, LEASE).await.is_ok() && client.has_reclaims();
+    assert!(eventually(SLOW_STEP, follows).await);
+
+    sleep(2 * SECOND).await;
+    client.extend(&grant, LEASE).await.unwrap();
+    server.restart();
+    reclaim(&client, &grant).await;
+    assert!(before.elapsed() > 5 * SECOND, "a client of format 3 may count the old server");
+    assert!(server.get("everlock~marker").unwrap().starts_with("4 "));
+}
+
+#[tokio::test]
+async fn a_move_keeps_format_4_only_for_a_single_server() {
+    let (first, second, three) =
+        (RedisServer::start(), RedisServer::start(), RedisCluster::start(3));
+    let grant = connect(first.url(), 4).await.acquire("r", held()).await.unwrap();
+    let moved = operator([first.url()]).move_to(&operator([second.url()])).finish().await.unwrap();
+    assert_eq!(moved.overview.nodes[0].format, Some(4));
+    let client = connect(second.url(), 4).await;
+    second.restart();
+    reclaim(&client, &grant).await;
+    drop(client);
+
+    let moved = operator([second.url()]).move_to(&operator(three.urls())).finish().await.unwrap();
+    assert!(moved.overview.nodes.iter().all(|node| node.format == Some(3)), "{moved:?}");
+    assert_eq!(three.count("r", grant.owner().as_str()), 3);
+}
+
+#[tokio::test]
+async fn several_nodes_have_no_format_4() {
+    let cluster = bare().memory_nodes(3).cluster().unwrap();
+    let error = cluster.init_with(with_format(4, LEASE)).await.unwrap_err();
+    assert!(error.to_string().contains("2 or 3 with several nodes"), "{error}");
+}

@@ -1,0 +1,29 @@
+// Locks on a single server that loses its data.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { ContendedError, Everlock } from "@everlock/client";
+import { eventually, singleProxy } from "./servers.js";
+
+test("each kind of lock outlives a restart", async (context) => {
+  const server = await singleProxy("9s");
+  context.after(() => server.stop());
+  const everlock = new Everlock({ endpoint: server.url, onWarning: (warning) => assert.fail(warning) });
+  const lease = 9_000;
+  const locks = [
+    await everlock.lock({ key: "whole", lease }),
+    await everlock.lock({ key: "b", also: ["a"], lease }),
+    await everlock.lock({ key: "permits", permits: 3, take: 2, lease }),
+    await (await everlock.lock({ key: "upgraded", upgradable: true, lease })).upgrade(),
+    await (await everlock.lock({ key: "downgraded", lease })).downgrade(),
+  ];
+
+  await server.restart();
+  const isReady = async (): Promise<boolean> => (await fetch(`${server.url}/readyz`)).ok;
+  await eventually("the node waits", async () => !(await isReady()));
+  await eventually("the node votes", isReady);
+  const keys = ["whole", "a", "b", "permits", "upgraded", "downgraded"];
+  await Promise.all(keys.map((key) => assert.rejects(everlock.acquire({ key, lease, wait: 0 }), ContendedError, key)));
+  // The release of a lost lock rejects.
+  await Promise.all(locks.map((lock) => lock.release()));
+});
