@@ -30,9 +30,16 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// Whether a finding fails a run. The others concern availability, and are counted.
+    /// Whether a finding fails a run. The others concern availability under faults, and are counted.
     pub const fn fails(self) -> bool {
-        matches!(self, Self::Exclusion | Self::TokenOrder | Self::MinimumHold | Self::Revocation)
+        matches!(
+            self,
+            Self::Exclusion
+                | Self::TokenOrder
+                | Self::MinimumHold
+                | Self::Revocation
+                | Self::LeftWithoutFault
+        )
     }
 }
 
