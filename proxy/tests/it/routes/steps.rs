@@ -103,7 +103,9 @@ async fn a_release_after_a_lost_response_gets_the_present_step() {
     let proxies = Proxies::start().await;
     for (kind, lost) in kinds().iter().flat_map(|kind| [(kind, "acquire"), (kind, "extend")]) {
         let known = proxies.step("acquire", &[kind]).await;
-        proxies.step(lost, &[kind]).await;
+        // An extension through a proxy whose clock is behind keeps the step.
+        let is_later = async || proxies.step(lost, &[kind]).await != known;
+        assert!(eventually(SOON, is_later).await, "{kind} {lost}");
         for step in [&known, &json!({"step": "0"})] {
             let answer = proxies.send("release", &[kind, step]).await;
             assert_eq!((answer.status, answer.code()), (409, "step_outdated"), "{kind} {lost}");
