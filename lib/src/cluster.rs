@@ -31,7 +31,7 @@ pub use overview::{NodeOverview, Overview, Recovery};
 pub use placement::{Placement, Primary, SlotMove, SlotNode};
 pub(crate) use slot_groups::SlotGroups;
 pub use status::{NodeStatus, is_ready};
-pub use upgrade::{FORMAT, NodeUpgrade, Upgrade};
+pub use upgrade::{FORMAT, NEWEST_FORMAT, NodeUpgrade, Upgrade};
 
 use crate::clock::Clock;
 use crate::core::members::marker::stored::Marked;

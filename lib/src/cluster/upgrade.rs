@@ -20,9 +20,12 @@ use crate::error::ConfigError;
 use crate::node::redis::format::{self, Converted, Server, Stored};
 use crate::node::{Node, RecoveryClient};
 
-/// The newest format in which this version stores data on the nodes. It rises with later versions. Format 4 is only for
-/// a single node; several nodes and a Redis Cluster have format 3.
-pub const FORMAT: u32 = format::FORMAT;
+/// The newest format that any number of nodes can have. It rises with later versions. A single node can also have
+/// format 4.
+pub const FORMAT: u32 = 3;
+/// The newest format that this version reads. This is for the proxy, and not part of the stable interface.
+#[doc(hidden)]
+pub const NEWEST_FORMAT: u32 = format::FORMAT;
 
 /// The result of [`Cluster::upgrade`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,9 +79,10 @@ struct Found {
 }
 
 impl Cluster {
-    /// Brings all nodes to the current [`FORMAT`], with their settings, held locks, tokens and guards. It is safe
-    /// to call this while clients of any version run, by several processes at once, and again after a crash. If
-    /// the future is dropped, the next call continues. Clients of the earlier format can't use upgraded nodes.
+    /// Brings all nodes to the current [`FORMAT`], or a single one to format 4, with their settings, held locks, tokens
+    /// and guards. It is safe to call this while clients of any version run, by several processes at once, and again
+    /// after a crash. If the future is dropped, the next call continues.
+    /// Clients of the earlier format can't use upgraded nodes.
     ///
     /// It fails without upgrading any node if no quorum can be upgraded, or if a node has a newer format.
     /// Otherwise a minority may be left: see [`Upgrade::is_complete`]. The nodes' user needs the permissions
@@ -97,7 +101,8 @@ impl Cluster {
             Ok(found)
         });
         let mut found: Vec<Result<Found, Fault>> = join_all(outcomes).await;
-        let is_old = |found: &Found| matches!(found.stored, Stored::Marked(from, _) if from < 3);
+        let is_old =
+            |found: &Found| matches!(found.stored, Stored::Marked(from, _) if from < FORMAT);
         let old: Vec<_> =
             (0..found.len()).filter(|node| found[*node].as_ref().is_ok_and(is_old)).collect();
         for (node, indexed) in old.iter().zip(self.upgrade_format_2(&old).await) {
@@ -109,7 +114,7 @@ impl Cluster {
                 _ => {}
             }
         }
-        if matches!(found[..], [Ok(Found { stored: Stored::Marked(..FORMAT, _), .. })])
+        if matches!(found[..], [Ok(Found { stored: Stored::Marked(..NEWEST_FORMAT, _), .. })])
             && let Err(fault) = self.upgrade_format_3().await
         {
             found[0] = Err(fault);
@@ -142,7 +147,7 @@ impl Cluster {
     }
 
     fn outcome(&self, cluster: ClusterInfo, found: Vec<Result<Found, Fault>>) -> Upgrade {
-        let format = if found.len() == 1 { FORMAT } else { 3 };
+        let format = if found.len() == 1 { NEWEST_FORMAT } else { FORMAT };
         let outcomes = found.into_iter().map(|found| match found {
             Err(fault) => NodeUpgrade::Failed(fault),
             Ok(Found { stored: Stored::Empty, .. }) => NodeUpgrade::Empty,

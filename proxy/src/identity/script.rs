@@ -2,7 +2,7 @@
 //!
 //! Invariant: a script declares all keys that it uses, so it runs in one hash slot. The last one is the marker.
 
-use everlock::cluster::FORMAT;
+use everlock::cluster::NEWEST_FORMAT;
 use everlock::node::redis::DataNode;
 use redis::{ScriptInvocation, ToRedisArgs};
 
@@ -10,7 +10,7 @@ const MARKER: &str = "everlock~marker";
 
 /// A script that fails on nodes of a newer format, where its keys may have another meaning.
 pub(super) fn script(code: &str) -> Script {
-    let head = include_str!("scripts/format.lua").replace("FORMAT", &FORMAT.to_string());
+    let head = include_str!("scripts/format.lua").replace("FORMAT", &NEWEST_FORMAT.to_string());
     Script(redis::Script::new(&(head + code)))
 }
 
