@@ -2,7 +2,7 @@
 //!
 //! Invariant: a node loses its vote for that only while all others vote.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ impl Cluster {
 
     /// The nodes that lack a held lock.
     async fn lagging(&self) -> Result<BTreeSet<usize>, ConfigError> {
-        let (mut names, mut suspects) = (HashSet::new(), BTreeMap::new());
+        let (mut names, mut suspects) = (BTreeSet::new(), BTreeMap::new());
         // The other nodes are too few for a quorum.
         for node in 0..self.nodes().len().div_ceil(2) {
             let mut cursor = Some(0);
