@@ -11,5 +11,6 @@ pub(crate) mod moving;
 pub(crate) mod one_server;
 pub(crate) mod power_loss;
 pub(crate) mod reclaims;
+mod reclaims_random;
 mod restart;
 pub(crate) mod spare_servers;
