@@ -270,7 +270,6 @@ impl NodeState {
         }
         let lease = *min_hold.max(lease);
         let (mut entry, mut expires) = (Entry::Call(*call), now.plus(lease));
-        let mut is_of_other_request = false;
         if let Some(lock) = self.lock(resource, now) {
             if *plain {
                 self.tokens.raise(resource, *token);
@@ -283,8 +282,7 @@ impl NodeState {
             if let Some(refusal) = self.if_revoked(resource, owner.as_str(), lock.entry, now) {
                 return reading.guarded(false).unwrap_or(refusal);
             }
-            is_of_other_request = !lock.is_of(*call);
-            if is_of_other_request || lock.entry.number() > call.number() {
+            if !lock.is_of(*call) || lock.entry.number() > call.number() {
                 entry = lock.entry.held_at(call.number());
             }
             expires = expires.max(lock.expires);
@@ -294,7 +292,7 @@ impl NodeState {
             self.tokens.highest(resource)
         });
         let is_highest = self.tokens.raise(resource, *token);
-        if is_highest || !is_of_other_request {
+        if is_highest || entry == Entry::Call(*call) {
             self.set(resource, entry, owner, expires);
         }
         if is_highest && !plain && !self.stale.admits(resource, *call, *token) {

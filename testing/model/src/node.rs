@@ -180,10 +180,8 @@ impl Key {
         floor.lower_to(marker.highest_token(now));
         let fenced = floor.raise_if_greater(token);
         match &mut self.lock {
-            // This vote does not count, so the other request's undo may still delete the lock.
-            Some(lock) if lock.owner == owner && !repeated(lock) && !fenced => {}
             Some(lock) if lock.owner == owner && (ahead == 0 || !repeated(lock)) => {
-                lock.entry = match lock.entry {
+                let entry = match lock.entry {
                     // An earlier attempt of this request, which is being undone.
                     Entry::Call(earlier)
                         if earlier.request == call.request && earlier.number <= call.number =>
@@ -192,7 +190,11 @@ impl Key {
                     }
                     entry => Entry::Held(entry.number().max(call.number)),
                 };
-                lock.expires = lock.expires.max(now + lease);
+                // A vote without a token does not count, so an undo may still delete the lock.
+                if fenced || entry == Entry::Call(call) {
+                    lock.entry = entry;
+                    lock.expires = lock.expires.max(now + lease);
+                }
             }
             None if ahead == 0 => {
                 self.set_if_absent(now, call, owner, lease);

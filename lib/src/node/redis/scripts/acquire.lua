@@ -32,10 +32,10 @@ if is_own and is_revoked(KEYS[2], KEYS[1], present.owner, present.since) then
 end
 -- An earlier round of this request has the lock, and is being undone. It does not let the request overtake
 -- the waiters ahead of it.
-local repeated = is_own and present.request == asked.request
+local repeated, is_held = is_own and present.request == asked.request, false
 if is_own and not (repeated and ahead > 0) then
   -- If another request took the lock, it now belongs to both, and no undo may delete it.
-  if not repeated or present.number > asked.number then value = held_at(present, asked.number) end
+  if not repeated or present.number > asked.number then value, is_held = held_at(present, asked.number), true end
   lease = math.max(lease, call('PTTL', KEYS[1]))
 elseif ahead > 0 then
   return {'queued', ahead, length, accepted}
@@ -44,8 +44,8 @@ elseif held then
 end
 
 local fenced, floor = raise(KEYS[2], KEYS[3], now, KEYS[1], ARGV[3])
--- A vote without a token does not count. If the lock was released meanwhile, the other request's undo must delete it.
-if fenced == 1 or repeated or not is_own then call('SET', KEYS[1], value, 'PX', lease) end
+-- A vote without a token does not count. If the lock was released meanwhile, an undo must still delete it.
+if fenced == 1 or not is_held then call('SET', KEYS[1], value, 'PX', lease) end
 -- The highest token is not below the cutoff. So only a token above its round's number can pass that.
 local number = string.sub(ARGV[1], 1, 16)
 if fenced == 1 and ARGV[3] + 0 > number + 0 then
