@@ -18,7 +18,7 @@ use self::checks::Survey;
 use self::side::Side;
 use super::{Cluster, InitOptions, Overview};
 use crate::core::members::marker::ClusterInfo;
-use crate::core::members::moving::{Next, Stage, Staged};
+use crate::core::members::moving::{Next, Stage, Staged, lacks_quorum};
 use crate::core::members::settings::ClusterSettings;
 use crate::core::token::FencingToken;
 use crate::entropy::uuid_v7;
@@ -154,7 +154,14 @@ impl Move {
             }
         };
         if !matches!(survey.next, Next::Activate(_)) {
-            decide(&mut survey.old[0], &id).await?;
+            let overrules = matches!(survey.next, Next::Decide(_))
+                && lacks_quorum(&survey.old[0].readings(), &id);
+            if overrules {
+                let claim = self.old.maintenance.entropy.bits();
+                try_join_all(survey.new.iter_mut().map(|side| claim_again(side, &id, claim)))
+                    .await?;
+            }
+            decide(&mut survey.old[0], &id, overrules).await?;
             (self.progress)(MoveStep::Decided);
         }
         let activated = join_all(survey.new.iter_mut().map(|side| activate(side, &id))).await;
@@ -255,10 +262,31 @@ async fn complete(
     side.require_all(INTERRUPTED, is_complete)
 }
 
-/// Records on the first old group that the cluster `id` has all locks.
-async fn decide(side: &mut Side<'_>, id: &str) -> Result<(), ConfigError> {
+/// Changes the claim on the new nodes of a group, so that no run that has read them before can take them.
+async fn claim_again(side: &mut Side<'_>, id: &str, claim: u64) -> Result<(), ConfigError> {
+    let claimed = |node: &Staged| match &node.stage {
+        Stage::Prepared { source, .. } if node.is_of(id) => {
+            Some(Stage::Prepared { source: source.clone(), claim })
+        }
+        _ => None,
+    };
+    side.change(|_, node| Some(node.text_in(&claimed(node)?))).await;
+    side.require_all(INTERRUPTED, |node| claimed(node).as_ref() == Some(&node.stage))
+}
+
+/// Records on the first old group that the cluster `id` has all locks. A run that `overrules` others also does so on
+/// each undecided node whose stage is still that of the last reading.
+async fn decide(side: &mut Side<'_>, id: &str, overrules: bool) -> Result<(), ConfigError> {
     let (retired, moved) = (Stage::Retired(id.to_owned()), Stage::Moved(id.to_owned()));
-    side.change(|_, node| (node.stage == retired).then(|| node.text_in(&moved))).await;
+    let before = side.nodes.clone();
+    side.change(|position, node| {
+        let is_unchanged = before[position].as_ref().is_ok_and(|it| it.stage == node.stage);
+        let is_open =
+            matches!(node.stage, Stage::Plain | Stage::Retired(_)) && node.cluster().is_some();
+        let is_due = node.stage == retired || (overrules && is_unchanged && is_open);
+        is_due.then(|| node.text_in(&moved))
+    })
+    .await;
     side.require_quorum(INTERRUPTED, |node| node.stage == moved)
 }
 

@@ -1,8 +1,9 @@
 //! The model of a move from three old nodes to other ones.
 //!
-//! Two runs of the command may overlap, stall for ever, and name the same or different targets. A target stands for
-//! all its nodes: each gets the same copy, and [`rebuild`](super::rebuild) covers those that lose it later. Clients of
-//! the old nodes keep running, and no holder releases the lock. A node that waits does so for ever.
+//! Two runs of the command may overlap, stall for ever, and name the same or different targets. A run that can't decide
+//! is repeated once. A target stands for all its nodes: each gets the same copy, and [`rebuild`](super::rebuild) covers
+//! those that lose it later. Clients of the old nodes keep running, and no holder releases the lock. A node that waits
+//! does so for ever.
 
 use stateright::{Model, Property};
 
@@ -30,8 +31,10 @@ rules! {
     retires_quorum,
     /// A node on which a move is decided is not retired by another run.
     keeps_decision,
-    /// A run decides only on nodes that no later run has retired again.
+    /// A run decides only on nodes that it has retired, or has read before it claimed its target again.
     compares_run,
+    /// A run claims its target again before it decides on nodes that another run has retired.
+    claims_again,
     /// A quorum of the old nodes has the decision before the target is activated.
     decides_on_quorum,
     /// A target that has lost data since the copy began waits.
@@ -59,6 +62,8 @@ struct Old {
 struct Target {
     /// The run that fills it, or has filled it.
     run: Option<usize>,
+    /// How often it was claimed again.
+    claims: u8,
     is_active: bool,
     has_lock: bool,
     waits: bool,
@@ -69,11 +74,15 @@ struct Target {
 enum Next {
     #[default]
     Look,
-    /// It has seen this run in the marker of its target.
-    Retire(Option<usize>),
+    /// It has seen this run and these claims in the marker of its target.
+    Retire(Option<usize>, u8),
     Copy,
     /// It decides the move of this run, which is its own or one that it continues.
     Decide(usize),
+    /// It has read these old nodes, and claims the target of this run again.
+    Claim(usize, [Stage; NODES]),
+    /// It decides on the nodes that are still as it has read them.
+    Insist(usize, [Stage; NODES]),
     Done,
 }
 
@@ -122,12 +131,12 @@ impl Config {
             Next::Look if target.is_active => Next::Done,
             Next::Look => {
                 let decided = target.run.filter(|it| state.with(Stage::Moved(*it)).count() > 0);
-                decided.map_or(Next::Retire(target.run), Next::Decide)
+                decided.map_or(Next::Retire(target.run, target.claims), Next::Decide)
             }
-            Next::Retire(seen) => {
+            Next::Retire(seen, claims) => {
                 let retired = state.with(Stage::Retired(run)).count();
-                if retired < needed(rules.retires_quorum) || target.run != seen || target.is_active
-                {
+                let is_changed = (target.run, target.claims) != (seen, claims) || target.is_active;
+                if retired < needed(rules.retires_quorum) || is_changed {
                     return None;
                 }
                 target = Target { run: Some(run), waits: false, ..target };
@@ -140,7 +149,16 @@ impl Config {
                 target.waits |= rules.passes_wait && complete < needed(rules.retires_quorum);
                 (retired.count() >= needed(rules.retires_quorum)).then_some(Next::Decide(run))?
             }
-            Next::Decide(of) if target.run == Some(of) => {
+            Next::Decide(of)
+                if state.with(Stage::Moved(of)).count() == 1 && rules.decides_on_quorum =>
+            {
+                Next::Claim(of, state.old.map(|node| node.stage))
+            }
+            Next::Claim(of, seen) if target.run == Some(of) && !target.is_active => {
+                target.claims += u8::from(rules.claims_again);
+                Next::Insist(of, seen)
+            }
+            Next::Decide(of) | Next::Insist(of, _) if target.run == Some(of) => {
                 if state.with(Stage::Moved(of)).count() < needed(rules.decides_on_quorum) {
                     return None;
                 }
@@ -199,8 +217,10 @@ impl Model for Config {
             Action::Mark(run, node) => {
                 let marker = &mut state.old[node].stage;
                 *marker = match (last.runs[run], *marker) {
-                    (Next::Retire(_), Stage::Moved(_)) if rules.keeps_decision => return None,
-                    (Next::Retire(_), _) => Stage::Retired(run),
+                    (Next::Retire(..), Stage::Moved(_)) if rules.keeps_decision => return None,
+                    (Next::Retire(..), _) => Stage::Retired(run),
+                    (Next::Insist(..), Stage::Moved(_)) => return None,
+                    (Next::Insist(of, seen), found) if found == seen[node] => Stage::Moved(of),
                     (Next::Decide(of), Stage::Retired(by)) if of == by || !rules.compares_run => {
                         Stage::Moved(of)
                     }
@@ -233,6 +253,19 @@ impl Model for Config {
                 let has_target = |run| state.targets.iter().any(|it| it.run == Some(run));
                 state.has_lost || (0..2).filter(is_decided).all(has_target)
             }),
+            Property::sometimes(
+                "a run finishes where another has retired its nodes",
+                |_, state: &State| {
+                    let is_taken = |next: &Next| match next {
+                        Next::Insist(of, seen) => (0..NODES).any(|node| {
+                            seen[node] == Stage::Retired(1 - of)
+                                && state.old[node].stage == Stage::Moved(*of)
+                        }),
+                        _ => false,
+                    };
+                    state.runs.iter().any(is_taken)
+                },
+            ),
             Property::sometimes("the second run moves a held lock", |_, state: &State| {
                 let has_it = |it: &Target| it.is_active && it.has_lock && it.run == Some(1);
                 state.runs[0] == Next::Copy

@@ -229,7 +229,7 @@ impl Next {
         let mut next = Self::Copy;
         for stage in stages() {
             let Stage::Moved(id) = stage else { continue };
-            // These nodes never get this decision. One that has lost data may have had it.
+            // These nodes have not had this decision. One that has lost data may have had it.
             let is_free = |node: &&&Staged| match &node.stage {
                 Stage::Retired(by) => by != id,
                 stage => *stage == Stage::Plain && node.marked.not_voting().is_none(),
@@ -244,6 +244,13 @@ impl Next {
         }
         next
     }
+}
+
+/// Whether too few of these old nodes are retired for the cluster `id` to decide its move.
+pub(crate) fn lacks_quorum(old: &[Option<&Staged>], id: &str) -> bool {
+    let is_own =
+        |node: &&&Staged| matches!(&node.stage, Stage::Retired(by) | Stage::Moved(by) if by == id);
+    old.iter().flatten().filter(is_own).count() < majority(old.len())
 }
 
 #[cfg(test)]

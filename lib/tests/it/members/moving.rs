@@ -90,6 +90,31 @@ async fn old_nodes_stay_retired_and_only_one_of_two_rival_moves_succeeds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_that_a_rival_has_interrupted_within_its_decision_is_finished() {
+    let (servers, new) = (RedisCluster::start(3), RedisCluster::start(1));
+    let old = servers.urls();
+    let (_, grant) = with_holder(&old).await;
+    held_everywhere(&servers, &grant).await;
+    servers.kill(0);
+    finish(&old, &new.urls()).await.unwrap();
+    // As if the rival had retired node 2 just before the decision, so that the new node was not activated.
+    let (marker, moved) = ("everlock~marker", servers[2].get("everlock~marker").unwrap());
+    let inner = moved.splitn(3, ' ').last().unwrap();
+    servers[2].command(&["SET", marker, &format!("retired rival {inner}")]);
+    let active = new[0].get(marker).unwrap();
+    new[0].command(&[
+        "SET",
+        marker,
+        &format!("3 0 0 0 9000000000000000 1 - 0 old prepared {active}"),
+    ]);
+    assert!(!grants(&new.urls()).await);
+
+    assert_eq!(finish(&old, &new.urls()).await.unwrap().locks, None);
+    assert_eq!(servers[2].get(marker).unwrap(), moved);
+    assert_kept(&new.urls(), &grant).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_node_that_restarts_during_the_copy_fails_the_move_until_it_is_repeated() {
     let (old, new) = (RedisCluster::start(1), RedisCluster::start_durable(3));
     let (_, grant) = with_holder(&old.urls()).await;

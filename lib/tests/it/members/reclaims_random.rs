@@ -10,7 +10,7 @@ use everlock_testkit::schedules::number_in;
 use crate::support::prelude::*;
 
 const MAX_LEASE: Duration = Duration::from_secs(12);
-const LENGTH: Duration = Duration::from_secs(120);
+const LENGTH: Duration = Duration::from_mins(2);
 const CLIENTS: u64 = 8;
 const CUT: Mishap = Mishap::Refused(FaultKind::Refused);
 

@@ -38,3 +38,8 @@ fn old_nodes_must_pass_their_wait_on() {
 fn a_run_that_another_one_has_overtaken_must_not_decide() {
     breaks(KEEPS_COPY, 0, |rules| rules.compares_run = false);
 }
+
+#[test]
+fn a_run_must_claim_its_target_again_before_it_overrules_another_one() {
+    breaks(KEEPS_COPY, 0, |rules| rules.claims_again = false);
+}
