@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use super::{Admissions, Cluster, Limits, Overview, Recovery, STEP_TIMEOUT};
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::Marked;
+use crate::core::members::moving::is_retired;
 use crate::core::members::recovery::Markers;
 use crate::core::members::settings::{ClusterSettings, TOKEN_LEAD};
 use crate::core::vote::FaultKind;
@@ -81,7 +82,15 @@ impl Cluster {
     }
 
     async fn resume_group(&self) -> Result<Overview, ConfigError> {
-        self.members().await;
+        let mut nodes = self.members().await.unfit;
+        nodes.retain(|(_, problem)| is_retired(problem));
+        if !nodes.is_empty() {
+            // Another node may have lost its retirement with its data.
+            return Err(ConfigError::UnfitNodes {
+                need: "the old nodes of a move can't be resumed",
+                nodes,
+            });
+        }
         let mut markers = self.maintenance.round().await;
         self.require_format_3(&markers, false)?;
         let resume = |all: Markers<'_>, node: usize| {

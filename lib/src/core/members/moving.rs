@@ -25,6 +25,11 @@ pub(crate) const AWAITS_MOVE: &str = "it is prepared for a move: finish `everloc
 const RETIRED: &str = "a move has retired it: finish `everlock cluster move`";
 const MOVED: &str = "its deployment has moved to other nodes: use those";
 
+/// Whether clients refuse a node with this problem because it is an old node of a move.
+pub(crate) fn is_retired(problem: &str) -> bool {
+    [RETIRED, MOVED].contains(&problem)
+}
+
 /// Scripts take this for the beginning of a marker whose node never votes, so they accept the claim after it.
 const PREPARED_HEAD: &str = "3 0 0 0 9000000000000000 ";
 /// The most that the clocks of old and new nodes may differ. Tokens and minimum holds follow them.

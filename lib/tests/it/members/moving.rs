@@ -83,7 +83,9 @@ async fn old_nodes_stay_retired_and_only_one_of_two_rival_moves_succeeds() {
     assert_kept(&targets[winner], &grant).await;
 
     servers.restart(0);
-    assert!(operator(&old).init(None).await.is_err() && operator(&old).resume().await.is_err());
+    assert!(operator(&old).init(None).await.is_err());
+    let error = operator(&old).resume().await.unwrap_err().to_string();
+    assert!(error.contains("can't be resumed"), "{error}");
     assert_unavailable(&client.acquire("late", once()).await);
     assert!(refusal(&old).await.to_string().contains("has moved to other nodes"));
     assert!(matches!(refusal(&targets[1 - winner]).await, ConfigError::AwaitsMove));
