@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join, try_join_all};
 use redis::aio::MultiplexedConnection;
 use redis::{Pipeline, RedisResult, Script, Value};
 
@@ -50,11 +50,35 @@ async fn send(
     answers.inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
 }
 
+fn scripts_of(listener: &Listener) -> impl Iterator<Item = &'static Script> + use<> {
+    let is_sharded = listener.is_sharded();
+    scripts::ALL.iter().map(move |script| scripts::variant(script, is_sharded))
+}
+
 impl Connection {
     /// Connects, and asks for the server's run id.
     pub(crate) async fn open(connect: Connect, response_timeout: Duration) -> Result<Self, Fault> {
-        let Link { mut redis, listener, renewal } = connect().await?;
-        redis.set_response_timeout(response_timeout);
+        let mut link = connect().await?;
+        link.redis.set_response_timeout(response_timeout);
+        Self::identify(link).await
+    }
+
+    /// Like [`Connection::open`]. In the same round trip, it asks which scripts the server has, and for the client id.
+    pub(crate) async fn open_for_locks(
+        connect: Connect,
+        response_timeout: Duration,
+    ) -> Result<(Self, Vec<Value>), Fault> {
+        let mut link = connect().await?;
+        link.redis.set_response_timeout(response_timeout);
+        let hashes: Vec<_> = scripts_of(&link.listener).map(Script::get_hash).collect();
+        let (mut redis, mut commands) = (link.redis.clone(), Pipeline::new());
+        commands.cmd("SCRIPT").arg("EXISTS").arg(hashes).cmd("CLIENT").arg("ID");
+        let asked = redis.send_packed_commands(&commands, 0, commands.len());
+        let (connection, answers) = join(Self::identify(link), asked).await;
+        Ok((connection?, answers?))
+    }
+
+    async fn identify(Link { mut redis, listener, renewal }: Link) -> Result<Self, Fault> {
         // If the server refuses the connection, its first answer is the reason.
         let info = redis.send_packed_command(&redis::cmd("INFO")).await.and_then(text);
         let info =
@@ -115,27 +139,16 @@ impl Connection {
         script.load_async(&mut self.redis).await.map(drop)
     }
 
-    fn scripts(&self) -> impl Iterator<Item = &'static Script> + use<> {
-        let is_sharded = self.listener.is_sharded();
-        scripts::ALL.iter().map(move |script| scripts::variant(script, is_sharded))
-    }
-
-    /// Adds the command that asks which scripts the server has.
-    pub(crate) fn ask_for_scripts(&self, commands: &mut Pipeline) {
-        let hashes: Vec<_> = self.scripts().map(Script::get_hash).collect();
-        commands.cmd("SCRIPT").arg("EXISTS").arg(hashes);
-    }
-
     /// Loads the scripts into the server.
     pub(crate) async fn load_scripts(&mut self) -> RedisResult<()> {
         self.load_missing_scripts(&[]).await
     }
 
-    /// Loads the scripts that the server's answer to [`Connection::ask_for_scripts`] does not show as `present`.
+    /// Loads the scripts that the server's answer in [`Connection::open_for_locks`] does not show as `present`.
     pub(crate) async fn load_missing_scripts(&mut self, present: &[Value]) -> RedisResult<()> {
         let load = async |script: &Script| script.load_async(&mut self.redis.clone()).await;
         let is_missing = |(index, _): &(usize, _)| present.get(*index) != Some(&Value::Int(1));
-        let missing = self.scripts().enumerate().filter(is_missing);
+        let missing = scripts_of(&self.listener).enumerate().filter(is_missing);
         try_join_all(missing.map(|(_, script)| load(script))).await?;
         Ok(())
     }

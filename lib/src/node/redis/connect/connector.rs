@@ -70,17 +70,16 @@ impl Connector {
         }
         let connected = async {
             let connect = Arc::clone(&self.connect);
-            let mut connection = Connection::open(connect, self.response_timeout).await?;
-            let mut commands = Pipeline::new();
-            connection.ask_for_scripts(&mut commands);
+            let (mut connection, answers) =
+                Connection::open_for_locks(connect, self.response_timeout).await?;
             // Client ids start again with each run of the server.
             if let Some((run_id, id)) = &self.earlier
                 && *run_id == connection.run_id
             {
-                commands.cmd("CLIENT").arg("KILL").arg("ID").arg(*id);
+                connection
+                    .send(Pipeline::new().cmd("CLIENT").arg("KILL").arg("ID").arg(*id))
+                    .await?;
             }
-            commands.cmd("CLIENT").arg("ID");
-            let answers = connection.send(&commands).await?;
             // If the server does not permit CLIENT KILL, locks that it takes late stay until their leases end.
             let id = answers.last().and_then(values::number);
             self.earlier = id.map(|id| (Arc::clone(&connection.run_id), id));

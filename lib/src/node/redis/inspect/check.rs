@@ -7,6 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{OptionFuture, join};
+
 use super::marker::Found;
 use crate::clock::{Moment, WallTime};
 use crate::core::members::admission::{ServerFacts, admit_marked, unfit, unfit_by_eviction};
@@ -87,15 +89,18 @@ impl Checker {
         // Slots may share a server.
         let is_own = !connection.is_slot && !facts.run_id.is_empty();
         let twin = is_own.then(|| context.claim(self.node, &facts.run_id)).flatten();
-        let mut problem = twin.or_else(|| unfit(facts, connection.allows_eviction));
-        if problem.is_none() && !self.has_commands {
-            problem = connection.lacking_command(facts).await?;
-        }
-        if let Some(problem) = problem {
+        if let Some(problem) = twin.or_else(|| unfit(facts, connection.allows_eviction)) {
             return Ok(Err(problem));
         }
+        let mut probing = (!self.has_commands).then(|| connection.clone());
+        let lacking = OptionFuture::from(probing.as_mut().map(|it| it.lacking_command(facts)));
         // A client that allows eviction needs the policy only here, to record that.
-        let found = match connection.find_marker(facts.evicts().is_some()).await {
+        let (lacking, found) =
+            join(lacking, connection.find_marker(facts.evicts().is_some())).await;
+        if let Some(problem) = lacking.transpose()?.flatten() {
+            return Ok(Err(problem));
+        }
+        let found = match found {
             // The node has another format. The connection stays open for an upgrade.
             Err(Fault { kind: FaultKind::Unsuitable, detail, .. }) => {
                 return Ok(Err(detail.to_string()));
