@@ -56,6 +56,8 @@ enum Of {
     Node(u64),
     /// A Redis server, while several tasks pass one lock on.
     Passing,
+    /// A Redis server, while a client releases each lock by its name, as a proxy does.
+    Named,
 }
 
 /// Long enough for servers under valgrind on a busy machine.
@@ -64,9 +66,9 @@ const LEASE: Duration = Duration::from_secs(99);
 fn cases() -> Vec<Case> {
     let case = |name, runs, cost, of| Case { name, runs, cost, of };
     vec![
-        case("attempt won by 3 of 5", [1_000, 11_000], 3_796, Of::This(attempts)),
-        case("release settled by 3 of 5", [1_000, 11_000], 139, Of::This(settled)),
-        case("a node's rules, a lock and its release", [1_000, 11_000], 3_371, Of::This(rules)),
+        case("attempt won by 3 of 5", [1_000, 11_000], 2_696, Of::This(attempts)),
+        case("release settled by 3 of 5", [1_000, 11_000], 115, Of::This(settled)),
+        case("a node's rules, a lock and its release", [1_000, 11_000], 2_741, Of::This(rules)),
         case("client and five nodes in memory, a cycle", [200, 1_200], 59_772, Of::This(memory)),
         case("client over five servers, a cycle", [200, 700], 311_641, Of::This(one_client)),
         case(
@@ -80,6 +82,7 @@ fn cases() -> Vec<Case> {
         case("a server, a cycle", [200, 700], 65_619, Of::Node(1)),
         case("a server, one of 16 cycles at once", [960, 2_560], 46_007, Of::Node(16)),
         case("a server, a lock that is passed on", [200, 1_200], 60_504, Of::Passing),
+        case("a server, a lock that is released by its name", [200, 700], 73_068, Of::Named),
     ]
 }
 
@@ -92,8 +95,9 @@ fn main() -> ExitCode {
             let times = times.parse().unwrap();
             match case.of {
                 Of::This(run) => run(times),
-                Of::Node(width) => ask_one_node(times, width, width),
-                Of::Passing => ask_one_node(times, 4, 1),
+                Of::Node(width) => ask_one_node(async |it| cycles(it, times, width, width).await),
+                Of::Passing => ask_one_node(async |it| cycles(it, times, 4, 1).await),
+                Of::Named => ask_one_node(async |it| cycles_by_name(it, times).await),
             }
             ExitCode::SUCCESS
         }
@@ -156,7 +160,7 @@ fn count(index: usize, case: &Case, times: u64) -> i64 {
             command.args(&valgrind[1..]).arg(this);
             command
         }
-        Of::Node(_) | Of::Passing => {
+        Of::Node(_) | Of::Passing | Of::Named => {
             let server = dir.path().join("redis-server");
             write_wrapper(&server, &valgrind);
             let mut command = Command::new(this);
@@ -312,9 +316,9 @@ async fn many(times: u64) {
 
 /// Shuts the server down at the end, so that callgrind writes its result.
 #[tokio::main(flavor = "current_thread")]
-async fn ask_one_node(times: u64, width: u64, locks: u64) {
+async fn ask_one_node(ask: impl AsyncFnOnce(&Redlock)) {
     let node = RedisServer::builder().config("hz", "1").start();
-    cycles(&over([node.url()]).await, times, width, locks).await;
+    ask(&over([node.url()]).await).await;
     let _ = node.try_command(&[b"SHUTDOWN", b"NOSAVE"]);
     while node.try_command(&[b"PING"]).is_ok() {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -352,5 +356,15 @@ async fn cycles(redlock: &Redlock, times: u64, width: u64, locks: u64) {
         .collect();
     for task in tasks {
         task.await.unwrap();
+    }
+}
+
+async fn cycles_by_name(redlock: &Redlock, times: u64) {
+    let resource = Resource::new("invoices:0").unwrap();
+    for time in 0..times {
+        let owner = OwnerId::new(format!("0197c2f4-5b4e-7c3a-9d52-{time:012}")).unwrap();
+        let options = AcquireOptions::new().lease(LEASE).owner(owner.clone());
+        drop(redlock.acquire(resource.clone(), options).await.unwrap());
+        redlock.release((&resource, &owner)).await.unwrap();
     }
 }

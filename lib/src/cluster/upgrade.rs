@@ -92,7 +92,7 @@ impl Cluster {
             return groups.upgrade().await;
         }
         let (cluster, found) = self.survey().await?;
-        let outcomes = found.into_iter().map(async |found| {
+        let outcomes = found.into_iter().map(|found| async {
             let mut found = found?;
             if let (Some(server), Stored::Marked(from, marker)) = (&mut found.server, &found.stored)
             {

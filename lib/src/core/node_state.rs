@@ -46,7 +46,8 @@ const CLEAN_UP_AFTER: u32 = 1_024;
 /// The state of one node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeState {
-    marker: Option<StoredMarker>,
+    /// It is moved for each operation.
+    marker: Option<Box<StoredMarker>>,
     locks: HashMap<Resource, Lock>,
     queues: HashMap<Resource, Queue>,
     /// The readers and permits of shared locks.
@@ -84,8 +85,8 @@ impl NodeState {
     }
 
     /// The marker of either format.
-    pub(crate) const fn stored_marker(&self) -> Option<&StoredMarker> {
-        self.marker.as_ref()
+    pub(crate) fn stored_marker(&self) -> Option<&StoredMarker> {
+        self.marker.as_deref()
     }
 
     /// The number of locks that are held at `now`.
@@ -122,8 +123,10 @@ impl NodeState {
         run: &ServerRun,
         change: Change,
     ) -> Option<&StoredMarker> {
-        change.apply(&mut self.marker, run, now);
-        self.marker.as_ref()
+        let mut marker = self.marker.take().map(|stored| *stored);
+        change.apply(&mut marker, run, now);
+        self.marker = marker.map(Box::new);
+        self.marker.as_deref()
     }
 
     fn lock(&self, resource: &Resource, now: WallTime) -> Option<&Lock> {
@@ -165,14 +168,14 @@ impl NodeState {
         let mut marker = self.marker.take();
         // The marker is raised in the same step as the command, so no answer is discarded because of an
         // outdated marker.
-        if let Some(StoredMarker { marker, .. }) = &mut marker
+        if let Some(StoredMarker { marker, .. }) = marker.as_deref_mut()
             && marker.highest_time < now
         {
             marker.highest_time = now.plus(HEADROOM);
         }
         let reading = Reading {
             time: now,
-            marker: marker.as_ref(),
+            marker: marker.as_deref(),
             run,
             highest_time: marker.as_ref().map_or(now, |stored| stored.marker.highest_time),
         };

@@ -56,7 +56,7 @@ impl Inner {
         if self.knows_format_3() {
             return Ok(());
         }
-        let replies = self.ask_for(&Op::Ping, &Vote::Pong).await;
+        let replies = Box::pin(self.ask_for(&Op::Ping, &Vote::Pong)).await;
         if replies.has_format_3() {
             self.note_format_3();
             return Ok(());

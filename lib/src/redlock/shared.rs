@@ -78,7 +78,7 @@ impl Redlock {
         if let Some(count) = held.permits {
             let options = AcquireOptions::new().permits(count).checked(MIN_LEASE)?;
             held = if let Some(count) = options.old_permits().filter(|_| !group.knows_format_3()) {
-                self.find_old_permit(held, count, is_release).await?
+                Box::pin(self.find_old_permit(held, count, is_release)).await?
             } else {
                 group.require_format_3().await?;
                 held.entry(Access::Read)

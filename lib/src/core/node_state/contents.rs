@@ -76,8 +76,11 @@ impl NodeState {
             commands: _,
             last_run: _,
         } = self;
-        let mut all =
-            Contents { marker: marker.clone(), waiters: self.waiters(now), ..Contents::default() };
+        let mut all = Contents {
+            marker: marker.as_deref().cloned(),
+            waiters: self.waiters(now),
+            ..Contents::default()
+        };
         let held = |lock: &Resource, owner: &str, entry, expires| Held {
             lock: lock.clone(),
             owner: owner.into(),
@@ -141,7 +144,7 @@ impl NodeState {
     }
 
     pub(crate) fn set_marker(&mut self, marker: Option<StoredMarker>) {
-        self.marker = marker;
+        self.marker = marker.map(Box::new);
     }
 
     /// Deletes old tokens now. In format 3, a server keeps the names of held locks for rebuilds, with a later number.

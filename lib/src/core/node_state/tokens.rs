@@ -23,11 +23,10 @@ impl Tokens {
 
     /// Returns whether the token is higher than all before it.
     pub(super) fn raise(&mut self, resource: &Resource, token: FencingToken) -> bool {
-        let is_highest = token > self.highest(resource);
-        if is_highest {
-            self.0.insert(resource.clone(), token);
-        }
-        is_highest
+        let Some(highest) = self.0.get_mut(resource) else {
+            return token > FencingToken::ZERO && self.0.insert(resource.clone(), token).is_none();
+        };
+        std::mem::replace(highest, token.max(*highest)) < token
     }
 
     /// Lowers a token that is too high to have counted. Otherwise, a client with a wrong clock could block

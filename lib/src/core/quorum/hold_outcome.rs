@@ -56,6 +56,9 @@ impl Counts {
     /// The outcome of the release, once missing responses can't change it.
     pub fn release(self) -> Option<HoldOutcome> {
         let quorum = self.quorum();
+        if self.done >= quorum {
+            return Some(HoldOutcome::Done);
+        }
         let is_unavailable = self.unknown >= quorum;
         let is_done = self.done >= 1 && self.done + self.unknown >= quorum;
         self.outcome(quorum, is_done && !is_unavailable, is_unavailable)

@@ -200,6 +200,9 @@ impl VoteCount {
 
     fn judge(&self, now: Moment) -> Option<Result<Won, Failure>> {
         // Grants count together only if the nodes' clocks agree.
+        if self.replies.pending() >= majority(self.terms.nodes) {
+            return None;
+        }
         let granted = self.replies.confirmed().count;
         if !self.is_quorum(granted)? {
             let failure = self.why_failed(granted, now);

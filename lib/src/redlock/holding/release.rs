@@ -56,6 +56,14 @@ impl Redlock {
         if held.is_under_token() {
             return Box::pin(self.release_under_token(held, age)).await;
         }
+        if held.named || held.permits.is_some() || !held.parts.is_empty() {
+            // This keeps the future small for the usual release of a grant.
+            return Box::pin(self.find_and_release(held, age)).await;
+        }
+        self.group(&held.resource).release_key(held, age).await
+    }
+
+    async fn find_and_release(&self, held: LockRef, age: Option<Duration>) -> Result<Ended, Error> {
         let named = held.named.then(|| held.clone());
         let found = self.find(held, true).await?;
         let named = named.map(|named| (named, found.clone()));

@@ -5,14 +5,26 @@
 -- Replies  value (released, and no client is subscribed) | released value subscribers | newer value |
 --          held ttl value | absent; for several locks, a list of these
 
+local redis, lock, first = redis, KEYS[2], ARGV[1]
+local value, named = redis.pcall('GET', lock), first:sub(1, 16)
+-- Most releases are alone, and find the call that took the lock. The function below costs the node 5 % more for these.
+-- 58 is the colon of a call, and the signs below 44 are `*` and `+`.
+local found = value and not ARGV[2] and value.sub and value:byte(17) == 58 and value:sub(1, 16)
+if found and (found == named or found < named and value:byte(34) == 32) and value:sub(35) == first:sub(18) then
+  redis.call('DEL', lock)
+  if found ~= named then redis.pcall('ZADD', KEYS[1], 'GT', named, lock) end
+  local subscribers = first:byte(17) < 44 and redis.pcall('PUBLISH', 'CHANNEL' .. lock, named) or 0
+  if subscribers == 0 then return value end
+  return {'released', value, type(subscribers) == 'number' and subscribers or -1}
+end
+
 local call, sub = redis.call, string.sub
 
--- This script runs for every lock, so it avoids patterns and further functions: they cost the node 5 % more.
-local function release(key, order)
+-- `held` is the key's value.
+local function release(key, order, held)
   local number, owner = sub(order, 1, 16), sub(order, 18)
   local sign = sub(order, 17, 17)
   local publish = sign == '+' or sign == '*'
-  local held = redis.pcall('GET', key)
   -- The key's value is not a lock: returns the error. The other locks are still released.
   if type(held) == 'table' then return held end
   -- Another client's value may end like the owner, so the separators of an entry are checked, too.
@@ -51,7 +63,9 @@ local function release(key, order)
   return {'absent'}
 end
 
-if #ARGV == 1 then return release(KEYS[2], ARGV[1]) end
 local answers = {}
-for i, order in ipairs(ARGV) do answers[i] = release(KEYS[i + 1], order) end
-return answers
+for i, order in ipairs(ARGV) do
+  if i > 1 then value = redis.pcall('GET', KEYS[i + 1]) end
+  answers[i] = release(KEYS[i + 1], order, value)
+end
+return ARGV[2] and answers or answers[1]
