@@ -34,7 +34,8 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     vec![Table {
         title: "Over HTTP",
         about: "Each connection acquires and releases its own key. The servers use the same \
-                five nodes. With *keys, metrics*, everlock checks an API key in each request, and \
+                five nodes. With *two proxies*, one gets the acquires and the other the releases. \
+                With *keys, metrics*, everlock checks an API key in each request, and \
                 its metrics are read each second. *rslock behind hyper* is a minimal server with \
                 rslock. *hyper alone* responds without a lock. etcd has one member that stores its \
                 data in memory, and is called through its JSON gateway.",
@@ -44,13 +45,14 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
 
 async fn measure(peer: &Peer, nodes: &RedisCluster, connections: usize, time: Duration) -> Figures {
     load(peer, connections, time / 8).await;
-    let process = peer.server.pid().to_string();
-    let (meter, before) = (Meter::start(nodes), cpu_nanos(&process));
+    let servers = || std::iter::once(&peer.server).chain(&peer.other);
+    let used = || servers().map(|server| cpu_nanos(&server.pid().to_string())).sum::<u64>();
+    let (meter, before) = (Meter::start(nodes), used());
     let started = Instant::now();
     let waits = load(peer, connections, time).await;
     let took = started.elapsed().as_secs_f64();
     let cycles = waits.len().max(1) as f64;
-    let cpu = (cpu_nanos(&process) - before) as f64 / 1_000.0;
+    let cpu = (used() - before) as f64 / 1_000.0;
     vec![
         ("locks/s", cycles / took),
         ("acquire p50, µs", waits.value_at_quantile(0.5) as f64),
@@ -65,9 +67,15 @@ async fn load(peer: &Peer, connections: usize, time: Duration) -> Histogram<u64>
     let mut running = JoinSet::new();
     for number in 0..connections {
         let (addr, dialect, key) = (peer.server.addr, peer.dialect, peer.key.clone());
+        let other = peer.other.as_ref().map(|server| server.addr);
         running.spawn(async move {
+            let other = match other {
+                Some(addr) => Some(Connection::open(addr).await),
+                None => None,
+            };
             let connection = Connection::open(addr).await.with_key(key.as_deref());
-            let mut lock = Lock::new(dialect, connection, &format!("bench:{number}")).await;
+            let mut lock =
+                Lock::new(dialect, (connection, other), &format!("bench:{number}")).await;
             let mut waits = histogram();
             while Instant::now() < until {
                 let asked = Instant::now();
@@ -97,11 +105,15 @@ enum Lock {
 }
 
 impl Lock {
-    async fn new(dialect: Dialect, mut connection: Connection, key: &str) -> Self {
+    async fn new(
+        dialect: Dialect,
+        (mut connection, other): (Connection, Option<Connection>),
+        key: &str,
+    ) -> Self {
         match dialect {
             Dialect::Evermind => {
                 let delay = Duration::from_millis(5);
-                Self::Evermind(ProxyLock::new(connection, key, delay))
+                Self::Evermind(ProxyLock::new(connection, key, delay).releasing_over(other))
             }
             Dialect::Etcd => {
                 let granted = connection.post("/v3/lease/grant", r#"{"TTL":60}"#).await;

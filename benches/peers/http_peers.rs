@@ -32,6 +32,8 @@ pub(crate) enum Dialect {
 /// A server that is compared.
 pub(crate) struct Peer {
     pub(crate) server: Server,
+    /// The server that gets the releases, if that is another one.
+    pub(crate) other: Option<Server>,
     pub(crate) dialect: Dialect,
     /// The API key that the server requires.
     pub(crate) key: Option<String>,
@@ -41,13 +43,17 @@ pub(crate) struct Peer {
 
 /// Starts all servers that are installed, with these nodes.
 pub(crate) async fn all(nodes: &RedisCluster) -> Vec<(&'static str, Peer)> {
-    let peer = |server, key| Peer { server, dialect: Dialect::Evermind, key, _data: None };
+    let peer =
+        |server, key| Peer { server, other: None, dialect: Dialect::Evermind, key, _data: None };
     let plain = Server::everlock(nodes, &[], &[]).await;
     let two_threads = Server::everlock(nodes, &["--threads", "2"], &[]).await;
+    let (first, other) =
+        (Server::everlock(nodes, &[], &[]).await, Server::everlock(nodes, &[], &[]).await);
     let (with_keys, key) = everlock_with_keys(nodes).await;
     let mut all = vec![
         ("everlock serve", peer(plain, None)),
         ("everlock serve, two threads", peer(two_threads, None)),
+        ("everlock serve, two proxies", Peer { other: Some(other), ..peer(first, None) }),
         ("everlock serve, keys, metrics", peer(with_keys, Some(key))),
         ("rslock behind hyper", peer(own(Some(nodes.urls())).await, None)),
         ("hyper alone", peer(own(None).await, None)),
@@ -55,7 +61,10 @@ pub(crate) async fn all(nodes: &RedisCluster) -> Vec<(&'static str, Peer)> {
     if etcd::is_installed() {
         let (data, mut members) = etcd::start(1).await;
         let server = members.remove(0);
-        all.push(("etcd", Peer { server, dialect: Dialect::Etcd, key: None, _data: Some(data) }));
+        all.push((
+            "etcd",
+            Peer { server, other: None, dialect: Dialect::Etcd, key: None, _data: Some(data) },
+        ));
     }
     all
 }

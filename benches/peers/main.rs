@@ -28,6 +28,7 @@ mod redis_cluster;
 mod report;
 mod scale;
 mod shares;
+mod start;
 mod table;
 mod two_processes;
 
@@ -74,7 +75,7 @@ impl Plan {
 type Part = (&'static str, fn(Plan) -> Vec<Table>);
 
 /// In the order of the report.
-const PARTS: [Part; 16] = [
+const PARTS: [Part; 17] = [
     ("own-keys", own_keys::run),
     ("network", network::run),
     ("long-holds", long_holds::run),
@@ -91,6 +92,7 @@ const PARTS: [Part; 16] = [
     ("redis-cluster", redis_cluster::run),
     ("rebuild", rebuild::run),
     ("http", http::run),
+    ("start", start::run),
 ];
 
 fn main() {

@@ -1,7 +1,7 @@
 //! The first table of a report. It is computed from the rounds of the other tables.
 
-use crate::failover;
 use crate::table::{Row, Table};
+use crate::{failover, start};
 
 /// A row, by its load and its client.
 type Of = (&'static str, &'static str);
@@ -43,6 +43,13 @@ const SOURCES: &[Source] = &[
     Source { table: "One key, one process", column: "Redis commands per lock", lines: &[
         ("Redis commands for each lock with FIFO", "on five nodes", (BUSY, "everlock, FIFO"), None),
     ] },
+    Source { table: "One key, two processes", column: "locks/s", lines: &[
+        ("locks/s, two processes want one key", "÷ rslock, tuned",
+            ("2 × 1 task", "everlock"), Some(("2 × 1 task", "rslock, tuned"))),
+    ] },
+    Source { table: "One key, two processes", column: "wait p99, ms", lines: &[
+        ("their wait, p99", "÷ rslock, tuned", ("2 × 1 task", "everlock"), Some(("2 × 1 task", "rslock, tuned"))),
+    ] },
     Source { table: "One key, two processes", column: "to the other process p50, ms", lines: &[
         ("time until another process has a released lock", "÷ rslock, tuned",
             ("2 × 1 task", "everlock"), Some(("2 × 1 task", "rslock, tuned"))),
@@ -51,6 +58,16 @@ const SOURCES: &[Source] = &[
         ("locks/s over HTTP, 64 connections", "÷ rslock behind hyper",
             (HTTP, "everlock serve"), Some((HTTP, "rslock behind hyper"))),
         ("the same", "÷ etcd", (HTTP, "everlock serve"), Some((HTTP, "etcd"))),
+        ("the same with each release on another proxy", "÷ rslock behind hyper",
+            (HTTP, "everlock serve, two proxies"), Some((HTTP, "rslock behind hyper"))),
+    ] },
+    Source { table: start::TITLE, column: "time, ms", lines: &[
+        ("time of a short command, 150 ms from its node", "÷ redis-py",
+            (start::LOAD, "everlock lock"), Some((start::LOAD, "redis-py"))),
+    ] },
+    Source { table: "Listing locks", column: "time, ms", lines: &[
+        ("time to list 100,000 locks", "÷ `SCAN` and `GET`",
+            ("100,000 held", "everlock"), Some(("100,000 held", "SCAN and GET"))),
     ] },
     Source { table: "Readers and permits", column: "locks/s", lines: &[
         ("locks/s of a reader", "÷ plain lock", ("1 other", "reader"), Some(("1 other", "plain lock"))),
@@ -78,7 +95,10 @@ pub(crate) fn of(tables: &[Table]) -> Option<Table> {
         let rounds = |(load, client): Of| {
             let row = table.rows.iter().find(|row| row.load == load && row.locker == client);
             let values = row.map(|row| row.values(source.column)).unwrap_or_default();
-            assert!(!values.is_empty() || client == "etcd", "no figure for {load}, {client}");
+            assert!(
+                !values.is_empty() || ["etcd", "redis-py"].contains(&client),
+                "no figure for {load}, {client}"
+            );
             values
         };
         for (case, unit, own, other) in source.lines {

@@ -91,6 +91,8 @@ struct Outcome {
 #[derive(Debug)]
 pub struct ProxyLock {
     connection: Connection,
+    /// The connection for releases, if that is another one.
+    other: Option<Box<Connection>>,
     /// As JSON.
     key: String,
     retry_delay: u64,
@@ -104,11 +106,18 @@ impl ProxyLock {
     pub fn new(connection: Connection, key: &str, retry_delay: Duration) -> Self {
         Self {
             connection,
+            other: None,
             key: Value::from(key).to_string(),
             retry_delay: u64::try_from(retry_delay.as_millis()).expect("a short time"),
             owner: Uuid::new_v4(),
             last_token: 0,
         }
+    }
+
+    /// Sends the releases over another connection, if there is one.
+    #[must_use]
+    pub fn releasing_over(self, other: Option<Connection>) -> Self {
+        Self { other: other.map(Box::new), ..self }
     }
 
     /// Acquires the lock. Returns the fencing token, if the server has tokens.
@@ -130,7 +139,8 @@ impl ProxyLock {
     /// Releases the lock.
     pub async fn release(&mut self) {
         let release = format!(r#"{{"key":{},"uuid":"{}"}}"#, self.key, self.owner);
-        let outcome = self.connection.exchange("/lock/release", &release).await;
+        let connection = self.other.as_deref_mut().unwrap_or(&mut self.connection);
+        let outcome = connection.exchange("/lock/release", &release).await;
         let outcome: Outcome = outcome.expect("the lock is released");
         assert!(outcome.released, "{outcome:?}");
     }
