@@ -122,15 +122,18 @@ async fn counters_match_the_requests() {
         let same = (found - value).abs() < f64::EPSILON;
         assert!(same, "{name} {labels:?} is {found} and not {value}:\n{}", seen.text);
     }
-    // A request that starts to wait makes one more attempt, in case it missed a release.
     let contended = seen.sum(ATTEMPTS, &[("outcome", "contended")]);
-    assert!((6.0..=8.0).contains(&contended), "{contended}");
-    // The requests to each node, and the duration of the hold.
+    assert!(contended >= 6.0, "{contended}");
+    // Waiters make more attempts if they may have missed a release. Each one is a request to each node.
     for index in 0..5 {
         let id = node(&nodes, index);
         let labels = [("node", id.as_str()), ("op", "acquire")];
-        let asked = seen.sum("everlock_node_request_duration_seconds_count", &labels);
-        assert!(asked >= 9.0, "{id} got {asked} requests");
+        let agree = eventually(SOON, || async {
+            let now = Exposition::of(&watched.admin).await;
+            let asked = now.sum("everlock_node_request_duration_seconds_count", &labels);
+            asked >= 9.0 && (asked - now.sum(ATTEMPTS, &[])).abs() < f64::EPSILON
+        });
+        assert!(agree.await, "{id}:\n{}", Exposition::of(&watched.admin).await.text);
     }
     let held = seen.sum("everlock_lock_hold_duration_seconds_sum", &[]);
     assert!(held > 0.0 && held < 60.0, "{held} s");
