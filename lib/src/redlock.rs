@@ -39,6 +39,8 @@ pub use grant::Grant;
 
 use self::background::cleanup::Cleanup;
 use self::background::copies::Copies;
+use self::background::leftovers::Leftovers;
+use self::background::overdue::Overdue;
 use self::quorum::first_quorum::FirstQuorum;
 use self::shared::freed_slots::FreedSlots;
 use self::shared::pace::Pace;
@@ -86,6 +88,8 @@ pub(crate) struct Inner {
     maintenance: Arc<Maintenance>,
     cleanup: Cleanup,
     copies: Copies,
+    leftovers: Leftovers,
+    overdue: Overdue,
     waiting: Waiting,
     first_quorum: FirstQuorum,
     freed_slots: FreedSlots,

@@ -21,6 +21,7 @@ pub(crate) enum Attachment {
     Find { owner: Arc<str>, is_upgrade: bool },
     Stale(Option<Arc<Slots>>),
     Reclaim { slots: Option<Arc<Slots>>, since: u64 },
+    Leftover,
     Overtaken,
     Burial,
     Mark { limit: u16 },

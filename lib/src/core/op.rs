@@ -115,6 +115,8 @@ pub(crate) enum Op {
 
     /// Sets a [cutoff](super::stored::stale) if the owner has these slots, or else the whole lock: `stale.lua`.
     CutOff { lock: Resource, owner: OwnerId, slots: Option<Arc<Slots>>, cutoff: u64 },
+    /// Sets a cutoff if the owner has nothing of the lock, and no placeholder may stand for it: `stale.lua`.
+    CutOffOwner { lock: Resource, owner: OwnerId, cutoff: u64 },
     /// Deletes the values up to the cutoff that are in the way of these slots, or else of the whole lock: `stale.lua`.
     DeleteStale {
         lock: Resource,
@@ -165,6 +167,7 @@ impl Op {
             | Self::UndoShare { lock, .. }
             | Self::InspectShare { lock, .. }
             | Self::CutOff { lock, .. }
+            | Self::CutOffOwner { lock, .. }
             | Self::DeleteStale { lock, .. }
             | Self::DeleteOvertaken { lock, .. }
             | Self::RenewTicket { lock, .. }
@@ -184,7 +187,8 @@ impl Op {
             Self::Extend { .. }
             | Self::ExtendShare { .. }
             | Self::Reclaim { .. }
-            | Self::CutOff { .. } => "extend",
+            | Self::CutOff { .. }
+            | Self::CutOffOwner { .. } => "extend",
             Self::Copy { .. }
             | Self::CopyShare { .. }
             | Self::Revoke { .. }
@@ -215,7 +219,8 @@ impl Op {
             Self::Extend { number, .. }
             | Self::ExtendShare { number, .. }
             | Self::Reclaim { number, .. }
-            | Self::CutOff { cutoff: number, .. } => Some(*number),
+            | Self::CutOff { cutoff: number, .. }
+            | Self::CutOffOwner { cutoff: number, .. } => Some(*number),
             _ => None,
         }
     }
@@ -256,6 +261,7 @@ impl Op {
                 | Self::UndoShare { .. }
                 | Self::InspectShare { .. }
                 | Self::CutOff { .. }
+                | Self::CutOffOwner { .. }
                 | Self::DeleteStale { .. }
                 | Self::DeleteOvertaken { .. }
                 | Self::SetMark { .. }

@@ -2,4 +2,6 @@
 
 pub(crate) mod cleanup;
 pub(crate) mod copies;
+pub(crate) mod leftovers;
+pub(crate) mod overdue;
 pub(crate) mod upkeep;

@@ -6,6 +6,7 @@ pub(crate) mod converting;
 pub(crate) mod copies;
 pub(crate) mod ending;
 pub(crate) mod handles;
+pub(crate) mod leftovers;
 pub(crate) mod loss_handlers;
 pub(crate) mod losses;
 pub(crate) mod minimum;

@@ -1,6 +1,7 @@
 //! The model of *stale* keys: those of a rival that a holder deletes, since they are in the way of its copies.
 //!
 //! The holder sets a *cutoff* on the nodes that have its lock, and then deletes the rival's values up to that number.
+//! Nodes that are free take the cutoff, too, as they do for a client that deletes the rival's leftovers.
 //! The rival may be alive, and each request of its rounds may come at any time. The holder may be released at any
 //! time without knowing it. Any node may be rebuilt.
 //!
@@ -26,7 +27,7 @@ const AHEAD: u8 = 3;
 rules! {
     /// Values are deleted only after a quorum has the cutoff.
     needs_quorum,
-    /// Only nodes that have the holder's lock count for that.
+    /// Only nodes without the rival's value and without a placeholder count for that.
     needs_lock,
     /// The cutoff raises the highest token, since plain commands read nothing else.
     raises_token,
@@ -274,7 +275,7 @@ impl Model for Config {
             }
             Action::CutOff(number) => {
                 let node = &mut state.nodes[number];
-                (node.value == Value::Holder || !self.rules.needs_lock).then_some(())?;
+                (node.value.number().is_none() || !self.rules.needs_lock).then_some(())?;
                 (node.cutoff, state.confirmed[number]) = (state.cutoff, true);
                 if self.rules.raises_token {
                     node.token = node.token.max(state.cutoff);

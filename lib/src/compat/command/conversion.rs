@@ -46,6 +46,10 @@ impl From<Op> for Command {
                 let resource = lock.attach(Attachment::Stale(slots));
                 Self::Extend { resource, owner, number, lease: NewLease::AtLeast(NO_TIME) }
             }
+            Op::CutOffOwner { lock, owner, cutoff: number } => {
+                let resource = lock.attach(Attachment::Leftover);
+                Self::Extend { resource, owner, number, lease: NewLease::AtLeast(NO_TIME) }
+            }
             Op::Copy { lock, owner, number, since, lease, min_hold } => {
                 let resource = lock.attach(minimum(min_hold));
                 Self::Repair { resource, owner, number, since, lease }
@@ -123,7 +127,8 @@ impl From<&Command> for Op {
     #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
     fn from(command: &Command) -> Self {
         use Attachment::{
-            Burial, Entry, Find, Mark, MinHold, Overtaken, Reclaim, Slots, Stale, Take, Tombstone,
+            Burial, Entry, Find, Leftover, Mark, MinHold, Overtaken, Reclaim, Slots, Stale, Take,
+            Tombstone,
         };
         let Some(resource) = command.resource() else { return Self::Ping };
         let (lock, attachment) = resource.detach();
@@ -151,6 +156,7 @@ impl From<&Command> for Op {
                 Some(Stale(slots)) => {
                     Self::CutOff { lock, owner: owner.clone(), slots, cutoff: number }
                 }
+                Some(Leftover) => Self::CutOffOwner { lock, owner: owner.clone(), cutoff: number },
                 Some(Reclaim { slots, since }) => {
                     let (NewLease::AtLeast(lease) | NewLease::LongerBy(lease)) = lease;
                     Self::Reclaim { lock, owner: owner.clone(), slots, number, since, lease }

@@ -3,6 +3,8 @@
 //! Invariant: a release never goes beyond the step or the grant that it names. One by the owner id alone goes only as
 //! far as its own clock and the numbers that nodes have shown it.
 
+use std::time::Duration;
+
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
 use crate::core::quorum::replies::Replies;
 use crate::core::vote::Vote;
@@ -10,6 +12,18 @@ use crate::core::vote::Vote;
 /// The number of a step may be this many microseconds ahead of the clock. A higher one is used only if a node has it,
 /// since callers could make it up.
 const MOST_AHEAD: u64 = 100_000;
+
+/// A node is late if it answers a release this long after another one has deleted the lock. The next holder may have
+/// deleted its value by then, so it counts as if it had the lock.
+pub(crate) fn late_after(node_timeout: Duration) -> Duration {
+    node_timeout / 10
+}
+
+/// How long a client waits before it deletes a lock whose release by another client is under way. That release would
+/// otherwise answer that the lock was not held.
+pub(crate) fn wait_for_release(node_timeout: Duration) -> Duration {
+    2 * late_after(node_timeout)
+}
 
 /// The numbers of one release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -164,9 +164,11 @@ impl Sighting {
         self.unknown + self.pending >= self.quorum
     }
 
-    /// Whether missing replies can't change whether the acquisition may be held.
-    pub(crate) const fn is_decided(&self) -> bool {
-        self.may_be_held(0).is_some() && !self.is_unclear()
+    /// Whether a quorum may have the acquisition, or has a later one. Otherwise the last node may be needed: the others
+    /// may have lost the lock, or have converted it.
+    pub(crate) const fn shows_enough(&self) -> bool {
+        (matches!(self.may_be_held(0), Some(true)) || self.later >= self.quorum)
+            && !self.is_unclear()
     }
 
     const fn is_quorum(&self, count: usize, other: usize) -> Option<bool> {

@@ -151,6 +151,10 @@ impl NodeState {
                 let vote = self.cut_off(reading, (lock, key), (owner, slots.as_deref()), *cutoff);
                 reading.guarded(false).unwrap_or(vote)
             }
+            Op::CutOffOwner { owner, cutoff, .. } => {
+                let vote = self.cut_off_owner(reading, (lock, key), owner, *cutoff);
+                reading.guarded(false).unwrap_or(vote)
+            }
             Op::DeleteStale { owner, slots, cutoff, since, .. } => {
                 let (of, entry) =
                     ((owner, slots.as_deref()), Entry::Held { number: *cutoff, since: *since });

@@ -86,7 +86,36 @@ impl NodeState {
                 && !self.shares.get(lock).is_some_and(|all| all.conflicts(&id, slots))
         };
         let has_lock = slots.map_or(self.holder(lock, reading.time) == Some(owner), has_entry);
-        if !(has_lock && takes(reading, cutoff)) {
+        self.set_cutoff(reading, lock, has_lock, cutoff)
+    }
+
+    /// Sets a cutoff if the owner has nothing of the lock.
+    pub(super) fn cut_off_owner(
+        &mut self,
+        reading: &Reading<'_>,
+        (lock, key): (&Resource, Key),
+        owner: &OwnerId,
+        cutoff: u64,
+    ) -> Vote {
+        let has_entry =
+            |is_upgrade| self.entry_of(lock, &(owner.as_str().into(), is_upgrade)).is_some();
+        let lacks_it = match key {
+            Key::Free => true,
+            Key::Shared => !(has_entry(false) || has_entry(true)),
+            Key::Exclusive => self.lock(lock, reading.time).is_some_and(|it| !it.belongs_to(owner)),
+            Key::Placeholder => false,
+        };
+        self.set_cutoff(reading, lock, lacks_it, cutoff)
+    }
+
+    fn set_cutoff(
+        &mut self,
+        reading: &Reading<'_>,
+        lock: &Resource,
+        is_due: bool,
+        cutoff: u64,
+    ) -> Vote {
+        if !(is_due && takes(reading, cutoff)) {
             return Vote::Absent;
         }
         self.tokens.raise(lock, FencingToken::new(cutoff));

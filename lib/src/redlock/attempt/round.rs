@@ -273,7 +273,10 @@ impl Round {
         let ends = is_cancelled || self.undo.request.options.most_retries() == 0;
         let publish = ends && self.ticket.is_none();
         for node in self.votes.to_undo() {
-            self.undo.send(node, publish);
+            // A rebuild may have replaced the call. On other nodes, the holder often deletes it.
+            let vote = self.votes.replies().of(node).map(|reply| &reply.vote);
+            let vote = vote.filter(|vote| matches!(vote, Vote::Guarded { .. }));
+            self.undo.send((node, vote), publish);
         }
     }
 }
@@ -314,7 +317,7 @@ impl Undo {
             self.request.inner.maintenance_due.notify_one();
         }
         if vote.may_be_taken() {
-            self.send(node, false);
+            self.send((node, Some(vote)), false);
         }
         let gap = Gap::after(node, vote);
         if let Some(lock) = self.lacking.add(gap) {
@@ -345,7 +348,7 @@ impl Undo {
     /// lock of other requests with the same owner id.
     pub(crate) fn send_all(&self) {
         for node in 0..self.request.inner.nodes.len() {
-            self.send(node, true);
+            self.send((node, None), true);
         }
     }
 
@@ -355,9 +358,9 @@ impl Undo {
             .undo(self.call, publish)
     }
 
-    fn send(&self, node: usize, publish: bool) {
+    fn send(&self, to: (usize, Option<&Vote>), publish: bool) {
         let (request, op) = (&self.request, self.op(publish));
         let retry_for = RETRY_FOR + request.options.lease_time();
-        request.inner.cleanup.send(node, op, retry_for, request.trace.as_ref());
+        request.inner.cleanup.undo(to, op, retry_for, request.trace.as_ref());
     }
 }

@@ -15,6 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::clock::Moment;
+use crate::core::holding::leftover::{Leftover, is_doubtful};
 use crate::core::op::Op;
 use crate::core::rebuild::tombstone::burial;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
@@ -22,6 +23,7 @@ use crate::entropy::roll;
 use crate::environment::Environment;
 use crate::node::{Node, serves};
 use crate::observer::{Event, Trace};
+use crate::redlock::Inner;
 use crate::redlock::quorum::Driver;
 
 /// How long a command is repeated at least. A server process that was stopped may execute the commands that it has
@@ -56,6 +58,7 @@ struct Queue {
     changed: Notify,
     /// The clean-ups of the other nodes.
     others: OnceLock<Vec<Weak<Self>>>,
+    client: Weak<Inner>,
 }
 
 #[derive(Default)]
@@ -75,9 +78,12 @@ struct State {
 
 struct Pending {
     op: Op,
+    sent: Moment,
     /// When the command is given up.
     until: Moment,
     has_failed: bool,
+    /// Whether it undoes a call that the node has confirmed.
+    was_taken: bool,
 }
 
 impl State {
@@ -107,7 +113,11 @@ impl State {
 }
 
 impl Cleanup {
-    pub(crate) fn new(nodes: &[Arc<dyn Node>], environment: &Arc<Environment>) -> Self {
+    pub(crate) fn new(
+        nodes: &[Arc<dyn Node>],
+        environment: &Arc<Environment>,
+        client: &Weak<Inner>,
+    ) -> Self {
         let queue = |node: &Arc<dyn Node>| {
             Arc::new(Queue {
                 node: Arc::clone(node),
@@ -115,6 +125,7 @@ impl Cleanup {
                 state: Arc::default(),
                 changed: Notify::new(),
                 others: OnceLock::new(),
+                client: Weak::clone(client),
             })
         };
         let queues: Vec<_> = nodes.iter().map(queue).collect();
@@ -137,14 +148,35 @@ impl Cleanup {
         retry_for: Duration,
         trace: Option<&Arc<dyn Trace>>,
     ) {
-        self.queues[node].send(op, retry_for, trace);
+        self.queues[node].send(op, retry_for, trace, false);
+    }
+
+    /// The same for the undo of a call. `vote` is the node's answer to that call, if the undo should find it.
+    pub(crate) fn undo(
+        &self,
+        (node, vote): (usize, Option<&Vote>),
+        op: Op,
+        retry_for: Duration,
+        trace: Option<&Arc<dyn Trace>>,
+    ) {
+        let was_taken = vote.is_some_and(|it| it.may_be_taken() && !matches!(it, Vote::Failed(_)));
+        self.queues[node].send(op, retry_for, trace, was_taken);
+    }
+
+    /// Stores the tombstone of a release on all nodes that are up.
+    pub(crate) fn bury(&self, release: &Op) {
+        let Some(burial) = burial(release) else { return };
+        for queue in self.queues.iter().filter(|queue| serves(&*queue.node)) {
+            queue.send(burial.clone(), REPLY_TIMEOUT, None, false);
+        }
     }
 
     /// Repeats a command for `retry_for` that was sent before and failed.
     pub(crate) fn send_again(&self, node: usize, op: Op, retry_for: Duration) {
         let queue = &self.queues[node];
+        let sent = queue.environment.clock.now();
         let pending =
-            Pending { op, until: queue.environment.clock.now() + retry_for, has_failed: false };
+            Pending { op, sent, until: sent + retry_for, has_failed: false, was_taken: false };
         queue.repeat_later(queue.state.lock(), pending, FaultKind::Timeout);
         self.environment.background.wait_at_end();
     }
@@ -170,9 +202,21 @@ impl Cleanup {
 }
 
 impl Queue {
-    fn send(self: &Arc<Self>, op: Op, retry_for: Duration, trace: Option<&Arc<dyn Trace>>) {
+    fn send(
+        self: &Arc<Self>,
+        op: Op,
+        retry_for: Duration,
+        trace: Option<&Arc<dyn Trace>>,
+        was_taken: bool,
+    ) {
         let now = self.environment.clock.now();
-        let pending = Pending { op: op.clone(), until: now + retry_for, has_failed: false };
+        let pending = Pending {
+            op: op.clone(),
+            sent: now,
+            until: now + retry_for,
+            has_failed: false,
+            was_taken,
+        };
         let (number, given_up) = self.state.lock().add(pending);
         self.give_up(given_up);
         let replied = Arc::clone(self);
@@ -188,7 +232,7 @@ impl Queue {
     fn bury(&self, burial: &Op) {
         let others = self.others.get().into_iter().flatten().filter_map(Weak::upgrade);
         for other in others.filter(|other| serves(&*other.node)) {
-            other.send(burial.clone(), REPLY_TIMEOUT, None);
+            other.send(burial.clone(), REPLY_TIMEOUT, None, false);
         }
     }
 
@@ -289,6 +333,14 @@ impl Queue {
     fn end(&self, pending: &Pending, vote: &Vote) {
         if self.state.lock().commands.is_empty() {
             self.changed.notify_waiters();
+        }
+        let Environment { clock, settings, .. } = &*self.environment;
+        let is_late = || pending.has_failed || clock.now() > pending.sent + settings.node_timeout;
+        if is_doubtful(vote, pending.was_taken, is_late)
+            && let Some(leftover) = Leftover::of_end(&pending.op)
+            && let Some(client) = self.client.upgrade()
+        {
+            client.delete_leftover(leftover, vote);
         }
         self.environment.event(&Event::CleanedUp {
             node: self.node.id(),

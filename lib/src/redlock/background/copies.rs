@@ -26,6 +26,7 @@ use self::table::{Sent, Step, Table};
 use super::cleanup::RETRY_FOR;
 use crate::clock::Moment;
 use crate::core::holding::copies::{FIRST_PAUSE, is_own, may_be_held, stray_copies};
+use crate::core::holding::leftover::Leftover;
 use crate::core::members::servers::Servers;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{Hold, Op};
@@ -187,7 +188,8 @@ impl Inner {
         let not_after = now + self.settings.node_timeout.min(lock.remaining(now));
         let driver = Driver::with_late(not_after, move |node, reply| {
             if let Some(client) = client.upgrade() {
-                client.copies.table.lock().replied(copied.hold(), node, &reply.vote);
+                let buried = client.clock.now() + client.settings.node_timeout;
+                client.copies.table.lock().replied(copied.hold(), node, &reply.vote, buried);
             }
         });
         driver.send_to(&*self.nodes[node], node, op);
@@ -197,24 +199,26 @@ impl Inner {
         match step {
             Step::Copy { lock, refused_by, blocked } => {
                 // Nodes record the release of an entry for its owner, and that of a whole lock for any.
-                let may_be_for_another = refused_by.is_some() && lock.share.is_none();
-                let number = if may_be_for_another { self.number() } else { lock.number };
-                if let Some(node) = refused_by
+                let renewal = refused_by.filter(|_| lock.share.is_none());
+                let renewal =
+                    renewal.map(|(_, buried)| (self.number(), buried <= self.clock.now()));
+                if let Some((node, _)) = refused_by
                     && self.end_if_released(&lock, node).await
                 {
                     return;
                 }
                 // A cutoff that waits for a silent node must not delay the copies.
-                join(self.delete_stale(&lock, &blocked), self.try_to_copy(&lock, number)).await;
+                join(self.delete_stale(&lock, &blocked), self.try_to_copy(&lock, renewal)).await;
             }
             Step::Check(lock, sent) => self.check_copies(lock, &sent).await,
         }
     }
 
-    /// One try: inspects the lock, and copies it if it may still be held.
-    async fn try_to_copy(self: &Arc<Self>, lock: &HeldLock, number: u64) {
+    /// One try: inspects the lock, and copies it if it may still be held. `renewal` is a new number for the copies, and
+    /// whether any release of the lock would have its tombstone by now. Until then, a quorum must show the lock.
+    async fn try_to_copy(self: &Arc<Self>, lock: &HeldLock, renewal: Option<(u64, bool)>) {
         let started = self.clock.now();
-        if let Some(validity) = &lock.validity {
+        if let (Some(validity), Some((number, _))) = (&lock.validity, renewal) {
             // The release must end the copies, too.
             validity.raise(number);
         }
@@ -226,8 +230,12 @@ impl Inner {
         let has_lock = |vote: &Vote| is_own(vote, &lock.owner);
         if is_held == Some(false) && replies.votes().flatten().any(has_lock) {
             is_held = self.is_held_on_voters(lock, &replies).await;
+            self.delete_leftover(Leftover::of(lock.hold()), &Vote::Absent);
         }
-        let now = self.clock.now();
+        let is_shown =
+            replies.votes().flatten().filter(|vote| has_lock(vote)).count() >= self.quorum();
+        let renewal = renewal.filter(|(_, is_buried)| *is_buried || is_shown);
+        let (now, number) = (self.clock.now(), renewal.map_or(lock.number, |(number, _)| number));
         let took = now.saturating_since(started);
         let lacking = self.copies.table.lock().inspected(lock, is_held, took, now);
         for node in lacking.into_iter().filter(|node| self.takes_copies(*node)) {
@@ -270,9 +278,12 @@ impl Inner {
         if lock.remaining(self.clock.now()).is_zero() {
             return;
         }
-        let own = replies.iter().filter(|reply| is_own(&reply.vote, &lock.owner));
+        let own = replies.iter().filter(|reply| is_own(&reply.vote, &lock.owner)).count();
+        if left.is_empty() && (1..self.quorum()).contains(&own) {
+            self.delete_leftover(Leftover::of(lock.hold()), &Vote::Absent);
+        }
         let has_failed = replies.iter().any(|reply| matches!(reply.vote, Vote::Failed(_)));
-        if own.count() >= self.quorum() {
+        if own >= self.quorum() {
             // The old server may have the key of an earlier owner, or may not answer yet.
             let lacks = |vote: &Vote| !is_own(vote, &lock.owner) && *vote != Vote::NotALock;
             let may_lack = |node: usize| lacks(&replies[node].vote) || !self.takes_copies(node);

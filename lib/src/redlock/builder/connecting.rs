@@ -25,6 +25,8 @@ use crate::node::memory::MemoryNode;
 use crate::node::redis::{Located, RedisNode, Slots};
 use crate::redlock::background::cleanup::Cleanup;
 use crate::redlock::background::copies::Copies;
+use crate::redlock::background::leftovers::Leftovers;
+use crate::redlock::background::overdue::Overdue;
 use crate::redlock::background::upkeep;
 use crate::redlock::quorum::first_quorum::FirstQuorum;
 use crate::redlock::shared::freed_slots::FreedSlots;
@@ -110,14 +112,16 @@ impl RedlockBuilder {
         let (clock, entropy) = (Arc::clone(&self.clock), Arc::clone(&self.entropy));
         let maintenance =
             Maintenance::new(nodes.clone(), clock, entropy, self.observer.clone(), timeout);
-        let inner = Arc::new(Inner {
-            cleanup: Cleanup::new(&nodes, &environment),
+        let inner = Arc::new_cyclic(|client| Inner {
+            cleanup: Cleanup::new(&nodes, &environment, client),
             maintenance: Arc::new(maintenance),
             environment,
             nodes,
             namespace: Arc::clone(namespace),
             tokens,
             copies: Copies::default(),
+            leftovers: Leftovers::default(),
+            overdue: Overdue::default(),
             waiting: Waiting::default(),
             first_quorum: FirstQuorum::default(),
             freed_slots: FreedSlots::default(),

@@ -123,7 +123,7 @@ impl Inner {
         not_held: Error,
     ) -> Error {
         for held in [whole, &whole.entry(Access::Upgrade)] {
-            let (seen, replies) = self.look(held.hold(), step, Sighting::is_decided).await;
+            let (seen, replies) = self.look(held.hold(), step, Sighting::shows_enough).await;
             if seen.is_unclear() {
                 return Error::unavailable(quorum::report(&self.nodes, replies.votes()));
             }

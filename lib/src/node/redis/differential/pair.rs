@@ -246,7 +246,7 @@ impl<'a> Pair<'a> {
         let expected = self.memory.execute(op);
         // A full server must still let holders keep their locks and end them.
         let is_full = self.steps.is_full()
-            && !matches!(op, Op::CutOff { .. })
+            && !matches!(op, Op::CutOff { .. } | Op::CutOffOwner { .. })
             && matches!(expected.0.vote, Vote::Extended { .. } | Vote::Released { .. });
         if is_full {
             self.server.set_full(true).await;

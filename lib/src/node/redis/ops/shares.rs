@@ -130,6 +130,9 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duratio
         Op::CutOff { owner, slots, cutoff, .. } => {
             stale(write, "cut-off", owner, (*cutoff, *cutoff), slots.as_deref());
         }
+        Op::CutOffOwner { owner, cutoff, .. } => {
+            stale(write, "lacking", owner, (*cutoff, *cutoff), None);
+        }
         Op::DeleteStale { owner, slots, cutoff, since, .. } => {
             stale(write, "delete", owner, (*cutoff, *since), slots.as_deref());
         }
@@ -278,7 +281,7 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
         (Op::ExtendShare { .. }, "extended", [left, head, _, _]) => {
             Vote::Extended { remaining: millis(left)?, since: Some(entry(head)?.since()) }
         }
-        (Op::CutOff { .. }, "cut-off", []) => {
+        (Op::CutOff { .. } | Op::CutOffOwner { .. }, "cut-off", []) => {
             Vote::Extended { remaining: Duration::ZERO, since: None }
         }
         (Op::CopyShare { .. }, "granted", []) => Vote::Granted,

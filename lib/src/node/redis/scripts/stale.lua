@@ -3,6 +3,7 @@
 -- ARGV[3]  the head of a held entry, whose number is the cutoff
 -- ARGV[4], ARGV[5]  the total and the slots, unless the holder has the whole lock
 -- cut-off  Replies  cut-off | absent (the node lacks the holder's lock, or does not take this cutoff)
+-- lacking  The same, but sets the cutoff only if the field's owner has nothing of the lock.
 -- overtake The number is the token of a grant. Deletes only the key of an attempt with no higher token.
 -- delete   Both reply  undone 1 (something has changed) | undone 0
 
@@ -30,9 +31,15 @@ local function has_entry()
   return lacking == 0 and not conflicts(field, total, slots, own)
 end
 
-if ARGV[1] == 'cut-off' then
-  local has_lock = total and has_entry() or not total and lock and lock.owner == owner
-  if not (is_timely and has_lock) then return {'absent'} end
+local function lacks_owner()
+  if state == 'shared' then return not (read('s' .. owner) or read('x' .. owner)) end
+  return state == 'free' or state == 'exclusive' and lock and lock.owner ~= owner and lock.owner ~= 'FINISHED' .. owner
+end
+
+if ARGV[1] == 'cut-off' or ARGV[1] == 'lacking' then
+  local is_due = total and has_entry() or not total and lock and lock.owner == owner
+  if ARGV[1] == 'lacking' then is_due = lacks_owner() end
+  if not (is_timely and is_due) then return {'absent'} end
   call('ZADD', TOKENS, 'GT', cutoff, LOCK, cutoff, 'CUTOFF' .. LOCK)
   return {'cut-off'}
 end

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::HeldLock;
+use crate::core::holding::release::wait_for_release;
 use crate::core::rebuild::tombstone::{Holder, Tombstone};
 use crate::core::stored::entry::Entry;
 use crate::node::RecoveryClient;
@@ -30,6 +31,7 @@ impl Inner {
             return false;
         }
         self.copies.table.lock().inspected(lock, Some(false), Duration::ZERO, self.clock.now());
+        tokio::time::sleep(wait_for_release(timeout)).await;
         for node in 0..self.nodes.len() {
             self.cleanup.send(node, holder.release(&lock.key, lock.number), RETRY_FOR, None);
         }

@@ -17,7 +17,7 @@ const MAX_LOCKS: usize = 65_536;
 /// `drained` waits for the tries before the pause is this long.
 const LONG_PAUSE: Duration = Duration::from_millis(30);
 /// A node has refused a copy: it knows a later release. If that was a release of this lock, it has reached the other
-/// nodes once the pause is this long. Only then do copies get new numbers.
+/// nodes once the pause is this long, unless they are late. Only then do copies get new numbers.
 const RELEASE_ARRIVED: Duration = Duration::from_millis(20);
 /// Copies are checked twice. The first check comes before a rebuild would keep them, and the second one after a
 /// slow release has reached the other nodes.
@@ -39,8 +39,8 @@ struct Entry {
     blocked: BTreeSet<usize>,
     /// The copies that were not checked yet.
     sent: Option<Sent>,
-    /// The last node that has refused a copy for its number.
-    refused_by: Option<usize>,
+    /// The last node that has refused a copy for its number, and when a late release would have its tombstone.
+    refused_by: Option<(usize, Moment)>,
     pause: Duration,
     phase: Phase,
 }
@@ -71,8 +71,8 @@ enum Phase {
 pub(super) enum Step {
     Copy {
         lock: HeldLock,
-        /// The node for which the copy needs a new number.
-        refused_by: Option<usize>,
+        /// The node for which the copy needs a new number, and when a late release would have its tombstone.
+        refused_by: Option<(usize, Moment)>,
         /// The nodes whose stale values are deleted first.
         blocked: Vec<usize>,
     },
@@ -272,11 +272,11 @@ impl Table {
         }
     }
 
-    /// Notes a node's reply to a copy.
-    pub(super) fn replied(&mut self, hold: Hold<'_>, node: usize, vote: &Vote) {
+    /// Notes a node's reply to a copy. A release that the node knows has its tombstone at the time `buried`.
+    pub(super) fn replied(&mut self, hold: Hold<'_>, node: usize, vote: &Vote, buried: Moment) {
         let Some(entry) = self.entry(hold) else { return };
         if *vote == Vote::Absent {
-            entry.refused_by = Some(node);
+            entry.refused_by = Some((node, entry.refused_by.map_or(buried, |(_, at)| at)));
         }
         if *vote == Vote::Exists {
             entry.blocked.insert(node);

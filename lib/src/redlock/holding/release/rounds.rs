@@ -12,8 +12,11 @@ use smallvec::SmallVec;
 
 use super::Ended;
 use crate::clock::Moment;
-use crate::core::holding::release::{Bounds, on_voters};
+use crate::core::holding::copies::is_own;
+use crate::core::holding::leftover::Leftover;
+use crate::core::holding::release::{Bounds, late_after, on_voters};
 use crate::core::holding::step::{Sighting, Step, UNKNOWN};
+use crate::core::names::OwnerId;
 use crate::core::op::Op;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
 use crate::core::quorum::replies::Replies;
@@ -23,6 +26,7 @@ use crate::core::vote::{Reply, Report, Vote};
 use crate::error::Error;
 use crate::observer::{Event, Trace};
 use crate::redlock::background::cleanup::RETRY_FOR;
+use crate::redlock::background::overdue::Unanswered;
 use crate::redlock::quorum::{self, Driver};
 use crate::redlock::waiting::{AfterRelease, with_queue};
 use crate::redlock::{Inner, LockRef};
@@ -44,6 +48,15 @@ struct Release {
     awaited: AtomicU64,
     /// The nodes that have deleted the lock in a round that has ended.
     deleted: SmallVec<[AtomicBool; 8]>,
+    /// Whether a node has not answered within the node timeout.
+    is_overdue: AtomicBool,
+}
+
+impl Unanswered for Release {
+    fn overdue(&self, up_to: u64) -> Op {
+        self.is_overdue.store(true, Ordering::Release);
+        self.op(up_to)
+    }
 }
 
 impl Release {
@@ -113,7 +126,16 @@ impl Inner {
         let tombstone = self.knows_format_3();
         let deleted = self.nodes.iter().map(|_| AtomicBool::new(false)).collect();
         let (publish, awaited) = (up_to != UNKNOWN, AtomicU64::new(0));
-        let mut release = Release { held, publish, tombstone, present, bounds, awaited, deleted };
+        let mut release = Release {
+            held,
+            publish,
+            tombstone,
+            present,
+            bounds,
+            awaited,
+            deleted,
+            is_overdue: false.into(),
+        };
         let mut after_release: AfterRelease = Box::new(|| ());
         if let Some(queue) = self.waiting.queue(&release.held.resource).filter(|_| publish) {
             (release.publish, after_release) = queue.before_release(up_to, release.op(up_to));
@@ -148,13 +170,24 @@ impl Inner {
             replies = Box::pin(self.await_release(&release, driver, up_to, now)).await;
             since = since.into_iter().chain(first_since(&replies)).min();
         }
+        if let Some(number) = newer(&replies) {
+            let leftover = Leftover::of(release.held.hold());
+            self.delete_leftover(leftover, &Vote::Newer { number });
+        }
+        // The handlers of missing replies have the other references.
+        if release.tombstone && Arc::strong_count(&release) > 1 {
+            let due = started + self.settings.node_timeout;
+            self.bury_if_overdue(due, Arc::<Release>::downgrade(&release), up_to);
+        }
         let ended = match release.held.follows.filter(|_| newer(&replies).is_some()) {
             Some(step) => Box::pin(self.find_later_step(&release, step)).await?,
             None => (release.outcome(&replies).unwrap_or(HoldOutcome::Unavailable), None),
         };
         let (mut outcome, rest) = ended;
-        if outcome == HoldOutcome::NotHeld && newer(&replies).is_none() {
-            outcome = Box::pin(self.outcome_on_voters(&release, &replies)).await;
+        let is_denied = outcome == HoldOutcome::NotHeld
+            || outcome == HoldOutcome::HeldByAnother && since.is_some();
+        if is_denied && newer(&replies).is_none() {
+            outcome = Box::pin(self.outcome_on_voters(&release, &replies)).await.unwrap_or(outcome);
         }
         let held_for = since.map(|since| age.unwrap_or_else(|| self.age(since)));
         let took = self.clock.now().saturating_since(started);
@@ -181,14 +214,21 @@ impl Inner {
         let on_late = move |node: usize, reply: Reply| {
             let is_dropped = late.awaited.load(Ordering::Acquire) == up_to;
             let highest = if is_dropped { up_to.max(late.bounds.at_once) } else { up_to };
+            let doubt = || inner.delete_leftover(Leftover::of(late.held.hold()), &reply.vote);
             match reply.vote {
-                Vote::Released { .. } => late.deleted[node].store(true, Ordering::Release),
+                Vote::Released { .. } => {
+                    late.deleted[node].store(true, Ordering::Release);
+                    if late.is_overdue.load(Ordering::Acquire) {
+                        doubt();
+                    }
+                }
                 Vote::Failed(_) => {
                     inner.cleanup.send_again(node, late.op(highest), RETRY_FOR);
                 }
                 Vote::Newer { number } if number <= highest => {
                     inner.cleanup.send(node, late.op(highest), RETRY_FOR, None);
                 }
+                Vote::Newer { .. } => doubt(),
                 _ => {}
             }
         };
@@ -208,7 +248,8 @@ impl Inner {
     ) -> Replies {
         let mut queue = self.waiting.queue(&release.held.resource);
         let mut replies = Replies::new(self.nodes.len(), sent);
-        let verdict = |replies: &mut Replies, node: usize, _| {
+        let mut late_from = None;
+        let verdict = |replies: &mut Replies, node: usize, now: Moment| {
             let reply = replies.of(node)?;
             if let Some(subscribers @ 1..) = reply.subscribers {
                 // Other processes wait for the lock. The queue remembers it.
@@ -216,7 +257,13 @@ impl Inner {
                 queue.get_or_insert_with(open).published_to(node, subscribers);
             }
             match reply.vote {
-                Vote::Released { .. } => release.deleted[node].store(true, Ordering::Release),
+                Vote::Released { .. } => {
+                    release.deleted[node].store(true, Ordering::Release);
+                    late_from.get_or_insert_with(|| now + late_after(self.settings.node_timeout));
+                }
+                Vote::Absent | Vote::Held { .. } if late_from.is_some_and(|from| now > from) => {
+                    release.deleted[node].store(true, Ordering::Release);
+                }
                 Vote::Failed(_) => self.cleanup.send_again(node, release.op(up_to), RETRY_FOR),
                 Vote::Newer { number } if release.bounds.next(up_to, Some(number)).is_some() => {
                     return Some(());
@@ -233,12 +280,12 @@ impl Inner {
     }
 
     /// Judges a release again that a quorum has found nothing for. One of them may have just lost its data, and the
-    /// reply to a release does not show that.
-    async fn outcome_on_voters(&self, release: &Release, replies: &Replies) -> HoldOutcome {
+    /// reply to a release does not show that. `None` if the lock was not held.
+    async fn outcome_on_voters(&self, release: &Release, replies: &Replies) -> Option<HoldOutcome> {
         let deleted = || release.deleted.iter().map(|it| it.load(Ordering::Acquire));
         let counts = release.counts(replies);
         if counts.done + counts.unknown + counts.pending == 0 {
-            return HoldOutcome::NotHeld;
+            return None;
         }
         let (mut pings, mut driver) =
             (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
@@ -246,7 +293,17 @@ impl Inner {
         driver.send(&self.nodes, &Op::Ping);
         let verdict = |pings: &Replies| on_voters(replies, deleted(), pings);
         let outcome = driver.outcome(&*self.clock, &mut pings, verdict).await;
-        outcome.unwrap_or(HoldOutcome::NotHeld)
+        outcome.filter(|outcome| *outcome != HoldOutcome::NotHeld)
+    }
+
+    /// The number of nodes that lack the owner's lock by an `inspection`, and have lost data.
+    async fn count_emptied(&self, owner: &OwnerId, inspection: &Replies) -> usize {
+        let pings = self.ask(&Op::Ping).await;
+        let lacks_it = |vote: &Vote| !is_own(vote, owner) && !matches!(vote, Vote::Failed(_));
+        let is_emptied = |(vote, ping): &(Option<&Vote>, Reply)| {
+            vote.is_some_and(lacks_it) && matches!(ping.vote, Vote::Guarded { .. })
+        };
+        inspection.votes().zip(pings).filter(is_emptied).count()
     }
 
     /// The outcome of a release after this step if nodes have kept later values, and the step that ends these.
@@ -257,19 +314,23 @@ impl Inner {
         release: &Release,
         step: u64,
     ) -> Result<(HoldOutcome, Option<Step>), Error> {
-        let (seen, inspection) = self.look(release.held.hold(), step, Sighting::is_decided).await;
+        let (seen, inspection) = self.look(release.held.hold(), step, Sighting::shows_enough).await;
         if seen.is_unclear() {
             return Err(Error::unavailable(quorum::report(&self.nodes, inspection.votes())));
         }
         let deleted = release.deleted.iter().filter(|it| it.load(Ordering::Acquire)).count();
-        if seen.may_be_held(deleted) == Some(false) {
+        let mut emptied = 0;
+        if seen.may_be_held(0) == Some(false) && seen.same > 0 {
+            emptied = self.count_emptied(&release.held.owner, &inspection).await;
+        }
+        if seen.may_be_held(deleted + emptied) == Some(false) {
             return Ok((HoldOutcome::NotHeld, None));
         }
         if seen.highest <= step {
             return Ok((if deleted > 0 { HoldOutcome::Done } else { HoldOutcome::NotHeld }, None));
         }
         let step = self.record_step(&release.held.resource, seen.highest).await?;
-        if seen.may_be_held(0) == Some(true) {
+        if seen.may_be_held(emptied) == Some(true) {
             return Err(Error::StepOutdated { step });
         }
         Ok((HoldOutcome::Done, Some(step)))

@@ -322,7 +322,9 @@ impl Steps {
             O::ExtendShare | O::CopyShare | O::ReleaseShare | O::UndoShare | O::InspectShare => {
                 true
             }
-            O::Revoke | O::CutOff | O::DeleteStale | O::Reclaim => !data.shares.is_empty(),
+            O::Revoke | O::CutOff | O::CutOffOwner | O::DeleteStale | O::Reclaim => {
+                !data.shares.is_empty()
+            }
             _ => false,
         };
         let subject = self.subject(data, has_entry);
@@ -423,6 +425,10 @@ impl Steps {
             O::CutOff => {
                 let slots = (has_entry != self.dice.one_in(10)).then(|| self.slots_of(&subject));
                 Op::CutOff { lock, owner, slots, cutoff: self.cutoff(data, entry) }
+            }
+            O::CutOffOwner => {
+                let owner = if self.dice.one_in(2) { owner } else { self.owner() };
+                Op::CutOffOwner { lock, owner, cutoff: self.cutoff(data, entry) }
             }
             O::DeleteStale => {
                 let slots = (has_entry != self.dice.one_in(4)).then(|| self.slots_of(&subject));

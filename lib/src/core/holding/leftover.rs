@@ -1,0 +1,82 @@
+//! Decides when a lock may have a *leftover*: a value on a minority of nodes, whose owner has it on no quorum.
+//!
+//! A request that has failed may have raised the value's number beyond that of the release, or marked a call as held. Or
+//! the release was so late that a rebuild has copied the value. The next rebuild would put it on a quorum, where it looks
+//! like a held lock.
+
+use super::copies::is_own;
+use crate::core::names::{OwnerId, Resource};
+use crate::core::op::{Hold, Op};
+use crate::core::vote::{Reply, Vote, majority};
+
+/// Whether a node's vote on a release or an undo is a reason to look for leftovers. `was_taken` says that the node has
+/// confirmed the call of this undo, so that another request must have changed its value.
+pub(crate) fn is_doubtful(vote: &Vote, was_taken: bool, is_late: impl FnOnce() -> bool) -> bool {
+    match vote {
+        Vote::Newer { .. } => true,
+        Vote::Undone { deleted: false } => was_taken,
+        Vote::Released { .. } | Vote::Undone { deleted: true } => is_late(),
+        _ => false,
+    }
+}
+
+/// The lock or the entry of an owner that may be left over.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Leftover {
+    lock: Resource,
+    owner: OwnerId,
+    /// For an entry, whether it is that of an upgrade.
+    entry: Option<bool>,
+}
+
+impl Leftover {
+    pub(crate) fn of(hold: Hold<'_>) -> Self {
+        let entry = hold.share.map(|slots| slots.is_exclusive());
+        Self { lock: hold.lock.clone(), owner: hold.owner.clone(), entry }
+    }
+
+    /// What a release or an undo is for.
+    pub(crate) fn of_end(op: &Op) -> Option<Self> {
+        let (lock, owner, entry) = match op {
+            Op::Release { lock, owner, .. }
+            | Op::Finish { lock, owner, .. }
+            | Op::Undo { lock, owner, .. } => (lock, owner, None),
+            Op::ReleaseShare { lock, owner, is_upgrade, .. }
+            | Op::UndoShare { lock, owner, is_upgrade, .. } => (lock, owner, Some(*is_upgrade)),
+            _ => return None,
+        };
+        Some(Self { lock: lock.clone(), owner: owner.clone(), entry })
+    }
+
+    pub(crate) fn inspect(&self) -> Op {
+        let Self { lock, owner, entry } = self.clone();
+        match entry {
+            None => Op::Inspect { lock },
+            Some(is_upgrade) => Op::InspectShare { lock, owner, is_upgrade },
+        }
+    }
+
+    /// Whether it exists, by the replies of all nodes to its inspection. `None` if a node that has failed may have it.
+    pub(crate) fn exists(&self, replies: &[Reply]) -> Option<bool> {
+        let own = replies.iter().filter(|reply| is_own(&reply.vote, &self.owner)).count();
+        let has_failed = replies.iter().any(|reply| matches!(reply.vote, Vote::Failed(_)));
+        (own > 0 || !has_failed).then_some((1..majority(replies.len())).contains(&own))
+    }
+
+    /// The operation that asks a node to confirm that the owner has nothing there.
+    pub(crate) fn cut_off(&self, cutoff: u64) -> Op {
+        Op::CutOffOwner { lock: self.lock.clone(), owner: self.owner.clone(), cutoff }
+    }
+
+    /// The operation that deletes it, once a quorum has confirmed this cutoff.
+    pub(crate) fn release(&self, cutoff: u64) -> Op {
+        let (Self { lock, owner, entry }, up_to) = (self.clone(), cutoff);
+        let (publish, tombstone) = (true, true);
+        match entry {
+            None => Op::Release { lock, owner, up_to, publish, tombstone },
+            Some(is_upgrade) => {
+                Op::ReleaseShare { lock, owner, is_upgrade, up_to, publish, tombstone }
+            }
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Deletes [leftovers](crate::core::holding::leftover), like a holder deletes [stale](crate::core::stored::stale) keys.
+//!
+//! Invariant: values are deleted only up to a cutoff that a quorum of nodes without their owner has confirmed.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::cleanup::RETRY_FOR;
+use crate::core::holding::leftover::Leftover;
+use crate::core::holding::release::wait_for_release;
+use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
+use crate::core::quorum::replies::Replies;
+use crate::core::stored::stale::{MOST_AHEAD, cutoff_at};
+use crate::core::vote::Vote;
+use crate::redlock::Inner;
+
+/// The most leftovers that a client looks for at once. Further ones stay until the next holder deletes them.
+const MAX_LEFTOVERS: usize = 1_024;
+/// The pauses between the tries double. A node may be rebuilt meanwhile, or the owner may end another hold.
+const TRIES: u32 = 7;
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+
+/// The leftovers that one client looks for. Each has a task.
+#[derive(Default)]
+pub(crate) struct Leftovers(Mutex<BTreeMap<Leftover, Search>>);
+
+#[derive(Clone, Copy, Default)]
+struct Search {
+    /// The tries since the last doubt.
+    tries: u32,
+    /// The highest number that a node has shown.
+    newer: u64,
+}
+
+impl Inner {
+    /// Looks for a leftover, and deletes it. `vote` is the reason for the doubt.
+    pub(crate) fn delete_leftover(self: &Arc<Self>, leftover: Leftover, vote: &Vote) {
+        let is_ended = matches!(
+            vote,
+            Vote::Newer { .. } | Vote::Released { .. } | Vote::Undone { deleted: true }
+        );
+        let delay =
+            if is_ended { Duration::ZERO } else { wait_for_release(self.settings.node_timeout) };
+        let Some(now) = self.tokens.lock().nodes_time(self.clock.now()) else { return };
+        let newer = if let Vote::Newer { number } = vote { *number } else { 0 };
+        // With fewer nodes, a quorum is all of them. Nodes take no cutoff for a number from a wrong clock.
+        if self.nodes.len() < 3 || self.has_format_2() || newer > now.plus(MOST_AHEAD).as_micros() {
+            return;
+        }
+        let mut all = self.leftovers.0.lock();
+        if let Some(search) = all.get_mut(&leftover) {
+            *search = Search { tries: 0, newer: search.newer.max(newer) };
+        } else if all.len() < MAX_LEFTOVERS {
+            all.insert(leftover.clone(), Search { tries: 0, newer });
+            drop(all);
+            let client = Arc::downgrade(self);
+            self.background.spawn(move || run(Weak::clone(&client), leftover.clone(), delay));
+        }
+    }
+
+    /// One try, for values up to the number `newer` at least. Returns whether no further one is needed.
+    async fn try_to_delete(&self, leftover: &Leftover, newer: u64) -> bool {
+        // Most doubts are unfounded, and a cutoff also stops slow requests of other owners.
+        let exists = leftover.exists(&self.ask(&leftover.inspect()).await);
+        if exists != Some(true) {
+            return exists.is_some();
+        }
+        let started = self.clock.now();
+        let Some(now) = self.tokens.lock().nodes_time(started) else { return false };
+        let cutoff = cutoff_at(now, true).max(newer);
+        let (mut driver, mut replies) = (self.driver(), Replies::new(self.nodes.len(), started));
+        driver.send(&self.nodes, &leftover.cut_off(cutoff));
+        let verdict = |replies: &Replies| Counts::of(replies.counted()).extend();
+        let outcome = driver.outcome(&*self.clock, &mut replies, verdict).await;
+        if outcome != Some(HoldOutcome::Done) || !replies.has_format_3() {
+            return false;
+        }
+        for (node, vote) in replies.counted().enumerate() {
+            if !matches!(vote, Some(Vote::Extended { .. })) {
+                self.cleanup.send(node, leftover.release(cutoff), RETRY_FOR, None);
+            }
+        }
+        true
+    }
+}
+
+/// While this waits, it does not keep the client alive.
+async fn run(client: Weak<Inner>, leftover: Leftover, mut pause: Duration) {
+    loop {
+        tokio::time::sleep(pause).await;
+        let Some(inner) = client.upgrade() else { return };
+        let begin = |search: &mut Search| {
+            search.tries += 1;
+            search.newer
+        };
+        let Some(newer) = inner.leftovers.0.lock().get_mut(&leftover).map(begin) else { return };
+        let is_done = inner.try_to_delete(&leftover, newer).await;
+        let mut all = inner.leftovers.0.lock();
+        // After another doubt meanwhile, this is zero.
+        let tries = all.get(&leftover).map_or(TRIES, |search| search.tries);
+        if tries >= if is_done { 1 } else { TRIES } {
+            all.remove(&leftover);
+            return;
+        }
+        pause = FIRST_PAUSE * 2_u32.pow(tries);
+    }
+}
