@@ -35,11 +35,13 @@ class GivenUp extends LockLostError {
 }
 
 // Aborts a call after this many milliseconds. Returns whether this ended the call.
-async function aborted(after: number, call: (signal: AbortSignal) => Promise<unknown>): Promise<boolean> {
+async function aborted(after: number | (() => Promise<void>), call: (signal: AbortSignal) => Promise<unknown>): Promise<boolean> {
   const controller = new AbortController();
   const reason = new GivenUp();
   const outcome = call(controller.signal).then(() => undefined, (error: unknown) => error);
-  if (after > 0) {
+  if (typeof after === "function") {
+    await after();
+  } else if (after > 0) {
     await sleep(after);
   }
   controller.abort(reason);
@@ -141,10 +143,24 @@ test("an aborted waiter leaves no lock behind, even if the server does not notic
 });
 
 test("an abort ends the pause before a retry", async () => {
-  proxy.always(() => refuse(429, "too_many_requests", { "retry-after": "1" }));
-  assert.ok(await aborted(100, (signal) => everlock.acquire({ key: "k", signal })));
-  assert.ok(await aborted(100, (signal) => everlock.extend({ key: "k", uuid: "u", extendBy: 1, signal })));
-  await everlock.settled();
+  proxy.always(() => refuse(429, "too_many_requests", { "retry-after": "20" }));
+  let refusals = 0;
+  const client = new Everlock({
+    endpoint: proxy.url,
+    fetch: async (url, init) => {
+      const response = await fetch(url, init);
+      const body = await response.text();
+      refusals += 1;
+      return new Response(body, response);
+    },
+  });
+  const pause = (count: number) => async () => {
+    await eventually("the refusal has arrived", () => Promise.resolve(refusals === count));
+    await sleep(10);
+  };
+  assert.ok(await aborted(pause(1), (signal) => client.acquire({ key: "k", signal })));
+  assert.ok(await aborted(pause(2), (signal) => client.extend({ key: "k", uuid: "u", extendBy: 1, signal })));
+  await client.settled();
   assert.equal(proxy.seen.filter(({ body }) => body["key"] === "k").length, 2, "there is nothing to release");
 });
 
