@@ -100,7 +100,7 @@ async fn a_release_succeeds_although_the_next_holder_has_deleted_the_lock_on_a_s
     cluster[0].command(&["DEL", "r"]);
     links[2].requests(Flow::Delay(SECOND));
     let rival = async {
-        let next = near.acquire("r", once().wait(SLOW_STEP)).await.unwrap();
+        let next = near.acquire("r", once().retries(2_000).delay(ms(10))).await.unwrap();
         assert!(
             eventually(SLOW_STEP, async || cluster.count("r", next.owner().as_str()) == 3).await
         );
