@@ -124,6 +124,12 @@ impl Redlock {
             tokio::time::sleep(PAUSE * round).await;
             reading = group.read_keys(reading.keys).await?;
             if reading.targets(&endings).iter().all(Vec::is_empty) {
+                if occupants.holders.len() > 1 {
+                    // The releases have one number, so a waiter that the first one has woken may ignore the last.
+                    let nobody = LockRef::by_key(key, StoredOwner::Nobody.id());
+                    let wake = nobody.hold().release(number + 1, true, false);
+                    group.driver().send(&group.nodes, &wake);
+                }
                 return Ok(Occupants { silent: reading.silent, ..occupants });
             }
         }
