@@ -123,7 +123,7 @@ async fn counters_match_the_requests() {
         assert!(same, "{name} {labels:?} is {found} and not {value}:\n{}", seen.text);
     }
     let contended = seen.sum(ATTEMPTS, &[("outcome", "contended")]);
-    assert!(contended >= 6.0, "{contended}");
+    assert!((6.0..=8.0).contains(&contended), "{contended}");
     // Waiters make more attempts if they may have missed a release. Each one is a request to each node.
     for index in 0..5 {
         let id = node(&nodes, index);
