@@ -31,6 +31,9 @@ pub use crate::core::members::marker::Cause;
 pub use crate::core::names::{
     InvalidName, MAX_OWNER_BYTES, MAX_RESOURCE_BYTES, NodeId, OwnerId, Resource,
 };
+#[cfg(feature = "test-util")]
+#[doc(hidden)]
+pub use crate::core::node_state::explored;
 pub use crate::core::operator::survey::{Acquisition, ListedKind};
 pub use crate::core::token::FencingToken;
 pub use crate::core::validity::LossReason;

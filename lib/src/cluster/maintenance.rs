@@ -114,6 +114,11 @@ impl Maintenance {
         self.memory.lock().settings.as_ref().is_some_and(|settings| settings.format() == 4)
     }
 
+    /// Whether the last round has shown a node that can be rebuilt.
+    pub(crate) fn awaits_rebuild(&self) -> bool {
+        self.awaits_rebuild.load(Ordering::Relaxed)
+    }
+
     /// Whether too many clocks have jumped, so that no quorum of votes can count.
     pub(crate) fn clocks_disagree(&self) -> bool {
         self.clocks.lock().disagree()

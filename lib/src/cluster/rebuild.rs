@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
-use self::witness::Witness;
 use super::STEP_TIMEOUT;
 use super::maintenance::Maintenance;
 use crate::clock::Moment;
@@ -26,6 +25,7 @@ use crate::core::members::marker::stored::Marked;
 use crate::core::members::recovery::Markers;
 use crate::core::names::Resource;
 use crate::core::rebuild::conversions::has_converted;
+use crate::core::rebuild::witness::Witness;
 use crate::core::rebuild::{Candidate, StoredLock, copy, remaining, shares};
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind, majority};
@@ -37,6 +37,8 @@ const SETTLE_TIME: Duration = Duration::from_millis(450);
 /// Locks with several owners are read again this often, after this pause. Then they keep their placeholders.
 const CONFLICT_ROUNDS: u32 = 8;
 const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
+/// Locks that keep changing their kind are read again this often.
+const CONVERSION_ROUNDS: u32 = 3;
 /// The most locks with several owners that are remembered. Others keep their placeholders.
 const MAX_CONFLICTS: usize = 2_000;
 /// The memory for the names of copied locks. Beyond it, locks that several peers have are copied again.
@@ -49,6 +51,15 @@ enum Stop {
     /// Another client rebuilds the node, it has lost data again, or it votes by now.
     NotClaimed,
     Failed(Fault),
+}
+
+/// The locks that the second pass has written. They need another witness, since their releases may have come first.
+#[derive(Default)]
+struct Later {
+    /// Those that were upgraded or downgraded meanwhile.
+    converted: Vec<Resource>,
+    /// The placeholders, with their owners.
+    unsettled: Vec<(Resource, Vec<Candidate>)>,
 }
 
 /// One client's rebuild of one node.
@@ -232,52 +243,61 @@ impl Rebuild<'_> {
     /// The second pass: deletes the locks on the node that the peers don't have any more. Their releases and undos
     /// may have come before their copies, and old data may have locks, too.
     async fn delete_ended(&mut self) -> Result<(), Stop> {
-        let (mut cursor, mut unsettled) = (Some(0), Vec::new());
+        let (mut cursor, mut later) = (Some(0), Later::default());
         while let Some(names) = self.page(self.target, &mut cursor).await? {
-            if names.is_empty() {
-                continue;
-            }
-            let names: Arc<[_]> = names.into();
-            let own =
-                self.client(self.target).read(&names).await.map_err(self.failed(self.target))?;
-            let (mut changes, mut ended) = (Vec::new(), Vec::new());
-            for ((name, own), witness) in names.iter().zip(own).zip(self.witness(&names).await?) {
-                let Some(lock) = own else { continue };
-                let (own, entries) =
-                    (Candidate::of(&lock), lock.shares.as_deref().unwrap_or_default());
-                if has_converted(entries, &witness.shares)
-                    || witness.shows_downgrade_of(from_ref(&own))
-                {
-                    changes.push((name.clone(), self.begin_anew(name, witness)));
-                    continue;
-                }
-                let gone = shares::ended(entries, &witness.shares);
-                ended.extend((!gone.is_empty()).then(|| (name.clone(), gone)));
-                if own.is_foreign() || self.conflicts.contains_key(name) {
-                    continue;
-                }
-                if own.is_placeholder() {
-                    changes.push((name.clone(), witness.copy()));
-                    let owners = witness.owners;
-                    if !owners.is_empty() && unsettled.len() + self.conflicts.len() < MAX_CONFLICTS
-                    {
-                        unsettled.push((name.clone(), owners));
-                    }
-                } else if remaining(&[own], witness.owners).is_empty() {
-                    changes.push((name.clone(), None));
-                }
-            }
-            if !ended.is_empty() {
-                let deleted = self.client(self.target).delete_shares(self.claim, ended).await;
-                deleted.map_err(self.failed(self.target))?.then_some(()).ok_or(Stop::NotClaimed)?;
-            }
-            self.store(changes).await?;
+            self.compare(names.into(), &mut later).await?;
         }
-        if !unsettled.is_empty() {
-            self.conflicts.extend(unsettled);
+        for _ in 0..CONVERSION_ROUNDS {
+            if later.converted.is_empty() && later.unsettled.is_empty() {
+                break;
+            }
+            self.conflicts.extend(std::mem::take(&mut later.unsettled));
             self.pause(SETTLE_TIME).await?;
+            self.compare(std::mem::take(&mut later.converted).into(), &mut later).await?;
         }
         Ok(())
+    }
+
+    /// Compares these locks on the node with another witness.
+    async fn compare(&mut self, names: Arc<[Resource]>, later: &mut Later) -> Result<(), Stop> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let own = self.client(self.target).read(&names).await.map_err(self.failed(self.target))?;
+        let (mut changes, mut ended) = (Vec::new(), Vec::new());
+        for ((name, own), witness) in names.iter().zip(own).zip(self.witness(&names).await?) {
+            let Some(lock) = own else { continue };
+            let (own, entries) = (Candidate::of(&lock), lock.shares.as_deref().unwrap_or_default());
+            if has_converted(entries, &witness.shares) || witness.shows_downgrade_of(from_ref(&own))
+            {
+                changes.push((name.clone(), self.begin_anew(name, witness)));
+                later
+                    .converted
+                    .extend((later.converted.len() < MAX_CONFLICTS).then(|| name.clone()));
+                continue;
+            }
+            let gone = shares::ended(entries, &witness.shares);
+            ended.extend((!gone.is_empty()).then(|| (name.clone(), gone)));
+            if own.is_foreign() || self.conflicts.contains_key(name) {
+                continue;
+            }
+            if own.is_placeholder() {
+                changes.push((name.clone(), witness.copy()));
+                let owners = witness.owners;
+                if !owners.is_empty()
+                    && later.unsettled.len() + self.conflicts.len() < MAX_CONFLICTS
+                {
+                    later.unsettled.push((name.clone(), owners));
+                }
+            } else if remaining(&[own], witness.owners).is_empty() {
+                changes.push((name.clone(), None));
+            }
+        }
+        if !ended.is_empty() {
+            let deleted = self.client(self.target).delete_shares(self.claim, ended).await;
+            deleted.map_err(self.failed(self.target))?.then_some(()).ok_or(Stop::NotClaimed)?;
+        }
+        self.store(changes).await
     }
 
     /// Replaces placeholders once at most one of their owners is left. A lock is done after a witness that changes

@@ -14,7 +14,7 @@ use super::shared::{Slots, Take};
 #[derive(Clone)]
 pub(crate) enum Attachment {
     MinHold(Duration),
-    Tombstone,
+    NoTombstone,
     Take(Arc<Take>),
     Entry { is_upgrade: bool, tombstone: bool },
     Slots { slots: Arc<Slots>, trims: bool },

@@ -17,6 +17,7 @@
 //!   accepts only higher tokens.
 //! - **Floor**: a node refuses this token and all lower ones.
 //! - **Cutoff**: a node counts no round of the lock with a number up to it, see [`stored::stale`].
+//! - **Tombstone**: an owner has released its values of a lock up to a number, see [`rebuild::tombstone`].
 //! - **Marker**: a key on each node. It decides whether the node's votes count, see [`members::marker`].
 //! - **Guarded**: the node does not vote for a while, since it may have lost locks or let them expire early.
 //! - **Generation**: tells a node's present server from earlier ones, see [`members::generation`].

@@ -6,6 +6,8 @@
 //! Invariant: a node grants a lock to one owner at a time, and only with a token higher than all before it.
 
 mod entries;
+#[cfg(feature = "test-util")]
+pub mod explored;
 mod holders;
 mod marks;
 mod reading;
@@ -32,7 +34,8 @@ use super::members::marker::stored::{ServerRun, StoredMarker};
 use super::members::marker::{HEADROOM, Marker, MarkerCommand};
 use super::names::{OwnerId, Resource};
 use super::op::{NewLease, Op, Turn};
-use super::stored::entry::{Call, Entry};
+use super::rebuild::tombstone;
+use super::stored::entry::Entry;
 use super::stored::minimum::rest;
 use super::stored::revocation;
 use super::time::WallTime;
@@ -57,8 +60,6 @@ pub struct NodeState {
     tokens: Tokens,
     /// The highest ticket of each queue.
     tickets: Tokens,
-    /// The number of the last release of each lock, unless that release found the entry of a call.
-    releases: Tokens,
     stale: stale::Records,
     tombstones: tombstones::Tombstones,
     /// Whether a revocation was ever stored among the locks.
@@ -158,7 +159,6 @@ impl NodeState {
     fn trim_tokens(&mut self, oldest: Option<FencingToken>) {
         self.tokens.trim(oldest);
         self.tickets.trim(oldest);
-        self.releases.trim(oldest);
         self.stale.trim(oldest);
     }
 
@@ -217,14 +217,14 @@ impl NodeState {
                 self.copy(reading, lock, Lock { entry, owner, expires: now.plus(*life) })
             }
             Op::Release { owner, up_to, tombstone, .. } => {
-                self.release(now, lock, owner, *up_to, *tombstone)
+                self.release(reading, lock, owner, *up_to, *tombstone)
             }
             Op::Bury { up_to, .. } => self.tombstones.bury(reading, lock, *up_to),
             Op::Finish { owner, up_to, min_hold, .. } => {
-                self.finish(now, lock, owner, *up_to, *min_hold)
+                self.finish(reading, lock, owner, *up_to, *min_hold)
             }
             Op::RecordStep { number, .. } => {
-                self.release(now, lock, &StoredOwner::Nobody.id(), *number, false)
+                self.release(reading, lock, &StoredOwner::Nobody.id(), *number, false)
             }
             Op::Undo { owner, call, .. } => self.undo(now, lock, owner, *call),
             Op::Inspect { .. } => self.lock(lock, now).map_or(Vote::Absent, |held| Vote::Holder {
@@ -265,7 +265,7 @@ impl NodeState {
             let holds = |lock: &Lock| {
                 let is_revoked =
                     || self.if_revoked(resource, owner.as_str(), lock.entry, now).is_some();
-                lock.owner == *owner && (!lock.is_of(*call) || is_revoked())
+                lock.owner == *owner && (!lock.entry.is_of(*call) || is_revoked())
             };
             if position > 0 && !self.lock(resource, now).is_some_and(holds) {
                 return reading.guarded(false).unwrap_or(place);
@@ -285,7 +285,7 @@ impl NodeState {
             if let Some(refusal) = self.if_revoked(resource, owner.as_str(), lock.entry, now) {
                 return reading.guarded(false).unwrap_or(refusal);
             }
-            if !lock.is_of(*call) || lock.entry.number() > call.number() {
+            if !lock.entry.is_of(*call) || lock.entry.number() > call.number() {
                 entry = lock.entry.held_at(call.number());
             }
             expires = expires.max(lock.expires);
@@ -316,6 +316,16 @@ impl NodeState {
         let now = reading.time;
         let inherited = self.inherited(resource, owner, now);
         let lock = inherited.as_ref().or_else(|| self.lock(resource, now));
+        // The call has come after its owner's release. Its undo must still delete it.
+        let released = || {
+            self.tombstones.released_up_to(
+                resource,
+                tombstone::Holder::of_lock(owner.as_str()),
+                now,
+            )
+        };
+        let is_late = |lock: &Lock| matches!(lock.entry, Entry::Call(call) if lock.owner == *owner && call.number().max(1) <= released());
+        let lock = lock.filter(|lock| !is_late(lock));
         let own = lock.filter(|lock| lock.owner == *owner);
         if let Some(refusal) =
             own.and_then(|lock| self.if_revoked(resource, owner.as_str(), lock.entry, now))
@@ -345,7 +355,9 @@ impl NodeState {
             Some(StoredMarker { marker, recovery: None }) => marker.floor_base,
             Some(_) => FencingToken::ZERO,
         };
-        if base.max(self.releases.highest(resource)).as_u64() >= copy.entry.number() {
+        let holder = tombstone::Holder::of_lock(copy.owner.as_str());
+        let released = self.tombstones.released_up_to(resource, holder, reading.time);
+        if base.as_u64().max(released) >= copy.entry.number() {
             return Vote::Absent;
         }
         if let Some(lock) = self.lock(resource, reading.time) {
@@ -402,12 +414,6 @@ fn unexpected() -> Vote {
 }
 
 impl Lock {
-    /// Whether only a round of this call's request has taken the lock. If it was an earlier round, that
-    /// one is being undone.
-    fn is_of(&self, call: Call) -> bool {
-        matches!(self.entry, Entry::Call(earlier) if earlier.request() == call.request())
-    }
-
     fn held(&self, now: WallTime) -> Vote {
         Vote::Held {
             remaining: Some(self.expires.saturating_since(now)),

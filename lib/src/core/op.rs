@@ -51,7 +51,7 @@ pub(crate) enum Op {
         since: u64,
         lease: Duration,
     },
-    /// Stores a lock that its holder has on other nodes, unless it was released since `number`: `repair.lua`.
+    /// Stores a lock that its holder has on other nodes, unless a tombstone covers `number`: `repair.lua`.
     Copy {
         lock: Resource,
         owner: OwnerId,

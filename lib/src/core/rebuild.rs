@@ -9,6 +9,7 @@ pub(crate) mod conversions;
 pub(crate) mod gaps;
 pub(crate) mod shares;
 pub(crate) mod tombstone;
+pub(crate) mod witness;
 
 use std::time::Duration;
 
@@ -50,8 +51,8 @@ pub(crate) fn shared_value() -> String {
 pub(crate) struct Candidate {
     /// The owner id, or the value of another Redlock client.
     owner: Vec<u8>,
-    /// The earliest `since` and the highest number of its entries; `None` for another Redlock client.
-    numbers: Option<(u64, u64)>,
+    /// Its entries, [joined](Entry::joined); `None` for another Redlock client.
+    entry: Option<Entry>,
     lease: Duration,
 }
 
@@ -62,9 +63,8 @@ impl Candidate {
         let Some(heir) = entry.and_then(|(_, owner)| Heir::of(owner)) else {
             return vec![Self::of(lock)];
         };
-        let numbers = Some((heir.entry.since(), heir.entry.number()));
         let others = Self { lease: heir.waits(lock.lease), ..Self::of(lock) };
-        let heir = Self { owner: heir.owner.into(), numbers, lease: lock.lease };
+        let heir = Self { owner: heir.owner.into(), entry: Some(heir.entry), lease: lock.lease };
         [heir, others].into_iter().filter(|one| !one.lease.is_zero()).collect()
     }
 
@@ -76,7 +76,10 @@ impl Candidate {
         Self {
             owner: entry.map_or(&*lock.value, |(_, owner)| owner.as_bytes()).to_vec(),
             // A client whose clock is behind may have written a copy with a number below its `since`.
-            numbers: entry.map(|(entry, _)| (entry.since(), entry.number().max(entry.since()))),
+            entry: entry.map(|(entry, _)| match entry {
+                Entry::Call(_) => entry.joined(entry),
+                Entry::Held { since, .. } => entry.held_at(since),
+            }),
             lease: lock.lease,
         }
     }
@@ -87,7 +90,7 @@ impl Candidate {
 
     /// Whether another Redlock client wrote the value.
     pub(crate) const fn is_foreign(&self) -> bool {
-        self.numbers.is_none()
+        self.entry.is_none()
     }
 
     fn is_of(&self, owner: &str) -> bool {
@@ -105,8 +108,8 @@ impl Candidate {
 
     /// Whether this may be the same acquisition as an earlier candidate. A later attempt of the owner is not.
     fn continues(&self, earlier: &Self) -> bool {
-        let numbers = self.numbers.zip(earlier.numbers);
-        self.has_owner_of(earlier) && numbers.is_none_or(|((since, _), (_, last))| since <= last)
+        let entries = self.entry.zip(earlier.entry);
+        self.has_owner_of(earlier) && entries.is_none_or(|(own, last)| own.since() <= last.number())
     }
 }
 
@@ -127,12 +130,12 @@ pub(crate) fn candidates(witness: &[Option<&StoredLock>], nodes: usize) -> Vec<C
             continue;
         };
         known.lease = known.lease.max(one.lease);
-        let both = known.numbers.zip(one.numbers);
-        if both.is_some_and(|(known, one)| one.1 > known.1) {
+        let both = known.entry.zip(one.entry);
+        if both.is_some_and(|(known, one)| one.number() > known.number()) {
             // The latest entry says whether the job has finished.
             known.owner.clone_from(&one.owner);
         }
-        known.numbers = both.map(|(known, one)| (known.0.min(one.0), known.1.max(one.1)));
+        known.entry = both.map(|(known, one)| known.joined(one));
     }
     owners
 }
@@ -143,19 +146,21 @@ pub(crate) fn remaining(earlier: &[Candidate], mut later: Vec<Candidate>) -> Vec
     later
 }
 
-/// The value for the rebuilt node. A copy is always held, since an undo may still be under way for a call that
-/// has acquired the lock.
+/// The value for the rebuilt node.
 pub(crate) fn copy(candidates: &[Candidate]) -> Option<StoredLock> {
     let lease = candidates.iter().map(|candidate| candidate.lease).max()?;
     let with_heir = heir(candidates).map(|heir| heir.placeholder());
     let placeholder = with_heir.as_deref().unwrap_or(StoredOwner::PLACEHOLDER);
     // Other Redlock clients ignore cutoffs, so their values are never stale.
-    let highest = candidates.iter().map(|one| one.numbers.map_or(u64::MAX, |(_, it)| it)).max()?;
-    let (owner, numbers) = match candidates {
-        [one] => (&*one.owner, one.numbers),
-        _ => (placeholder.as_bytes(), Some((Blocker::Placeholder.since(), highest))),
+    let number = candidates.iter().map(|one| one.entry.map_or(u64::MAX, Entry::number)).max()?;
+    let (owner, entry) = match candidates {
+        [one] => (&*one.owner, one.entry),
+        _ => (
+            placeholder.as_bytes(),
+            Some(Entry::Held { number, since: Blocker::Placeholder.since() }),
+        ),
     };
-    let head = numbers.map(|(since, number)| Entry::Held { number, since }.head());
+    let head = entry.map(Entry::head);
     Some(StoredLock {
         value: [head.unwrap_or_default().as_bytes(), owner].concat(),
         lease,
@@ -168,10 +173,9 @@ fn heir(candidates: &[Candidate]) -> Option<Heir<'_>> {
     let (index, last) = candidates.iter().enumerate().max_by_key(|(_, one)| one.lease)?;
     let others = candidates.iter().enumerate().filter(|(other, _)| *other != index);
     let time = last.lease.saturating_sub(others.map(|(_, other)| other.lease).max()?);
-    let (since, number) =
-        last.numbers.filter(|_| !last.is_placeholder() && time.as_millis() > 0)?;
+    let entry = last.entry.filter(|_| !last.is_placeholder() && time.as_millis() > 0)?;
     let owner = std::str::from_utf8(&last.owner).ok()?;
-    Some(Heir { entry: Entry::Held { number, since }, owner, time })
+    Some(Heir { entry: entry.held_at(0), owner, time })
 }
 
 #[cfg(test)]
@@ -185,7 +189,11 @@ mod tests {
     }
 
     fn call(owner: &str, number: u64, seconds: u64) -> StoredLock {
-        lock(Entry::Call(Call::new(number, 1)), owner, seconds)
+        lock(Entry::Call(Call::of_client(number, 1)), owner, seconds)
+    }
+
+    fn copied(owner: &str, number: u64, seconds: u64) -> StoredLock {
+        lock(Entry::Call(Call::of_client(number, 1).copied()), owner, seconds)
     }
 
     fn held(owner: &str, (since, number): (u64, u64), seconds: u64) -> StoredLock {
@@ -221,7 +229,7 @@ mod tests {
             (vec![has_it, None], 3, Some(held("a", (5, 5), 12))),
             (vec![has_it, b], 3, Some(with_heir(15, ("b", 6), 3))),
             (vec![waits, None, None, None], 5, None),
-            (vec![waits, b, None, None], 5, Some(held("b", (6, 6), 15))),
+            (vec![waits, b, None, None], 5, Some(copied("b", 6, 15))),
         ] {
             assert_eq!(copy(&candidates(&witness, nodes)), expected, "{witness:?}");
         }
@@ -243,19 +251,25 @@ mod tests {
         let (a, later_a, b) = (call("a", 5, 9), held("a", (5, 8), 3), call("b", 6, 20));
         let (blocked, foreign) =
             (placeholder(30), StoredLock { value: b"a".to_vec(), ..b.clone() });
+        let (retry, repeated) =
+            (copied("a", 7, 9), lock(Entry::Call(Call::of_client(7, 2)), "a", 9));
+        let older = lock(Entry::Call(Call::new(5, 1)), "a", 9);
         let (a, later_a, b, blocked) = (Some(&a), Some(&later_a), Some(&b), Some(&blocked));
         for (witness, nodes, expected) in [
             (vec![None, None], 3, None),
-            (vec![a, None], 3, Some(held("a", (5, 5), 9))),
+            (vec![a, None], 3, Some(copied("a", 5, 9))),
+            (vec![Some(&older), None], 3, Some(held("a", (5, 5), 9))),
+            (vec![a, Some(&retry)], 3, Some(copied("a", 7, 9))),
+            (vec![a, Some(&repeated)], 3, Some(held("a", (5, 7), 9))),
             (vec![a, later_a], 3, Some(held("a", (5, 8), 9))),
             (vec![a, b], 3, Some(with_heir(20, ("b", 6), 11))),
             (vec![a, blocked], 3, Some(up_to(5, placeholder(30)))),
             (vec![Some(&foreign), None], 3, Some(foreign.clone())),
             (vec![Some(&foreign), a], 3, Some(up_to(u64::MAX, placeholder(20)))),
-            (vec![a, None, None], 5, Some(held("a", (5, 5), 9))),
+            (vec![a, None, None], 5, Some(copied("a", 5, 9))),
             (vec![a, None, None, None], 5, None),
-            (vec![a, a, b, None], 5, Some(held("a", (5, 5), 9))),
-            (vec![a, blocked, None, None], 5, Some(held("a", (5, 5), 9))),
+            (vec![a, a, b, None], 5, Some(copied("a", 5, 9))),
+            (vec![a, blocked, None, None], 5, Some(copied("a", 5, 9))),
             (vec![blocked, blocked, None, None], 5, Some(placeholder(30))),
         ] {
             assert_eq!(copy(&candidates(&witness, nodes)), expected, "{witness:?}");

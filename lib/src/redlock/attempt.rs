@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use self::round::{Round, Undo};
-use super::background::cleanup::RETRY_FOR;
 use super::grant::shared_validity::Validity;
 use super::request::{MAX_ROUNDS, Request};
 use super::{Grant, Inner, LockRef};
@@ -39,7 +38,8 @@ impl Request {
             let has_ended = |round: &Round| round.votes.valid_until() <= self.inner.clock.now();
             let reason = match result {
                 Ok(won) if self.is_too_short(won) || kept.first().is_some_and(has_ended) => {
-                    self.give_back(&round);
+                    // If nodes published that, it would wake this request itself.
+                    round.undo.send_all(false);
                     Failure::Late
                 }
                 Ok(won) => return Some(self.acquired(won, &round)),
@@ -84,15 +84,6 @@ impl Request {
     fn is_too_short(&self, won: Won) -> bool {
         let least = self.options.min_validity;
         !least.is_zero() && self.inner.remaining(won.valid_until) <= least
-    }
-
-    /// Undoes a round that was won. Nodes don't publish that, since it would wake this request itself.
-    fn give_back(&self, round: &Round) {
-        let undo = round.undo.op(false);
-        let retry_for = RETRY_FOR + self.options.lease_time();
-        for node in 0..self.inner.nodes.len() {
-            self.inner.cleanup.send(node, undo.clone(), retry_for, self.trace.as_ref());
-        }
     }
 
     fn record_failure(&self, reason: Failure, round: &Round) {
@@ -202,7 +193,7 @@ impl Acquired {
 impl Drop for Acquired {
     fn drop(&mut self) {
         match self.source.take() {
-            Some(Source::Round(round)) => round.send_all(),
+            Some(Source::Round(round)) => round.send_all(true),
             Some(Source::Section(inner)) => {
                 inner.release_in_background(LockRef::from(&self.grant));
             }

@@ -35,7 +35,7 @@ impl Redlock {
 }
 
 impl Inner {
-    /// Whether any node has shown format 3, so that entries and tombstones may be used.
+    /// Whether any node has shown format 3, so that entries may be used.
     pub(super) fn knows_format_3(&self) -> bool {
         self.maintenance.token_lead().is_some() || self.has_seen_format_3.load(Ordering::Relaxed)
     }

@@ -62,6 +62,8 @@ pub(super) struct Request {
     pub(super) counts_old_permits: AtomicBool,
     /// Whether nodes have given a round different slots.
     had_other_slots: AtomicBool,
+    /// Whether a node has executed its downgrade. No undo restores the writer there, so the caller must not get a refusal.
+    has_converted: AtomicBool,
 }
 
 impl Request {
@@ -106,6 +108,7 @@ impl Request {
             limit_for_others: OnceLock::new(),
             counts_old_permits: AtomicBool::new(false),
             had_other_slots: AtomicBool::new(false),
+            has_converted: AtomicBool::new(false),
             options,
         })
     }
@@ -160,10 +163,12 @@ impl Request {
         let FailedAttempt { reason, votes, at, .. } = self.progress.lock().last_failure.clone();
         let replies = votes.iter().flat_map(|votes| votes.replies().counted());
         let report = quorum::report(&inner.nodes, replies.chain(repeat(None)));
+        let has_converted = self.has_converted.load(Ordering::Relaxed);
         if let Some(length) = votes.and_then(|votes| length_if_full(&votes, inner.quorum())) {
             return Error::QueueFull { attempts, length, report };
         }
         match reason {
+            Failure::Contended { .. } if has_converted => Error::Unavailable { attempts, report },
             _ if self.is_revoked.load(Ordering::Relaxed) => Error::Revoked { report },
             Failure::Contended { free_in, .. } => {
                 if let Some(place) = &self.options.place {

@@ -1,5 +1,6 @@
 //! Hazard: a node that lost its data votes again without the locks that are held, or does not return for long.
 
+mod late_ends;
 mod missed_releases;
 pub(crate) mod tombstones;
 

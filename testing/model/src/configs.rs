@@ -3,11 +3,14 @@
 use stateright::Checker as _;
 
 use crate::run::{Explorable, explore};
-use crate::shares::Kind::{Permit, Upgrade, Writer};
+use crate::shares::Kind::{self, Permit, Writer};
+use crate::together::Request::{
+    self, Downgrade, Extend, Read, Release, ReleaseByName, Upgrade, Write,
+};
 use crate::walk::{Walkable, walk};
 use crate::{
     evictions, generations, locks, permits, rebuild, refills, revocations, settings, share_tokens,
-    shares, stale, strays, tickets, tokens,
+    shares, stale, strays, tickets, together, tokens,
 };
 
 /// A configuration of one of the models.
@@ -25,10 +28,87 @@ const LONG: bool = false;
 
 /// All of them.
 pub fn all() -> Vec<Named> {
-    [of_fixed_servers(), of_shared_locks(), of_copies(), of_new_servers(), of_settings()]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        of_all_steps(),
+        of_fixed_servers(),
+        of_shared_locks(),
+        of_copies(),
+        of_new_servers(),
+        of_settings(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}
+
+fn of_all_steps() -> Vec<Named> {
+    vec![
+        named("together-again", SHORT, again),
+        named("together-released-twice", SHORT, released_twice),
+        named("together-rebuilds", SHORT, rebuilds),
+        named("together-attempt", SHORT, one_attempt),
+        named("together-copies", SHORT, copied),
+        named("together-rival", SHORT, beside_a_rival),
+        named("together-conversions", SHORT, conversions),
+        walked("together-walks", SHORT, 5_000, all_together()),
+        walked("together-walks-long", LONG, 300_000, all_together()),
+    ]
+}
+
+/// The owner releases its lock, and acquires it again.
+pub fn again(config: &mut together::Config) {
+    config.script = &[
+        &[Write],
+        &[Extend, Release, ReleaseByName],
+        &[Release, ReleaseByName, Write],
+        &[Write, Extend],
+    ];
+    config.late = 5;
+}
+
+/// The same with a release that is repeated.
+pub fn released_twice(config: &mut together::Config) {
+    config.script = &[&[Write], &[Extend], &[Release], &[Release], &[Write]];
+    config.late = 6;
+}
+
+/// Nodes are rebuilt while the owner repeats, extends and releases its lock.
+pub fn rebuilds(config: &mut together::Config) {
+    config.script = &[&[Write], &[Write, Extend, Release], &[Release]];
+    (config.late, config.rebuilds) = (3, 2);
+}
+
+/// All nodes may be rebuilt during one attempt.
+pub fn one_attempt(config: &mut together::Config) {
+    config.script = &[&[Write]];
+    (config.late, config.rebuilds) = (6, 3);
+}
+
+/// Proxies copy the lock, and delete leftovers.
+pub fn copied(config: &mut together::Config) {
+    config.script = &[&[Write], &[Extend, Release], &[Write, Release]];
+    (config.late, config.rebuilds, config.copies, config.sweeps) = (2, 1, true, true);
+}
+
+/// A rival deletes the owner's values.
+pub fn beside_a_rival(config: &mut together::Config) {
+    config.script = &[&[Write], &[Write, Extend, Release]];
+    (config.late, config.rebuilds, config.rival) = (2, 1, true);
+}
+
+/// A reader upgrades, and then downgrades or releases.
+pub fn conversions(config: &mut together::Config) {
+    config.script = &[&[Read], &[Upgrade], &[Downgrade, Release]];
+    (config.late, config.rebuilds) = (5, 1);
+}
+
+/// Eight requests of any kind, with all faults.
+pub fn all_together() -> together::Config {
+    const ANY: &[Request] = &[Write, Read, Extend, Upgrade, Downgrade, Release, ReleaseByName];
+    let mut config = together::Config::default();
+    (config.script, config.late) = (&[ANY; 8], 16);
+    (config.rebuilds, config.copies, config.sweeps, config.rival) = (3, true, true, true);
+    config
 }
 
 fn of_fixed_servers() -> Vec<Named> {
@@ -118,7 +198,6 @@ fn of_fixed_servers() -> Vec<Named> {
         named::<stale::Config>("overtaken-keys", SHORT, |config| config.by_token = true),
         named::<stale::entries::Config>("stale-entries", SHORT, |_| ()),
         named::<stale::times::Config>("cutoff-times", SHORT, |_| ()),
-        named::<stale::tombstones::Config>("tombstones", SHORT, |_| ()),
         named::<strays::Config>("strays", SHORT, |_| ()),
         named::<tickets::Config>("tickets-leaving", LONG, |config| config.leaving = true),
         named::<tickets::Config>("tickets-again", LONG, |config| {
@@ -146,7 +225,7 @@ fn of_shared_locks() -> Vec<Named> {
             (config.kinds, config.rebuilds) = ([Permit(1), Permit(2), Permit(2)], true);
         }),
         named::<shares::Config>("shares-upgrade", SHORT, |config| {
-            (config.kinds, config.rebuilds) = ([Upgrade, Permit(2), Permit(2)], true);
+            (config.kinds, config.rebuilds) = ([Kind::Upgrade, Permit(2), Permit(2)], true);
         }),
         named::<shares::Config>("shares-downgrade", SHORT, |config| {
             config.kinds = [Writer, Writer, Permit(2)];
@@ -161,7 +240,6 @@ fn of_shared_locks() -> Vec<Named> {
 
 fn of_copies() -> Vec<Named> {
     vec![
-        named::<crate::steps::Config>("steps", SHORT, |_| ()),
         named::<locks::Config>("copies", SHORT, |config| {
             copies(config);
             config.extends = [true, false, false];

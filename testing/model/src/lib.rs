@@ -1,6 +1,9 @@
 //! Models of the quorum protocol. They explore every order of messages, losses and expiries, with few
 //! clients and small tokens. `docs/internals/protocol.md` describes the protocol.
 //!
+//! [`together`] has all steps of one owner, on nodes that execute the library's own rules. The others explore what it
+//! leaves out, such as time.
+//!
 //! [`node`] has the rules of one node. `tests/rules/node.rs` compares them with those of the library.
 //! Three models explore the rules: [`locks`] (P1 and P4), [`tokens`] (P2) and [`tickets`] (P5). [`permits`]
 //! builds on the first one. Any two
@@ -17,7 +20,6 @@
 //! [`refills`] explores extensions by name that fill free nodes, and [`strays`] the slots of failed attempts.
 //! [`stale`] explores how a holder deletes the keys of dead rivals, and [`pauses`] replies that are read late.
 //! [`moving`] explores the move of a deployment to other nodes.
-//! [`steps`] explores one owner whose requests pass through clients with different clocks.
 
 /// Defines the rules of a model.
 macro_rules! rules {
@@ -59,9 +61,9 @@ pub mod settings;
 pub mod share_tokens;
 pub mod shares;
 pub mod stale;
-pub mod steps;
 pub mod strays;
 pub mod tickets;
+pub mod together;
 pub mod tokens;
 pub mod walk;
 

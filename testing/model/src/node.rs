@@ -4,7 +4,7 @@
 //! node and reads no clock. All times, tokens and other numbers are microseconds: a client takes
 //! numbers from its *token clock*, which follows the nodes' clocks and strictly rises.
 //!
-//! `docs/internals/protocol.md` says why each rule is needed.
+//! `docs/internals/rules.md` says why each rule is needed.
 
 /// A moment by the node's clock, or a length of time.
 pub type Time = u64;
@@ -60,7 +60,7 @@ pub struct Key {
     pub lock: Option<Lock>,
     /// The highest token that was proposed to this node.
     pub floor: Floor,
-    /// The *release number*: the highest number of a release that raised the floor, by any owner.
+    /// The number of the tombstone of the owner whose command is executed.
     pub released: Floor,
     /// Waiters with FIFO.
     pub queue: Queue,
@@ -250,6 +250,12 @@ impl Key {
     ) -> Extended {
         self.expire(now);
         match &mut self.lock {
+            // The call has come after its owner's release.
+            Some(Lock { entry: Entry::Call(call), owner: of, .. })
+                if *of == owner && call.number.max(1) <= self.released.0 =>
+            {
+                Extended::Nothing { held: false }
+            }
             Some(lock) if lock.owner == owner => {
                 let wanted = match extension {
                     Extension::By(time) => lock.expires + time,

@@ -35,8 +35,6 @@ impl Explorable for refills::Config {}
 impl Explorable for stale::Config {}
 impl Explorable for stale::entries::Config {}
 impl Explorable for stale::times::Config {}
-impl Explorable for stale::tombstones::Config {}
-impl Explorable for crate::steps::Config {}
 impl Explorable for strays::Config {}
 impl Explorable for revocations::Config {}
 impl Explorable for settings::Config {}
@@ -44,6 +42,7 @@ impl Explorable for settings::lost::Config {}
 impl Explorable for share_tokens::Config {}
 impl Explorable for shares::Config {}
 impl Explorable for tickets::Config {}
+impl Explorable for crate::together::Config {}
 impl Explorable for tokens::Config {}
 
 /// Explores a model breadth first: all states, or only until this promise is broken.

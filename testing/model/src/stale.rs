@@ -10,7 +10,6 @@
 
 pub mod entries;
 pub mod times;
-pub mod tombstones;
 
 use stateright::{Model, Property};
 

@@ -22,6 +22,7 @@ pub trait Walkable: Explorable<Action: Hash> {
 }
 
 impl Walkable for generations::Config {}
+impl Walkable for crate::together::Config {}
 
 impl Walkable for rebuild::Config {
     fn is_rare(action: &rebuild::Action) -> bool {

@@ -7,55 +7,17 @@ use futures_util::future::try_join_all;
 use super::{Rebuild, Stop};
 use crate::cluster::STEP_TIMEOUT;
 use crate::core::names::Resource;
-use crate::core::op::Op;
-use crate::core::rebuild::conversions::{add_converting, has_downgraded};
-use crate::core::rebuild::shares::{self, StoredShare};
-use crate::core::rebuild::tombstone::{
-    Holder, Tombstone, doubted, missed_releases, without_released,
-};
-use crate::core::rebuild::{Candidate, StoredLock, candidates, copy};
+use crate::core::rebuild::StoredLock;
+use crate::core::rebuild::tombstone::{Holder, Tombstone, doubted};
+use crate::core::rebuild::witness::Witness;
 use crate::core::vote::Fault;
 use crate::node::{RecoveryClient, ReplyReceiver, Sealed};
 
 /// The most tombstones that are looked up for one page of locks, so that other commands don't wait long.
 const MAX_TOMBSTONES: usize = 1_000;
 
-/// Those who may hold a lock, by one read of it from each peer.
-pub(in crate::cluster) struct Witness {
-    pub(super) owners: Vec<Candidate>,
-    pub(super) shares: Vec<StoredShare>,
-    /// The releases that peers have missed, each with the index of its peer.
-    missed: Vec<(usize, Op)>,
-}
-
 /// The value of a lock on each peer.
 type Values<'a> = Vec<Option<&'a StoredLock>>;
-
-impl Witness {
-    fn of(values: &Values<'_>, tombstones: &[(Holder<'_>, Tombstone)], nodes: usize) -> Self {
-        if !tombstones.is_empty() {
-            let rest = values.iter().map(|value| without_released((*value)?, tombstones));
-            let rest: Vec<_> = rest.collect();
-            return Self::of(&rest.iter().map(Option::as_ref).collect(), &[], nodes);
-        }
-        let entries = values.iter().map(|lock| lock.and_then(|it| it.shares.as_deref()));
-        let entries: Vec<_> = entries.map(Option::unwrap_or_default).collect();
-        let (mut owners, mut shares) = (candidates(values, nodes), shares::copies(&entries, nodes));
-        add_converting(values, nodes, (&mut owners, &mut shares));
-        Self { owners, shares, missed: Vec::new() }
-    }
-
-    /// The value for the rebuilt node, with its readers and permits.
-    pub(in crate::cluster) fn copy(&self) -> Option<StoredLock> {
-        let lock = copy(&self.owners)?;
-        Some(StoredLock { shares: lock.may_have_shares().then(|| self.shares.clone()), ..lock })
-    }
-
-    /// Whether one of these earlier owners has become a reader.
-    pub(super) fn shows_downgrade_of(&self, earlier: &[Candidate]) -> bool {
-        has_downgraded(earlier, (&self.owners, &self.shares))
-    }
-}
 
 impl Rebuild<'_> {
     pub(super) async fn witness(&self, names: &Arc<[Resource]>) -> Result<Vec<Witness>, Stop> {
@@ -98,12 +60,7 @@ impl Peers<'_> {
         let locks: Vec<Values<'_>> = (0..names.len()).map(of_lock).collect();
         let tombstones = self.tombstones(names, &locks).await?;
         let witness = |((name, values), tombstones): ((_, &Values<'_>), Vec<_>)| {
-            let mut witness = Witness::of(values, &tombstones, self.nodes);
-            for (peer, value) in values.iter().enumerate().filter(|_| !tombstones.is_empty()) {
-                let releases = value.iter().flat_map(|it| missed_releases(name, it, &tombstones));
-                witness.missed.extend(releases.map(|release| (peer, release)));
-            }
-            witness
+            Witness::of((name, values), &tombstones, self.nodes)
         };
         Ok(names.iter().zip(&locks).zip(tombstones).map(witness).collect())
     }

@@ -75,7 +75,7 @@ impl From<Op> for Command {
                 Self::Repair { resource, owner, number: token.as_u64(), since, lease: NO_TIME }
             }
             Op::Release { lock, owner, up_to, publish, tombstone } => {
-                let resource = lock.attach(tombstone.then_some(Attachment::Tombstone));
+                let resource = lock.attach((!tombstone).then_some(Attachment::NoTombstone));
                 Self::Release { resource, owner, up_to, publish }
             }
             Op::Finish { lock, owner, up_to, publish, min_hold } => {
@@ -86,7 +86,8 @@ impl From<Op> for Command {
                 let resource = lock.attach(entry(is_upgrade, tombstone));
                 Self::Release { resource, owner, up_to, publish }
             }
-            Op::RecordStep { lock: resource, number: up_to } => {
+            Op::RecordStep { lock, number: up_to } => {
+                let resource = lock.attach(Attachment::NoTombstone);
                 Self::Release { resource, owner: StoredOwner::Nobody.id(), up_to, publish: false }
             }
             Op::Undo { lock, owner, call, publish } => {
@@ -127,8 +128,8 @@ impl From<&Command> for Op {
     #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
     fn from(command: &Command) -> Self {
         use Attachment::{
-            Burial, Entry, Find, Leftover, Mark, MinHold, Overtaken, Reclaim, Slots, Stale, Take,
-            Tombstone,
+            Burial, Entry, Find, Leftover, Mark, MinHold, NoTombstone, Overtaken, Reclaim, Slots,
+            Stale, Take,
         };
         let Some(resource) = command.resource() else { return Self::Ping };
         let (lock, attachment) = resource.detach();
@@ -204,7 +205,7 @@ impl From<&Command> for Op {
                     Self::Finish { lock, owner: owner.clone(), up_to, publish, min_hold }
                 }
                 other => {
-                    let tombstone = matches!(other, Some(Tombstone));
+                    let tombstone = !matches!(other, Some(NoTombstone));
                     Self::Release { lock, owner: owner.clone(), up_to, publish, tombstone }
                 }
             },

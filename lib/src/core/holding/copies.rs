@@ -61,6 +61,25 @@ pub(crate) fn may_be_held<'a>(
     (own > 0 && nodes - pending - failed >= quorum).then_some(true)
 }
 
+/// Whether one of the nodes that have `confirmed` the lock lacks it by an inspection. If that node still votes, the lock
+/// was released or converted, since a rebuild would have kept it.
+pub(crate) fn has_ended<'a>(
+    votes: impl IntoIterator<Item = Option<&'a Vote>>,
+    owner: &OwnerId,
+    confirmed: u64,
+) -> bool {
+    let lacks_it = |vote: &Vote| {
+        !(is_own(vote, owner)
+            || matches!(vote, Vote::Failed(_))
+            || vote.found() == Some(Blocker::Placeholder))
+    };
+    votes
+        .into_iter()
+        .take(64)
+        .enumerate()
+        .any(|(node, vote)| confirmed >> node & 1 == 1 && vote.is_some_and(lacks_it))
+}
+
 /// The nodes whose copies must be deleted, by the replies of all nodes to an inspection: none, unless a quorum does
 /// not have the owner's lock, and only nodes that got a copy have it.
 pub(crate) fn stray_copies<'a>(

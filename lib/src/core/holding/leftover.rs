@@ -4,17 +4,50 @@
 //! the release was so late that a rebuild has copied the value. The next rebuild would put it on a quorum, where it looks
 //! like a held lock.
 
+use std::time::Duration;
+
 use super::copies::is_own;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{Hold, Op};
+use crate::core::time::Moment;
 use crate::core::vote::{Reply, Vote, majority};
 
-/// Whether a node's vote on a release or an undo is a reason to look for leftovers. `was_taken` says that the node has
-/// confirmed the call of this undo, so that another request must have changed its value.
-pub(crate) fn is_doubtful(vote: &Vote, was_taken: bool, is_late: impl FnOnce() -> bool) -> bool {
+/// A rebuild keeps no copy of a value that is deleted within this time: its passes are further apart.
+const SOON: Duration = Duration::from_millis(400);
+
+/// Whether a rebuild may have kept a copy of a call that `began` then, and is deleted `now`.
+pub(crate) fn may_be_copied(began: Moment, now: Moment) -> bool {
+    now > began + SOON
+}
+
+/// What a client knows of the call that it undoes on one node.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Undone {
+    /// Whether the undo finds it there, unless a rebuild or another request has changed its value.
+    pub(crate) is_expected: bool,
+    /// When it began, if nothing relies on it. Its copies can then be undone, too.
+    pub(crate) given_up: Option<Moment>,
+}
+
+/// The operation that also ends the copies that rebuilds have made of a value, after its release or undo was late.
+pub(crate) fn for_all_nodes(end: &Op, undone: Undone) -> Option<Op> {
+    let mut op = end.clone();
+    match &mut op {
+        Op::Undo { call, .. } | Op::UndoShare { call, .. } if undone.given_up.is_some() => {
+            *call = call.copied();
+        }
+        Op::Release { tombstone: true, .. } | Op::ReleaseShare { tombstone: true, .. } => {}
+        _ => return None,
+    }
+    op.publish();
+    Some(op)
+}
+
+/// Whether a node's vote on a release or an undo is a reason to look for leftovers.
+pub(crate) fn is_doubtful(vote: &Vote, undone: Undone, is_late: impl FnOnce() -> bool) -> bool {
     match vote {
         Vote::Newer { .. } => true,
-        Vote::Undone { deleted: false } => was_taken,
+        Vote::Undone { deleted: false } => undone.is_expected,
         Vote::Released { .. } | Vote::Undone { deleted: true } => is_late(),
         _ => false,
     }

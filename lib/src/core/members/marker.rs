@@ -3,7 +3,7 @@
 //! Invariant: a node that may have forgotten locks and tokens, or let leases expire early, does not vote
 //! until the maximum lease has passed, or until it is rebuilt ([`stored`]). New nodes get a *prepared* marker first. Otherwise, if several clients
 //! initialise the nodes at once, a node that has voted and lost its data could vote again at once.
-//! `docs/internals/protocol.md` has the reasons for each rule.
+//! `docs/internals/nodes.md` has the reasons for each rule.
 //!
 //! A node does not vote, or its vote does not count, for one of these reasons. [`not_voting`] decides the
 //! first five:

@@ -8,7 +8,6 @@ use crate::core::members::marker::KEEP_TOKENS;
 use crate::core::members::marker::stored::StoredMarker;
 use crate::core::names::Resource;
 use crate::core::op::Turn;
-use crate::core::rebuild::shares::ShareId;
 use crate::core::shared::Slots;
 use crate::core::stored::entry::Entry;
 use crate::core::time::WallTime;
@@ -38,8 +37,6 @@ pub(crate) struct Held {
 pub(crate) enum Record {
     Token,
     Ticket,
-    /// Of an entry, or of the whole lock.
-    Release(Option<ShareId>),
     Cutoff,
     Ahead,
     /// A shared lock accepts no token up to this one, unless it is the highest.
@@ -69,7 +66,6 @@ impl NodeState {
             marks: _,
             tokens,
             tickets,
-            releases,
             stale,
             tombstones,
             has_revocations: _,
@@ -110,14 +106,12 @@ impl NodeState {
         for (Tokens(numbers), record) in [
             (tokens, Record::Token),
             (tickets, Record::Ticket),
-            (releases, Record::Release(None)),
             (&stale.cutoffs, Record::Cutoff),
             (&stale.ahead, Record::Ahead),
         ] {
-            all.records.extend(numbers.iter().map(|(name, number)| match holder_of(name) {
-                Some((lock, id)) => (lock, Record::Release(Some(id)), number.as_u64()),
-                None => (name.clone(), record.clone(), number.as_u64()),
-            }));
+            all.records.extend(
+                numbers.iter().map(|(name, it)| (name.clone(), record.clone(), it.as_u64())),
+            );
         }
         all.records.retain(|(_, _, number)| *number > 0);
         all.records.sort();
@@ -180,12 +174,4 @@ impl NodeState {
         };
         self.queues.entry(lock.clone()).or_default().waiters.splice(..0, numbers.map(waiter));
     }
-}
-
-/// The reverse of [`Resource::of_holder`].
-fn holder_of(name: &Resource) -> Option<(Resource, ShareId)> {
-    let (is_upgrade, rest) = name.as_str().strip_prefix('~')?.split_once(' ')?;
-    let (length, rest) = rest.split_once(' ')?;
-    let (lock, owner) = rest.split_at(length.parse().ok()?);
-    Some((Resource::new(lock).ok()?, (owner[1..].into(), is_upgrade.parse().ok()?)))
 }

@@ -64,7 +64,8 @@ impl NodeState {
         mut copy: Holder,
         trims: bool,
     ) -> Vote {
-        let released = self.releases.highest(&lock.of_holder(&id)).as_u64();
+        let holder = tombstone::Holder::of_entry(&id.0, id.1);
+        let released = self.tombstones.released_up_to(lock, holder, reading.time);
         if reading.marker.is_none() || released >= copy.entry.number() {
             return Vote::Absent;
         }
@@ -97,29 +98,23 @@ impl NodeState {
 
     pub(super) fn release_entry(
         &mut self,
-        now: WallTime,
+        reading: &Reading<'_>,
         (lock, key): (&Resource, Key),
         id: &ShareId,
         up_to: u64,
         leaves_tombstone: bool,
     ) -> Vote {
+        let now = reading.time;
         let entry = self.entry_of(lock, id).map(|holder| holder.entry);
         if let Some(number) = entry.map(Entry::number).filter(|number| *number > up_to) {
             return Vote::Newer { number };
         }
-        if !matches!(entry, Some(Entry::Call(call)) if call.number() == up_to) {
-            self.tokens.raise(lock, FencingToken::new(up_to));
-        }
-        if !matches!(entry, Some(Entry::Call(_))) {
-            self.releases.raise(&lock.of_holder(id), FencingToken::new(up_to));
-        }
+        let holder = leaves_tombstone.then(|| tombstone::Holder::of_entry(&id.0, id.1));
+        self.record_release(reading, (lock, holder), entry, up_to, Duration::ZERO);
         let Some(entry) = entry else {
             return self.held_by_another(lock, key, now).unwrap_or(Vote::Absent);
         };
         self.remove_entry(lock, id, now);
-        if leaves_tombstone {
-            self.tombstones.leave(lock, tombstone::Holder::of_entry(&id.0, id.1), entry, None, now);
-        }
         Vote::Released { since: Some(entry.since()) }
     }
 }

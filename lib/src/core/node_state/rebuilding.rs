@@ -4,8 +4,8 @@ use super::holders::{Holder, Holders};
 use super::shares::Key;
 use super::{Lock, NodeState};
 use crate::core::names::{OwnerId, Resource};
-use crate::core::rebuild::StoredLock;
 use crate::core::rebuild::shares::{Ended, StoredShare};
+use crate::core::rebuild::{StoredLock, tombstone};
 use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::entry::Entry;
 use crate::core::stored::heir::Heir;
@@ -49,7 +49,8 @@ impl NodeState {
         let heir = Heir::of(lock.owner.as_str())?;
         let is_due = heir.owner == owner.as_str()
             && heir.waits(lock.expires.saturating_since(now)).is_zero()
-            && self.releases.highest(name).as_u64() < heir.entry.number();
+            && self.tombstones.released_up_to(name, tombstone::Holder::of_lock(heir.owner), now)
+                < heir.entry.number();
         is_due.then(|| Lock { entry: heir.entry, owner: owner.clone(), expires: lock.expires })
     }
 
@@ -65,8 +66,7 @@ impl NodeState {
 
     /// The highest number of any lock that is not above `up_to`. A server has all of these in one sorted set.
     pub(crate) fn highest_token(&self, up_to: FencingToken) -> FencingToken {
-        let all =
-            [&self.tokens, &self.tickets, &self.releases, &self.stale.cutoffs, &self.stale.ahead];
+        let all = [&self.tokens, &self.tickets, &self.stale.cutoffs, &self.stale.ahead];
         all.iter().map(|numbers| numbers.highest_up_to(up_to)).max().unwrap_or_default()
     }
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Lock, NodeState};
+use super::{Lock, NodeState, Reading};
 use crate::core::names::{OwnerId, Resource};
-use crate::core::rebuild::tombstone::Holder;
+use crate::core::rebuild::tombstone::{Holder, Tombstone};
 use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::stored::minimum::rest;
@@ -23,67 +23,79 @@ impl Lock {
 impl NodeState {
     pub(super) fn release(
         &mut self,
-        now: WallTime,
+        reading: &Reading<'_>,
         resource: &Resource,
         owner: &OwnerId,
         up_to: u64,
         tombstone: bool,
     ) -> Vote {
-        // A call that arrives later must not be fenced, so that the client undoes it. Another process may extend the
-        // lock at the same time. Its client must not restore it later.
-        let lock = self.lock(resource, now);
-        // The next acquire must get a higher number. That of a call is recorded already, by its token.
-        let is_beyond = lock.is_some_and(|lock| lock.entry.number() < up_to);
-        let (vote, raises) = match lock {
-            None => (Vote::Absent, true),
-            Some(lock) if !lock.belongs_to(owner) => (lock.held(now), true),
+        let (now, mut life) = (reading.time, Duration::ZERO);
+        let (vote, entry) = match self.lock(resource, now) {
+            None => (Vote::Absent, None),
+            Some(lock) if !lock.belongs_to(owner) => (lock.held(now), None),
             Some(Lock { entry, .. }) if entry.number() > up_to => {
                 return Vote::Newer { number: entry.number() };
             }
-            Some(Lock { entry, .. }) => {
-                let since = Some(entry.since());
-                (Vote::Released { since }, matches!(entry, Entry::Held { .. }))
+            Some(lock) => {
+                if lock.owner != *owner {
+                    // The tombstone of a finished job lasts for the rest of its minimum hold.
+                    life = lock.expires.saturating_since(now);
+                }
+                (Vote::Released { since: Some(lock.entry.since()) }, Some(lock.entry))
             }
         };
-        if raises || is_beyond {
-            self.tokens.raise(resource, FencingToken::new(up_to));
+        if entry.is_some() {
+            self.locks.remove(resource);
         }
-        if raises {
-            self.releases.raise(resource, FencingToken::new(up_to));
-        }
-        if let Vote::Released { .. } = vote
-            && let Some(lock) = self.locks.remove(resource)
-            && tombstone
-        {
-            let minimum = (lock.owner != *owner).then_some(lock.expires);
-            self.tombstones.leave(
-                resource,
-                Holder::of_lock(owner.as_str()),
-                lock.entry,
-                minimum,
-                now,
-            );
-        }
+        let holder = tombstone.then(|| Holder::of_lock(owner.as_str()));
+        self.record_release(reading, (resource, holder), entry, up_to, life);
         vote
+    }
+
+    /// Records a release that has `deleted` this entry. The `holder` is that of its tombstone, if it may leave one.
+    pub(super) fn record_release(
+        &mut self,
+        reading: &Reading<'_>,
+        (lock, holder): (&Resource, Option<Holder<'_>>),
+        deleted: Option<Entry>,
+        up_to: u64,
+        life: Duration,
+    ) {
+        let is_call = matches!(deleted, Some(Entry::Call(_)));
+        // The next acquire must get a higher number. That of a call is recorded already, by its token.
+        if !is_call || deleted.map(Entry::number) != Some(up_to) {
+            self.tokens.raise(lock, FencingToken::new(up_to));
+        }
+        // Unless the node had just the call, a late request or a copy may be under way to it.
+        if let Some(holder) = holder.filter(|_| !is_call) {
+            self.tombstones.leave(reading, (lock, holder), Tombstone::entry(up_to), life);
+        }
     }
 
     /// Releases a lock whose owner has a minimum hold.
     pub(super) fn finish(
         &mut self,
-        now: WallTime,
+        reading: &Reading<'_>,
         resource: &Resource,
         owner: &OwnerId,
         up_to: u64,
         min_hold: Duration,
     ) -> Vote {
+        let now = reading.time;
         let is_revoked =
             |lock: &Lock| self.if_revoked(resource, owner.as_str(), lock.entry, now).is_some();
         let is_revoked = self.lock(resource, now).is_some_and(is_revoked);
         let before = self.lock(resource, now).map(|lock| (lock.entry, lock.expires));
-        let vote = self.release(now, resource, owner, up_to, false);
+        let vote = self.release(reading, resource, owner, up_to, false);
+        if !matches!(
+            (&vote, before),
+            (Vote::Newer { .. }, _) | (Vote::Released { .. }, Some((Entry::Call(_), _)))
+        ) {
+            let holder = (resource, Holder::of_lock(owner.as_str()));
+            self.tombstones.leave(reading, holder, Tombstone::of_job(up_to), Duration::ZERO);
+        }
         if let (Vote::Released { .. }, Some((entry, expires))) = (&vote, before) {
             self.tokens.raise(resource, FencingToken::new(up_to));
-            self.releases.raise(resource, FencingToken::new(up_to));
             let expires = expires.min(now.plus(rest(min_hold, entry.since(), up_to)));
             if expires > now && !is_revoked {
                 let finished = StoredOwner::Finished(owner.as_str()).id();

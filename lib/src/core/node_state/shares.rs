@@ -10,10 +10,10 @@ use std::sync::Arc;
 use super::holders::{Holder, Holders};
 use super::{NodeState, Reading, marks, unexpected};
 use crate::core::members::marker::stored::StoredMarker;
-use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::Op;
 use crate::core::rebuild::shares::ShareId;
+use crate::core::rebuild::tombstone;
 use crate::core::shared::{Access, MOST_OLD_PERMITS, Slots, Take, UPGRADABLE_SLOT};
 use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::stored::entry::{Call, Entry};
@@ -128,7 +128,8 @@ impl NodeState {
             Op::ReleaseShare { owner, is_upgrade, up_to, tombstone, .. } => {
                 // `release_share.lua` does not look for an heir.
                 let key = self.key(lock, now);
-                self.release_entry(now, (lock, key), &id_of(owner, *is_upgrade), *up_to, *tombstone)
+                let id = id_of(owner, *is_upgrade);
+                self.release_entry(reading, (lock, key), &id, *up_to, *tombstone)
             }
             Op::UndoShare { owner, is_upgrade, call, .. } => {
                 let id = id_of(owner, *is_upgrade);
@@ -278,8 +279,7 @@ impl NodeState {
         if own.is_some() || take.is_downgrade || take.access == Access::Upgrade {
             self.refusal_of(lock, &id.0, now).map_or(Ok(()), Err)?;
         }
-        let is_repeated =
-            |it: &Holder| matches!(it.entry, Entry::Call(of) if of.request() == call.request());
+        let is_repeated = |it: &Holder| it.entry.is_of(*call);
         let waits = self.entry_of(lock, id).is_none_or(is_repeated);
         if let Some(queued) = asked.queued.clone().filter(|_| waits) {
             return Err(queued);
@@ -288,9 +288,10 @@ impl NodeState {
         {
             return Err(held);
         }
-        // The request has come after its owner's release. A number that is far ahead is from a wrong clock.
-        let released = self.releases.highest(&lock.of_holder(id)).as_u64();
-        if (call.number()..=now.plus(TOKEN_LEAD).as_micros()).contains(&released) {
+        // The request has come after its owner's release.
+        let released =
+            self.tombstones.released_up_to(lock, tombstone::Holder::of_entry(&id.0, id.1), now);
+        if released >= call.number().max(1) {
             return Err(Vote::Newer { number: released });
         }
         let mut holder = Holder {
@@ -325,11 +326,9 @@ impl NodeState {
         self.tokens.lower_if_too_high(lock, reading);
         let floor = self.tokens.highest(lock);
         let is_highest = self.tokens.raise(lock, *token);
-        let is_released = self.releases.highest(&lock.of_holder(id)).as_u64() >= call.number();
         let is_cut_off = self.stale.is_cut_off(lock, call.number());
         let holders = self.shares.entry(lock.clone()).or_default();
-        let counts =
-            is_highest || take.taken.is_some() && !is_released && holders.is_unused(*token);
+        let counts = is_highest || take.taken.is_some() && holders.is_unused(*token);
         if counts && is_cut_off {
             return Ok(reading.taken(*token, false, Some(*token)));
         }

@@ -7,6 +7,7 @@ use super::tokens::Tokens;
 use super::{Lock, NodeState, Reading};
 use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::names::{OwnerId, Resource};
+use crate::core::rebuild::tombstone::Holder;
 use crate::core::shared::Slots;
 use crate::core::stored::codes::Blocker;
 use crate::core::stored::entry::{Call, Entry};
@@ -62,7 +63,7 @@ impl NodeState {
         token: u64,
     ) -> bool {
         let is_overtaken = |present: &Lock| {
-            matches!(present.entry, Entry::Call(call) if call.number() <= token)
+            matches!(present.entry, Entry::Call(call) if call.number() <= token && !call.is_copy())
                 && present.owner != *owner
         };
         self.lock(lock, reading.time).is_some_and(is_overtaken)
@@ -145,7 +146,9 @@ impl NodeState {
         let holders = self.shares.get_mut(lock);
         let has_trimmed = holders.is_some_and(|all| all.trim_stale(owner.as_str(), slots, cutoff));
         let has_entries = self.shares.get(lock).is_some_and(|all| !all.entries.is_empty());
-        let is_released = self.releases.highest(lock).as_u64() >= cutoff;
+        let holder = Holder::of_lock(owner.as_str());
+        let is_released =
+            self.tombstones.released_up_to(lock, holder, reading.time) >= entry.since().max(1);
         match key {
             Key::Shared if has_trimmed => self.settle(lock),
             Key::Placeholder if is_old && slots.is_some() => self.settle(lock),

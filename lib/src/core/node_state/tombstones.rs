@@ -1,6 +1,7 @@
-//! The tombstones on one node: the same rules as in `tombstone.lua` and `bury.lua`.
+//! The tombstones on one node: the same rules as in `tombstone.lua`, `bury.lua` and `released.lua`.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use super::Reading;
 use crate::core::members::marker::stored::StoredMarker;
@@ -17,40 +18,53 @@ use crate::core::vote::Vote;
 pub(super) struct Tombstones(pub(super) HashMap<Resource, (Entry, WallTime)>);
 
 impl Tombstones {
-    /// Records an entry that a release has deleted, if it was ever extended, or is that of a finished job whose
-    /// `minimum` would have ended at this time.
+    /// Records a release, for `life` at least.
     pub(super) fn leave(
         &mut self,
-        lock: &Resource,
-        of: Holder<'_>,
-        entry: Entry,
-        minimum: Option<WallTime>,
-        now: WallTime,
+        reading: &Reading<'_>,
+        (lock, of): (&Resource, Holder<'_>),
+        tombstone: Entry,
+        life: Duration,
     ) {
-        if minimum.is_some() || entry.number() > entry.since() {
-            self.0.insert(of.key(lock), (entry, minimum.unwrap_or(now).max(now.plus(LIFE))));
+        let lead = reading.marker.map_or(TOKEN_LEAD, StoredMarker::token_lead).max(TOKEN_LEAD);
+        if tombstone.number() <= reading.time.plus(lead).as_micros() {
+            self.store(reading.time, &of.key(lock), tombstone, life);
         }
     }
 
     /// Records a release that another node has missed, for as long as its value may last.
     pub(super) fn bury(&mut self, reading: &Reading<'_>, key: &Resource, up_to: u64) -> Vote {
-        let now = reading.time;
-        if up_to > now.plus(TOKEN_LEAD).as_micros() {
+        if up_to > reading.time.plus(TOKEN_LEAD).as_micros() {
             return Vote::Absent;
         }
         let max_lease = reading.marker.map(StoredMarker::max_lease).unwrap_or_default();
-        let (mut entry, mut expires) =
-            (Tombstone::Missed { up_to }.entry(), now.plus(max_lease.max(LIFE)));
-        if let Some((present, until)) = self.0.get(key).filter(|(_, until)| *until > now) {
-            entry = if present.number() > up_to { *present } else { entry };
-            expires = expires.max(*until);
-        }
-        self.0.insert(key.clone(), (entry, expires));
+        self.store(reading.time, key, Tombstone::entry(up_to), max_lease);
         Vote::Granted
     }
 
+    fn store(&mut self, now: WallTime, key: &Resource, mut entry: Entry, life: Duration) {
+        let mut expires = now.plus(life.max(LIFE));
+        if let Some((present, until)) = self.get(key, now) {
+            entry = if present.number() > entry.number() { present } else { entry };
+            expires = expires.max(until);
+        }
+        self.0.insert(key.clone(), (entry, expires));
+    }
+
+    fn get(&self, key: &Resource, now: WallTime) -> Option<(Entry, WallTime)> {
+        self.0.get(key).copied().filter(|(_, expires)| *expires > now)
+    }
+
+    /// The number of a holder's tombstone, or zero.
+    pub(super) fn released_up_to(&self, lock: &Resource, of: Holder<'_>, now: WallTime) -> u64 {
+        if self.0.is_empty() {
+            return 0;
+        }
+        self.get(&of.key(lock), now).map_or(0, |(entry, _)| entry.number())
+    }
+
     pub(super) fn read(&self, key: &Resource, now: WallTime) -> Option<StoredLock> {
-        let (entry, expires) = self.0.get(key).filter(|(_, expires)| *expires > now)?;
+        let (entry, expires) = self.get(key, now)?;
         let lease = expires.saturating_since(now);
         Some(StoredLock { value: entry.head_bytes().into(), lease, shares: None })
     }

@@ -44,7 +44,7 @@ impl Hold<'_> {
         }
     }
 
-    /// With a minimum hold the key may stay, so there is no tombstone.
+    /// With a minimum hold, the key may stay.
     pub(crate) fn release(self, up_to: u64, publish: bool, tombstone: bool) -> Op {
         let min_hold = self.min_hold;
         let tombstone = tombstone && min_hold.is_zero();

@@ -44,7 +44,7 @@ pub(crate) fn by_owner<'a>(
     all
 }
 
-/// The entries and slots in a witness that may have been on a quorum of the cluster's `nodes`, as held copies.
+/// The entries and slots in a witness that may have been on a quorum of the cluster's `nodes`.
 pub(crate) fn copies(witness: &[&[StoredShare]], nodes: usize) -> Vec<StoredShare> {
     let unread = nodes - witness.len();
     let merged = |seen: Vec<&StoredShare>| {
@@ -52,8 +52,7 @@ pub(crate) fn copies(witness: &[&[StoredShare]], nodes: usize) -> Vec<StoredShar
         for one in &seen {
             copy.slots.merge(&one.slots);
             copy.lease = copy.lease.max(one.lease);
-            let number = copy.entry.number().max(one.entry.number());
-            copy.entry = Entry::Held { number, since: copy.entry.since().min(one.entry.since()) };
+            copy.entry = copy.entry.joined(one.entry);
         }
         let may_be_held = |peers: usize| peers + unread >= majority(nodes);
         let peers = |number: u16| {

@@ -1,11 +1,10 @@
-//! *Tombstones*: they show a rebuild that a lock was released, although a peer still has it.
+//! *Tombstones*: the record that an owner has released its values of a lock, up to a number.
 //!
-//! A node may miss a release for good, if the client ends before the node is back. Rebuilds would spread that value,
-//! and block the next holder on more nodes. So the client stores a tombstone on the other nodes as soon as one fails
-//! (`bury.lua`). The client may end even before that. So a release also leaves one itself (`tombstone.lua`), but only
-//! for locks that were extended and for finished jobs: short locks are too many.
+//! A release leaves one (`tombstone.lua`), unless the node had just its call: short locks are too many. Its client stores
+//! one on the other nodes if a node misses the release (`bury.lua`). A node refuses the copies and entries that its
+//! tombstone covers (`released.lua`), and a rebuild ignores such values on all peers.
 //!
-//! Invariant: a rebuild ignores only values that the release would delete, if it arrived at their peers.
+//! Invariant: a tombstone covers only values that its release would delete, if it arrived at their nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use super::{StoredLock, shared_value};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::Op;
 use crate::core::stored::codes::StoredOwner;
-use crate::core::stored::entry::Entry;
+use crate::core::stored::entry::{Call, Entry};
 
 /// The beginning of the keys of all tombstones.
 pub(crate) const KEY_PREFIX: &str = "everlock~tombstone:";
@@ -26,37 +25,32 @@ pub(crate) const LIFE: Duration = Duration::from_secs(30);
 
 /// What a tombstone says about the values of its holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tombstone {
-    /// A release has deleted this acquisition, up to this number.
-    Deleted { since: u64, number: u64 },
-    /// A node has missed the release of all values up to this number.
-    Missed { up_to: u64 },
+pub(crate) struct Tombstone {
+    up_to: u64,
+    /// Those of release 0.3.0 cover only the acquisition that began with this number.
+    since: Option<u64>,
 }
 
 impl Tombstone {
-    /// Reads the value of its key. That is the head of an entry, with the same number twice for a missed release.
+    /// Reads the value of its key, which is the head of an [entry](Self::entry).
     pub(crate) fn read(value: &[u8]) -> Option<Self> {
         let entry = Entry::of_value(value)?;
-        let (since, number) = (entry.since(), entry.number());
-        Some(if since == number {
-            Self::Missed { up_to: number }
-        } else {
-            Self::Deleted { since, number }
-        })
+        let up_to = entry.number();
+        Some(Self { up_to, since: Some(entry.since()).filter(|since| *since != up_to) })
     }
 
-    pub(crate) const fn entry(self) -> Entry {
-        match self {
-            Self::Deleted { since, number } => Entry::Held { number, since },
-            Self::Missed { up_to } => Entry::Held { number: up_to, since: up_to },
-        }
+    /// The entry for the tombstone of a release with this number.
+    pub(crate) const fn entry(up_to: u64) -> Entry {
+        Entry::Held { number: up_to, since: up_to }
+    }
+
+    /// The same for a job with a minimum hold. It stops copies, but covers no value: no lock has this `since`.
+    pub(crate) const fn of_job(up_to: u64) -> Entry {
+        Entry::Held { number: up_to, since: Call::MAX_NUMBER }
     }
 
     pub(crate) fn covers(self, value: Entry) -> bool {
-        match self {
-            Self::Deleted { since, number } => value.since() == since && value.number() <= number,
-            Self::Missed { up_to } => value.number() <= up_to,
-        }
+        value.number() <= self.up_to && self.since.is_none_or(|since| since == value.since())
     }
 }
 
@@ -94,7 +88,7 @@ impl<'a> Holder<'a> {
     /// The release of its values up to a number, for a node that has missed that.
     pub(crate) fn release(self, lock: &Resource, up_to: u64) -> Op {
         let (lock, owner) = (lock.clone(), OwnerId::unchecked(self.owner));
-        let (is_upgrade, publish, tombstone) = (self.kind == 'x', true, false);
+        let (is_upgrade, publish, tombstone) = (self.kind == 'x', true, true);
         if self.kind == 'w' {
             return Op::Release { lock, owner, up_to, publish, tombstone };
         }
@@ -173,7 +167,7 @@ mod tests {
     use crate::core::shared::Slots;
 
     const LAST: Entry = Entry::Held { number: 8, since: 5 };
-    const DELETED: Tombstone = Tombstone::Deleted { number: 8, since: 5 };
+    const DELETED: Tombstone = Tombstone { up_to: 8, since: Some(5) };
 
     fn whole(owner: &str, since: u64, number: u64) -> StoredLock {
         let value = (Entry::Held { number, since }.head() + owner).into_bytes();
@@ -195,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tombstone_covers_only_its_acquisition_up_to_its_number() {
+    fn a_tombstone_of_an_earlier_release_covers_only_its_acquisition_up_to_its_number() {
         let tombstones = [(Holder::of_lock("a"), DELETED)];
         for released in [whole("a", 5, 8), whole("a", 5, 5)] {
             assert_eq!(without_released(&released, &tombstones), None);
@@ -208,9 +202,9 @@ mod tests {
     }
 
     #[test]
-    fn a_missed_release_covers_each_acquisition_of_its_owner_up_to_its_number() {
-        let missed = Tombstone::Missed { up_to: 8 };
-        assert_eq!(Tombstone::read(&missed.entry().head_bytes()), Some(missed));
+    fn a_tombstone_covers_each_acquisition_of_its_owner_up_to_its_number() {
+        let missed = Tombstone { up_to: 8, since: None };
+        assert_eq!(Tombstone::read(&Tombstone::entry(8).head_bytes()), Some(missed));
         let (name, tombstones) = (Resource::new("r").unwrap(), [(Holder::of_lock("a"), missed)]);
         let finished = StoredOwner::Finished("a").to_string();
         for released in [whole("a", 5, 7), whole("a", 7, 7), whole(&finished, 2, 7)] {

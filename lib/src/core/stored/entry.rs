@@ -12,6 +12,12 @@ use crate::core::names::OwnerId;
 
 /// The length of an entry and the space after it.
 const HEAD_BYTES: usize = 34;
+/// A request has this many random bits. The others are a tag.
+const ID_BITS: u32 = 40;
+/// The tag of the calls that clients send.
+const OWN: u64 = 0xca_11ed;
+/// The tag of the copies that rebuilds make of these.
+pub(crate) const COPY: u64 = 0xc0_91ed;
 
 /// A number with 16 digits of this base, or the highest such number.
 pub(crate) fn digits<const BASE: u64>(number: u64) -> [u8; 16] {
@@ -40,7 +46,30 @@ pub struct Call {
 
 impl Call {
     /// The highest number: 16 digits.
-    const MAX_NUMBER: u64 = 9_999_999_999_999_999;
+    pub(crate) const MAX_NUMBER: u64 = 9_999_999_999_999_999;
+
+    /// A round of a client's request with this random `id`, whose token is not above its number.
+    pub(crate) const fn of_client(number: u64, id: u64) -> Self {
+        Self::new(number, id).tagged(OWN)
+    }
+
+    const fn tagged(self, tag: u64) -> Self {
+        Self { request: tag << ID_BITS | self.request & ((1 << ID_BITS) - 1), ..self }
+    }
+
+    /// The call as a rebuild stores it. The undo that follows a success does not delete that.
+    pub(crate) const fn copied(self) -> Self {
+        self.tagged(COPY)
+    }
+
+    pub(crate) const fn is_copy(self) -> bool {
+        self.request >> ID_BITS == COPY
+    }
+
+    /// Whether its client undoes its copies. Those of earlier releases don't, and their tokens may be higher.
+    const fn may_be_copied(self) -> bool {
+        matches!(self.request >> ID_BITS, OWN | COPY)
+    }
 
     /// A round of this request, at this reading of the token clock.
     pub const fn new(number: u64, request: u64) -> Self {
@@ -87,6 +116,29 @@ impl Entry {
         match self {
             Self::Call(call) => call.number,
             Self::Held { since, .. } => since,
+        }
+    }
+
+    /// Whether only a round of this call's request has taken the lock, or this is the copy of an earlier one.
+    pub(crate) fn is_of(self, call: Call) -> bool {
+        matches!(self, Self::Call(own) if own.request == call.request
+            || own.number < call.number && own.request == call.copied().request)
+    }
+
+    /// What a rebuild stores for two values of one owner: the later call if both are of one request, or else a held entry.
+    pub(crate) fn joined(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Call(one), Self::Call(other))
+                if one.may_be_copied()
+                    && other.may_be_copied()
+                    && one.copied().request == other.copied().request =>
+            {
+                Self::Call(one.max(other).copied())
+            }
+            _ => Self::Held {
+                number: self.number().max(other.number()),
+                since: self.since().min(other.since()),
+            },
         }
     }
 

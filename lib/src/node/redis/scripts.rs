@@ -13,12 +13,13 @@ use crate::core::rebuild::shared_value;
 use crate::core::rebuild::tombstone;
 use crate::core::shared::UPGRADABLE_SLOT;
 use crate::core::stored::codes::{Blocker, StoredOwner};
-use crate::core::stored::revocation;
 use crate::core::stored::stale::{GREATEST_AGE, MOST_AHEAD};
+use crate::core::stored::{entry, revocation};
 
-/// The prefix of the members of `everlock~tokens` that have the number of a lock's last release.
-const RELEASED: &str = "everlock~released:";
-/// The same for its cutoff. It begins like [`RELEASED`], so that no script takes it for a lock.
+/// The prefix of the members of `everlock~tokens` that are no locks. Earlier releases store the number of a lock's last
+/// release under it.
+const RECORD: &str = "everlock~released:";
+/// The prefix of the member with a lock's cutoff.
 const CUTOFF: &str = "everlock~released:everlock~cutoff:";
 /// The same for its highest token that was above the number of its round.
 const TOKEN_AHEAD: &str = "everlock~released:everlock~ahead:";
@@ -69,19 +70,22 @@ fn assemble(name: &str, files: &[File<'_>]) -> String {
     let functions = if_called(" entry(", "entry.lua");
     let check = if_called(" is_revoked(", "revoked.lua");
     let cutoff = if_called(" is_cut_off(", "cutoff.lua");
+    let released = if_called(" released_up_to(", "released.lua");
+    let request = if_called(" is_of_request(", "request.lua");
     // The script's description stays first.
     let (description, body) = text.split_once("\n\n").unwrap_or(("", &text));
     // Defining the functions costs time in each call. `join.lua` does not use them, so it runs first.
     let (first, body) =
         body.strip_prefix("--include join.lua").map_or(("", body), |rest| (file("join.lua"), rest));
-    format!("{description}\n{first}{functions}\n{check}\n{cutoff}\n{body}")
+    format!("{description}\n{first}{functions}\n{check}\n{cutoff}\n{released}\n{request}\n{body}")
         .replace("--include newest.lua", file("newest.lua"))
         .replace("--include tombstone.lua", file("tombstone.lua"))
         .replace("TOMBSTONE_KEY", tombstone::KEY_PREFIX)
         .replace("TOMBSTONE_LIFE", &tombstone::LIFE.as_millis().to_string())
+        .replace("COPY_TAG", &format!("{:06x}", entry::COPY))
         .replace("BASE_MEMBER", BASE_MEMBER)
         .replace("REVOCATION", revocation::KEY_PREFIX)
-        .replace("RELEASED", RELEASED)
+        .replace("RECORD", RECORD)
         .replace("CUTOFF", CUTOFF)
         .replace("TOKEN_AHEAD", TOKEN_AHEAD)
         .replace("TOKEN_LEAD", &TOKEN_LEAD.as_millis().to_string())
@@ -123,8 +127,8 @@ scripts! {
     SHORTEN = "shorten.lua";
     SURVEY = "survey.lua";
     // The parts.
-    ["cutoff.lua", "entry.lua", "holders.lua", "join.lua", "keep_slots.lua", "newest.lua", "revoked.lua",
-        "sharded.lua", "tickets.lua", "tombstone.lua"]
+    ["cutoff.lua", "entry.lua", "holders.lua", "join.lua", "keep_slots.lua", "newest.lua", "released.lua",
+        "request.lua", "revoked.lua", "sharded.lua", "tickets.lua", "tombstone.lua"]
 }
 
 /// The scripts that each connection loads. The others are loaded when they are needed.

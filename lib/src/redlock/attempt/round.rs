@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::ticket::Ticket;
 use crate::clock::Moment;
+use crate::core::holding::leftover::{Undone, may_be_copied};
 use crate::core::op::{Hold, Op};
 use crate::core::quorum::replies::Confirmed;
 use crate::core::quorum::stragglers::Keep;
@@ -111,7 +112,7 @@ impl Round {
             new_ticket: turn.is_some_and(|turn| !turn.accepted),
         });
         let not_after = (started + inner.settings.node_timeout).min(votes.valid_until());
-        let call = Call::new(number, request.id);
+        let call = Call::of_client(number, request.id);
         let is_first =
             turn.is_none() && request.attempts() == 0 && request.options.renews.is_none();
         let (lock, owner) = (request.key.clone(), request.owner.clone());
@@ -130,6 +131,7 @@ impl Round {
         let undo = Arc::new(Undo {
             request: Arc::clone(request),
             call,
+            started,
             share,
             won: OnceLock::new(),
             lacking: Lacking::default(),
@@ -273,10 +275,11 @@ impl Round {
         let ends = is_cancelled || self.undo.request.options.most_retries() == 0;
         let publish = ends && self.ticket.is_none();
         for node in self.votes.to_undo() {
-            // A rebuild may have replaced the call. On other nodes, the holder often deletes it.
+            // A rebuild may have replaced the call, and a downgrade leaves none. On other nodes, the holder often deletes it.
             let vote = self.votes.replies().of(node).map(|reply| &reply.vote);
-            let vote = vote.filter(|vote| matches!(vote, Vote::Guarded { .. }));
-            self.undo.send((node, vote), publish);
+            let is_expected =
+                matches!(vote, Some(Vote::Guarded { .. })) || self.undo.request.is_downgrade();
+            self.undo.give_up(node, is_expected, publish);
         }
     }
 }
@@ -297,6 +300,7 @@ impl Drop for Round {
 pub(crate) struct Undo {
     request: Arc<Request>,
     pub(crate) call: Call,
+    started: Moment,
     /// The owner's entry, if the round has asked for one.
     share: Option<Arc<Slots>>,
     /// Set if the round has acquired the lock.
@@ -317,7 +321,8 @@ impl Undo {
             self.request.inner.maintenance_due.notify_one();
         }
         if vote.may_be_taken() {
-            self.send((node, Some(vote)), false);
+            let is_expected = !matches!(vote, Vote::Failed(_));
+            self.send(node, Undone { is_expected, given_up: None }, false);
         }
         let gap = Gap::after(node, vote);
         if let Some(lock) = self.lacking.add(gap) {
@@ -336,6 +341,7 @@ impl Undo {
             number: self.call.number(),
             valid_until: grant.valid_until(),
             validity: Some(grant.validity.clone()),
+            confirmed: self.won.get().map_or(0, |confirmed| confirmed.nodes),
             has_all_slots: self.won.get().is_some_and(|confirmed| confirmed.has_all_slots),
             token: grant.share.is_none().then_some(grant.token),
         };
@@ -346,21 +352,28 @@ impl Undo {
 
     /// Undoes a round that acquired the lock, since the caller does not take it. A release would also end the
     /// lock of other requests with the same owner id.
-    pub(crate) fn send_all(&self) {
-        for node in 0..self.request.inner.nodes.len() {
-            self.send((node, None), true);
+    pub(crate) fn send_all(&self, publish: bool) {
+        let inner = &self.request.inner;
+        let is_late = may_be_copied(self.started, inner.clock.now());
+        for node in 0..inner.nodes.len() {
+            self.give_up(node, is_late, publish);
         }
     }
 
-    pub(crate) fn op(&self, publish: bool) -> Op {
+    /// Undoes a round on which nothing relies. The call `is_expected` there, unless a rebuild has replaced it.
+    fn give_up(&self, node: usize, is_expected: bool, publish: bool) {
+        self.send(node, Undone { is_expected, given_up: Some(self.started) }, publish);
+    }
+
+    fn op(&self, publish: bool) -> Op {
         let (lock, owner) = (&self.request.key, &self.request.owner);
         Hold { lock, owner, share: self.share.as_ref(), min_hold: Duration::ZERO }
             .undo(self.call, publish)
     }
 
-    fn send(&self, to: (usize, Option<&Vote>), publish: bool) {
+    fn send(&self, node: usize, undone: Undone, publish: bool) {
         let (request, op) = (&self.request, self.op(publish));
         let retry_for = RETRY_FOR + request.options.lease_time();
-        request.inner.cleanup.undo(to, op, retry_for, request.trace.as_ref());
+        request.inner.cleanup.undo((node, undone), op, retry_for, request.trace.as_ref());
     }
 }

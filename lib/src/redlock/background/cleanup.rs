@@ -15,7 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::clock::Moment;
-use crate::core::holding::leftover::{Leftover, is_doubtful};
+use crate::core::holding::leftover::{Leftover, Undone, for_all_nodes, is_doubtful, may_be_copied};
 use crate::core::op::Op;
 use crate::core::rebuild::tombstone::burial;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
@@ -82,8 +82,7 @@ struct Pending {
     /// When the command is given up.
     until: Moment,
     has_failed: bool,
-    /// Whether it undoes a call that the node has confirmed.
-    was_taken: bool,
+    undone: Undone,
 }
 
 impl State {
@@ -148,26 +147,33 @@ impl Cleanup {
         retry_for: Duration,
         trace: Option<&Arc<dyn Trace>>,
     ) {
-        self.queues[node].send(op, retry_for, trace, false);
+        self.queues[node].send(op, retry_for, trace, Undone::default());
     }
 
-    /// The same for the undo of a call. `vote` is the node's answer to that call, if the undo should find it.
+    /// The same for the undo of a call.
     pub(crate) fn undo(
         &self,
-        (node, vote): (usize, Option<&Vote>),
+        (node, undone): (usize, Undone),
         op: Op,
         retry_for: Duration,
         trace: Option<&Arc<dyn Trace>>,
     ) {
-        let was_taken = vote.is_some_and(|it| it.may_be_taken() && !matches!(it, Vote::Failed(_)));
-        self.queues[node].send(op, retry_for, trace, was_taken);
+        self.queues[node].send(op, retry_for, trace, undone);
+    }
+
+    /// Sends a release, or the undo of a call's copies, to all nodes.
+    pub(crate) fn send_to_all(&self, end: &Op) {
+        let undone = Undone { is_expected: false, given_up: Some(self.environment.clock.now()) };
+        for queue in &self.queues {
+            queue.send(end.clone(), RETRY_FOR, None, undone);
+        }
     }
 
     /// Stores the tombstone of a release on all nodes that are up.
     pub(crate) fn bury(&self, release: &Op) {
         let Some(burial) = burial(release) else { return };
         for queue in self.queues.iter().filter(|queue| serves(&*queue.node)) {
-            queue.send(burial.clone(), REPLY_TIMEOUT, None, false);
+            queue.send(burial.clone(), REPLY_TIMEOUT, None, Undone::default());
         }
     }
 
@@ -175,8 +181,13 @@ impl Cleanup {
     pub(crate) fn send_again(&self, node: usize, op: Op, retry_for: Duration) {
         let queue = &self.queues[node];
         let sent = queue.environment.clock.now();
-        let pending =
-            Pending { op, sent, until: sent + retry_for, has_failed: false, was_taken: false };
+        let pending = Pending {
+            op,
+            sent,
+            until: sent + retry_for,
+            has_failed: false,
+            undone: Undone::default(),
+        };
         queue.repeat_later(queue.state.lock(), pending, FaultKind::Timeout);
         self.environment.background.wait_at_end();
     }
@@ -207,7 +218,7 @@ impl Queue {
         op: Op,
         retry_for: Duration,
         trace: Option<&Arc<dyn Trace>>,
-        was_taken: bool,
+        undone: Undone,
     ) {
         let now = self.environment.clock.now();
         let pending = Pending {
@@ -215,7 +226,7 @@ impl Queue {
             sent: now,
             until: now + retry_for,
             has_failed: false,
-            was_taken,
+            undone,
         };
         let (number, given_up) = self.state.lock().add(pending);
         self.give_up(given_up);
@@ -232,7 +243,7 @@ impl Queue {
     fn bury(&self, burial: &Op) {
         let others = self.others.get().into_iter().flatten().filter_map(Weak::upgrade);
         for other in others.filter(|other| serves(&*other.node)) {
-            other.send(burial.clone(), REPLY_TIMEOUT, None, false);
+            other.send(burial.clone(), REPLY_TIMEOUT, None, Undone::default());
         }
     }
 
@@ -335,12 +346,30 @@ impl Queue {
             self.changed.notify_waiters();
         }
         let Environment { clock, settings, .. } = &*self.environment;
-        let is_late = || pending.has_failed || clock.now() > pending.sent + settings.node_timeout;
-        if is_doubtful(vote, pending.was_taken, is_late)
-            && let Some(leftover) = Leftover::of_end(&pending.op)
+        let is_late = || {
+            let now = clock.now();
+            pending.has_failed
+                || now > pending.sent + settings.node_timeout
+                || pending.undone.given_up.is_some_and(|began| may_be_copied(began, now))
+        };
+        let is_doubtful = is_doubtful(vote, pending.undone, is_late);
+        // After a failure, the node may have lost the call that another one has got from it.
+        let may_be_lost = pending.has_failed && matches!(vote, Vote::Undone { .. });
+        if (is_doubtful || may_be_lost)
             && let Some(client) = self.client.upgrade()
         {
-            client.delete_leftover(leftover, vote);
+            // A repetition is repeated only if it has deleted something, so that this ends.
+            let again = for_all_nodes(&pending.op, pending.undone);
+            let has_deleted =
+                matches!(vote, Vote::Released { .. } | Vote::Undone { deleted: true });
+            if let Some(again) = again.filter(|it| {
+                has_deleted || matches!(vote, Vote::Undone { .. }) && *it != pending.op
+            }) {
+                client.cleanup.send_to_all(&again);
+            }
+            if let Some(leftover) = Leftover::of_end(&pending.op).filter(|_| is_doubtful) {
+                client.delete_leftover(leftover, vote);
+            }
         }
         self.environment.event(&Event::CleanedUp {
             node: self.node.id(),

@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 use self::table::{Sent, Step, Table};
 use super::cleanup::RETRY_FOR;
 use crate::clock::Moment;
-use crate::core::holding::copies::{FIRST_PAUSE, is_own, may_be_held, stray_copies};
+use crate::core::holding::copies::{FIRST_PAUSE, has_ended, is_own, may_be_held, stray_copies};
 use crate::core::holding::leftover::Leftover;
 use crate::core::members::servers::Servers;
 use crate::core::names::{OwnerId, Resource};
@@ -64,6 +64,8 @@ pub(crate) struct HeldLock {
     pub(crate) valid_until: Moment,
     /// The validity of its grant, which ends with a release. `None` if the lock was extended by its name.
     pub(crate) validity: Option<Validity>,
+    /// The nodes that have confirmed it, a bit each.
+    pub(crate) confirmed: u64,
     /// Whether the nodes have shown that the owner was granted no other slots than those of `share`.
     pub(crate) has_all_slots: bool,
     /// The token with which a quorum has just granted the whole lock. `None` after an extension.
@@ -188,8 +190,7 @@ impl Inner {
         let not_after = now + self.settings.node_timeout.min(lock.remaining(now));
         let driver = Driver::with_late(not_after, move |node, reply| {
             if let Some(client) = client.upgrade() {
-                let buried = client.clock.now() + client.settings.node_timeout;
-                client.copies.table.lock().replied(copied.hold(), node, &reply.vote, buried);
+                client.copies.table.lock().replied(copied.hold(), node, &reply.vote);
             }
         });
         driver.send_to(&*self.nodes[node], node, op);
@@ -198,48 +199,53 @@ impl Inner {
     async fn take_step(self: Arc<Self>, step: Step) {
         match step {
             Step::Copy { lock, refused_by, blocked } => {
-                // Nodes record the release of an entry for its owner, and that of a whole lock for any.
-                let renewal = refused_by.filter(|_| lock.share.is_none());
-                let renewal =
-                    renewal.map(|(_, buried)| (self.number(), buried <= self.clock.now()));
-                if let Some((node, _)) = refused_by
+                if let Some(node) = refused_by
                     && self.end_if_released(&lock, node).await
                 {
                     return;
                 }
                 // A cutoff that waits for a silent node must not delay the copies.
-                join(self.delete_stale(&lock, &blocked), self.try_to_copy(&lock, renewal)).await;
+                join(self.delete_stale(&lock, &blocked), self.try_to_copy(&lock)).await;
             }
             Step::Check(lock, sent) => self.check_copies(lock, &sent).await,
         }
     }
 
-    /// One try: inspects the lock, and copies it if it may still be held. `renewal` is a new number for the copies, and
-    /// whether any release of the lock would have its tombstone by now. Until then, a quorum must show the lock.
-    async fn try_to_copy(self: &Arc<Self>, lock: &HeldLock, renewal: Option<(u64, bool)>) {
+    /// One try: inspects the lock, and copies it if it may still be held.
+    async fn try_to_copy(self: &Arc<Self>, lock: &HeldLock) {
         let started = self.clock.now();
-        if let (Some(validity), Some((number, _))) = (&lock.validity, renewal) {
-            // The release must end the copies, too.
-            validity.raise(number);
-        }
         let mut driver = self.driver();
         driver.send(&self.nodes, &lock.hold().inspect());
         let mut replies = Replies::new(self.nodes.len(), started);
         let verdict = |replies: &Replies| may_be_held(replies.votes(), &lock.owner, lock.number);
         let mut is_held = driver.outcome(&*self.clock, &mut replies, verdict).await;
+        // One of the missing replies may show that the lock has ended. A node that hangs must not delay the copies.
+        let is_missing = |replies: &Replies| {
+            replies
+                .votes()
+                .take(64)
+                .enumerate()
+                .any(|(node, it)| it.is_none() && lock.confirmed >> node & 1 == 1)
+        };
+        if is_held == Some(true) && is_missing(&replies) {
+            let now = self.clock.now();
+            driver.shorten(now + now.saturating_since(started).max(FIRST_PAUSE));
+            driver
+                .outcome(&*self.clock, &mut replies, |all| (!is_missing(all)).then_some(()))
+                .await;
+        }
         let has_lock = |vote: &Vote| is_own(vote, &lock.owner);
-        if is_held == Some(false) && replies.votes().flatten().any(has_lock) {
-            is_held = self.is_held_on_voters(lock, &replies).await;
+        let is_doubtful =
+            is_held == Some(false) || has_ended(replies.votes(), &lock.owner, lock.confirmed);
+        if is_doubtful && replies.votes().flatten().any(has_lock) {
+            is_held = self.is_held_on_voters(lock, &replies).await.or(is_held.filter(|it| *it));
             self.delete_leftover(Leftover::of(lock.hold()), &Vote::Absent);
         }
-        let is_shown =
-            replies.votes().flatten().filter(|vote| has_lock(vote)).count() >= self.quorum();
-        let renewal = renewal.filter(|(_, is_buried)| *is_buried || is_shown);
-        let (now, number) = (self.clock.now(), renewal.map_or(lock.number, |(number, _)| number));
+        let now = self.clock.now();
         let took = now.saturating_since(started);
         let lacking = self.copies.table.lock().inspected(lock, is_held, took, now);
         for node in lacking.into_iter().filter(|node| self.takes_copies(*node)) {
-            self.send_copy(lock, node, number);
+            self.send_copy(lock, node, lock.number);
         }
     }
 
@@ -251,11 +257,12 @@ impl Inner {
         driver.outcome(&*self.clock, &mut pings, |all| (all.pending() == 0).then_some(())).await;
         let unknown = Vote::Failed(Fault::unsent(FaultKind::Unsuitable, ""));
         let votes = inspection.votes().zip(pings.voting());
-        may_be_held(
-            votes.map(|(vote, votes)| vote.filter(|_| votes).or(Some(&unknown))),
-            &lock.owner,
-            lock.number,
-        )
+        let votes: Vec<_> =
+            votes.map(|(vote, votes)| vote.filter(|_| votes).or(Some(&unknown))).collect();
+        if has_ended(votes.iter().copied(), &lock.owner, lock.confirmed) {
+            return Some(false);
+        }
+        may_be_held(votes, &lock.owner, lock.number)
     }
 
     /// Deletes the copies of a lock that only they are left of. Repeats those that a failback has taken away.

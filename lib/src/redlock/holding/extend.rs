@@ -12,7 +12,7 @@ use self::round::{Copier, ExtendRound};
 use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
 use crate::core::holding::refill::{Refill, to_fill};
-use crate::core::holding::step::Step;
+use crate::core::holding::step::{RELEASED, Step};
 use crate::core::op::{NewLease, Op};
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome, confirmed_for, unless_not_a_lock};
 use crate::core::quorum::replies::{Confirmed, Replies};
@@ -306,8 +306,10 @@ impl Inner {
             return None;
         }
         let lock = round.lock(held, end)?;
+        // The owner may have released the lock by this step, and given up the extension.
+        let step = held.follows.filter(|step| *step > RELEASED);
         for node in lacking {
-            self.send_copy(&lock, node, round.copier.number);
+            self.send_copy(&lock, node, step.unwrap_or(lock.number).min(lock.number));
         }
         let longest = round.extensions().map(|(remaining, _)| remaining).max()?;
         Some(NewLease::AtLeast(longest))

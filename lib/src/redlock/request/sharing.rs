@@ -42,8 +42,7 @@ impl Request {
         turn: Option<Turn>,
         taken: Option<Vec<u16>>,
     ) -> Option<Take> {
-        let (access, is_downgrade) =
-            (self.options.access?, self.options.conversion == Some(Conversion::Downgrade));
+        let (access, is_downgrade) = (self.options.access?, self.is_downgrade());
         // Requests of the same owner should get the same slots. After a collision, others are better.
         let random = if is_downgrade || self.attempts() == 0 {
             BuildHasherDefault::<DefaultHasher>::default().hash_one(&self.owner)
@@ -107,6 +106,9 @@ impl Request {
     /// Notes what a round that failed has shown of readers and permits.
     pub(in crate::redlock) fn learn(&self, replies: &Replies, reason: Failure) {
         self.had_other_slots.fetch_or(replies.has_other_slots(), Ordering::Relaxed);
+        if self.is_downgrade() && replies.votes().flatten().any(Vote::may_be_taken) {
+            self.has_converted.store(true, Ordering::Relaxed);
+        }
         for vote in replies.votes().flatten() {
             match (vote, self.options.access, reason) {
                 (Vote::Exists, Some(_), _) => {
@@ -124,6 +126,10 @@ impl Request {
                 _ => {}
             }
         }
+    }
+
+    pub(in crate::redlock) fn is_downgrade(&self) -> bool {
+        self.options.conversion == Some(Conversion::Downgrade)
     }
 
     /// Whether the request must resolve collisions itself, since it has no retries.

@@ -178,7 +178,7 @@ async fn the_release_of_an_earlier_owner_whose_clock_is_ahead_only_delays_a_copy
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_that_crosses_a_slow_release_by_another_process_is_deleted() {
+async fn no_copy_follows_a_slow_release_by_another_process() {
     let world = World::of(3).await;
     let (client, (other, links)) = (world.client(1).await, world.client_with_links(2).await);
     world.faulty[2].refuse_once();
@@ -187,7 +187,7 @@ async fn a_copy_that_crosses_a_slow_release_by_another_process_is_deleted() {
         link.plan(only(is_release, Mishap::RequestDelayed(ms(100))));
     }
     other.release((grant.resource(), grant.owner())).await.unwrap();
-    assert_eq!(world.held_by("r", grant.owner()), 1);
+    assert_eq!(world.held_by("r", grant.owner()), 0);
     sleep(SECOND).await;
     assert_eq!(world.left(), 0);
 }

@@ -126,8 +126,8 @@ async fn the_next_lock_of_the_same_owner_is_copied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_extended_locks_of_format_3_leave_a_tombstone_and_it_expires() {
-    for (format, expected) in [(2, 0), (3, 1)] {
+async fn only_extended_locks_leave_a_tombstone_and_it_expires() {
+    for format in [2, 3] {
         let cluster = RedisCluster::start(1);
         let client = builder(&cluster).initialise_with(with_format(format, MAX_LEASE));
         let client = client.connect().await.unwrap();
@@ -138,7 +138,7 @@ async fn only_extended_locks_of_format_3_leave_a_tombstone_and_it_expires() {
         let grant = renewed(&client, (cluster.servers(), ""), "r", once()).await;
         client.release(&grant).await.unwrap();
         let left = tombstones(&cluster[0]);
-        assert_eq!(left.len(), expected);
+        assert_eq!(left.len(), 1);
         assert!(left.iter().all(|key| (1..=30_000).contains(&cluster[0].ttl_ms(key))));
     }
 }

@@ -169,7 +169,9 @@ impl World {
                     continue;
                 };
                 let of = (resource, owner);
-                let is_held = matches!(entry, Entry::Held { .. });
+                // A rebuild tags its copy of a call.
+                let is_held =
+                    !matches!(entry, Entry::Call(call) if call.request() >> 40 != 0xc0_91ed);
                 let stays = is_held && (!self.notes.is_over(&of, entry) || node.may_keep(&of));
                 let owner = of.1.as_str();
                 if !kept.contains(&(index, owner)) && !owners.may_be_left(owner) && !stays {

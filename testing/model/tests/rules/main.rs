@@ -21,9 +21,9 @@ mod revocations;
 mod settings;
 mod shares;
 mod stale;
-mod steps;
 mod strays;
 mod tickets;
+mod together;
 mod tokens;
 
 use everlock_model::configs::all;

@@ -13,8 +13,8 @@ use everlock::protocol::{
 };
 use everlock::{FencingToken, OwnerId, Resource, Vote};
 use everlock_model::node::{
-    Acquired, Call, Extended, Extension, HEADROOM, Key, Marker, Released, Repaired, TICKET_LIFE,
-    Time,
+    Acquired, Call, Extended, Extension, Floor, HEADROOM, Key, Marker, Released, Repaired,
+    TICKET_LIFE, Time,
 };
 use everlock_testkit::Dice;
 
@@ -22,6 +22,7 @@ const SECOND: Time = 1_000_000;
 const MAX_LEASE: Time = 10 * SECOND;
 /// How long the library keeps floors.
 const KEEP_FLOORS: Time = 3_600 * SECOND;
+const TOMBSTONE_LIFE: Time = 30 * SECOND;
 const START: Time = 1_000_000 * SECOND;
 const RUN: &str = "run";
 const OWNERS: [&str; 3] = ["a", "b", "c"];
@@ -30,6 +31,8 @@ const OWNERS: [&str; 3] = ["a", "b", "c"];
 struct Both {
     now: Time,
     key: Key,
+    /// For each owner, the number of its tombstone and its expiry.
+    tombstones: [(Floor, Time); 3],
     marker: Marker,
     library: NodeState,
 }
@@ -62,6 +65,7 @@ impl Both {
         Self {
             now,
             key: Key::default(),
+            tombstones: Default::default(),
             marker: Marker::after_loss(now, now + ahead, MAX_LEASE, KEEP_FLOORS),
             library,
         }
@@ -85,7 +89,6 @@ impl Both {
         }
         let oldest = self.marker.oldest_token();
         self.key.floor.trim(oldest);
-        self.key.released.trim(oldest);
         self.key.queue.floor.trim(oldest);
         self.key.queue.expire(self.now);
     }
@@ -153,6 +156,9 @@ impl Both {
     fn run(&mut self, kind: u64, terms: &Terms) -> (Vote, bool) {
         self.catch_up();
         let (now, marker, owner) = (self.now, self.marker, terms.owner);
+        let (number, expiry) = self.tombstones[owner];
+        let released = if expiry > now { number } else { Floor(0) };
+        self.key.released = if kind == 7 { Floor(0) } else { released };
         let vote = match kind {
             0 => {
                 let call = terms.call;
@@ -186,7 +192,8 @@ impl Both {
                     Extended::For(remaining) => {
                         Vote::Extended { remaining: Duration::from_micros(remaining), since: None }
                     }
-                    Extended::Nothing { .. } => self.other(),
+                    Extended::Nothing { held: true } => self.other(),
+                    Extended::Nothing { held: false } => Vote::Absent,
                 };
                 self.guarded(false).unwrap_or(vote)
             }
@@ -213,6 +220,9 @@ impl Both {
                 Vote::LeftQueue { wakes: first && free }
             }
         };
+        if kind == 7 && (1..=now + MAX_LEASE).contains(&self.key.released.0) {
+            self.tombstones[owner] = (released.max(self.key.released), now + TOMBSTONE_LIFE);
+        }
         (vote, false)
     }
 }

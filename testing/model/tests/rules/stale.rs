@@ -1,6 +1,6 @@
 //! Keys of rivals that a holder deletes.
 
-use everlock_model::stale::{Config, KEPT, Rules, entries, times, tombstones};
+use everlock_model::stale::{Config, KEPT, Rules, entries, times};
 
 #[track_caller]
 fn breaks(change: impl FnOnce(&mut Rules)) {
@@ -28,13 +28,6 @@ fn breaks_in_time(promise: &'static str, change: impl FnOnce(&mut times::Rules))
     let mut rules = times::Rules::default();
     change(&mut rules);
     super::breaks(times::Config { rules }, promise);
-}
-
-#[track_caller]
-fn breaks_by_a_tombstone(promise: &'static str, change: impl FnOnce(&mut tombstones::Rules)) {
-    let mut rules = tombstones::Rules::default();
-    change(&mut rules);
-    super::breaks(tombstones::Config { rules }, promise);
 }
 
 #[test]
@@ -140,39 +133,4 @@ fn a_token_from_a_wrong_clock_stops_all_rounds_on_a_rebuilt_node() {
 #[test]
 fn a_later_grant_is_extended_on_a_node_with_a_higher_total() {
     breaks_an_entry(|rules| rules.compares_totals = false);
-}
-
-#[test]
-fn a_rebuild_spreads_a_lock_whose_release_one_node_has_missed() {
-    breaks_by_a_tombstone(tombstones::DROPPED, |rules| rules.reads_tombstones = false);
-}
-
-#[test]
-fn a_tombstone_hides_the_lock_of_a_rival_from_the_same_microsecond() {
-    breaks_by_a_tombstone(KEPT, |rules| rules.compares_owners = false);
-}
-
-#[test]
-fn a_tombstone_hides_the_next_lock_of_an_owner_whose_clock_is_behind() {
-    breaks_by_a_tombstone(KEPT, |rules| rules.compares_since = false);
-}
-
-#[test]
-fn a_tombstone_hides_the_next_lock_on_a_node_that_has_missed_the_release() {
-    breaks_by_a_tombstone(KEPT, |rules| rules.compares_numbers = false);
-}
-
-#[test]
-fn the_tombstone_of_a_stray_copy_hides_a_valid_lock() {
-    breaks_by_a_tombstone(KEPT, |rules| rules.only_releases = false);
-}
-
-#[test]
-fn the_tombstone_of_a_missed_release_hides_the_next_lock_unless_steps_are_ordered() {
-    breaks_by_a_tombstone(KEPT, |rules| rules.orders_steps = false);
-}
-
-#[test]
-fn a_released_lock_stays_on_the_peer_that_has_missed_the_release() {
-    breaks_by_a_tombstone(tombstones::DROPPED, |rules| rules.repeats_releases = false);
 }

@@ -11,6 +11,8 @@ use crate::core::vote::Vote;
 
 /// The slots and generations that the quorum has shown.
 pub(crate) struct Confirmed {
+    /// Those of the first 64 nodes that belong to it, a bit each.
+    pub(crate) nodes: u64,
     slots: Option<Arc<Slots>>,
     /// Whether the owner was granted no other slots.
     pub(crate) has_all_slots: bool,
@@ -22,7 +24,10 @@ impl Confirmed {
     pub(crate) fn by(replies: &Replies) -> Self {
         let confirms = |node| replies.of(node).is_some_and(|it| it.vote.is_confirmation());
         let generations = replies.generations.iter().find(|(node, _)| confirms(*node));
+        let counted = replies.counted().take(64).enumerate();
+        let counted = counted.filter(|(_, vote)| vote.is_some_and(Vote::is_confirmation));
         Self {
+            nodes: counted.map(|(node, _)| 1 << node).sum(),
             slots: replies.agreed.clone(),
             has_all_slots: replies.agreed.is_some() && replies.rules_out_other_slots(),
             generations: generations.map(|(_, known)| Arc::clone(known)),

@@ -27,10 +27,6 @@ pub(super) fn lines(contents: &Contents, prefix: &str) -> Vec<String> {
         let subject = match record {
             Record::Token => format!("token {prefix}{name}"),
             Record::Ticket => format!("token {prefix}{}", lock.queue_key()),
-            Record::Release(None) => format!("{released}{prefix}{name}"),
-            Record::Release(Some((owner, is_upgrade))) => {
-                format!("{released}{prefix}{name} {}", field(owner, *is_upgrade))
-            }
             Record::Cutoff => format!("{released}everlock~cutoff:{prefix}{name}"),
             Record::Ahead => format!("{released}everlock~ahead:{prefix}{name}"),
             Record::Base => format!("base {name}"),

@@ -66,7 +66,7 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duratio
         }
         Op::Release { .. } | Op::RecordStep { .. } => release(write, keys, iter::once(op)),
         Op::Bury { key, up_to } => {
-            let value = Tombstone::Missed { up_to: *up_to }.entry().head();
+            let value = Tombstone::entry(*up_to).head();
             let life = millis_ceil(max_lease.max(tombstone::LIFE));
             script(write, &BURY, &[keys.of(key.as_str())]).arg(value).arg(life);
         }

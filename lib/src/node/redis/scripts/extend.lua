@@ -15,11 +15,13 @@ local lock = entry(held)
 if lock and lock.since == '0000000000000000' then
   local time, value = string.match(lock.owner, '; the last (%d+) ms are for (.*)')
   local heir = time and left < tonumber(time) and entry(value)
-  local released = tonumber(redis.call('ZSCORE', KEYS[2], 'RELEASED' .. KEYS[1]) or 0)
-  if heir and heir.owner == ARGV[2] and released < tonumber(heir.number) then held, lock = value, heir end
+  local is_due = heir and heir.owner == ARGV[2] and released_up_to(KEYS[2], KEYS[1], 'w' .. heir.owner) < heir.number
+  if is_due then held, lock = value, heir end
 end
 -- The value of another Redlock client is only the owner.
 if (lock and lock.owner or held) ~= ARGV[2] then return {'held', left, held} end
+-- The call has come after its owner's release. Its undo must still delete it.
+if lock and lock.request and released_up_to(KEYS[2], KEYS[1], 'w' .. ARGV[2]) >= lock.number then return {'absent'} end
 if lock and is_revoked(KEYS[2], KEYS[1], lock.owner, lock.since) then return {'held', left, REFUSAL} end
 -- This answer does not count, like that of a placeholder.
 if lock and is_cut_off(KEYS[2], KEYS[1], ARGV[1]) then return {'held', 0, ARGV[1] .. '+0000000000000000 '} end

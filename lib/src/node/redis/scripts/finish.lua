@@ -20,8 +20,12 @@ if is_own then
   call('DEL', key)
   if rest > 0 then call('SET', key, number .. '+' .. lock.since .. ' ' .. finished, 'PX', rest) end
 end
--- Acquires that arrive later are not fenced, and copies are refused, as in release.lua.
-redis.pcall('ZADD', KEYS[1], 'GT', number, key, number, 'RELEASED' .. key)
+-- As in release.lua. But this tombstone only stops copies: a rebuild must keep the job for its minimum.
+redis.pcall('ZADD', KEYS[1], 'GT', number, key)
+if not (is_own and lock.request) then
+  local sub, tokens, holder, since, life = string.sub, KEYS[1], 'w' .. ARGV[2], '9999999999999999', TOMBSTONE_LIFE
+  --include tombstone.lua
+end
 if held and not is_own then return {'held', call('PTTL', key), held} end
 -- Waiters try again, and learn when the lock is free.
 local subscribers = ARGV[4] and redis.pcall('PUBLISH', ARGV[4], number)

@@ -44,8 +44,8 @@ if operation == 'extend' then
 end
 
 local head, expiry, total, slots = ARGV[3], now_ms + ARGV[4], ARGV[5] + 0, ARGV[6]
-local number, released = sub(head, 1, 16), call('ZSCORE', TOKENS, release_record(field)) or 0
-if call('EXISTS', KEYS[5]) == 0 or tonumber(released) >= tonumber(number) then return {'absent'} end
+local number = sub(head, 1, 16)
+if call('EXISTS', KEYS[5]) == 0 or released_up_to(TOKENS, LOCK, field) >= number then return {'absent'} end
 if own and ARGV[7] and state == 'shared' and own.slots ~= slots and own.number <= number then
   --include keep_slots.lua
   -- The other slots go also if the copy is refused: they may be in the way of the entry that is in its way.

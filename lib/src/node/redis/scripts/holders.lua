@@ -172,6 +172,3 @@ local function conflicts(field, total, slots, own)
   end
   return call('ZCOUNT', INDEX, digits(total + 1), '19999') > beyond or lowest_total(field, own) < highest + 0
 end
-
--- The member of the set of tokens with the number of an entry's last release.
-local function release_record(field) return 'RELEASED' .. LOCK .. ' ' .. field end

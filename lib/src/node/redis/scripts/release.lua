@@ -33,34 +33,26 @@ local function release(key, order, held)
   kind = kind and string.byte(held, 34) == 32 and sub(held, 17, 17)
   kind = (kind == ':' or kind == '+') and kind
   -- The value of another Redlock client is only the owner.
-  if kind or held == owner then
-    -- A value begins with its number. A lock that was taken or extended later stays.
-    local own = sub(held, 1, 16)
-    if kind and own > number then return {'newer', held} end
-    local minimum = kind == '+' and #held > 34 + #owner and call('PTTL', key)
-    call('DEL', key)
-    -- Another process may extend the lock at the same time. Its client must not restore the key later.
-    if kind == '+' then
-      redis.pcall('ZADD', KEYS[1], 'GT', number, key, number, 'RELEASED' .. key)
-      if sign == '+' or sign == '-' then
-        local tokens, holder, deleted = KEYS[1], 'w' .. owner, held
-        --include tombstone.lua
-      end
-    elseif own ~= number then
-      -- The next acquire must get a higher number. That of a call is recorded already, by its token.
-      redis.pcall('ZADD', KEYS[1], 'GT', number, key)
-    end
-    -- Without the permission to publish, only the wake-up is lost.
-    local subscribers = publish and redis.pcall('PUBLISH', 'CHANNEL' .. key, number) or 0
-    if subscribers == 0 then return held end
-    return {'released', held, type(subscribers) == 'number' and subscribers or -1}
+  local is_own, life = kind or held == owner, TOMBSTONE_LIFE
+  -- A value begins with its number. A lock that was taken or extended later stays.
+  local own = kind and sub(held, 1, 16)
+  if own and own > number then return {'newer', held} end
+  -- The tombstone of a finished job lasts for the rest of its minimum hold.
+  if kind == '+' and #held > 34 + #owner then life = math.max(life, call('PTTL', key)) end
+  if is_own then call('DEL', key) end
+  -- The next acquire must get a higher number. That of a call is recorded already, by its token.
+  if kind ~= ':' or own ~= number then redis.pcall('ZADD', KEYS[1], 'GT', number, key) end
+  -- Unless the node had just the call, a late request or a copy may be under way to it.
+  if kind ~= ':' and (sign == '+' or sign == '-') then
+    local tokens, holder, since = KEYS[1], 'w' .. owner, number
+    --include tombstone.lua
   end
-  -- Acquires that arrive later are not fenced, so their clients undo them, and copies are refused. A full node
-  -- refuses all of these.
-  redis.pcall('ZADD', KEYS[1], 'GT', number, key, number, 'RELEASED' .. key)
-  if held then return {'held', call('PTTL', key), held} end
-  if publish then redis.pcall('PUBLISH', 'CHANNEL' .. key, number) end
-  return {'absent'}
+  if held and not is_own then return {'held', call('PTTL', key), held} end
+  -- Without the permission to publish, only the wake-up is lost.
+  local subscribers = publish and redis.pcall('PUBLISH', 'CHANNEL' .. key, number) or 0
+  if not held then return {'absent'} end
+  if subscribers == 0 then return held end
+  return {'released', held, type(subscribers) == 'number' and subscribers or -1}
 end
 
 local answers = {}

@@ -63,17 +63,12 @@ if own then
   if own and is_newer then return {'newer', own} end
   if is_undo and not own then return {'undone', 0} end
 end
--- Acquires that arrive later are not fenced, so their clients undo them, and copies are refused. 58 is the colon of
--- a call.
-if not (own and string.byte(own, 17) == 58) then
-  redis.pcall('ZADD', KEYS[4], 'GT', number, lock, number, 'RELEASED' .. lock .. ' ' .. field)
-  if own and (not ARGV[3] or ARGV[3] == '-') then
-    local tokens, key, holder, deleted, minimum = KEYS[4], lock, field, own, false
-    --include tombstone.lua
-  end
-elseif sub(own, 1, 16) ~= number then
-  -- The next acquire must get a higher number. That of a call is recorded already, by its token.
-  redis.pcall('ZADD', KEYS[4], 'GT', number, lock)
+-- As in release.lua. 58 is the colon of a call.
+local is_call = own and string.byte(own, 17) == 58
+if not is_call or sub(own, 1, 16) ~= number then redis.pcall('ZADD', KEYS[4], 'GT', number, lock) end
+if not is_call and (not ARGV[3] or ARGV[3] == '-') then
+  local tokens, key, holder, since, life = KEYS[4], lock, field, number, TOMBSTONE_LIFE
+  --include tombstone.lua
 end
 if not own and value and not is_shared then return {'held', call('PTTL', lock), value} end
 -- Without the permission to publish, only the wake-up is lost.

@@ -8,7 +8,7 @@ local names, held = {}, {}
 for i = 1, #page[2], 2 do
   -- The member with an infinite score is no key (see mark.lua), and neither are the records of releases.
   local name = page[2][i]
-  if page[2][i + 1] ~= 'inf' and string.find(name, 'RELEASED', 1, true) ~= 1 then names[#names + 1] = name end
+  if page[2][i + 1] ~= 'inf' and string.find(name, 'RECORD', 1, true) ~= 1 then names[#names + 1] = name end
 end
 -- Most names belong to released locks, so one command looks at many. A key that the user may not read is an error.
 for first = 1, #names, 50 do

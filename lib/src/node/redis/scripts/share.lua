@@ -140,15 +140,14 @@ if own or downgrade == '1' or total == 0 then
 end
 local asked = own and entry(head)
 -- An earlier round of this request does not let it overtake the waiters ahead of it.
-local repeated = own and own.request == asked.request
+local repeated = own and is_of_request(own, asked)
 if ahead > 0 and (repeated or not own) then return {'queued', ahead, length, accepted} end
 if state ~= 'free' and state ~= 'shared' and not has_key then
   return {'held', call('PTTL', LOCK), value, accepted}
 end
--- The request has come after its owner's release. A number that is far ahead is from a wrong clock.
-local released = tonumber(call('ZSCORE', TOKENS, release_record(field))) or 0
-local is_late = released >= tonumber(sub(head, 1, 16))
-if is_late and released <= now + TOKEN_LEAD * 1000 then return {'newer', digits(released), accepted} end
+-- The request has come after its owner's release.
+local released = released_up_to(TOKENS, LOCK, field)
+if released >= sub(head, 1, 16) then return {'newer', released, accepted} end
 
 local expiry = now_ms + ARGV[3]
 local slots
@@ -180,8 +179,7 @@ local counts, floor = raise(TOKENS, KEYS[5], now, LOCK, token)
 local is_recorded = token % 2 == 1
 if counts == 0 and taken then
   local base = -(tonumber(call('ZSCORE', INDEX, BASE)) or 0)
-  local is_unused = is_recorded and token + 0 > base and not call('ZSCORE', INDEX, 't' .. token)
-  if is_unused and not is_late then counts = 1 end
+  if is_recorded and token + 0 > base and not call('ZSCORE', INDEX, 't' .. token) then counts = 1 end
 end
 if counts == 1 and is_cut_off(TOKENS, LOCK, sub(ARGV[2], 1, 16)) then counts, floor = 0, token + 0 end
 unify(total)

@@ -48,7 +48,8 @@ end
 if not (is_timely and lock) then return {'undone', 0} end
 if ARGV[1] == 'overtake' then
   local ahead = call('ZSCORE', TOKENS, 'TOKEN_AHEAD' .. LOCK) or 0
-  if not lock.request or tonumber(ahead) > tonumber(cutoff) then return {'undone', 0} end
+  -- The node does not know the token of a call that a rebuild has copied.
+  if not lock.request or sub(lock.request, 1, 6) == 'COPY_TAG' or tonumber(ahead) > tonumber(cutoff) then return {'undone', 0} end
 end
 if state == 'exclusive' then
   -- The holder of an entry may have left its own key, on a node that has missed its downgrade.
@@ -87,7 +88,7 @@ elseif lock.number <= cutoff and total then
   changed = 1
 elseif lock.number <= cutoff and last_expiry() == 0 then
   -- The placeholder may stand for the holder, so that gets it. Like a copy, this must not follow a release.
-  if tonumber(call('ZSCORE', TOKENS, 'RELEASED' .. LOCK) or 0) < tonumber(cutoff) then
+  if released_up_to(TOKENS, LOCK, 'w' .. owner) < sub(head, 18, 33) then
     call('DEL', HOLDERS, INDEX)
     call('SET', LOCK, head .. owner, 'KEEPTTL')
     changed = 1

@@ -13,7 +13,7 @@ redis.call('ZREMRANGEBYRANK', KEYS[2], 0, #names - 1)
 -- A rebuild finds locks by their names in this set, so held ones stay. So do those that the user may not read.
 local keys = {}
 for _, name in ipairs(names) do
-  if string.find(name, 'RELEASED', 1, true) ~= 1 then keys[#keys + 1] = name end
+  if string.find(name, 'RECORD', 1, true) ~= 1 then keys[#keys + 1] = name end
 end
 if format ~= '2' and keys[1] and redis.pcall('EXISTS', unpack(keys)) ~= 0 then
   local later = string.format('%.0f', highest - ARGV[1] / 2)

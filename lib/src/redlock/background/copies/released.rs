@@ -1,21 +1,32 @@
 //! Ends the copies of a lock that another process has released, although some nodes still have it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use super::HeldLock;
 use crate::core::holding::release::wait_for_release;
+use crate::core::op::Op;
 use crate::core::rebuild::tombstone::{Holder, Tombstone};
 use crate::core::stored::entry::Entry;
 use crate::node::RecoveryClient;
 use crate::redlock::Inner;
-use crate::redlock::background::cleanup::RETRY_FOR;
+
+/// The release itself should come first, or it would answer that the lock was not held. Its tombstone keeps rebuilds from
+/// copying the lock meanwhile.
+const FORWARD_AFTER: Duration = Duration::from_secs(2);
+
+async fn forward(client: Weak<Inner>, release: Op, delay: Duration) {
+    tokio::time::sleep(delay).await;
+    if let Some(inner) = client.upgrade() {
+        inner.cleanup.send_to_all(&release);
+    }
+}
 
 impl Inner {
-    /// Looks for the lock's tombstone on a node that has refused a copy. If it is there, all nodes get the release.
-    /// Returns whether they have.
-    pub(super) async fn end_if_released(&self, lock: &HeldLock, node: usize) -> bool {
-        if !(self.knows_format_3() && self.takes_copies(node)) {
+    /// Looks for the lock's tombstone on a node that has refused a copy. If it is there, all nodes get the release
+    /// later. Returns whether it is.
+    pub(super) async fn end_if_released(self: &Arc<Self>, lock: &HeldLock, node: usize) -> bool {
+        if !self.takes_copies(node) {
             return false;
         }
         let owner = lock.owner.as_str();
@@ -31,10 +42,9 @@ impl Inner {
             return false;
         }
         self.copies.table.lock().inspected(lock, Some(false), Duration::ZERO, self.clock.now());
-        tokio::time::sleep(wait_for_release(timeout)).await;
-        for node in 0..self.nodes.len() {
-            self.cleanup.send(node, holder.release(&lock.key, lock.number), RETRY_FOR, None);
-        }
+        let (client, release) = (Arc::downgrade(self), holder.release(&lock.key, lock.number));
+        let delay = wait_for_release(timeout).max(FORWARD_AFTER);
+        self.background.spawn(move || forward(Weak::clone(&client), release.clone(), delay));
         true
     }
 }

@@ -16,9 +16,6 @@ use crate::core::vote::Vote;
 const MAX_LOCKS: usize = 65_536;
 /// `drained` waits for the tries before the pause is this long.
 const LONG_PAUSE: Duration = Duration::from_millis(30);
-/// A node has refused a copy: it knows a later release. If that was a release of this lock, it has reached the other
-/// nodes once the pause is this long, unless they are late. Only then do copies get new numbers.
-const RELEASE_ARRIVED: Duration = Duration::from_millis(20);
 /// Copies are checked twice. The first check comes before a rebuild would keep them, and the second one after a
 /// slow release has reached the other nodes.
 const FIRST_CHECK: Duration = Duration::from_millis(150);
@@ -39,8 +36,8 @@ struct Entry {
     blocked: BTreeSet<usize>,
     /// The copies that were not checked yet.
     sent: Option<Sent>,
-    /// The last node that has refused a copy for its number, and when a late release would have its tombstone.
-    refused_by: Option<(usize, Moment)>,
+    /// The last node that has refused a copy for its number.
+    refused_by: Option<usize>,
     pause: Duration,
     phase: Phase,
 }
@@ -71,8 +68,8 @@ enum Phase {
 pub(super) enum Step {
     Copy {
         lock: HeldLock,
-        /// The node for which the copy needs a new number, and when a late release would have its tombstone.
-        refused_by: Option<(usize, Moment)>,
+        /// The node that may have the lock's tombstone.
+        refused_by: Option<usize>,
         /// The nodes whose stale values are deleted first.
         blocked: Vec<usize>,
     },
@@ -200,7 +197,7 @@ impl Table {
             if lock.remaining(now).is_zero() {
                 self.remove(lock.hold());
             } else if entry.lacking.iter().any(|node| are_up[*node]) {
-                let refused_by = entry.refused_by.filter(|_| entry.pause >= RELEASE_ARRIVED);
+                let refused_by = entry.refused_by.take();
                 let blocked = entry.blocked.intersection(&entry.lacking).copied();
                 let blocked = blocked.filter(|node| are_up[*node]).collect();
                 return Some(Step::Copy { lock, refused_by, blocked });
@@ -272,11 +269,11 @@ impl Table {
         }
     }
 
-    /// Notes a node's reply to a copy. A release that the node knows has its tombstone at the time `buried`.
-    pub(super) fn replied(&mut self, hold: Hold<'_>, node: usize, vote: &Vote, buried: Moment) {
+    /// Notes a node's reply to a copy.
+    pub(super) fn replied(&mut self, hold: Hold<'_>, node: usize, vote: &Vote) {
         let Some(entry) = self.entry(hold) else { return };
         if *vote == Vote::Absent {
-            entry.refused_by = Some((node, entry.refused_by.map_or(buried, |(_, at)| at)));
+            entry.refused_by = Some(node);
         }
         if *vote == Vote::Exists {
             entry.blocked.insert(node);

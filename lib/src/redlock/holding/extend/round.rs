@@ -89,6 +89,7 @@ impl ExtendRound {
             number: self.copier.number,
             valid_until,
             validity: held.validity.clone(),
+            confirmed: Confirmed::by(&self.replies).nodes,
             has_all_slots: self.replies.rules_out_other_slots(),
             token: None,
         })

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::Ended;
 use crate::clock::Moment;
 use crate::core::holding::copies::is_own;
-use crate::core::holding::leftover::Leftover;
+use crate::core::holding::leftover::{Leftover, Undone, for_all_nodes};
 use crate::core::holding::release::{Bounds, late_after, on_voters};
 use crate::core::holding::step::{Sighting, Step, UNKNOWN};
 use crate::core::names::OwnerId;
@@ -39,8 +39,6 @@ struct Release {
     held: LockRef,
     /// Whether nodes publish the release. They don't if a waiter of this process is next.
     publish: bool,
-    /// Whether nodes may leave a tombstone, which format 2 does not have.
-    tombstone: bool,
     /// The token clock when it began.
     present: u64,
     bounds: Bounds,
@@ -50,6 +48,8 @@ struct Release {
     deleted: SmallVec<[AtomicBool; 8]>,
     /// Whether a node has not answered within the node timeout.
     is_overdue: AtomicBool,
+    /// For an upgrade: the number up to which its read lock was released.
+    reader_up_to: AtomicU64,
 }
 
 impl Unanswered for Release {
@@ -67,7 +67,7 @@ impl Release {
             let age = Duration::from_micros(self.present.saturating_sub(up_to));
             hold.min_hold = whole_millis(hold.min_hold.saturating_sub(age));
         }
-        hold.release(up_to, self.publish, self.tombstone)
+        hold.release(up_to, self.publish, true)
     }
 
     /// The replies to a round. A node that has deleted the lock in an earlier one counts as if it had now.
@@ -123,18 +123,17 @@ impl Inner {
         }
         self.freed_slots.record(held.hold());
         self.copies.cancel(held.hold(), held.follows);
-        let tombstone = self.knows_format_3();
         let deleted = self.nodes.iter().map(|_| AtomicBool::new(false)).collect();
         let (publish, awaited) = (up_to != UNKNOWN, AtomicU64::new(0));
         let mut release = Release {
             held,
             publish,
-            tombstone,
             present,
             bounds,
             awaited,
             deleted,
             is_overdue: false.into(),
+            reader_up_to: 0.into(),
         };
         let mut after_release: AfterRelease = Box::new(|| ());
         if let Some(queue) = self.waiting.queue(&release.held.resource).filter(|_| publish) {
@@ -175,7 +174,7 @@ impl Inner {
             self.delete_leftover(leftover, &Vote::Newer { number });
         }
         // The handlers of missing replies have the other references.
-        if release.tombstone && Arc::strong_count(&release) > 1 {
+        if Arc::strong_count(&release) > 1 {
             let due = started + self.settings.node_timeout;
             self.bury_if_overdue(due, Arc::<Release>::downgrade(&release), up_to);
         }
@@ -184,8 +183,12 @@ impl Inner {
             None => (release.outcome(&replies).unwrap_or(HoldOutcome::Unavailable), None),
         };
         let (mut outcome, rest) = ended;
-        let is_denied = outcome == HoldOutcome::NotHeld
-            || outcome == HoldOutcome::HeldByAnother && since.is_some();
+        let counts = release.counts(&replies);
+        if outcome == HoldOutcome::NotHeld && counts.unknown >= self.quorum() {
+            // The repetitions of the release may have deleted the lock before the inspection.
+            outcome = HoldOutcome::Unavailable;
+        }
+        let is_denied = matches!(outcome, HoldOutcome::NotHeld | HoldOutcome::HeldByAnother);
         if is_denied && newer(&replies).is_none() {
             outcome = Box::pin(self.outcome_on_voters(&release, &replies)).await.unwrap_or(outcome);
         }
@@ -195,12 +198,26 @@ impl Inner {
         if outcome != HoldOutcome::Done {
             return Err(self.hold_error("release", outcome, &replies));
         }
-        if release.held.share.as_ref().is_some_and(|slots| slots.is_exclusive()) {
-            // Nodes that have missed the upgrade still have the read lock.
-            let reader = release.held.entry(Access::Read);
-            self.release_in_background(reader.following(Some(up_to)));
-        }
+        self.release_reader(&release, up_to);
         Ok(Ended { held_for, rest })
+    }
+
+    /// Ends the read lock before an upgrade. Nodes that have missed the upgrade still have it.
+    fn release_reader(&self, release: &Release, up_to: u64) {
+        if release.held.share.as_ref().is_some_and(|slots| slots.is_exclusive())
+            && release.reader_up_to.fetch_max(up_to, Ordering::AcqRel) < up_to
+        {
+            self.release_in_background(release.held.entry(Access::Read).following(Some(up_to)));
+        }
+    }
+
+    /// Notes that a node has deleted the lock.
+    fn note_deleted(&self, release: &Release, node: usize, up_to: u64) {
+        release.deleted[node].store(true, Ordering::Release);
+        // The step is that of the upgrade, then. The request may be dropped before it has its outcome.
+        if release.held.follows.is_some() {
+            self.release_reader(release, up_to);
+        }
     }
 
     fn send_release(
@@ -217,8 +234,11 @@ impl Inner {
             let doubt = || inner.delete_leftover(Leftover::of(late.held.hold()), &reply.vote);
             match reply.vote {
                 Vote::Released { .. } => {
-                    late.deleted[node].store(true, Ordering::Release);
+                    inner.note_deleted(&late, node, up_to);
                     if late.is_overdue.load(Ordering::Acquire) {
+                        if let Some(again) = for_all_nodes(&late.op(up_to), Undone::default()) {
+                            inner.cleanup.send_to_all(&again);
+                        }
                         doubt();
                     }
                 }
@@ -248,7 +268,9 @@ impl Inner {
     ) -> Replies {
         let mut queue = self.waiting.queue(&release.held.resource);
         let mut replies = Replies::new(self.nodes.len(), sent);
-        let mut late_from = None;
+        let (late_from, mut has_deleted) = (sent + late_after(self.settings.node_timeout), false);
+        // Later values on a minority can't be deleted while a node is rebuilt. Only the caller can end them.
+        let awaits_all = release.held.follows.is_some() && self.maintenance.awaits_rebuild();
         let verdict = |replies: &mut Replies, node: usize, now: Moment| {
             let reply = replies.of(node)?;
             if let Some(subscribers @ 1..) = reply.subscribers {
@@ -258,10 +280,10 @@ impl Inner {
             }
             match reply.vote {
                 Vote::Released { .. } => {
-                    release.deleted[node].store(true, Ordering::Release);
-                    late_from.get_or_insert_with(|| now + late_after(self.settings.node_timeout));
+                    self.note_deleted(release, node, up_to);
+                    has_deleted = true;
                 }
-                Vote::Absent | Vote::Held { .. } if late_from.is_some_and(|from| now > from) => {
+                Vote::Absent | Vote::Held { .. } if has_deleted && now > late_from => {
                     release.deleted[node].store(true, Ordering::Release);
                 }
                 Vote::Failed(_) => self.cleanup.send_again(node, release.op(up_to), RETRY_FOR),
@@ -270,7 +292,7 @@ impl Inner {
                 }
                 _ => {}
             }
-            release.outcome(replies).map(drop)
+            release.outcome(replies).filter(|_| !awaits_all || replies.pending() == 0).map(drop)
         };
         if driver.decide(&*self.clock, &mut replies, verdict).await.is_none() {
             replies.time_out();
@@ -320,7 +342,7 @@ impl Inner {
         }
         let deleted = release.deleted.iter().filter(|it| it.load(Ordering::Acquire)).count();
         let mut emptied = 0;
-        if seen.may_be_held(0) == Some(false) && seen.same > 0 {
+        if seen.may_be_held(0) == Some(false) && seen.same + deleted > 0 {
             emptied = self.count_emptied(&release.held.owner, &inspection).await;
         }
         if seen.may_be_held(deleted + emptied) == Some(false) {

@@ -64,6 +64,7 @@ impl Steps {
         let entries = data.keys.iter().chain(data.shares.iter().map(|(it, _)| it));
         let entries = entries.flat_map(|it| [it.entry.number(), it.entry.since()]);
         let records = data.records.iter().map(|(_, _, number)| *number);
+        let records = records.chain(data.tombstones.iter().map(|it| it.entry.number()));
         let base = data.marker.as_ref().map(|it| it.marker.floor_base.as_u64());
         let known = match self.dice.below(if self.theme == Theme::Usual { 40 } else { 10 }) {
             0 | 1 => entry.map(|it| self.pick(&[it.number(), it.number(), it.since()])),
@@ -123,9 +124,11 @@ impl Steps {
 
     /// Mostly another round of the request that has this entry.
     fn call(&self, data: &Contents, entry: Option<Entry>) -> Call {
+        let own = Call::of_client(0, 1);
         let request = match entry {
+            Some(Entry::Call(call)) if call.is_copy() && !self.dice.one_in(3) => own.request(),
             Some(Entry::Call(call)) if !self.dice.one_in(3) => call.request(),
-            _ => self.pick(&[0, 1, u64::MAX]),
+            _ => self.pick(&[0, 1, u64::MAX, own.request(), own.copied().request()]),
         };
         Call::new(self.number(data, entry), request)
     }
@@ -390,7 +393,12 @@ impl Steps {
                 }
             }
             O::Copy => Op::Copy { lock, owner, number, since, lease: self.lease(data), min_hold },
-            O::Release => Op::Release { lock, owner, up_to: number, publish, tombstone },
+            O::Release => {
+                let lead = data.marker.as_ref().map_or(TOKEN_LEAD, StoredMarker::token_lead);
+                let edge = self.now.plus(self.pick(&[TOKEN_LEAD, lead])).as_micros();
+                let up_to = if self.dice.one_in(20) { self.near(edge) } else { number };
+                Op::Release { lock, owner, up_to, publish, tombstone }
+            }
             O::Bury => {
                 let edge = self.now.plus(TOKEN_LEAD).as_micros();
                 let up_to = self.pick(&[number, number, number, edge, edge + 1]);

@@ -1,0 +1,297 @@
+//! Lets the model in `testing/model/` execute the rules of a node. This is not part of the stable interface.
+//!
+//! A node has one lock, and its time stands still. Owners, requests and numbers are small integers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::NodeState;
+use crate::core::clocks::ClockRecord;
+use crate::core::members::generation::Generations;
+use crate::core::members::marker::evictions::EvictionRecord;
+use crate::core::members::marker::stored::{Claim, Phase, Recovery, ServerRun, StoredMarker};
+use crate::core::members::marker::{ClusterInfo, HEADROOM, Marker};
+use crate::core::members::settings::ClusterSettings;
+use crate::core::names::{OwnerId, Resource};
+use crate::core::op::{Hold, NewLease, Op};
+use crate::core::rebuild::tombstone::{Holder, Tombstone, burial, doubted};
+use crate::core::rebuild::witness::Witness;
+use crate::core::shared::{Access, Slots, Take, UPGRADABLE_SLOT};
+use crate::core::stored::codes::Blocker;
+use crate::core::stored::entry::{Call, Entry};
+use crate::core::time::WallTime;
+use crate::core::token::FencingToken;
+use crate::core::vote::Vote;
+
+/// The time of the number zero. Each further one is a grant's range of tokens later.
+const ZERO: u64 = 1_800_000_000_000_000;
+const NOW: WallTime = WallTime::from_micros(ZERO + 1_000_000);
+const LEASE: Duration = Duration::from_mins(1);
+const RUN: &str = "run";
+const OWNERS: [&str; 2] = ["owner", "rival"];
+
+/// The values that an owner can have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Kind {
+    /// The whole lock.
+    Whole,
+    /// The entry of an upgradable reader.
+    Reader,
+    /// The entry of its upgrade.
+    Upgrade,
+}
+
+impl Kind {
+    /// All of them.
+    pub const ALL: [Self; 3] = [Self::Whole, Self::Reader, Self::Upgrade];
+
+    fn slots(self) -> Option<Arc<Slots>> {
+        let reader = Slots { numbers: vec![UPGRADABLE_SLOT], total: UPGRADABLE_SLOT };
+        match self {
+            Self::Whole => None,
+            Self::Reader => Some(Arc::new(reader)),
+            Self::Upgrade => Some(Arc::new(Slots::any(Access::Upgrade))),
+        }
+    }
+
+    fn holder(self, owner: &str) -> Holder<'_> {
+        match self {
+            Self::Whole => Holder::of_lock(owner),
+            _ => Holder::of_entry(owner, self == Self::Upgrade),
+        }
+    }
+}
+
+/// What an [`Order`] does. The variants are those of `Op`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[allow(missing_docs, reason = "the operations explain these")]
+pub enum Verb {
+    /// A reader that `follows` a step is a downgrade.
+    Acquire {
+        request: u8,
+        token: u8,
+        follows: Option<u8>,
+    },
+    Extend,
+    Copy {
+        since: u8,
+    },
+    Release {
+        tombstone: bool,
+    },
+    Bury,
+    Undo {
+        request: u8,
+        of_copy: bool,
+    },
+    RecordStep,
+    CutOff,
+    CutOffOwner,
+    DeleteStale {
+        since: u8,
+    },
+}
+
+/// An operation for one of the two owners.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[allow(missing_docs, reason = "the operations explain these")]
+pub struct Order {
+    pub owner: u8,
+    pub kind: Kind,
+    pub number: u8,
+    pub verb: Verb,
+}
+
+/// The value of an owner on a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(missing_docs, reason = "an entry has the same")]
+pub struct Value {
+    pub number: u8,
+    pub since: u8,
+}
+
+const fn micros(number: u8) -> u64 {
+    ZERO + 64 * number as u64
+}
+
+fn small(micros: u64) -> u8 {
+    u8::try_from(micros.saturating_sub(ZERO) / 64).unwrap_or(u8::MAX)
+}
+
+fn name() -> Resource {
+    Resource::new("lock").expect("it is a name")
+}
+
+impl Order {
+    fn op(self) -> Op {
+        let (lock, owner) = (name(), OwnerId::unchecked(OWNERS[usize::from(self.owner)]));
+        let (number, slots, min_hold) = (micros(self.number), self.kind.slots(), Duration::ZERO);
+        let hold = Hold { lock: &lock, owner: &owner, share: slots.as_ref(), min_hold };
+        let call = |request: u8| Call::of_client(number, request.into());
+        match self.verb {
+            Verb::Acquire { request, token, follows } => {
+                let (call, token) = (call(request), FencingToken::new(micros(token)));
+                let (lease, turn) = (LEASE, None);
+                if self.kind == Kind::Whole {
+                    return Op::Acquire {
+                        lock,
+                        owner,
+                        lease,
+                        min_hold,
+                        call,
+                        token,
+                        plain: false,
+                        turn,
+                    };
+                }
+                let is_reader = self.kind == Kind::Reader;
+                let take = Arc::new(Take {
+                    access: if is_reader { Access::UpgradableRead } else { Access::Upgrade },
+                    start: UPGRADABLE_SLOT,
+                    low_start: None,
+                    taken: None,
+                    priority: number,
+                    is_downgrade: is_reader && follows.is_some(),
+                    follows: follows.map(micros),
+                    counts_old_permits: false,
+                });
+                Op::AcquireShare { lock, owner, take, lease, call, token, turn }
+            }
+            Verb::Extend => hold.extend(number, NewLease::AtLeast(LEASE)),
+            Verb::Copy { since } => hold.copy(number, micros(since), LEASE, true),
+            Verb::Release { tombstone } => hold.release(number, false, tombstone),
+            Verb::Bury => burial(&hold.release(number, false, true)).expect("it has a tombstone"),
+            Verb::Undo { request, of_copy } => {
+                hold.undo(if of_copy { call(request).copied() } else { call(request) }, false)
+            }
+            Verb::RecordStep => Op::RecordStep { lock, number },
+            Verb::CutOff => Op::CutOff { lock, owner, slots, cutoff: number },
+            Verb::CutOffOwner => Op::CutOffOwner { lock, owner, cutoff: number },
+            Verb::DeleteStale { since } => {
+                Op::DeleteStale { lock, owner, slots, cutoff: number, since: micros(since) }
+            }
+        }
+    }
+}
+
+/// One of three nodes of format 3.
+#[derive(Clone, Debug)]
+pub struct Node(NodeState);
+
+impl Default for Node {
+    fn default() -> Self {
+        let mut node = Self(NodeState::default());
+        node.mark(FencingToken::ZERO, Phase::VotesFrom { time: NOW, claim: None });
+        node
+    }
+}
+
+impl Node {
+    fn mark(&mut self, floor_base: FencingToken, phase: Phase) {
+        let marker = Marker {
+            cluster: ClusterInfo { id: "cluster".to_owned(), nodes: 3, max_lease: LEASE },
+            nonce: None,
+            run_id: RUN.to_owned(),
+            voting_from: WallTime::default(),
+            floor_base,
+            highest_time: NOW.plus(HEADROOM),
+            durable: false,
+            clock: ClockRecord { first: None, baseline: None },
+            cause: None,
+        };
+        let recovery = Recovery {
+            generations: Arc::new(Generations::first(0, 3)),
+            phase,
+            settings: ClusterSettings::new(LEASE, LEASE, vec![1, 2, 3]),
+            is_indexed: true,
+            promotion: None,
+            evictions: EvictionRecord::default(),
+            reclaims_from: None,
+        };
+        self.0.marker = Some(Box::new(StoredMarker { marker, recovery: Some(recovery) }));
+    }
+
+    /// Executes an order. Unless it `is_recorded`, the highest token stays as it was.
+    pub fn execute(&mut self, order: Order, is_recorded: bool) -> Vote {
+        let tokens = self.0.tokens.clone();
+        let vote = self.0.execute(NOW, &ServerRun::new(RUN), &order.op()).vote;
+        if !is_recorded {
+            self.0.tokens = tokens;
+        }
+        vote
+    }
+
+    /// The node that a rebuild makes of these peers, which get the releases that they have missed.
+    pub fn rebuilt(peers: &mut [Self; 2], reads_tombstones: bool) -> Self {
+        let lock = name();
+        let values = peers.each_ref().map(|peer| peer.0.stored_lock(&lock, NOW));
+        let values = values.each_ref().map(Option::as_ref);
+        let mut tombstones = Vec::new();
+        for holder in doubted(&values).into_iter().filter(|_| reads_tombstones) {
+            let found = peers.iter().filter_map(|peer| peer.0.stored_lock(&holder.key(&lock), NOW));
+            tombstones.extend(found.filter_map(|it| Some((holder, Tombstone::read(&it.value)?))));
+        }
+        let witness = Witness::of((&lock, &values), &tombstones, 3);
+        for (peer, release) in &witness.missed {
+            peers[*peer].0.execute(NOW, &ServerRun::new(RUN), release);
+        }
+        let (mut node, until) = (Self::default(), NOW.plus(LEASE));
+        let claim = Some(Claim { id: 1, until, copied: 0 });
+        node.mark(FencingToken::ZERO, Phase::VotesFrom { time: until, claim });
+        node.0.store(1, &[(lock, witness.copy())], NOW);
+        let floor = peers.iter().map(Self::highest).max().unwrap_or_default();
+        node.mark(floor.last_of_grant(), Phase::VotesFrom { time: NOW, claim: None });
+        node
+    }
+
+    fn highest(&self) -> FencingToken {
+        let base = self.0.marker().map(|marker| marker.floor_base).unwrap_or_default();
+        self.0.highest_token(FencingToken::MAX).max(base)
+    }
+
+    /// The node accepts only tokens above this one.
+    pub fn floor(&self) -> u8 {
+        small(self.highest().as_u64())
+    }
+
+    fn entry(&self, owner: &str, kind: Kind) -> Option<Entry> {
+        let lock = self.0.lock(&name(), NOW)?;
+        if kind == Kind::Whole {
+            return (lock.owner.as_str() == owner).then_some(lock.entry);
+        }
+        self.0.stored_lock(&name(), NOW)?.shares?.iter().find_map(|share| {
+            (share.id() == (owner.into(), kind == Kind::Upgrade)).then_some(share.entry)
+        })
+    }
+
+    /// The value of this kind that an owner has.
+    pub fn value(&self, owner: u8, kind: Kind) -> Option<Value> {
+        let entry = self.entry(OWNERS[usize::from(owner)], kind)?;
+        Some(Value { number: small(entry.number()), since: small(entry.since()) })
+    }
+
+    /// Whether the key has a placeholder.
+    pub fn has_placeholder(&self) -> bool {
+        self.0.entry(&name(), NOW).is_some_and(|it| Blocker::of(it.since()) == Blocker::Placeholder)
+    }
+
+    /// All data. Nodes with the same text give the same answers.
+    pub fn describe(&self) -> String {
+        let (node, lock) = (&self.0, name());
+        let holders = OWNERS.into_iter().flat_map(|owner| Kind::ALL.map(|kind| (owner, kind)));
+        let of_holder = |(owner, kind): (&str, Kind)| {
+            (
+                self.entry(owner, kind),
+                node.tombstones.released_up_to(&lock, kind.holder(owner), NOW),
+            )
+        };
+        let numbers =
+            [&node.tokens, &node.stale.cutoffs, &node.stale.ahead].map(|it| it.highest(&lock));
+        let bases =
+            (node.marker().map(|it| it.floor_base), node.shares.get(&lock).map(|it| it.base));
+        format!(
+            "{:?}",
+            (node.entry(&lock, NOW), holders.map(of_holder).collect::<Vec<_>>(), numbers, bases)
+        )
+    }
+}

@@ -1,0 +1,6 @@
+-- Recognises the calls of one request (see core/stored/entry.rs). Scripts that call it begin with this file.
+
+-- Whether only a round of the request that has `asked` has taken the lock, or this is a rebuild's copy of an earlier one.
+local function is_of_request(lock, asked)
+  return lock.request == asked.request or lock.number < asked.number and lock.request == 'COPY_TAG' .. string.sub(asked.request, 7)
+end

@@ -1,0 +1,101 @@
+//! Numbers the different states of a node, and remembers their answers. So the library executes each order only once for
+//! each state.
+
+use std::collections::HashMap;
+
+use everlock::Vote;
+use everlock::explored::{Kind, Node, Order, Value};
+use parking_lot::RwLock;
+
+/// The number of a node's state.
+pub(super) type Id = u32;
+
+/// What an inspection shows of a node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Seen {
+    values: [[Option<Value>; 3]; 2],
+    pub(super) has_placeholder: bool,
+    pub(super) floor: u8,
+}
+
+impl Seen {
+    pub(super) const fn value(&self, owner: u8, kind: Kind) -> Option<Value> {
+        self.values[owner as usize][kind as usize]
+    }
+}
+
+/// A node's vote, as far as clients depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// It has granted, extended, cut off or deleted.
+    Yes,
+    /// It has taken the lock, but does not count.
+    Taken,
+    No,
+}
+
+#[derive(Debug, Default)]
+struct Tables {
+    states: Vec<(Node, Seen)>,
+    ids: HashMap<String, Id>,
+    answers: HashMap<(Id, Order, bool), (Id, Answer)>,
+    rebuilds: HashMap<[Id; 2], [Id; 3]>,
+}
+
+impl Tables {
+    fn id(&mut self, node: Node) -> Id {
+        *self.ids.entry(node.describe()).or_insert_with(|| {
+            let values = [0, 1].map(|owner| Kind::ALL.map(|kind| node.value(owner, kind)));
+            let seen =
+                Seen { values, has_placeholder: node.has_placeholder(), floor: node.floor() };
+            self.states.push((node, seen));
+            Id::try_from(self.states.len() - 1).expect("the states fit into memory")
+        })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Nodes(RwLock<Tables>);
+
+impl Nodes {
+    pub(super) fn empty(&self) -> Id {
+        self.0.write().id(Node::default())
+    }
+
+    pub(super) fn seen(&self, id: Id) -> Seen {
+        self.0.read().states[id as usize].1
+    }
+
+    pub(super) fn execute(&self, id: Id, order: Order, is_recorded: bool) -> (Id, Answer) {
+        let key = (id, order, is_recorded);
+        if let Some(known) = self.0.read().answers.get(&key) {
+            return *known;
+        }
+        let mut node = self.0.read().states[id as usize].0.clone();
+        let answer = match node.execute(order, is_recorded) {
+            Vote::Granted
+            | Vote::Extended { .. }
+            | Vote::Released { .. }
+            | Vote::Undone { deleted: true } => Answer::Yes,
+            vote if vote.may_be_taken() => Answer::Taken,
+            _ => Answer::No,
+        };
+        let mut tables = self.0.write();
+        let result = (tables.id(node), answer);
+        tables.answers.insert(key, result);
+        result
+    }
+
+    /// The rebuilt node, and then its peers.
+    pub(super) fn rebuild(&self, peers: [Id; 2], reads_tombstones: bool) -> [Id; 3] {
+        if let Some(known) = self.0.read().rebuilds.get(&peers) {
+            return *known;
+        }
+        let mut nodes = peers.map(|id| self.0.read().states[id as usize].0.clone());
+        let rebuilt = Node::rebuilt(&mut nodes, reads_tombstones);
+        let ([one, other], mut tables) = (nodes, self.0.write());
+        let result = [rebuilt, one, other].map(|node| tables.id(node));
+        tables.rebuilds.insert(peers, result);
+        result
+    }
+}

@@ -1,0 +1,221 @@
+//! The owner's requests, as its proxies execute them.
+
+use everlock::explored::{Kind, Order, Value, Verb};
+
+use super::Config;
+use super::nodes::Answer;
+use super::state::{ALL, Action, Clock, Copying, OWNER, Request, Set, State, is_quorum, members};
+
+const RELEASE: Verb = Verb::Release { tombstone: true };
+
+const fn order(kind: Kind, number: u8, verb: Verb) -> Order {
+    Order { owner: OWNER, kind, number, verb }
+}
+
+const fn bit(kind: Kind) -> u8 {
+    1 << kind as u8
+}
+
+impl Config {
+    pub(super) fn requests(&self, state: &State, actions: &mut Vec<Action>) {
+        let is_allowed = |request: &&Request| match (request, state.holds) {
+            (Request::Write, holds) => holds.is_none_or(|kind| kind == Kind::Whole),
+            (Request::Read, holds) => holds.is_none_or(|kind| kind == Kind::Reader),
+            (Request::Extend, holds) => holds.is_some(),
+            (Request::Upgrade, holds) => holds == Some(Kind::Reader),
+            (Request::Downgrade, holds) => holds.is_some_and(|kind| kind != Kind::Reader),
+            (Request::Release | Request::ReleaseByName, _) => state.owes != 0,
+        };
+        let next = self.script.get(usize::from(state.requests)).copied().unwrap_or_default();
+        for &request in next.iter().filter(is_allowed) {
+            for (clock, on) in
+                Clock::ALL.into_iter().flat_map(|it| (0..=ALL).map(move |on| (it, on)))
+            {
+                // At first, all nodes are alike, and so are the proxies.
+                let is_first = state.requests == 0 && !state.rival_has_tried;
+                let is_new = !is_first || (on + 1).is_power_of_two() && clock == Clock::Ahead;
+                if is_new && state.is_clear(clock.proxy(), on) {
+                    actions.push(Action::Ask { request, clock, on });
+                }
+            }
+        }
+    }
+
+    /// Executes an order on these nodes. Returns those that have answered yes.
+    pub(super) fn execute(&self, state: &mut State, on: Set, order: Order) -> Set {
+        members(on)
+            .filter(|node| self.answer(state, *node, order) == Answer::Yes)
+            .map(|node| 1 << node)
+            .sum()
+    }
+
+    pub(super) fn answer(&self, state: &mut State, node: usize, order: Order) -> Answer {
+        let is_recorded = match order.verb {
+            Verb::Extend => self.rules.extension_is_recorded,
+            Verb::Release { .. } => self.rules.release_is_recorded,
+            _ => true,
+        };
+        let answer;
+        (state.nodes[node], answer) = self.nodes.execute(state.nodes[node], order, is_recorded);
+        answer
+    }
+
+    fn values(&self, state: &State, on: Set, kind: Kind) -> Vec<Value> {
+        members(on)
+            .filter_map(|node| self.nodes.seen(state.nodes[node]).value(OWNER, kind))
+            .collect()
+    }
+
+    /// A token that these nodes accept. A client learns it from a round that fails.
+    pub(super) fn token(&self, state: &mut State, reading: u8, on: Set) -> u8 {
+        let floors = members(on).map(|node| self.nodes.seen(state.nodes[node]).floor + 1);
+        let token = floors.fold(reading, u8::max);
+        state.highest = state.highest.max(token);
+        token
+    }
+
+    pub(super) fn ask(
+        &self,
+        state: &mut State,
+        request: Request,
+        clock: Clock,
+        on: Set,
+    ) -> Option<()> {
+        state.requests += 1;
+        let step = Some(state.step);
+        match request {
+            Request::Write => self.acquire(state, (Kind::Whole, None), clock, on),
+            Request::Read => self.acquire(state, (Kind::Reader, None), clock, on),
+            Request::Upgrade => self.acquire(state, (Kind::Upgrade, step), clock, on),
+            Request::Downgrade => self.acquire(state, (Kind::Reader, step), clock, on),
+            Request::Extend => self.extend(state, state.holds?, clock, on),
+            Request::Release => self.release(state, clock, on),
+            Request::ReleaseByName => {
+                is_quorum(on).then(|| self.release_by_name(state, clock, on))?;
+            }
+        }
+        Some(())
+    }
+
+    fn acquire(
+        &self,
+        state: &mut State,
+        (kind, follows): (Kind, Option<u8>),
+        clock: Clock,
+        on: Set,
+    ) {
+        let (proxy, request, reading) = (clock.proxy(), state.requests, state.read(clock));
+        let token = self.token(state, reading, on);
+        let number = if self.rules.number_follows_token { token } else { reading };
+        let acquire = order(kind, number, Verb::Acquire { request, token, follows });
+        let granted = self.execute(state, on, acquire);
+        let (has_won, downgrades) = (is_quorum(granted), kind == Kind::Reader && follows.is_some());
+        let undo = order(kind, number, Verb::Undo { request, of_copy: false });
+        state.send((proxy, ALL & !on), acquire, has_won);
+        if !has_won {
+            // The undo is late on the nodes that have taken the lock, too.
+            state.send((proxy, ALL & !on | granted), undo, false);
+            self.execute(state, on & !granted, undo);
+            state.unanswered += 1;
+            if downgrades {
+                (state.holds, state.owes) = (None, state.owes | bit(kind));
+            }
+            return;
+        }
+        self.execute(state, on & !granted, undo);
+        state.owes =
+            if follows.is_some() { state.owes & !state.holds.map_or(0, bit) } else { state.owes }
+                | bit(kind);
+        (state.holds, state.step, state.confirmed) = (Some(kind), number, granted);
+        state.may_be_stray |= request > 1 && on != ALL;
+        self.plan_copies(state, proxy, order(kind, number, Verb::Copy { since: number }), granted);
+        if kind == Kind::Upgrade {
+            self.follow(state, (proxy, on), order(kind, number, Verb::Extend));
+        }
+        if let Some(step) = follows.filter(|_| downgrades) {
+            for writer in [Kind::Whole, Kind::Upgrade] {
+                self.follow(state, (proxy, on), order(writer, step.min(number), RELEASE));
+            }
+        }
+    }
+
+    /// Sends an order to all nodes, which is as late as the request before it.
+    fn follow(&self, state: &mut State, (proxy, on): (usize, Set), order: Order) -> Set {
+        let done = self.execute(state, on, order);
+        state.send((proxy, ALL & !on), order, false);
+        if order.verb == RELEASE && on != ALL && self.rules.buries {
+            self.execute(state, on, Order { verb: Verb::Bury, ..order });
+        }
+        done
+    }
+
+    fn plan_copies(&self, state: &mut State, proxy: usize, copy: Order, confirmed: Set) {
+        let copying = Copying { proxy, copy, confirmed, is_sent: false };
+        state.copying = Some(copying).filter(|_| self.copies && confirmed != ALL);
+    }
+
+    fn extend(&self, state: &mut State, kind: Kind, clock: Clock, on: Set) {
+        let (to, mut number) = ((clock.proxy(), on), state.read(clock));
+        let mut extended = self.follow(state, to, order(kind, number, Verb::Extend));
+        let found = self.values(state, extended, kind);
+        let highest = found.iter().map(|value| value.number).fold(number, u8::max);
+        if is_quorum(extended) && highest > number && self.rules.extension_catches_up {
+            number = highest;
+            extended = self.follow(state, to, order(kind, number, Verb::Extend));
+        }
+        match found.iter().map(|value| value.since).min().filter(|_| is_quorum(extended)) {
+            Some(since) => {
+                (state.step, state.confirmed) = (number, extended);
+                self.plan_copies(state, to.0, order(kind, number, Verb::Copy { since }), extended);
+            }
+            None => state.unanswered += 1,
+        }
+    }
+
+    /// Sends the release of one kind. Returns the highest number that it has left on the nodes that answer.
+    fn release_kind(
+        &self,
+        state: &mut State,
+        to: (usize, Set),
+        kind: Kind,
+        up_to: u8,
+    ) -> Option<u8> {
+        let deleted = self.follow(state, to, order(kind, up_to, RELEASE));
+        if kind == Kind::Upgrade && deleted != 0 && self.rules.release_ends_reader {
+            self.follow(state, to, order(Kind::Reader, up_to, RELEASE));
+        }
+        self.values(state, to.1, kind).iter().map(|value| value.number).max()
+    }
+
+    fn release(&self, state: &mut State, clock: Clock, on: Set) {
+        let up_to = if self.rules.release_names_step { state.step } else { state.read(clock) };
+        let (owes, to) = (state.owes, (clock.proxy(), on));
+        (state.holds, state.confirmed) = (None, 0);
+        for kind in Kind::ALL.into_iter().filter(|kind| owes & bit(*kind) != 0) {
+            match self.release_kind(state, to, kind, up_to) {
+                _ if !is_quorum(on) => {}
+                None => state.owes &= !bit(kind),
+                Some(shown) => {
+                    if self.rules.shown_step_is_recorded {
+                        self.execute(state, on, order(kind, shown, Verb::RecordStep));
+                    }
+                    state.step = state.step.max(shown);
+                }
+            }
+        }
+    }
+
+    fn release_by_name(&self, state: &mut State, clock: Clock, on: Set) {
+        let (owes, proxy, present) = (state.owes, clock.proxy(), state.read(clock));
+        (state.holds, state.owes, state.confirmed) = (None, 0, 0);
+        for kind in Kind::ALL.into_iter().filter(|kind| owes & bit(*kind) != 0) {
+            let Some(shown) = self.release_kind(state, (proxy, on), kind, present) else {
+                continue;
+            };
+            let has_it = |node: &usize| !self.values(state, 1 << node, kind).is_empty();
+            let again: Set = members(on).filter(has_it).map(|node| 1 << node).sum();
+            let again = if self.rules.release_repeats_everywhere { on } else { again };
+            self.release_kind(state, (proxy, again), kind, shown);
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! All steps of one owner, through proxies with different clocks.
+
+use everlock_model::configs::{again, conversions, copied, one_attempt, rebuilds, released_twice};
+use everlock_model::together::{Config, FREE, KEPT, Rules};
+
+#[track_caller]
+fn breaks(setting: fn(&mut Config), promise: &'static str, change: impl FnOnce(&mut Rules)) {
+    let mut config = Config::default();
+    setting(&mut config);
+    change(&mut config.rules);
+    super::breaks(config, promise);
+}
+
+#[test]
+fn the_number_of_an_acquire_must_not_be_below_its_token() {
+    breaks(again, KEPT, |rules| rules.number_follows_token = false);
+}
+
+#[test]
+fn nodes_must_record_the_number_of_an_extension() {
+    breaks(again, KEPT, |rules| rules.extension_is_recorded = false);
+}
+
+#[test]
+fn an_extension_must_not_end_with_a_lower_number_than_the_lock_has() {
+    breaks(again, KEPT, |rules| rules.extension_catches_up = false);
+}
+
+#[test]
+fn nodes_must_record_the_number_of_a_release() {
+    breaks(again, KEPT, |rules| rules.release_is_recorded = false);
+}
+
+#[test]
+fn a_release_with_a_higher_number_must_go_to_all_nodes() {
+    breaks(again, KEPT, |rules| rules.release_repeats_everywhere = false);
+}
+
+#[test]
+fn a_release_without_a_response_must_name_its_step() {
+    breaks(again, KEPT, |rules| rules.release_names_step = false);
+}
+
+#[test]
+fn a_quorum_must_record_a_step_that_one_node_has_shown() {
+    breaks(released_twice, KEPT, |rules| rules.shown_step_is_recorded = false);
+}
+
+#[test]
+fn a_minority_takes_a_held_lock_for_a_leftover() {
+    breaks(copied, KEPT, |rules| rules.cutoff_needs_quorum = false);
+}
+
+#[test]
+fn a_rebuild_spreads_a_short_lock_whose_release_one_node_has_missed() {
+    breaks(rebuilds, FREE, |rules| rules.buries = false);
+}
+
+#[test]
+fn a_rebuild_spreads_a_lock_that_has_a_tombstone() {
+    breaks(rebuilds, FREE, |rules| rules.reads_tombstones = false);
+}
+
+#[test]
+fn the_tombstone_of_a_stray_copy_hides_a_valid_lock() {
+    breaks(copied, KEPT, |rules| rules.only_releases_bury = false);
+}
+
+#[test]
+fn rebuilds_spread_a_lock_that_all_peers_have_after_its_release() {
+    breaks(rebuilds, FREE, |rules| rules.repeats_releases = false);
+}
+
+#[test]
+fn rebuilds_spread_the_call_of_an_attempt_that_has_failed() {
+    breaks(one_attempt, FREE, |rules| rules.undoes_copies = false);
+}
+
+#[test]
+fn the_undo_after_a_success_deletes_the_copies_of_the_grant() {
+    breaks(one_attempt, KEPT, |rules| rules.spares_copies_of_grants = false);
+}
+
+#[test]
+fn a_reader_outlives_the_release_of_its_upgrade() {
+    breaks(conversions, FREE, |rules| rules.release_ends_reader = false);
+}
