@@ -112,6 +112,9 @@ impl World {
             }
             Harm::Cut(link) => self.wire(link).cut(until),
         }
+        if let Harm::Delay(Link::Node { .. }) | Harm::Cut(Link::Node { .. }) = harm {
+            notes.record(Event::LinkDown { from, until });
+        }
         notes.say(format_args!("{harm:?} for {length} ms"));
         notes.wait_until(|| until).await;
         if let Harm::Cut(Link::Node { proxy, .. }) = harm {
@@ -122,7 +125,8 @@ impl World {
     /// Restarts a node that is down for this many milliseconds, and waits until it votes again.
     pub(crate) async fn restart(&self, node: usize, length: u64) {
         let _alone = self.restarting.lock().await;
-        let until = self.notes.now() + length * 1_000;
+        let from = self.notes.now();
+        let until = from + length * 1_000;
         self.notes.say(format_args!("node {node} is down for {length} ms, and then empty"));
         for proxy in 0..self.proxies.len() {
             self.wire(Link::Node { proxy, node }).cut(until);
@@ -137,6 +141,7 @@ impl World {
         };
         let rebuilt = tokio::time::timeout(RECOVERY, rebuilding).await;
         assert!(rebuilt.is_ok(), "node {node} does not vote again");
+        self.notes.record(Event::NodeLost { from, until: self.notes.now() });
         self.notes.say(format_args!("node {node} votes again"));
     }
 

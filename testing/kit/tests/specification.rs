@@ -124,6 +124,11 @@ fn not_held_is_false_within_the_validity() {
     let denied = |at| Event::Denied { key: "k".into(), owner: "job".into(), at, valid_until: 120 };
     assert_eq!(with(&[denied(119)]), [Rule::FalseNotHeld]);
     assert_eq!(with(&[denied(120)]), []);
+    let (key, owner) = ("k".into(), "job".into());
+    assert_eq!(
+        with(&[Event::DowngradeDenied { key, owner, at: 119, valid_until: 120 }]),
+        [Rule::LostDowngrade]
+    );
 }
 
 #[test]
@@ -144,7 +149,35 @@ fn a_released_lock_must_be_free() {
     assert_eq!(with(&[fault(), probed(false, true), stays(300)]), [Rule::BlockedAfterRestart]);
     assert_eq!(with(&[fault(), probed(false, true), stays(301)]), []);
     assert_eq!(with(&[fault(), left()]), [Rule::KeyLeft]);
-    assert_eq!(with(&[left()]), [Rule::LeftWithoutFault]);
+    assert_eq!(with(&[left()]), [Rule::KeyLeft]);
+}
+
+#[test]
+fn a_lock_may_stay_only_after_three_faults_at_once() {
+    let (key, job) = (|| "k".to_owned(), || "job".to_owned());
+    let all = [
+        Event::KeyLeft { key: key(), at: 300 },
+        Event::Listed { key: key(), owner: job() },
+        Event::Failed { key: key(), owner: job(), at: 115 },
+        Event::Releasing { key: key(), owner: job(), from: 120, until: 125 },
+        Event::LinkDown { from: 118, until: 140 },
+        Event::NodeLost { from: 130, until: 150 },
+    ];
+    assert_eq!(with(&all), [Rule::LeftByThreeFaults]);
+    for (index, other) in [
+        (1, Event::Listed { key: key(), owner: "one".into() }),
+        (2, Event::Failed { key: key(), owner: "one".into(), at: 115 }),
+        (2, Event::Failed { key: key(), owner: job(), at: 50 }),
+        (2, Event::Failed { key: key(), owner: job(), at: 141 }),
+        (4, Event::LinkDown { from: 126, until: 140 }),
+        (4, Event::LinkDown { from: 100, until: 119 }),
+        (5, Event::NodeLost { from: 141, until: 150 }),
+        (5, Event::NodeLost { from: 100, until: 119 }),
+    ] {
+        let mut events = all.clone();
+        events[index] = other;
+        assert_eq!(with(&events), [Rule::KeyLeft], "{events:?}");
+    }
 }
 
 #[test]

@@ -187,7 +187,8 @@ impl Run {
         for (key, token) in grant.tokens {
             let (owner, asked) = (job.owner.clone(), job.asked);
             if outcome == "lost" {
-                let since = from.max(last.saturating_sub(micros(job.lease)));
+                // The first lease begins before the command does.
+                let since = asked.max(last.saturating_sub(micros(job.lease)));
                 self.recorder.add(Event::Lost {
                     key: key.clone(),
                     owner: owner.clone(),

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use everlock_testkit::history::Event;
 use everlock_testkit::{Dice, Door, FaultProxy, Flow, Signal};
 use futures_util::future::{join_all, join3};
 use tokio::time::{sleep, timeout};
@@ -74,6 +75,7 @@ impl Run {
             "link: replies lost",
             "link: refused",
         ];
+        let from = now();
         self.recorder.fault(kinds[choice], name);
         match choice {
             0 => link.both(Flow::Delay(dice.mostly_short(10, 400))),
@@ -88,6 +90,7 @@ impl Run {
         }
         sleep(dice.mostly_short(50, LONGEST)).await;
         link.heal().await;
+        self.recorder.add(Event::LinkDown { from, until: now() });
         // These connections deliver nothing more. The proxy notices that after its timeout, or after a reset.
         if matches!(choice, 3 | 4) && dice.one_in(2) {
             link.reset_connections();
@@ -123,6 +126,7 @@ impl Run {
     /// Restarts a node, and waits until the proxies have rebuilt it. Returns whether they have.
     pub(super) async fn restart_node(&self, node: usize) -> bool {
         let (deployment, name) = (&self.deployment, format!("node {node}"));
+        let from = now();
         self.recorder.fault("node: kill -9, and an empty start", &name);
         deployment.probes.faulty.lock().unwrap()[node] = true;
         let nodes = Arc::clone(&deployment.nodes);
@@ -134,6 +138,7 @@ impl Run {
             }
         };
         let is_back = timeout(BACK_WITHIN, rebuilt).await.is_ok();
+        self.recorder.add(Event::NodeLost { from, until: now() });
         if is_back {
             self.recorder.note(&format!("{name}: votes again"));
         } else {

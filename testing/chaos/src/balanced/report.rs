@@ -46,11 +46,7 @@ pub(super) fn judge(run: &Run, from: u64) -> Verdict {
     let breaches: Vec<_> = findings.iter().filter(|finding| finding.rule.fails()).collect();
     // Further breaches of a lock often have the same cause.
     let mut shown = BTreeSet::new();
-    // A lock that has ended within its validity may be a breach that no rival has used.
-    let denials = findings.iter().filter(|finding| finding.rule == Rule::FalseNotHeld);
-    for breach in
-        breaches.iter().copied().chain(denials).filter(|it| shown.insert(&it.key)).take(EXAMPLES)
-    {
+    for breach in breaches.iter().filter(|it| shown.insert(&it.key)).take(EXAMPLES) {
         println!("\nevents before {:?} of {} at {}:", breach.rule, breach.key, breach.at);
         for line in events_before(breach, recorder.lines()) {
             println!("  {line}");

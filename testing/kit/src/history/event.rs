@@ -88,6 +88,8 @@ pub enum Event {
     Lost { key: String, owner: String, since: u64, at: u64 },
     /// A holder got `not_held` or `held_by_another`.
     Denied { key: String, owner: String, at: u64, valid_until: u64 },
+    /// The same for a writer that had stopped writing, and asked for a downgrade.
+    DowngradeDenied { key: String, owner: String, at: u64, valid_until: u64 },
     /// An owner was promised a minimum hold. A release without `minHold` ends it.
     Minimum { key: String, owner: String, from: u64, until: u64 },
     /// A revocation was sent, and its result is unknown.
@@ -102,6 +104,16 @@ pub enum Event {
     Probed { key: String, at: u64, free: bool, restarted: bool },
     /// A node had the key of a lock after all faults had healed.
     KeyLeft { key: String, at: u64 },
+    /// The list has shown this holder after all faults had healed.
+    Listed { key: String, owner: String },
+    /// An acquire, a conversion or an extension that was sent `at` this time has failed, or got no response.
+    Failed { key: String, owner: String, at: u64 },
+    /// A release was under way.
+    Releasing { key: String, owner: String, from: u64, until: u64 },
+    /// A link from a proxy to a node was cut, or has held back its messages.
+    LinkDown { from: u64, until: u64 },
+    /// A node has lost its data, and did not vote until it was rebuilt.
+    NodeLost { from: u64, until: u64 },
     /// A pause that was injected, or measured outside the product.
     Pause { from: u64, until: u64 },
     /// The nodes' clocks differ by up to this time.
@@ -128,16 +140,23 @@ impl Event {
             Self::Held(Held { key, .. })
             | Self::Lost { key, .. }
             | Self::Denied { key, .. }
+            | Self::DowngradeDenied { key, .. }
             | Self::Minimum { key, .. }
             | Self::Revoking { key, .. }
             | Self::Revoked { key, .. }
             | Self::Unanswered { key, .. }
             | Self::MayStay { key, .. }
             | Self::Probed { key, .. }
+            | Self::Listed { key, .. }
+            | Self::Failed { key, .. }
+            | Self::Releasing { key, .. }
             | Self::KeyLeft { key, .. } => Some(key),
-            Self::Pause { .. } | Self::Clocks { .. } | Self::Fault { .. } | Self::Call { .. } => {
-                None
-            }
+            Self::Pause { .. }
+            | Self::LinkDown { .. }
+            | Self::NodeLost { .. }
+            | Self::Clocks { .. }
+            | Self::Fault { .. }
+            | Self::Call { .. } => None,
         }
     }
 }

@@ -17,6 +17,8 @@ pub enum Rule {
     Revocation,
     /// A holder was told within its validity that it does not have the lock.
     FalseNotHeld,
+    /// The same in the response to a downgrade.
+    LostDowngrade,
     /// A holder that renews lost its lock without a pause.
     LostHolder,
     /// A released lock is not free.
@@ -25,21 +27,14 @@ pub enum Rule {
     BlockedAfterRestart,
     /// A node has the key of a released lock.
     KeyLeft,
-    /// One of the last three, in a history without any fault.
-    LeftWithoutFault,
+    /// One of the last three, after the three faults at once that are a stated limit.
+    LeftByThreeFaults,
 }
 
 impl Rule {
-    /// Whether a finding fails a run. The others concern availability under faults, and are counted.
+    /// Whether a finding fails a run. The others are counted.
     pub const fn fails(self) -> bool {
-        matches!(
-            self,
-            Self::Exclusion
-                | Self::TokenOrder
-                | Self::MinimumHold
-                | Self::Revocation
-                | Self::LeftWithoutFault
-        )
+        !matches!(self, Self::LostDowngrade | Self::LeftByThreeFaults)
     }
 }
 

@@ -7,6 +7,7 @@
 mod checker;
 mod event;
 mod finding;
+mod limit;
 mod specification;
 mod turns;
 

@@ -1,10 +1,11 @@
 //! What everlock promises, in terms of what its users see.
 //!
-//! There is one limit: a release or a downgrade without `step` that got no response may affect a later
+//! Safety has one limit: a release or a downgrade without `step` that got no response may affect a later
 //! acquisition with the same uuid. Nothing else excuses a second holder, and nothing a token out of order.
 
 use std::collections::{BTreeMap, HashMap};
 
+use super::limit::is_left_by_three_faults;
 use super::{Event, Finding, Held, Kind, Rule};
 
 /// A minimum hold may be short by this many microseconds, plus the spread of the nodes' clocks.
@@ -18,9 +19,9 @@ pub fn check(events: &[Event]) -> Vec<Finding> {
         match (event, event.key()) {
             (Event::Held(held), Some(key)) => locks.entry(key).or_default().holds.push(held),
             (_, Some(key)) => locks.entry(key).or_default().events.push(event),
-            (Event::Pause { .. } | Event::Fault { .. }, None) => faults.push(event),
             (Event::Clocks { spread }, None) => tolerance = MINIMUM_TOLERANCE + spread,
-            (_, None) => {}
+            (Event::Call { .. }, None) => {}
+            (_, None) => faults.push(event),
         }
     }
     // A revocation of one key ends the minimum of all keys that were acquired with it.
@@ -164,8 +165,14 @@ impl Lock<'_> {
         };
         let left = |rule, at: u64, text: &str| {
             let stays = |it: &&Event| matches!(it, Event::MayStay { until, .. } if *until > at);
-            let rule = if faults.is_empty() { Rule::LeftWithoutFault } else { rule };
-            (!self.events.iter().any(stays)).then(|| (rule, at, text.to_owned()))
+            let rule = || {
+                if is_left_by_three_faults(&self.holds, &self.events, faults) {
+                    Rule::LeftByThreeFaults
+                } else {
+                    rule
+                }
+            };
+            (!self.events.iter().any(stays)).then(|| (rule(), at, text.to_owned()))
         };
         match event {
             Event::Minimum { owner, from, until, .. } if !is_exposed(owner, *from) => {
@@ -189,6 +196,10 @@ impl Lock<'_> {
             Event::Denied { owner, at, valid_until, .. } if at < valid_until => {
                 let text = format!("{owner} may rely on it until {valid_until}");
                 (!is_exposed(owner, *at)).then_some((Rule::FalseNotHeld, *at, text))
+            }
+            Event::DowngradeDenied { owner, at, valid_until, .. } if at < valid_until => {
+                let text = format!("{owner} could downgrade until {valid_until}");
+                (!is_exposed(owner, *at)).then_some((Rule::LostDowngrade, *at, text))
             }
             Event::Lost { owner, since, at, .. } if !is_exposed(owner, *at) => {
                 let pauses = |it: &&Event| matches!(it, Event::Pause { from, until } if from < at && until > since);

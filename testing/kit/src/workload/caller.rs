@@ -136,6 +136,18 @@ impl<P: Proxies> Drop for Call<'_, P> {
                 caller.may_stay(LATEST + body["lease"].as_u64().unwrap_or(0));
             }
         }
+        if path == RELEASE {
+            caller.record(|key, owner| Event::Releasing {
+                key,
+                owner,
+                from: sent,
+                until: caller.now(),
+            });
+        } else if [ACQUIRE, EXTEND].contains(&path)
+            && !self.response.as_ref().is_some_and(Response::is_success)
+        {
+            caller.record(|key, owner| Event::Failed { key, owner, at: sent });
+        }
         caller.proxies.record(Event::Call {
             owner: caller.turn.owner.clone(),
             proxy,

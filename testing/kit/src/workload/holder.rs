@@ -199,7 +199,15 @@ impl<P: Proxies> Holder<'_, P> {
                 continue;
             }
             if !answer.response.is_success() {
-                holding.refused(caller, &answer);
+                if answer.denies() {
+                    let (at, valid_until) = (caller.now(), holding.valid_until);
+                    caller.record(|key, owner| Event::DowngradeDenied {
+                        key,
+                        owner,
+                        at,
+                        valid_until,
+                    });
+                }
                 break;
             }
             (self.may_have, self.has_stopped) = (None, caller.now() >= holding.valid_until);

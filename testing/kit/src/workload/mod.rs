@@ -101,5 +101,20 @@ pub async fn probe(proxies: &impl Proxies, keys: &BTreeSet<String>, restarted: b
             response.is_some_and(|it| it.body["locked"] == false && it.body["permitsHeld"] == 0)
         };
         proxies.record(Event::Probed { key: key.clone(), at: proxies.now(), free, restarted });
+        if !(free || restarted) {
+            record_holders(proxies, proxy, key).await;
+        }
+    }
+}
+
+async fn record_holders(proxies: &impl Proxies, proxy: usize, key: &str) {
+    let Some(list) = proxies.send(proxy, "/lock/list", &json!({"prefix": key})).await else {
+        return;
+    };
+    let locks =
+        list.body["locks"].as_array().into_iter().flatten().filter(|lock| lock["key"] == key);
+    for holder in locks.filter_map(|lock| lock["holders"].as_array()).flatten() {
+        let owner = holder["note"].as_str().unwrap_or_default().to_owned();
+        proxies.record(Event::Listed { key: key.to_owned(), owner });
     }
 }
