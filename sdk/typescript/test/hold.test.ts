@@ -147,7 +147,9 @@ test("a lock that can't be renewed is lost before another client acquires it", a
   const direct = new Everlock({ endpoint: server.url });
   const next = direct.acquire({ key: "cut", retryAttempts: 400, retryDelay: 50 });
   const lost = new Promise<void>((resolve) => lock.signal.addEventListener("abort", () => resolve()));
-  const first = await Promise.race([lost.then(() => "lost"), next.then(() => "next")]);
+  // After a stall of this process, the response may be read before the timers that were due earlier.
+  const granted = next.then(() => (lock.isHeld ? "both" : sleep(1, "next")));
+  const first = await Promise.race([lost.then(() => "lost"), granted]);
   assert.equal(first, "lost");
   assert.ok(lock.signal.reason instanceof LockLostError);
   assert.ok(lock.signal.reason.cause instanceof UnavailableError);
@@ -186,7 +188,7 @@ test("without renewal, a lock ends unless it is extended", async () => {
   assert.ok(lock.remainingMs > 55_000);
   assert.equal(times("extend"), 1);
   await lock.release();
-  const short = await everlock.lock({ key: "short", lease: 100, renew: false });
+  const short = await everlock.lock({ key: "short", lease: 2_000, renew: false });
   await eventually("it is lost", () => short.signal.aborted);
   await assert.rejects(short.extend(1_000), LockLostError);
   assert.equal(times("extend"), 1);
