@@ -96,7 +96,7 @@ fn an_unanswered_downgrade_excuses_a_reader_but_no_writer() {
 }
 
 #[test]
-fn only_a_revocation_ends_a_minimum_early() {
+fn only_a_revocation_or_its_owner_ends_a_minimum_early() {
     // It may be 250 ms short.
     let minimum = |end: u64| Event::Minimum {
         key: "k".into(),
@@ -110,6 +110,11 @@ fn only_a_revocation_ends_a_minimum_early() {
     assert_eq!(with(&[minimum(201), revoked("job", 150, 160)]), []);
     assert_eq!(with(&[minimum(201), Event::Revoking { key: "k".into(), at: 150 }]), []);
     assert_eq!(with(&[minimum(201), revoked("one", 85, 86)]), [Rule::MinimumHold]);
+    let ended = |owner: &str, at| Event::MinimumEnded { key: "k".into(), owner: owner.into(), at };
+    assert_eq!(with(&[minimum(201), ended("job", 150)]), []);
+    for other in [ended("job", 99), ended("job", 201), ended("one", 150)] {
+        assert_eq!(with(&[minimum(201), other]), [Rule::MinimumHold]);
+    }
 }
 
 #[test]

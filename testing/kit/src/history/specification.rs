@@ -176,10 +176,14 @@ impl Lock<'_> {
         };
         match event {
             Event::Minimum { owner, from, until, .. } if !is_exposed(owner, *from) => {
-                let is_early = |it: &&&Held| {
-                    it.owner != *owner
-                        && (*from..until.saturating_sub(tolerance)).contains(&it.from)
-                };
+                let ends = self.events.iter().filter_map(|event| match event {
+                    Event::MinimumEnded { owner: of, at, .. } if of == owner && at >= from => {
+                        Some(*at)
+                    }
+                    _ => None,
+                });
+                let end = ends.fold(until.saturating_sub(tolerance), u64::min);
+                let is_early = |it: &&&Held| it.owner != *owner && (*from..end).contains(&it.from);
                 let early = self.holds.iter().find(|it| it.until > it.from && is_early(it))?;
                 let text = format!("{early}, within the minimum of {owner} until {until}");
                 (!may_be_revoked(owner, *from, early.from)).then_some((
