@@ -121,7 +121,8 @@ function redis(port: number): ChildProcess {
   return child("redis-server", args);
 }
 
-async function proxy(args: string[]): Promise<Server> {
+// Another program can take a free port before the proxy does. The proxy then ends, and is started on another.
+async function proxy(args: string[], tries: number = 3): Promise<Server> {
   const [port] = await freePorts(1);
   const url = `http://127.0.0.1:${port}`;
   const process = child(built("everlock"), ["serve", "--listen", `127.0.0.1:${port}`, ...args]);
@@ -131,8 +132,11 @@ async function proxy(args: string[]): Promise<Server> {
     if (response?.ok) {
       return { url, stop: () => end(process, "SIGTERM") };
     }
+    if (process.exitCode !== null && tries > 1) {
+      return proxy(args, tries - 1);
+    }
     if (Date.now() > deadline || process.exitCode !== null) {
-      throw new Error(`the proxy is not ready: ${await response?.text()}`);
+      throw new Error(`the proxy is not ready (exit status ${process.exitCode}): ${await response?.text()}`);
     }
     await sleep(20);
   }
