@@ -65,6 +65,8 @@ struct Queue {
 struct State {
     /// The commands that were neither executed nor given up. Those that fail move to the end.
     commands: BTreeMap<u64, Pending>,
+    /// The number of commands whose replies are being handled. Each may cause more commands.
+    ending: usize,
     /// The number of the last command.
     last: u64,
     /// Whether a task repeats the commands that have failed.
@@ -86,6 +88,10 @@ struct Pending {
 }
 
 impl State {
+    fn is_idle(&self) -> bool {
+        self.commands.is_empty() && self.ending == 0
+    }
+
     /// Adds a command, and returns its number. If there are too many, it also returns the oldest one, which is
     /// given up since its lock expires first.
     fn add(&mut self, pending: Pending) -> (u64, Option<Pending>) {
@@ -200,12 +206,11 @@ impl Cleanup {
 
     /// Waits until no command is pending, except on nodes that are unavailable.
     pub(crate) async fn done(&self) {
-        for queue in &self.queues {
-            loop {
-                let changed = queue.changed.notified();
-                if queue.state.lock().commands.is_empty() || !serves(&*queue.node) {
-                    break;
-                }
+        let is_busy = |queue: &Queue| !queue.state.lock().is_idle() && serves(&*queue.node);
+        // The reply of one node can cause commands for the others.
+        while let Some(queue) = self.queues.iter().find(|queue| is_busy(queue)) {
+            let changed = queue.changed.notified();
+            if is_busy(queue) {
                 changed.await;
             }
         }
@@ -257,8 +262,12 @@ impl Queue {
             self.repeat_later(state, pending, fault.kind);
         } else {
             state.is_down = false;
+            state.ending += 1;
             drop(state);
             self.end(&pending, &reply.vote);
+            let mut state = self.state.lock();
+            state.ending -= 1;
+            self.notify_if_idle(state);
         }
     }
 
@@ -338,13 +347,19 @@ impl Queue {
         for pending in given_up {
             let fault = Fault::maybe_executed(FaultKind::Timeout, "given up");
             self.end(&pending, &Vote::Failed(fault));
+            self.notify_if_idle(self.state.lock());
+        }
+    }
+
+    fn notify_if_idle(&self, state: MutexGuard<'_, State>) {
+        let is_idle = state.is_idle();
+        drop(state);
+        if is_idle {
+            self.changed.notify_waiters();
         }
     }
 
     fn end(&self, pending: &Pending, vote: &Vote) {
-        if self.state.lock().commands.is_empty() {
-            self.changed.notify_waiters();
-        }
         let Environment { clock, settings, .. } = &*self.environment;
         let is_late = || {
             let now = clock.now();

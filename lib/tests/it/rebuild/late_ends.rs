@@ -38,6 +38,19 @@ async fn the_copies_of_an_attempt_that_has_failed_end_with_its_undo() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_drain_waits_for_the_repetition_of_a_late_undo() {
+    let (world, ..) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    links[..2].iter().for_each(|link| link.always(CUT));
+    links[2].plan(only(is_undo, Mishap::RequestDelayed(2 * SECOND)));
+    assert_unavailable(&client.acquire("r", as_owner()).await);
+    links[..2].iter().for_each(FaultyNode::heal);
+    links[0].plan(only(is_undo, Mishap::RequestDelayed(5 * SECOND)));
+    assert!(client.drained(MINUTE).await);
+    assert_eq!(world.left(), 0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fifty_locks_that_are_given_back_after_rebuilds_are_free_and_the_others_stay() {
     let (cluster, client) = real_for_a_crowd(3).await;
