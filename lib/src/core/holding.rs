@@ -5,4 +5,5 @@ pub(crate) mod leftover;
 pub(crate) mod receipt;
 pub(crate) mod refill;
 pub(crate) mod release;
+pub(crate) mod stale_writer;
 pub(crate) mod step;

@@ -118,6 +118,7 @@ pub(crate) enum Op {
     /// Sets a cutoff if the owner has nothing of the lock, and no placeholder may stand for it: `stale.lua`.
     CutOffOwner { lock: Resource, owner: OwnerId, cutoff: u64 },
     /// Deletes the values up to the cutoff that are in the way of these slots, or else of the whole lock: `stale.lua`.
+    /// For a reader or a permit, another owner's [writer](super::holding::stale_writer) stays, and the vote is `Exists`.
     DeleteStale {
         lock: Resource,
         owner: OwnerId,

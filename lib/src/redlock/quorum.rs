@@ -14,7 +14,7 @@ use crate::clock::{Clock, Moment};
 use crate::core::op::Op;
 use crate::core::quorum::replies::{Details, Replies};
 use crate::core::quorum::vote_count::VoteCount;
-use crate::core::vote::{Reply, Report, Vote};
+use crate::core::vote::{Fault, FaultKind, Reply, Report, Vote};
 use crate::node::{Node, ReplyReceiver, ReplySender, Sealed};
 use crate::observer::Trace;
 
@@ -157,6 +157,19 @@ impl Driver {
         let mut replies = Replies::new(count, clock.now());
         self.outcome(clock, &mut replies, |all| (all.pending() == 0).then_some(())).await;
         replies.iter().flatten().cloned().collect()
+    }
+
+    /// The same for different commands to one node. Their replies are no votes on one question, so they are not compared.
+    pub(super) async fn each(mut self, clock: &dyn Clock, count: usize) -> Vec<Reply> {
+        let mut replies = vec![Reply::failed(Fault::maybe_executed(FaultKind::Timeout, "")); count];
+        let receive = async {
+            for _ in 0..count {
+                let (index, reply, _) = self.receiver.next_with_details().await;
+                replies[index] = reply;
+            }
+        };
+        let _ = tokio::time::timeout(self.not_after.saturating_since(clock.now()), receive).await;
+        replies
     }
 }
 

@@ -154,10 +154,12 @@ impl Inner {
         if !votes.any(|(_, vote)| vote.as_ref().is_some_and(lacks_it)) {
             return false;
         }
-        let enough = |seen: &Sighting| seen.is_held().is_some();
+        // Beside a node that has failed, one entry decides whether the lock may still be held.
+        let enough = |seen: &Sighting| seen.is_held().is_some() && seen.may_be_held(0).is_some();
         let (seen, _) = self.look(writer.hold(), UNKNOWN, enough).await;
         // On fewer nodes, it may be an attempt that fails. An extension would keep that from being undone.
-        seen.is_held() == Some(true) || seen.same > 0 && matches!(error, Error::NotHeld { .. })
+        let may_have_it = seen.same > 0 || seen.may_be_held(0) == Some(true);
+        seen.is_held() == Some(true) || may_have_it && matches!(error, Error::NotHeld { .. })
     }
 
     /// Lets the entry of an upgrade take over the owner's read lock. Each extension does that.

@@ -4,6 +4,7 @@ pub(crate) mod applications;
 pub(crate) mod blocking;
 pub(crate) mod converting;
 pub(crate) mod copies;
+pub(crate) mod downgrades;
 pub(crate) mod ending;
 pub(crate) mod handles;
 pub(crate) mod leftovers;

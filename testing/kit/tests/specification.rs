@@ -132,8 +132,22 @@ fn not_held_is_false_within_the_validity() {
     let (key, owner) = ("k".into(), "job".into());
     assert_eq!(
         with(&[Event::DowngradeDenied { key, owner, at: 119, valid_until: 120 }]),
-        [Rule::LostDowngrade]
+        [Rule::FalseNotHeld]
     );
+}
+
+#[test]
+fn a_request_for_several_keys_is_denied_with_any_that_an_unanswered_release_has_ended() {
+    let denied = |key: &str, at| Event::Denied {
+        key: key.into(),
+        owner: "job".into(),
+        at,
+        valid_until: 120,
+    };
+    let unanswered =
+        || Event::Unanswered { key: "also".into(), owner: "job".into(), at: 95, downgrade: false };
+    assert_eq!(with(&[unanswered(), denied("k", 119), denied("also", 119)]), []);
+    assert_eq!(with(&[unanswered(), denied("k", 119), denied("also", 118)]), [Rule::FalseNotHeld]);
 }
 
 #[test]

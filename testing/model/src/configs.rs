@@ -4,6 +4,8 @@ use stateright::Checker as _;
 
 use crate::run::{Explorable, explore};
 use crate::shares::Kind::{self, Permit, Writer};
+use everlock::explored::Kind::{Reader, Whole};
+
 use crate::together::Request::{
     self, Downgrade, Extend, Read, Release, ReleaseByName, Upgrade, Write,
 };
@@ -50,6 +52,7 @@ fn of_all_steps() -> Vec<Named> {
         named("together-copies", SHORT, copied),
         named("together-rival", SHORT, beside_a_rival),
         named("together-conversions", SHORT, conversions),
+        named("together-downgrades", SHORT, downgrades),
         walked("together-walks", SHORT, 5_000, all_together()),
         walked("together-walks-long", LONG, 300_000, all_together()),
     ]
@@ -93,7 +96,7 @@ pub fn copied(config: &mut together::Config) {
 /// A rival deletes the owner's values.
 pub fn beside_a_rival(config: &mut together::Config) {
     config.script = &[&[Write], &[Write, Extend, Release]];
-    (config.late, config.rebuilds, config.rival) = (2, 1, true);
+    (config.late, config.rebuilds, config.rival) = (2, 1, &[Whole]);
 }
 
 /// A reader upgrades, and then downgrades or releases.
@@ -102,12 +105,19 @@ pub fn conversions(config: &mut together::Config) {
     (config.late, config.rebuilds) = (5, 1);
 }
 
+/// A rival reads while a writer repeats its downgrade.
+pub fn downgrades(config: &mut together::Config) {
+    config.script = &[&[Write], &[Downgrade], &[Downgrade, Release]];
+    (config.late, config.rebuilds, config.rival) = (4, 0, &[Reader]);
+}
+
 /// Eight requests of any kind, with all faults.
 pub fn all_together() -> together::Config {
     const ANY: &[Request] = &[Write, Read, Extend, Upgrade, Downgrade, Release, ReleaseByName];
     let mut config = together::Config::default();
     (config.script, config.late) = (&[ANY; 8], 16);
-    (config.rebuilds, config.copies, config.sweeps, config.rival) = (3, true, true, true);
+    (config.rebuilds, config.copies, config.sweeps) = (3, true, true);
+    config.rival = &[Whole, Reader];
     config
 }
 

@@ -5,7 +5,7 @@
 //! later time, in the order of its link. If the first ones are no quorum, the owner gets no response and goes on.
 //! Meanwhile, proxies copy the lock and delete leftovers, a rival takes it and deletes stale keys, and nodes are rebuilt.
 //!
-//! **Left to other models.** No lease ends, and there is one reader at a time. A rebuild is one step:
+//! **Left to other models.** No lease ends, and readers ask for different slots. A rebuild is one step:
 //! [`rebuild`](super::rebuild) explores its passes.
 
 mod background;
@@ -59,11 +59,12 @@ rules! {
     spares_copies_of_grants,
     /// The release of an upgrade ends the read lock before it.
     release_ends_reader,
+    /// A reader downgrades a stale writer that other nodes have downgraded, and does not delete it.
+    finishes_downgrades,
 }
 
 /// The configuration of the model.
 #[derive(Clone, Debug, Default)]
-#[allow(clippy::struct_excessive_bools, reason = "the options are independent of each other")]
 pub struct Config {
     /// The requests that the owner may send first, second, and so on.
     pub script: &'static [&'static [Request]],
@@ -75,8 +76,8 @@ pub struct Config {
     pub copies: bool,
     /// Whether a proxy deletes leftovers.
     pub sweeps: bool,
-    /// Whether a rival tries to get the lock.
-    pub rival: bool,
+    /// The kinds for which a rival may ask.
+    pub rival: &'static [Kind],
     /// The rules.
     pub rules: Rules,
     nodes: Arc<Nodes>,
@@ -93,15 +94,16 @@ impl Config {
     }
 
     fn is_kept(&self, state: &State) -> bool {
-        let kinds: &[_] = match state.holds {
-            None => {
-                return state.rival.is_none()
-                    || is_quorum(self.having(state, RIVAL, &[Kind::Whole]));
-            }
-            Some(Kind::Reader) => &Kind::ALL,
-            Some(_) => &[Kind::Whole, Kind::Upgrade],
+        // No writer may get in before a downgrade is repeated.
+        let holds = state.holds.or(state.downgrades.map(|_| Kind::Reader));
+        let kinds: &[_] =
+            if holds == Some(Kind::Reader) { &Kind::ALL } else { &[Kind::Whole, Kind::Upgrade] };
+        let rival_is_kept = |(kind, _)| {
+            holds.is_none_or(|own| (own, kind) == (Kind::Reader, Kind::Reader))
+                && is_quorum(self.having(state, RIVAL, &[kind]))
         };
-        state.rival.is_none() && state.confirmed & !self.having(state, OWNER, kinds) == 0
+        state.rival.is_none_or(rival_is_kept)
+            && (holds.is_none() || state.confirmed & !self.having(state, OWNER, kinds) == 0)
     }
 
     /// What a minority keeps is a leftover, which a client can delete. A placeholder may stand for the rival.
@@ -137,7 +139,7 @@ impl Model for Config {
             Action::Copy { node } => self.copy(&mut state, node)?,
             Action::DeleteCopy { node } => self.delete_copy(&mut state, node)?,
             Action::Sweep { on } => self.sweep(&mut state, on)?,
-            Action::Rival { clock, on } => self.rival(&mut state, clock, on),
+            Action::Rival { kind, clock, on } => self.rival(&mut state, kind, clock, on),
             Action::DeleteStale { on } => self.delete_stale(&mut state, on)?,
             Action::RivalReleases => self.release_rival(&mut state)?,
             Action::Rebuild { node } => self.rebuild(&mut state, node),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::NodeState;
 use crate::core::clocks::ClockRecord;
+use crate::core::holding::stale_writer::Blocked;
 use crate::core::members::generation::Generations;
 use crate::core::members::marker::evictions::EvictionRecord;
 use crate::core::members::marker::stored::{Claim, Phase, Recovery, ServerRun, StoredMarker};
@@ -35,7 +36,7 @@ const OWNERS: [&str; 2] = ["owner", "rival"];
 pub enum Kind {
     /// The whole lock.
     Whole,
-    /// The entry of an upgradable reader.
+    /// The entry of a reader. That of the first owner is upgradable.
     Reader,
     /// The entry of its upgrade.
     Upgrade,
@@ -45,8 +46,8 @@ impl Kind {
     /// All of them.
     pub const ALL: [Self; 3] = [Self::Whole, Self::Reader, Self::Upgrade];
 
-    fn slots(self) -> Option<Arc<Slots>> {
-        let reader = Slots { numbers: vec![UPGRADABLE_SLOT], total: UPGRADABLE_SLOT };
+    fn slots(self, owner: u8) -> Option<Arc<Slots>> {
+        let reader = Slots { numbers: vec![slot_of(owner)], total: UPGRADABLE_SLOT };
         match self {
             Self::Whole => None,
             Self::Reader => Some(Arc::new(reader)),
@@ -110,6 +111,10 @@ pub struct Value {
     pub since: u8,
 }
 
+const fn slot_of(owner: u8) -> u16 {
+    if owner == 0 { UPGRADABLE_SLOT } else { 1 }
+}
+
 const fn micros(number: u8) -> u64 {
     ZERO + 64 * number as u64
 }
@@ -125,7 +130,8 @@ fn name() -> Resource {
 impl Order {
     fn op(self) -> Op {
         let (lock, owner) = (name(), OwnerId::unchecked(OWNERS[usize::from(self.owner)]));
-        let (number, slots, min_hold) = (micros(self.number), self.kind.slots(), Duration::ZERO);
+        let (number, slots, min_hold) =
+            (micros(self.number), self.kind.slots(self.owner), Duration::ZERO);
         let hold = Hold { lock: &lock, owner: &owner, share: slots.as_ref(), min_hold };
         let call = |request: u8| Call::of_client(number, request.into());
         match self.verb {
@@ -145,9 +151,10 @@ impl Order {
                     };
                 }
                 let is_reader = self.kind == Kind::Reader;
+                let read = if self.owner == 0 { Access::UpgradableRead } else { Access::Read };
                 let take = Arc::new(Take {
-                    access: if is_reader { Access::UpgradableRead } else { Access::Upgrade },
-                    start: UPGRADABLE_SLOT,
+                    access: if is_reader { read } else { Access::Upgrade },
+                    start: slot_of(self.owner),
                     low_start: None,
                     taken: None,
                     priority: number,
@@ -242,6 +249,25 @@ impl Node {
         let floor = peers.iter().map(Self::highest).max().unwrap_or_default();
         node.mark(floor.last_of_grant(), Phase::VotesFrom { time: NOW, claim: None });
         node
+    }
+
+    /// The order with which the rival, as a reader, ends the first owner's writer on one of the `nodes`.
+    pub fn end_of_writer(nodes: [&Self; 3], node: usize, cutoff: u8) -> Option<Order> {
+        let (lock, holder) = (&name(), &OwnerId::unchecked(OWNERS[1]));
+        let values = nodes.map(|it| it.0.stored_lock(lock, NOW));
+        let blocked = Blocked { lock, holder, cutoff: micros(cutoff) };
+        let release = Verb::Release { tombstone: false };
+        let (kind, number, verb) = match blocked.end_writers(node, &values)?.pop()? {
+            Op::AcquireShare { call, take, .. } => {
+                let downgrade =
+                    Verb::Acquire { request: 0, token: 0, follows: take.follows.map(small) };
+                (Kind::Reader, call.number(), downgrade)
+            }
+            Op::Release { up_to, .. } => (Kind::Whole, up_to, release),
+            Op::ReleaseShare { up_to, .. } => (Kind::Upgrade, up_to, release),
+            other => unreachable!("{other:?} ends no writer"),
+        };
+        Some(Order { owner: 0, kind, number: small(number), verb })
     }
 
     fn highest(&self) -> FencingToken {

@@ -53,13 +53,23 @@ impl Holders {
     }
 
     /// Takes from the entries of other owners up to the cutoff what conflicts with these slots, or else with the whole
-    /// lock. They may hold the rest. Returns whether any has changed.
-    pub(super) fn trim_stale(&mut self, owner: &str, slots: Option<&Slots>, cutoff: u64) -> bool {
+    /// lock. They may hold the rest. Returns whether any has changed, and whether an upgrade stays that
+    /// is in the way of a reader or a permit.
+    pub(super) fn trim_stale(
+        &mut self,
+        owner: &str,
+        slots: Option<&Slots>,
+        cutoff: u64,
+    ) -> (bool, bool) {
         let whole = Slots::any(Access::Upgrade);
-        let (slots, mut has_changed) = (slots.unwrap_or(&whole), false);
+        let (slots, mut has_changed, mut has_writer) = (slots.unwrap_or(&whole), false, false);
         self.entries.retain(|(of, is_upgrade), Holder { entry, slots: other, .. }| {
             let is_own = **of == *owner && (slots.is_exclusive() || !is_upgrade);
             if is_own || entry.number() > cutoff || !slots.conflicts_with(other) {
+                return true;
+            }
+            if *is_upgrade && **of != *owner && !slots.is_exclusive() {
+                has_writer = true;
                 return true;
             }
             other.numbers.retain(|it| *it <= slots.total && !slots.numbers.contains(it));
@@ -67,7 +77,7 @@ impl Holders {
             has_changed = true;
             !other.numbers.is_empty()
         });
-        has_changed
+        (has_changed, has_writer)
     }
 
     pub(super) fn taken(&self) -> BTreeSet<u16> {

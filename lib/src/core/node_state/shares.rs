@@ -159,7 +159,7 @@ impl NodeState {
             Op::DeleteStale { owner, slots, cutoff, since, .. } => {
                 let (of, entry) =
                     ((owner, slots.as_deref()), Entry::Held { number: *cutoff, since: *since });
-                Vote::Undone { deleted: self.delete_stale(reading, (lock, key), of, entry) }
+                self.delete_stale(reading, (lock, key), of, entry)
             }
             Op::DeleteOvertaken { owner, token, .. } => Vote::Undone {
                 deleted: self.delete_overtaken(reading, lock, owner, token.as_u64()),
@@ -255,6 +255,7 @@ impl NodeState {
         let has_key = self.holder(lock, now).is_some_and(|owner| owner.as_str() == &*id.0);
         let converts = take.is_downgrade && (has_key || self.entry_of(lock, &writer).is_some());
         let own = self.entry_of(lock, id).filter(|_| !converts).cloned();
+        let had_entry = converts || own.is_some();
         let may_upgrade = |it: &Holder| {
             it.slots.numbers.contains(&UPGRADABLE_SLOT)
                 && take.follows.is_none_or(|step| it.entry.since() <= step)
@@ -269,6 +270,11 @@ impl NodeState {
         let of_entries = [&reader, &writer].map(|id| Some(self.entry_of(lock, id)?.entry));
         let mut written = of_entries[1].into_iter().chain(of_key);
         if converts && written.any(|entry| take.follows.is_some_and(|step| entry.number() > step)) {
+            return Err(Vote::Absent);
+        }
+        // The key of a call that has come after its release is undone, and must not become an entry.
+        let released = self.tombstones.released_up_to(lock, tombstone::Holder::of_lock(&id.0), now);
+        if converts && of_key.is_some_and(|entry| entry.number().max(1) <= released) {
             return Err(Vote::Absent);
         }
         let highest = of_entries.into_iter().chain([of_key]).flatten().map(Entry::number).max();
@@ -328,7 +334,8 @@ impl NodeState {
         let is_highest = self.tokens.raise(lock, *token);
         let is_cut_off = self.stale.is_cut_off(lock, call.number());
         let holders = self.shares.entry(lock.clone()).or_default();
-        let counts = is_highest || take.taken.is_some() && holders.is_unused(*token);
+        // Without the entry of the first round, a release may have come in between.
+        let counts = is_highest || take.taken.is_some() && had_entry && holders.is_unused(*token);
         if counts && is_cut_off {
             return Ok(reading.taken(*token, false, Some(*token)));
         }

@@ -125,40 +125,48 @@ impl NodeState {
     }
 
     /// Deletes what is in the way of these slots, or else of the whole lock. The number of `entry` is the cutoff.
-    /// Returns whether anything has changed.
     pub(super) fn delete_stale(
         &mut self,
         reading: &Reading<'_>,
         (lock, key): (&Resource, Key),
         (owner, slots): (&OwnerId, Option<&Slots>),
         entry: Entry,
-    ) -> bool {
+    ) -> Vote {
         let cutoff = entry.number();
         let Some(present) = self.lock(lock, reading.time).filter(|_| takes(reading, cutoff)) else {
-            return false;
+            return Vote::Undone { deleted: false };
         };
         let (is_old, expires) = (present.entry.number() <= cutoff, present.expires);
+        let shares_lock = slots.is_some_and(|slots| !slots.is_exclusive());
         if key == Key::Exclusive {
+            if is_old && shares_lock && !present.belongs_to(owner) {
+                return Vote::Exists;
+            }
             // The holder of an entry may have left its own key, on a node that has missed its downgrade.
             let stays = present.belongs_to(owner) && (slots.is_none() || present.owner != *owner);
-            return is_old && !stays && self.locks.remove(lock).is_some();
+            return Vote::Undone { deleted: is_old && !stays && self.locks.remove(lock).is_some() };
         }
         let holders = self.shares.get_mut(lock);
-        let has_trimmed = holders.is_some_and(|all| all.trim_stale(owner.as_str(), slots, cutoff));
+        let (mut has_changed, has_writer) =
+            holders.map(|all| all.trim_stale(owner.as_str(), slots, cutoff)).unwrap_or_default();
         let has_entries = self.shares.get(lock).is_some_and(|all| !all.entries.is_empty());
         let holder = Holder::of_lock(owner.as_str());
         let is_released =
             self.tombstones.released_up_to(lock, holder, reading.time) >= entry.since().max(1);
         match key {
-            Key::Shared if has_trimmed => self.settle(lock),
-            Key::Placeholder if is_old && slots.is_some() => self.settle(lock),
+            Key::Shared if has_changed => self.settle(lock),
+            Key::Placeholder if is_old && slots.is_some() => {
+                self.settle(lock);
+                has_changed = true;
+            }
             // The placeholder may stand for the holder, so that gets it. Like a copy, this must not follow a release.
             Key::Placeholder if is_old && !has_entries && !is_released => {
                 self.shares.remove(lock);
                 self.set(lock, entry, owner, expires);
+                has_changed = true;
             }
-            _ => return has_trimmed,
+            _ => {}
         }
-        true
+        if has_writer { Vote::Exists } else { Vote::Undone { deleted: has_changed } }
     }
 }

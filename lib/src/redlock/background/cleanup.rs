@@ -310,7 +310,7 @@ impl Queue {
             for (index, (_, op)) in due.iter().enumerate() {
                 driver.send_to(&*self.node, index, op.clone());
             }
-            let replies = driver.all(clock, due.len()).await;
+            let replies = driver.each(clock, due.len()).await;
             for ((number, _), reply) in due.iter().zip(&replies) {
                 if !matches!(reply.vote, Vote::Failed(_)) {
                     let mut state = self.state.lock();

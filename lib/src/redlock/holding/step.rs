@@ -127,7 +127,8 @@ impl Inner {
             if seen.is_unclear() {
                 return Error::unavailable(quorum::report(&self.nodes, replies.votes()));
             }
-            if seen.highest > step && seen.is_replaced() != Some(true) {
+            // Other nodes may show a later `since`, if a request that the owner had given up has repeated the acquire.
+            if seen.highest > step {
                 return match self.record_step(&held.resource, seen.highest).await {
                     Ok(step) => Error::StepOutdated { step },
                     Err(error) => error,

@@ -17,8 +17,6 @@ pub enum Rule {
     Revocation,
     /// A holder was told within its validity that it does not have the lock.
     FalseNotHeld,
-    /// The same in the response to a downgrade.
-    LostDowngrade,
     /// A holder that renews lost its lock without a pause.
     LostHolder,
     /// A released lock is not free.
@@ -34,7 +32,7 @@ pub enum Rule {
 impl Rule {
     /// Whether a finding fails a run. The others are counted.
     pub const fn fails(self) -> bool {
-        !matches!(self, Self::LostDowngrade | Self::LeftByThreeFaults)
+        !matches!(self, Self::LeftByThreeFaults)
     }
 }
 

@@ -3,7 +3,7 @@
 //! Safety has one limit: a release or a downgrade without `step` that got no response may affect a later
 //! acquisition with the same uuid. Nothing else excuses a second holder, and nothing a token out of order.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::limit::is_left_by_three_faults;
 use super::{Event, Finding, Held, Kind, Rule};
@@ -36,8 +36,15 @@ pub fn check(events: &[Event]) -> Vec<Finding> {
             }
         }
     }
+    // A request for several keys is denied if one of them is not held.
+    let mut exposed = HashSet::new();
+    for lock in locks.values() {
+        let losses = lock.events.iter().filter_map(|event| loss(event));
+        exposed.extend(losses.filter(|(owner, at)| lock.is_exposed_at_all(owner, *at)));
+    }
     let mut findings = Vec::new();
     for (key, mut lock) in locks {
+        lock.events.retain(|event| loss(event).is_none_or(|it| !exposed.contains(&it)));
         let mut report =
             |rule, at, text| findings.push(Finding { rule, key: key.into(), at, text });
         lock.holds.sort_by_key(|held| held.from);
@@ -51,6 +58,16 @@ pub fn check(events: &[Event]) -> Vec<Finding> {
     }
     findings.sort_by_key(|finding| finding.at);
     findings
+}
+
+/// The owner and the time of an event that says that a lock is lost.
+fn loss(event: &Event) -> Option<(&str, u64)> {
+    match event {
+        Event::Denied { owner, at, .. }
+        | Event::DowngradeDenied { owner, at, .. }
+        | Event::Lost { owner, at, .. } => Some((owner, *at)),
+        _ => None,
+    }
 }
 
 /// The history of one key.
@@ -77,6 +94,10 @@ impl Lock<'_> {
             matches!(event, Event::Unanswered { owner, at, downgrade, .. }
                 if owner == of && *at <= time && *downgrade == to_downgrade)
         })
+    }
+
+    fn is_exposed_at_all(&self, of: &str, time: u64) -> bool {
+        self.is_exposed(of, time, false) || self.is_exposed(of, time, true)
     }
 
     /// What is promised to a holder.
@@ -155,7 +176,7 @@ impl Lock<'_> {
         together: &HashMap<(&str, u64), Vec<&Event>>,
         tolerance: u64,
     ) -> Option<(Rule, u64, String)> {
-        let is_exposed = |owner, at| [false, true].iter().any(|it| self.is_exposed(owner, at, *it));
+        let is_exposed = |owner, at| self.is_exposed_at_all(owner, at);
         let may_be_revoked = |of: &str, from: u64, time| {
             together[&(of, from)].iter().any(|event| match event {
                 Event::Revoking { at, .. } => *at <= time,
@@ -199,13 +220,13 @@ impl Lock<'_> {
             }
             Event::Denied { owner, at, valid_until, .. } if at < valid_until => {
                 let text = format!("{owner} may rely on it until {valid_until}");
-                (!is_exposed(owner, *at)).then_some((Rule::FalseNotHeld, *at, text))
+                Some((Rule::FalseNotHeld, *at, text))
             }
             Event::DowngradeDenied { owner, at, valid_until, .. } if at < valid_until => {
                 let text = format!("{owner} could downgrade until {valid_until}");
-                (!is_exposed(owner, *at)).then_some((Rule::LostDowngrade, *at, text))
+                Some((Rule::FalseNotHeld, *at, text))
             }
-            Event::Lost { owner, since, at, .. } if !is_exposed(owner, *at) => {
+            Event::Lost { owner, since, at, .. } => {
                 let pauses = |it: &&Event| matches!(it, Event::Pause { from, until } if from < at && until > since);
                 let text = format!("{owner} has tried to renew it since {since}");
                 (!faults.iter().any(pauses)).then_some((Rule::LostHolder, *at, text))

@@ -11,8 +11,8 @@ use super::state::{
 /// The links of the rival, and of a proxy that deletes leftovers.
 const OTHER_PROXY: usize = 3;
 
-const fn of_rival(number: u8, verb: Verb) -> Order {
-    Order { owner: RIVAL, kind: Kind::Whole, number, verb }
+const fn of_rival(kind: Kind, number: u8, verb: Verb) -> Order {
+    Order { owner: RIVAL, kind, number, verb }
 }
 
 impl Config {
@@ -36,9 +36,9 @@ impl Config {
             if self.sweeps && !state.has_swept && state.requests > 0 {
                 actions.push(Action::Sweep { on });
             }
-            if self.rival && !state.rival_has_tried {
-                actions
-                    .extend([Clock::Ahead, Clock::Behind].map(|clock| Action::Rival { clock, on }));
+            for &kind in self.rival.iter().filter(|_| !state.rival_has_tried) {
+                let rival = |clock| Action::Rival { kind, clock, on };
+                actions.extend([Clock::Ahead, Clock::Behind].map(rival));
             }
             if state.rival.is_some() && !state.has_deleted_stale {
                 actions.push(Action::DeleteStale { on });
@@ -76,14 +76,30 @@ impl Config {
                     Order { verb: Verb::Undo { request, of_copy: true }, ..order },
                 );
             }
-            Verb::Release { .. }
+            Verb::Release { tombstone: true }
                 if answer == Answer::Yes && state.rebuilds > 0 && self.rules.repeats_releases =>
             {
                 self.execute(state, ALL, order);
             }
+            Verb::DeleteStale { .. } if answer == Answer::Blocked => {
+                self.end_writer(state, node, order.number);
+            }
             _ => {}
         }
         Some(())
+    }
+
+    fn end_writer(&self, state: &mut State, node: usize, cutoff: u8) {
+        let Some(mut end) = self.nodes.end_of_writer(state.nodes, node, cutoff) else { return };
+        if end.kind == Kind::Reader && !self.rules.finishes_downgrades {
+            end = Order {
+                kind: Kind::Whole,
+                number: cutoff,
+                verb: Verb::Release { tombstone: false },
+                ..end
+            };
+        }
+        state.send((OTHER_PROXY, 1 << node), end, false);
     }
 
     /// The inspection shows the lock on one of the nodes that have confirmed it. The other one may be silent.
@@ -133,27 +149,31 @@ impl Config {
         Some(())
     }
 
-    pub(super) fn rival(&self, state: &mut State, clock: Clock, on: Set) {
+    pub(super) fn rival(&self, state: &mut State, kind: Kind, clock: Clock, on: Set) {
         let reading = state.read(clock);
         let token = self.token(state, reading, on);
-        let acquire = of_rival(token, Verb::Acquire { request: 0, token, follows: None });
-        state.rival = is_quorum(self.execute(state, on, acquire)).then_some(token);
+        let acquire = of_rival(kind, token, Verb::Acquire { request: 0, token, follows: None });
+        state.rival = is_quorum(self.execute(state, on, acquire)).then_some((kind, token));
         state.rival_has_tried = true;
     }
 
     pub(super) fn delete_stale(&self, state: &mut State, on: Set) -> Option<()> {
-        let (since, cutoff) = (state.rival?, state.highest);
+        let ((kind, since), cutoff) = (state.rival?, state.highest);
         let others = self
-            .cut_off(state, on, of_rival(cutoff, Verb::CutOff))
+            .cut_off(state, on, of_rival(kind, cutoff, Verb::CutOff))
             .filter(|others| *others != 0)?;
-        state.send((OTHER_PROXY, others), of_rival(cutoff, Verb::DeleteStale { since }), false);
+        state.send(
+            (OTHER_PROXY, others),
+            of_rival(kind, cutoff, Verb::DeleteStale { since }),
+            false,
+        );
         state.has_deleted_stale = true;
         Some(())
     }
 
     pub(super) fn release_rival(&self, state: &mut State) -> Option<()> {
-        state.rival.take()?;
-        self.execute(state, ALL, of_rival(state.highest, Verb::Release { tombstone: true }));
+        let (kind, _) = state.rival.take()?;
+        self.execute(state, ALL, of_rival(kind, state.highest, Verb::Release { tombstone: true }));
         Some(())
     }
 

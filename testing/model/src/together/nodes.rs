@@ -31,6 +31,8 @@ pub(super) enum Answer {
     Yes,
     /// It has taken the lock, but does not count.
     Taken,
+    /// Another owner's value stays in the way.
+    Blocked,
     No,
 }
 
@@ -78,12 +80,18 @@ impl Nodes {
             | Vote::Released { .. }
             | Vote::Undone { deleted: true } => Answer::Yes,
             vote if vote.may_be_taken() => Answer::Taken,
+            Vote::Exists => Answer::Blocked,
             _ => Answer::No,
         };
         let mut tables = self.0.write();
         let result = (tables.id(node), answer);
         tables.answers.insert(key, result);
         result
+    }
+
+    pub(super) fn end_of_writer(&self, ids: [Id; 3], node: usize, cutoff: u8) -> Option<Order> {
+        let tables = self.0.read();
+        Node::end_of_writer(ids.map(|id| &tables.states[id as usize].0), node, cutoff)
     }
 
     /// The rebuilt node, and then its peers.

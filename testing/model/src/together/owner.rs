@@ -23,7 +23,9 @@ impl Config {
             (Request::Read, holds) => holds.is_none_or(|kind| kind == Kind::Reader),
             (Request::Extend, holds) => holds.is_some(),
             (Request::Upgrade, holds) => holds == Some(Kind::Reader),
-            (Request::Downgrade, holds) => holds.is_some_and(|kind| kind != Kind::Reader),
+            (Request::Downgrade, holds) => {
+                holds.or(state.downgrades).is_some_and(|kind| kind != Kind::Reader)
+            }
             (Request::Release | Request::ReleaseByName, _) => state.owes != 0,
         };
         let next = self.script.get(usize::from(state.requests)).copied().unwrap_or_default();
@@ -83,6 +85,8 @@ impl Config {
     ) -> Option<()> {
         state.requests += 1;
         let step = Some(state.step);
+        let writer = state.downgrades.take().filter(|_| request == Request::Downgrade);
+        state.holds = state.holds.or(writer);
         match request {
             Request::Write => self.acquire(state, (Kind::Whole, None), clock, on),
             Request::Read => self.acquire(state, (Kind::Reader, None), clock, on),
@@ -118,7 +122,7 @@ impl Config {
             self.execute(state, on & !granted, undo);
             state.unanswered += 1;
             if downgrades {
-                (state.holds, state.owes) = (None, state.owes | bit(kind));
+                (state.downgrades, state.owes) = (state.holds.take(), state.owes | bit(kind));
             }
             return;
         }

@@ -75,8 +75,8 @@ pub enum Action {
     DeleteCopy { node: usize },
     /// A proxy sets a cutoff, and sends the release of the owner's leftovers.
     Sweep { on: Set },
-    /// The rival tries to get the whole lock. It dies if that fails.
-    Rival { clock: Clock, on: Set },
+    /// The rival tries to get the whole lock, or to read. It dies if that fails.
+    Rival { kind: Kind, clock: Clock, on: Set },
     /// It sets a cutoff, and deletes stale keys.
     DeleteStale { on: Set },
     /// It releases its lock on all nodes.
@@ -116,6 +116,8 @@ pub struct State {
     pub(super) requests: u8,
     /// What the owner relies on.
     pub(super) holds: Option<Kind>,
+    /// The write lock whose downgrade has got no response. The owner may repeat that request.
+    pub(super) downgrades: Option<Kind>,
     /// The kinds that it must release, a bit each.
     pub(super) owes: u8,
     pub(super) step: u8,
@@ -126,8 +128,8 @@ pub struct State {
     /// The number of its acquires, conversions and extensions that have got no response.
     pub(super) unanswered: u8,
     pub(super) copying: Option<Copying>,
-    /// The number of the rival's grant, while it relies on it.
-    pub(super) rival: Option<u8>,
+    /// The kind and the number of the rival's grant, while it relies on it.
+    pub(super) rival: Option<(Kind, u8)>,
     pub(super) rival_has_tried: bool,
     pub(super) has_deleted_stale: bool,
     pub(super) has_swept: bool,

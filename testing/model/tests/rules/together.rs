@@ -1,6 +1,8 @@
 //! All steps of one owner, through proxies with different clocks.
 
-use everlock_model::configs::{again, conversions, copied, one_attempt, rebuilds, released_twice};
+use everlock_model::configs::{
+    again, conversions, copied, downgrades, one_attempt, rebuilds, released_twice,
+};
 use everlock_model::together::{Config, FREE, KEPT, Rules};
 
 #[track_caller]
@@ -84,4 +86,9 @@ fn the_undo_after_a_success_deletes_the_copies_of_the_grant() {
 #[test]
 fn a_reader_outlives_the_release_of_its_upgrade() {
     breaks(conversions, FREE, |rules| rules.release_ends_reader = false);
+}
+
+#[test]
+fn a_reader_deletes_the_writer_on_which_a_downgrade_relies() {
+    breaks(downgrades, KEPT, |rules| rules.finishes_downgrades = false);
 }

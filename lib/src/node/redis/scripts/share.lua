@@ -121,6 +121,8 @@ if downgrade == '1' then
   has_key, writer = lock and lock.owner == sub(field, 2), has_entries and read('x' .. sub(field, 2))
   if not (has_key or writer or own) then return {'absent', accepted} end
   if step and (has_key and lock or writer or {number = step}).number > step then return {'absent', accepted} end
+  -- The key of a call that has come after its release is undone, and must not become an entry.
+  if has_key and released_up_to(TOKENS, LOCK, 'w' .. lock.owner) >= lock.number then return {'absent', accepted} end
   -- The owner may have acquired the lock again. Otherwise the client's next round has a higher number.
   local latest = has_key and lock.number or writer and writer.number
   if writer and own and own.number > latest then latest = own.number end
@@ -177,7 +179,8 @@ if state == 'shared' then before = last_expiry() else begin() end
 local counts, floor = raise(TOKENS, KEYS[5], now, LOCK, token)
 -- An even token counts only if it is the highest one, so it needs no record.
 local is_recorded = token % 2 == 1
-if counts == 0 and taken then
+-- Without the entry of the first round, a release may have come in between.
+if counts == 0 and taken and (own or has_key or writer) then
   local base = -(tonumber(call('ZSCORE', INDEX, BASE)) or 0)
   if is_recorded and token + 0 > base and not call('ZSCORE', INDEX, 't' .. token) then counts = 1 end
 end

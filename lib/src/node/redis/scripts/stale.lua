@@ -6,6 +6,7 @@
 -- lacking  The same, but sets the cutoff only if the field's owner has nothing of the lock.
 -- overtake The number is the token of a grant. Deletes only the key of an attempt with no higher token.
 -- delete   Both reply  undone 1 (something has changed) | undone 0
+--          A reader or a permit gets `exists` for another owner's writer, which stays (core/holding/stale_writer.rs).
 
 --include holders.lua
 --include keep_slots.lua
@@ -51,19 +52,25 @@ if ARGV[1] == 'overtake' then
   -- The node does not know the token of a call that a rebuild has copied.
   if not lock.request or sub(lock.request, 1, 6) == 'COPY_TAG' or tonumber(ahead) > tonumber(cutoff) then return {'undone', 0} end
 end
+local shares_lock = total and total > 0
 if state == 'exclusive' then
   -- The holder of an entry may have left its own key, on a node that has missed its downgrade.
   local stays = lock.owner == owner and not total or lock.owner == 'FINISHED' .. owner
   if lock.number > cutoff or stays then return {'undone', 0} end
+  if shares_lock and lock.owner ~= owner then return {'exists'} end
   return {'undone', call('DEL', LOCK)}
 end
 
-local changed = 0
+local changed, has_writer = 0, false
 -- Takes from an entry only what conflicts with the holder's. Its owner may hold the rest.
 local function trim(other)
   local is_own = sub(other, 2) == owner and (other == field or (total or 0) == 0)
   local holder = not is_own and read(other)
   if not holder or holder.number > cutoff then return end
+  if shares_lock and holder.total == 0 and sub(other, 2) ~= owner then
+    has_writer = true
+    return
+  end
   local numbers, kept = numbers_of(holder.slots), {}
   for _, slot in ipairs(numbers) do
     if total and slot <= total and not is_wanted[slot] then kept[#kept + 1] = slot end
@@ -75,7 +82,7 @@ end
 local function trim_all(from, to)
   for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, from, to)) do trim(string.match(member, '^%d+(.*)')) end
 end
-if total and total > 0 and is_uniform(total, slots) then
+if shares_lock and is_uniform(total, slots) then
   for slot in string.gmatch(slots, '%d+') do trim_all(slot, slot) end
 else
   trim_all(EXPIRIES, '+inf')
@@ -94,4 +101,4 @@ elseif lock.number <= cutoff and last_expiry() == 0 then
     changed = 1
   end
 end
-return {'undone', changed}
+return has_writer and {'exists'} or {'undone', changed}

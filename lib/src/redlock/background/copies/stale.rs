@@ -2,12 +2,19 @@
 
 use std::sync::Arc;
 
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+
 use super::HeldLock;
 use crate::clock::Moment;
+use crate::core::holding::stale_writer::Blocked;
 use crate::core::op::Op;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
 use crate::core::quorum::replies::Replies;
 use crate::core::stored::stale::cutoff_at;
+use crate::core::vote::Vote;
+use crate::node::RecoveryClient;
 use crate::redlock::Inner;
 
 impl Inner {
@@ -62,21 +69,58 @@ impl Inner {
         driver.send(&self.nodes, &cut_off);
         let verdict = |replies: &Replies| Counts::of(replies.counted()).extend();
         let outcome = driver.outcome(&*self.clock, &mut replies, verdict).await;
-        let now = self.clock.now();
-        let lease = lock.remaining(now);
+        let lease = lock.remaining(self.clock.now());
         if outcome != Some(HoldOutcome::Done) || !replies.has_format_3() || lease.is_zero() {
             return;
         }
         let delete = Op::DeleteStale { lock: key, owner, slots, cutoff: number, since: lock.since };
-        let driver = self.driver();
         // The owner may have released the lock meanwhile, also with another grant.
         let lacking = self.copies.table.lock().lacking(lock);
-        for node in blocked.iter().filter(|node| lacking.contains(node)) {
-            // A placeholder becomes a copy with this number, which must be checked like the others.
-            self.copies.table.lock().sending(lock, *node, number, now);
-            driver.send_to(&*self.nodes[*node], *node, delete.clone());
-            // The cutoff has shown that the lock is held, as an inspection does.
-            self.send_copy(lock, *node, lock.number);
+        let blocked = blocked.iter().filter(|node| lacking.contains(node));
+        join_all(blocked.map(|node| self.replace_stale(lock, *node, (&delete, number)))).await;
+    }
+
+    /// Deletes the stale values on one node, and copies the lock to it.
+    async fn replace_stale(
+        self: &Arc<Self>,
+        lock: &HeldLock,
+        node: usize,
+        (delete, cutoff): (&Op, u64),
+    ) {
+        // A placeholder becomes a copy with this number, which must be checked like the others.
+        self.copies.table.lock().sending(lock, node, cutoff, self.clock.now());
+        let driver = self.driver();
+        driver.send_to(&*self.nodes[node], 0, delete.clone());
+        // The cutoff has shown that the lock is held, as an inspection does.
+        self.send_copy(lock, node, lock.number);
+        if lock.share.is_some()
+            && driver.each(&*self.clock, 1).await.iter().any(|reply| reply.vote == Vote::Exists)
+        {
+            self.replace_writers(lock, node, cutoff).await;
+        }
+    }
+
+    /// Ends the writers that keep a reader or a permit from a node, and copies the lock to it.
+    async fn replace_writers(self: &Arc<Self>, lock: &HeldLock, node: usize, cutoff: u64) {
+        let (names, timeout) = (&Arc::from([lock.key.clone()]), self.settings.node_timeout);
+        let read = async |index: usize| {
+            let client = RecoveryClient { node: &*self.nodes[index], timeout, run_id: None };
+            (index, client.read(names).await.ok().and_then(|mut locks| locks.pop()?))
+        };
+        let mut reads: FuturesUnordered<_> = (0..self.nodes.len()).map(read).collect();
+        let mut values = vec![None; self.nodes.len()];
+        let blocked = Blocked { lock: &lock.key, holder: &lock.owner, cutoff };
+        // A node that hangs must not delay this.
+        while let Some((index, value)) = reads.next().await {
+            values[index] = value;
+            let Some(ends) = blocked.end_writers(node, &values) else { continue };
+            for end in ends {
+                self.driver().send_to(&*self.nodes[node], node, end);
+            }
+            if self.copies.table.lock().lacking(lock).contains(&node) {
+                self.send_copy(lock, node, lock.number);
+            }
+            return;
         }
     }
 }

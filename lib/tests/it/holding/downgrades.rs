@@ -1,0 +1,108 @@
+//! Hazard: a conversion reaches only some nodes, and its owner loses the lock that it had before.
+
+use crate::support::prelude::*;
+
+const CUT: Mishap = Mishap::Refused(FaultKind::Refused);
+
+fn owner() -> OwnerId {
+    OwnerId::new("owner").unwrap()
+}
+
+fn as_owner() -> AcquireOptions {
+    once().owner(owner()).lease(MINUTE)
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_writer_gets_in_before_a_downgrade_is_repeated_although_a_reader_did() {
+    for is_upgrade in [false, true] {
+        let (world, rival, _) = pair_of_format(3, 3).await;
+        let (client, links) = world.client_with_links(3).await;
+        links[2].always(CUT);
+        if is_upgrade {
+            let _reader = client.acquire("r", as_owner().upgradable()).await.unwrap();
+        }
+        let write = if is_upgrade { as_owner().upgrade() } else { as_owner() };
+        let _writer = client.acquire("r", write).await.unwrap();
+        sleep(SECOND).await;
+        links[1].always(CUT);
+        assert_unavailable(&client.acquire("r", as_owner().downgrade()).await);
+        let reader = rival.acquire("r", once().shared()).await.unwrap();
+        sleep(SECOND).await;
+        // The reader has got the node with the writer.
+        world.faulty[0].always(CUT);
+        rival.extend(&reader, MINUTE).await.unwrap();
+        world.heal();
+        rival.release(&reader).await.unwrap();
+        assert_contended(&rival.acquire("r", once()).await);
+        let reader = rival.acquire("r", as_owner().downgrade()).await.unwrap();
+        rival.release(&reader).await.unwrap();
+        world.is_clean(&rival).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fifty_downgrades_outlast_other_readers_and_are_repeated_with_a_dead_node() {
+    let (cluster, rival) = real_for_a_crowd(3).await;
+    let mut links = Vec::new();
+    for server in cluster.servers() {
+        links.push(FaultProxy::in_front_of(server).await);
+    }
+    let urls = links.iter().map(FaultProxy::url);
+    let client = bare().node_urls(urls).node_timeout(SLOW_STEP).connect().await.unwrap();
+    assert!(all_vote(&client, SLOW_STEP).await);
+    let cut = async |node: usize| {
+        links[node].door(Door::Closed).await;
+        links[node].reset_connections();
+    };
+    let names: Vec<_> = (0..50).map(|number| format!("r{number}")).collect();
+    cut(2).await;
+    for (number, name) in names.iter().enumerate() {
+        let mut write = as_owner().lease(MAX_LEASE).retries(20);
+        if number % 2 == 1 {
+            let _reader = client.acquire(name, write.clone().upgradable()).await.unwrap();
+            write = write.upgrade();
+        }
+        let _writer = client.acquire(name, write).await.unwrap();
+    }
+    cut(1).await;
+    for failed in join_all(names.iter().map(|it| client.acquire(it, as_owner().downgrade()))).await
+    {
+        assert_unavailable(&failed);
+    }
+    let read = || once().shared().lease(MAX_LEASE).retries(100);
+    for reader in join_all(names.iter().map(|it| rival.acquire(it, read()))).await {
+        let reader = reader.unwrap();
+        let holders = format!("{}~holders", reader.resource().as_str());
+        let field = format!("s{}", reader.owner().as_str());
+        let is_there = async || cluster[1].command(&["HEXISTS", &holders, &field]) == "1";
+        assert!(eventually(SLOW_STEP, is_there).await, "{reader:?}");
+        rival.release(&reader).await.unwrap();
+    }
+    assert!(rival.drained(SLOW_STEP).await);
+    cluster.kill(2);
+    let other = builder(&cluster).node_timeout(SLOW_STEP).connect().await.unwrap();
+    let again = async |name: &String| {
+        assert_contended(&rival.acquire(name, once()).await);
+        let reader = other.acquire(name, as_owner().downgrade().retries(20)).await.unwrap();
+        rival.release(&reader).await.unwrap();
+        drop(rival.acquire(name, once().retries(100)).await.unwrap());
+    };
+    join_all(names.iter().map(again)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_whose_upgrade_got_no_response_is_not_denied_beside_a_failed_node() {
+    for mishap in [Mishap::ReplyDelayed(ms(20)), Mishap::ReplyLost] {
+        let (world, ..) = pair_of_format(3, 3).await;
+        let (client, links) = world.client_with_links(3).await;
+        links[0].always(CUT);
+        let _reader = client.acquire("r", as_owner().upgradable()).await.unwrap();
+        let _lost = client.acquire("r", as_owner().upgrade()).await.unwrap();
+        sleep(SECOND).await;
+        let (other, links) = world.client_with_links(4).await;
+        links[1].plan(only(|command| matches!(command, Command::Inspect { .. }), mishap));
+        links[2].always(CUT);
+        let by_name = LockRef::from((&Resource::new("r").unwrap(), &owner())).permits(10_000);
+        assert_unavailable(&other.extend(by_name, MINUTE).await);
+    }
+}
