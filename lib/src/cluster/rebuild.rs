@@ -24,6 +24,7 @@ use crate::core::members::marker::change::{CLAIM_LIFE, Change};
 use crate::core::members::marker::stored::Marked;
 use crate::core::members::recovery::Markers;
 use crate::core::names::Resource;
+use crate::core::op::Op;
 use crate::core::rebuild::conversions::has_converted;
 use crate::core::rebuild::witness::Witness;
 use crate::core::rebuild::{Candidate, StoredLock, copy, remaining, shares};
@@ -74,6 +75,8 @@ struct Rebuild<'a> {
     copied: u64,
     /// The locks that got a placeholder, with the owners that were in all witnesses.
     conflicts: BTreeMap<Resource, Vec<Candidate>>,
+    /// The releases that peers had missed in the first pass, each with the index of its peer.
+    missed: Vec<(usize, Op)>,
 }
 
 impl Maintenance {
@@ -118,6 +121,7 @@ impl Maintenance {
             renewed_at: self.clock.now(),
             copied: 0,
             conflicts: BTreeMap::new(),
+            missed: Vec::new(),
         };
         rebuild.mark(Change::Claim { generation: own.own, id: rebuild.claim }).await?;
         let result = rebuild.run().await;
@@ -137,9 +141,10 @@ impl Rebuild<'_> {
 
     async fn run(&mut self) -> Result<(), Stop> {
         self.copy_locks().await?;
-        if self.copied > 0 {
+        if self.copied > 0 || !self.missed.is_empty() {
             self.pause(SETTLE_TIME).await?;
         }
+        self.forward_missed();
         self.delete_ended().await?;
         self.resolve_conflicts().await?;
         self.finish().await
@@ -214,7 +219,8 @@ impl Rebuild<'_> {
                     continue;
                 }
                 let mut locks = Vec::new();
-                for (name, witness) in names.iter().zip(self.witness(&names).await?) {
+                for (name, mut witness) in names.iter().zip(self.witness(&names).await?) {
+                    self.note_missed(&mut witness);
                     if let Some(lock) = self.begin_anew(name, witness) {
                         locks.push((name.clone(), Some(lock)));
                     }
@@ -289,8 +295,11 @@ impl Rebuild<'_> {
                 {
                     later.unsettled.push((name.clone(), owners));
                 }
-            } else if remaining(&[own], witness.owners).is_empty() {
-                changes.push((name.clone(), None));
+                continue;
+            }
+            let owners = remaining(from_ref(&own), witness.owners);
+            if owners.iter().all(|it| it.is_finished() && !own.is_finished()) {
+                changes.push((name.clone(), copy(&owners)));
             }
         }
         if !ended.is_empty() {

@@ -102,6 +102,24 @@ impl Candidate {
         StoredOwner::job(&self.owner)
     }
 
+    pub(crate) fn is_finished(&self) -> bool {
+        self.job() != self.owner
+    }
+
+    /// Adds the value that another peer has for this owner. The latest entry says whether the job has finished. If so,
+    /// its release shortens the leases of the others, too.
+    fn join(&mut self, other: &Self) {
+        let order = |it: &Self| (it.entry.map(Entry::number), it.is_finished());
+        let latest = if order(other) > order(self) { other } else { &*self };
+        let lease = if latest.is_finished() && self.is_finished() != other.is_finished() {
+            latest.lease
+        } else {
+            self.lease.max(other.lease)
+        };
+        let entry = self.entry.zip(other.entry).map(|(own, other)| own.joined(other));
+        *self = Self { owner: latest.owner.clone(), entry, lease };
+    }
+
     fn has_owner_of(&self, other: &Self) -> bool {
         self.job() == other.job() && self.is_foreign() == other.is_foreign()
     }
@@ -129,13 +147,7 @@ pub(crate) fn candidates(witness: &[Option<&StoredLock>], nodes: usize) -> Vec<C
             owners.push(one.clone());
             continue;
         };
-        known.lease = known.lease.max(one.lease);
-        let both = known.entry.zip(one.entry);
-        if both.is_some_and(|(known, one)| one.number() > known.number()) {
-            // The latest entry says whether the job has finished.
-            known.owner.clone_from(&one.owner);
-        }
-        known.entry = both.map(|(known, one)| known.joined(one));
+        known.join(one);
     }
     owners
 }

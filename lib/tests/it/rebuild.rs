@@ -1,6 +1,7 @@
 //! Hazard: a node that lost its data votes again without the locks that are held, or does not return for long.
 
-mod late_ends;
+pub(crate) mod late_ends;
+mod late_jobs;
 mod missed_releases;
 pub(crate) mod tombstones;
 

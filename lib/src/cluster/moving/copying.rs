@@ -51,7 +51,7 @@ pub(super) async fn copy(
     try_join_all(survey.old.iter().zip(sources).map(async |(side, source)| {
         let names: Vec<_> = side.names(source, INTERRUPTED).await?.into_iter().collect();
         let clients = source.peers.iter().map(|peer| side.client(*peer)).collect();
-        let peers = Peers { clients, nodes: source.nodes };
+        let peers = Peers { clients, nodes: source.nodes, target: None };
         for page in names.chunks(PAGE) {
             let witnesses = peers.witness(&Arc::from(page)).await;
             let witnesses = witnesses

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join, try_join_all};
 
 use super::{Rebuild, Stop};
 use crate::cluster::STEP_TIMEOUT;
@@ -16,18 +16,34 @@ use crate::node::{RecoveryClient, ReplyReceiver, Sealed};
 /// The most tombstones that are looked up for one page of locks, so that other commands don't wait long.
 const MAX_TOMBSTONES: usize = 1_000;
 
+/// The most missed releases that are kept until the second pass.
+const MAX_MISSED: usize = 2_000;
+
 /// The value of a lock on each peer.
 type Values<'a> = Vec<Option<&'a StoredLock>>;
 
 impl Rebuild<'_> {
     pub(super) async fn witness(&self, names: &Arc<[Resource]>) -> Result<Vec<Witness>, Stop> {
         let clients = self.peers.iter().map(|peer| self.client(*peer)).collect();
-        let read = Peers { clients, nodes: self.maintenance.nodes.len() }.witness(names).await;
-        let mut witnesses = read.map_err(|(peer, fault)| self.failed(self.peers[peer])(fault))?;
-        // The next rebuild may find no tombstone any more.
+        let (nodes, target) = (self.maintenance.nodes.len(), Some(self.client(self.target)));
+        let read = Peers { clients, nodes, target }.witness(names).await;
+        read.map_err(|(peer, fault)| self.failed(self.peers[peer])(fault))
+    }
+
+    /// Keeps the releases that peers have missed. They may still be under way, and would answer that the lock was not
+    /// held if they were overtaken.
+    pub(super) fn note_missed(&mut self, witness: &mut Witness) {
+        if self.missed.len() >= MAX_MISSED {
+            self.forward_missed();
+        }
+        self.missed.append(&mut witness.missed);
+    }
+
+    /// Sends those releases, since the next rebuild may find no tombstone any more.
+    pub(super) fn forward_missed(&mut self) {
         let ignored = ReplyReceiver::new();
         let not_after = self.maintenance.clock.now() + STEP_TIMEOUT;
-        for (peer, release) in witnesses.iter_mut().flat_map(|it| it.missed.drain(..)) {
+        for (peer, release) in self.missed.drain(..) {
             let node = self.peers[peer];
             self.maintenance.nodes[node].submit_op(
                 Sealed(release),
@@ -35,7 +51,6 @@ impl Rebuild<'_> {
                 ignored.sender(node),
             );
         }
-        Ok(witnesses)
     }
 }
 
@@ -44,6 +59,8 @@ pub(in crate::cluster) struct Peers<'a> {
     pub(in crate::cluster) clients: Vec<RecoveryClient<'a>>,
     /// The number of all nodes of their cluster.
     pub(in crate::cluster) nodes: usize,
+    /// The node that is rebuilt. Releases since its loss have left their tombstones there.
+    pub(in crate::cluster) target: Option<RecoveryClient<'a>>,
 }
 
 /// The index of a peer that has failed, with its fault.
@@ -65,7 +82,7 @@ impl Peers<'_> {
         Ok(names.iter().zip(&locks).zip(tombstones).map(witness).collect())
     }
 
-    /// The tombstones that any peer has for each lock.
+    /// The tombstones that any of the nodes has for each lock.
     async fn tombstones<'a>(
         &self,
         names: &[Resource],
@@ -81,7 +98,10 @@ impl Peers<'_> {
             return Ok(found);
         }
         let keys = holders.iter().map(|(index, holder)| holder.key(&names[*index])).collect();
-        for of_peer in self.read_peers(&keys).await? {
+        // If the target fails, so does the next write.
+        let of_target = async { self.target?.read(&keys).await.ok() };
+        let (of_peers, of_target) = join(self.read_peers(&keys), of_target).await;
+        for of_peer in of_peers?.into_iter().chain(of_target) {
             for ((index, holder), tombstone) in holders.iter().zip(of_peer) {
                 let tombstone = tombstone.and_then(|it| Tombstone::read(&it.value));
                 found[*index].extend(tombstone.map(|it| (*holder, it)));

@@ -37,6 +37,8 @@ pub(crate) fn for_all_nodes(end: &Op, undone: Undone) -> Option<Op> {
             *call = call.copied();
         }
         Op::Release { tombstone: true, .. } | Op::ReleaseShare { tombstone: true, .. } => {}
+        // A finished job answers like a lock, so its repetitions would not end.
+        Op::Finish { .. } if undone.given_up.is_none() => {}
         _ => return None,
     }
     op.publish();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
 use crate::core::quorum::replies::Replies;
-use crate::core::vote::Vote;
+use crate::core::vote::{FaultKind, Vote};
 
 /// The number of a step may be this many microseconds ahead of the clock. A higher one is used only if a node has it,
 /// since callers could make it up.
@@ -68,24 +68,28 @@ impl Bounds {
 }
 
 /// The outcome of a release whose `replies` say that the lock is not held, without the nodes that don't vote by the
-/// `pings` that followed it. `deleted` says which nodes have deleted the lock by now. `None` if that is not known yet.
+/// `pings` that followed it. `None` if that is not known yet. `found` says for each node whether it has deleted the lock
+/// by now, and whether its late reply has shown a later value.
 pub(crate) fn on_voters(
     replies: &Replies,
-    deleted: impl Iterator<Item = bool>,
+    found: impl Iterator<Item = (bool, bool)>,
     pings: &Replies,
 ) -> Option<HoldOutcome> {
     let (mut counts, mut is_any_silent) = (Counts::default(), false);
-    for (((vote, has_deleted), ping), votes) in
-        replies.votes().zip(deleted).zip(pings.votes()).zip(pings.voting())
+    for (((vote, (has_deleted, has_later)), ping), votes) in
+        replies.votes().zip(found).zip(pings.votes()).zip(pings.voting())
     {
         let has_failed = |vote| matches!(vote, Some(&Vote::Failed(_)));
-        let is_silent = has_failed(vote) || vote.is_none() && has_failed(ping);
+        let is_silent = has_later || has_failed(vote) || vote.is_none() && has_failed(ping);
+        // A ping is a write, which a full server refuses. A timeout shows nothing, since this client may have been paused.
+        let has_refused =
+            matches!(ping, Some(Vote::Failed(fault)) if fault.kind != FaultKind::Timeout);
         is_any_silent |= is_silent;
         *if has_deleted {
             &mut counts.done
         } else if ping.is_none() && !is_silent {
             &mut counts.pending
-        } else if is_silent || !votes && !has_failed(ping) {
+        } else if is_silent || !votes && !has_refused {
             &mut counts.unknown
         } else {
             &mut counts.absent

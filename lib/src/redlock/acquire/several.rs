@@ -14,6 +14,9 @@ use super::Reported;
 use crate::clock::Moment;
 use crate::config::{AcquireOptions, MAX_TOGETHER};
 use crate::core::names::Resource;
+use crate::core::op::Op;
+use crate::core::quorum::replies::Replies;
+use crate::core::vote::Vote;
 use crate::entropy;
 use crate::error::{ConfigError, Error};
 use crate::redlock::attempt::Acquired;
@@ -129,6 +132,7 @@ impl Redlock {
     ) -> Result<Tentative, Error> {
         let clock = &self.inner.clock;
         let deadline = clock.now() + options.longest_wait();
+        let may_ask_again = options.owner.is_some();
         let options = options.clone().owner(self.inner.owner_id(options));
         let once = options.clone().retries(0);
         // The lock that the request has waited for, by its index.
@@ -159,7 +163,8 @@ impl Redlock {
                 // The other attempts took so long that the first lock has too little validity.
                 continue;
             };
-            drop(held);
+            let won = locks.iter().zip(held).filter_map(|((_, key), lock)| lock.map(|_| key));
+            let won: Vec<_> = won.collect();
             if has_waited {
                 let longest = clock.now().saturating_since(started).mul_f64(LONGEST_PAUSE);
                 let pause = longest.mul_f64(entropy::roll(&*self.inner.entropy));
@@ -168,6 +173,9 @@ impl Redlock {
             let left = self.inner.remaining(deadline);
             let may_wait = matches!(error, Error::Contended { .. } | Error::Unavailable { .. });
             if left.is_zero() || !may_wait {
+                if may_ask_again {
+                    join_all(won.into_iter().map(|key| self.await_undo(key))).await;
+                }
                 return Err(error);
             }
             waits_in_vain += u32::from(has_waited);
@@ -181,6 +189,20 @@ impl Redlock {
             let lock = self.acquire_key(locks[index].clone(), waiting, false).await?;
             awaited = Some((index, lock));
         }
+    }
+
+    /// Waits until a quorum has executed the undo of a lock that was given back. The owner's next request would make it
+    /// held, and if that fails as well, the lock would stay although no caller has it.
+    async fn await_undo(&self, key: &Resource) {
+        let group = self.group(key);
+        let (mut driver, mut replies) =
+            (group.driver(), Replies::new(group.nodes.len(), group.clock.now()));
+        driver.send(&group.nodes, &Op::Inspect { lock: key.clone() });
+        let is_done = |replies: &Replies| {
+            let answers = replies.votes().flatten().filter(|it| !matches!(it, Vote::Failed(_)));
+            (answers.count() >= group.quorum() || replies.pending() == 0).then_some(())
+        };
+        driver.outcome(&*group.clock, &mut replies, is_done).await;
     }
 
     /// Waits for one lock after the other. `None` if that takes too long, and nothing is held then.

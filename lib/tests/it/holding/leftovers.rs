@@ -2,6 +2,7 @@
 
 use everlock_testkit::Flow;
 
+use crate::rebuild::late_ends::rebuild;
 use crate::support::prelude::*;
 
 /// A client with a link of its own to each server.
@@ -107,4 +108,31 @@ async fn a_release_succeeds_although_the_next_holder_has_deleted_the_lock_on_a_s
     };
     let (released, ()) = tokio::join!(far.release(&grant), rival);
     released.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_release_that_is_repeated_together_with_others_finds_its_leftover() {
+    let (world, other, _) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    rebuild(&world, 2, &other).await;
+    let (partial, of_partial) = world.client_with_links(4).await;
+    let cut = Mishap::Refused(FaultKind::Refused);
+    of_partial[..2].iter().for_each(|link| link.always(cut));
+    links[2].always(cut);
+    for name in ["a", "b", "c", "d"] {
+        let options = once().owner(OwnerId::new("owner").unwrap()).lease(5 * MINUTE);
+        let grant = other.acquire(name, options).await.unwrap();
+        sleep(SECOND).await;
+        let by_name = LockRef::from((grant.resource(), grant.owner()));
+        assert_unavailable(&partial.extend(by_name.clone(), MINUTE).await);
+        client.release(by_name.after(&grant.step())).await.unwrap();
+    }
+    assert_eq!(world.left(), 4);
+    // The extension that follows an upgrade is repeated with them. Only its reply has generations.
+    let reader = client.acquire("e", once().upgradable()).await.unwrap();
+    let writer = client.acquire("e", once().owner(reader.owner().clone()).upgrade()).await.unwrap();
+    client.release(&writer).await.unwrap();
+    links[2].heal();
+    sleep(10 * SECOND).await;
+    assert_eq!(world.left(), 0);
 }

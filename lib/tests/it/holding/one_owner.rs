@@ -298,3 +298,52 @@ async fn a_release_right_after_a_repeated_request_reaches_all_nodes() {
     client.release(by_name("r").permits(10_000)).await.unwrap();
     world.is_clean(&client).await;
 }
+
+/// A lock on two of three nodes, the first of which has just lost its data. The client has its own links.
+async fn on_one_node_after_a_loss(world: &World) -> (Grant, Redlock, Vec<FaultyNode>) {
+    let (client, links) = world.client_with_links(3).await;
+    links[2].always(CUT);
+    let grant = client.acquire("r", as_owner()).await.unwrap();
+    sleep(SECOND).await;
+    let (releaser, links) = world.client_with_links(4).await;
+    world.memory[0].restart(Some(NodeState::default()));
+    (grant, releaser, links)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_is_not_denied_if_no_node_says_in_time_whether_it_votes() {
+    let (world, ..) = pair_of_format(3, 3).await;
+    let (grant, releaser, links) = on_one_node_after_a_loss(&world).await;
+    for link in &links {
+        link.plan(only(|command| matches!(command, Command::Ping), Mishap::ReplyLost));
+    }
+    releaser.release(by_name("r").after(&grant.step())).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_is_not_denied_if_the_last_node_has_a_later_step() {
+    let (world, other, _) = pair_of_format(3, 3).await;
+    let (grant, releaser, links) = on_one_node_after_a_loss(&world).await;
+    assert_unavailable(&other.extend(by_name("r"), MINUTE).await);
+    links[1].always(Mishap::ReplyDelayed(ms(5)));
+    assert_unavailable(&releaser.release(by_name("r").after(&grant.step())).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_second_round_of_a_reader_that_arrives_after_the_release_leaves_no_entry() {
+    let (world, other, _) = pair_of_format(3, 3).await;
+    let (client, links) = lagging(&world, 3, ms(50)).await;
+    let stays = other.acquire("r", once().shared()).await.unwrap();
+    let mut rounds = 0;
+    links[2].plan(move |command| {
+        rounds += usize::from(is_acquire(command));
+        (rounds > 1).then_some(Mishap::RequestDelayed(SECOND))
+    });
+    let _reader = client.acquire("r", as_owner().shared()).await.unwrap();
+    sleep(ms(100)).await;
+    other.release(by_name("r").permits(10_000)).await.unwrap();
+    sleep(5 * SECOND).await;
+    other.release(&stays).await.unwrap();
+    sleep(SECOND).await;
+    assert_eq!(world.left(), 0);
+}

@@ -5,14 +5,14 @@ use everlock::protocol::NodeState;
 use super::missed_releases::lose_data;
 use crate::support::prelude::*;
 
-const CUT: Mishap = Mishap::Refused(FaultKind::Refused);
+pub(super) const CUT: Mishap = Mishap::Refused(FaultKind::Refused);
 const LATE: Mishap = Mishap::RequestDelayed(Duration::from_secs(20));
 
-fn as_owner() -> AcquireOptions {
+pub(super) fn as_owner() -> AcquireOptions {
     once().owner(OwnerId::new("owner").unwrap()).lease(5 * MINUTE)
 }
 
-async fn rebuild(world: &World, node: usize, client: &Redlock) {
+pub(crate) async fn rebuild(world: &World, node: usize, client: &Redlock) {
     world.memory[node].restart(Some(NodeState::default()));
     // This guards the node, as a connection to a real server does.
     world.builder().cluster().unwrap().overview().await.unwrap();
@@ -131,6 +131,55 @@ async fn the_release_of_an_upgrade_ends_its_reader_although_it_gets_no_quorum() 
         (seen == 2).then_some(Mishap::ReplyDelayed(ms(200)))
     });
     assert!(timeout(ms(100), releaser.release(by_step)).await.is_err());
+    sleep(SECOND).await;
+    assert_eq!(world.left(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_does_not_overtake_a_release_that_is_under_way() {
+    let (world, other, _) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    links[2].always(CUT);
+    let grant = client.acquire("r", as_owner()).await.unwrap();
+    let (releaser, links) = world.client_with_links(4).await;
+    // The last node gets the tombstone at once.
+    links[1].always(Mishap::RequestDelayed(ms(280)));
+    let release =
+        releaser.release(LockRef::from((grant.resource(), grant.owner())).after(&grant.step()));
+    let ((), released) = tokio::join!(biased; rebuild(&world, 0, &other), release);
+    released.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_heeds_the_tombstone_on_its_own_node() {
+    let (world, other, _) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    let grant = client.acquire("r", as_owner()).await.unwrap();
+    sleep(ms(100)).await;
+    world.memory[0].restart(Some(NodeState::default()));
+    world.builder().cluster().unwrap().overview().await.unwrap();
+    // Its client ends before it has stored a tombstone.
+    links[2].always(Mishap::RequestLost);
+    assert!(timeout(ms(1), client.release(&grant)).await.is_err());
+    for link in &links {
+        link.always(Mishap::RequestLost);
+    }
+    other.check_nodes_soon();
+    assert!(all_vote(&other, SLOW_STEP).await);
+    assert_eq!(world.left(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_request_for_several_locks_leaves_nothing_for_its_repetition_to_keep() {
+    let (world, other, rival) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    let taken = rival.acquire("taken", once()).await.unwrap();
+    for link in &links {
+        link.always(Mishap::RequestDelayed(ms(20)));
+    }
+    assert_contended(&client.acquire_all(["r", "taken"], as_owner()).await);
+    assert_contended(&other.acquire_all(["r", "taken"], as_owner()).await);
+    rival.release(&taken).await.unwrap();
     sleep(SECOND).await;
     assert_eq!(world.left(), 0);
 }

@@ -46,6 +46,8 @@ struct Release {
     awaited: AtomicU64,
     /// The nodes that have deleted the lock in a round that has ended.
     deleted: SmallVec<[AtomicBool; 8]>,
+    /// The nodes whose late replies have shown a value beyond the release.
+    later: SmallVec<[AtomicBool; 8]>,
     /// Whether a node has not answered within the node timeout.
     is_overdue: AtomicBool,
     /// For an upgrade: the number up to which its read lock was released.
@@ -123,7 +125,7 @@ impl Inner {
         }
         self.freed_slots.record(held.hold());
         self.copies.cancel(held.hold(), held.follows);
-        let deleted = self.nodes.iter().map(|_| AtomicBool::new(false)).collect();
+        let none = || self.nodes.iter().map(|_| AtomicBool::new(false)).collect();
         let (publish, awaited) = (up_to != UNKNOWN, AtomicU64::new(0));
         let mut release = Release {
             held,
@@ -131,7 +133,8 @@ impl Inner {
             present,
             bounds,
             awaited,
-            deleted,
+            deleted: none(),
+            later: none(),
             is_overdue: false.into(),
             reader_up_to: 0.into(),
         };
@@ -248,7 +251,10 @@ impl Inner {
                 Vote::Newer { number } if number <= highest => {
                     inner.cleanup.send(node, late.op(highest), RETRY_FOR, None);
                 }
-                Vote::Newer { .. } => doubt(),
+                Vote::Newer { .. } => {
+                    late.later[node].store(true, Ordering::Release);
+                    doubt();
+                }
                 _ => {}
             }
         };
@@ -304,7 +310,8 @@ impl Inner {
     /// Judges a release again that a quorum has found nothing for. One of them may have just lost its data, and the
     /// reply to a release does not show that. `None` if the lock was not held.
     async fn outcome_on_voters(&self, release: &Release, replies: &Replies) -> Option<HoldOutcome> {
-        let deleted = || release.deleted.iter().map(|it| it.load(Ordering::Acquire));
+        let is_set = |flag: &AtomicBool| flag.load(Ordering::Acquire);
+        let found = || release.deleted.iter().map(is_set).zip(release.later.iter().map(is_set));
         let counts = release.counts(replies);
         if counts.done + counts.unknown + counts.pending == 0 {
             return None;
@@ -313,7 +320,7 @@ impl Inner {
             (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
         // A node answers the release first.
         driver.send(&self.nodes, &Op::Ping);
-        let verdict = |pings: &Replies| on_voters(replies, deleted(), pings);
+        let verdict = |pings: &Replies| on_voters(replies, found(), pings);
         let outcome = driver.outcome(&*self.clock, &mut pings, verdict).await;
         outcome.filter(|outcome| *outcome != HoldOutcome::NotHeld)
     }
