@@ -37,6 +37,12 @@ impl Answer {
         self.sent + (self.response.dur + validity) * 1_000
     }
 
+    /// When its request was sent, if less than half of the stated validity is left `now`.
+    pub(super) fn delayed_since(&self, now: u64) -> Option<u64> {
+        let start = self.sent + self.response.dur * 1_000;
+        (now > start.midpoint(self.valid_until())).then_some(self.sent)
+    }
+
     pub(super) fn step(&self) -> Option<String> {
         self.response.body["step"].as_str().map(str::to_owned)
     }

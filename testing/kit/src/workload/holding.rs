@@ -25,6 +25,8 @@ pub(super) struct Holding {
     from: u64,
     /// When the next renewal is due.
     due: u64,
+    /// When the last successful request was sent, if its response took more than half of the validity.
+    delayed_since: Option<u64>,
 }
 
 /// Adds the fields with which extensions and releases name this kind.
@@ -45,7 +47,18 @@ impl Holding {
         let (from, valid_until) = (caller.now(), grant.valid_until());
         let (step, due) =
             (grant.step().filter(|_| caller.turn.names_steps), due(from, valid_until));
-        Self { kind, step, valid_until, renewed: 0, must_end: false, grant, from, due }
+        let delayed_since = grant.delayed_since(from);
+        Self {
+            kind,
+            step,
+            valid_until,
+            renewed: 0,
+            must_end: false,
+            grant,
+            from,
+            due,
+            delayed_since,
+        }
     }
 
     /// Records that the owner has relied on this grant until now, or until its validity ended.
@@ -123,6 +136,7 @@ impl Holding {
         self.step = answer.step().filter(|_| caller.turn.names_steps).or(self.step.take());
         if caller.now() < self.valid_until {
             self.valid_until = self.valid_until.max(answer.valid_until());
+            self.delayed_since = answer.delayed_since(caller.now());
             (self.renewed, self.due) = (answer.sent, due(caller.now(), self.valid_until));
         }
     }
@@ -145,6 +159,7 @@ impl Holding {
                 if left == 0 {
                     self.must_end = true;
                     if is_in_time {
+                        let since = self.delayed_since.unwrap_or(since);
                         caller.record(|key, owner| Event::Lost { key, owner, since, at });
                     }
                     return;
