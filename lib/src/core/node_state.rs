@@ -256,6 +256,10 @@ impl NodeState {
             return unexpected();
         };
         let now = reading.time;
+        // An earlier round of this request is being undone, and so is a late call.
+        let is_undone = |node: &Self, lock: &Lock| {
+            lock.entry.is_of(*call) || node.is_late_call(resource, lock, now)
+        };
         if let Some(turn) = turn {
             let place = self.join(reading, resource, *turn, accepted);
             let Vote::Queued { position, .. } = place else {
@@ -265,7 +269,7 @@ impl NodeState {
             let holds = |lock: &Lock| {
                 let is_revoked =
                     || self.if_revoked(resource, owner.as_str(), lock.entry, now).is_some();
-                lock.owner == *owner && (!lock.entry.is_of(*call) || is_revoked())
+                lock.owner == *owner && (!is_undone(self, lock) || is_revoked())
             };
             if position > 0 && !self.lock(resource, now).is_some_and(holds) {
                 return reading.guarded(false).unwrap_or(place);
@@ -285,7 +289,7 @@ impl NodeState {
             if let Some(refusal) = self.if_revoked(resource, owner.as_str(), lock.entry, now) {
                 return reading.guarded(false).unwrap_or(refusal);
             }
-            if !lock.entry.is_of(*call) || lock.entry.number() > call.number() {
+            if !is_undone(self, lock) || lock.entry.number() > call.number() {
                 entry = lock.entry.held_at(call.number());
             }
             expires = expires.max(lock.expires);
@@ -316,16 +320,8 @@ impl NodeState {
         let now = reading.time;
         let inherited = self.inherited(resource, owner, now);
         let lock = inherited.as_ref().or_else(|| self.lock(resource, now));
-        // The call has come after its owner's release. Its undo must still delete it.
-        let released = || {
-            self.tombstones.released_up_to(
-                resource,
-                tombstone::Holder::of_lock(owner.as_str()),
-                now,
-            )
-        };
-        let is_late = |lock: &Lock| matches!(lock.entry, Entry::Call(call) if lock.owner == *owner && call.number().max(1) <= released());
-        let lock = lock.filter(|lock| !is_late(lock));
+        let lock =
+            lock.filter(|lock| !(lock.owner == *owner && self.is_late_call(resource, lock, now)));
         let own = lock.filter(|lock| lock.owner == *owner);
         if let Some(refusal) =
             own.and_then(|lock| self.if_revoked(resource, owner.as_str(), lock.entry, now))

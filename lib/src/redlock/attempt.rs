@@ -58,6 +58,7 @@ impl Request {
                 rounds += u32::from(!is_repeated);
                 keep = if is_repeated { Keep::UntilTimeout } else { keep.next(&round.votes) };
                 if let Some(next) = round.with_higher_token(kept.len()) {
+                    round.is_replaced = true;
                     kept.push(std::mem::replace(&mut round, next));
                     continue;
                 }

@@ -21,6 +21,13 @@ impl Lock {
 }
 
 impl NodeState {
+    /// Whether the value is a call that has come after its owner's release. Its undo must still delete it.
+    pub(super) fn is_late_call(&self, resource: &Resource, lock: &Lock, now: WallTime) -> bool {
+        let released =
+            || self.tombstones.released_up_to(resource, Holder::of_lock(lock.owner.as_str()), now);
+        matches!(lock.entry, Entry::Call(call) if call.number().max(1) <= released())
+    }
+
     pub(super) fn release(
         &mut self,
         reading: &Reading<'_>,

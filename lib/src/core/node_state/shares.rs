@@ -272,9 +272,10 @@ impl NodeState {
         if converts && written.any(|entry| take.follows.is_some_and(|step| entry.number() > step)) {
             return Err(Vote::Absent);
         }
-        // The key of a call that has come after its release is undone, and must not become an entry.
-        let released = self.tombstones.released_up_to(lock, tombstone::Holder::of_lock(&id.0), now);
-        if converts && of_key.is_some_and(|entry| entry.number().max(1) <= released) {
+        if converts
+            && has_key
+            && self.lock(lock, now).is_some_and(|key| self.is_late_call(lock, key, now))
+        {
             return Err(Vote::Absent);
         }
         let highest = of_entries.into_iter().chain([of_key]).flatten().map(Entry::number).max();
@@ -327,6 +328,9 @@ impl NodeState {
             holder.expires = holder.expires.max(own.expires);
         } else {
             holder.slots.numbers = self.free_slots(lock, take, id, now)?;
+            // The owner releases an upgrade to end its reader, so the upgrade must not expire first.
+            let read = self.entry_of(lock, &reader).map(|it| it.expires);
+            holder.expires = holder.expires.max(read.unwrap_or(now));
         }
         self.put_entry(lock, id.clone(), holder);
         self.tokens.lower_if_too_high(lock, reading);

@@ -55,6 +55,8 @@ pub(crate) struct Round {
     /// The nodes that were asked at once; `None` if all were.
     first: Option<NodeSet>,
     pub(crate) is_undone: bool,
+    /// Whether the next round has asked for its slots, and has replaced its call.
+    pub(crate) is_replaced: bool,
 }
 
 impl Round {
@@ -153,6 +155,7 @@ impl Round {
             first: may_defer.then(|| inner.first_quorum.get(started)).flatten(),
             votes,
             is_undone: false,
+            is_replaced: false,
         };
         // Nodes that are asked earlier respond earlier, so each attempt begins with another one. But if the lock is
         // contended, all clients must begin with the same node.
@@ -275,10 +278,14 @@ impl Round {
         let ends = is_cancelled || self.undo.request.options.most_retries() == 0;
         let publish = ends && self.ticket.is_none();
         for node in self.votes.to_undo() {
-            // A rebuild may have replaced the call, and a downgrade leaves none. On other nodes, the holder often deletes it.
-            let vote = self.votes.replies().of(node).map(|reply| &reply.vote);
-            let is_expected =
-                matches!(vote, Some(Vote::Guarded { .. })) || self.undo.request.is_downgrade();
+            // A rebuild may have replaced the call, another request of the owner may have made it held, and a downgrade
+            // leaves none.
+            let request = &self.undo.request;
+            let is_expected = match self.votes.replies().of(node).map(|reply| &reply.vote) {
+                Some(Vote::Guarded { .. }) => true,
+                Some(Vote::Granted) if request.options.owner.is_some() && !self.is_replaced => true,
+                _ => request.is_downgrade(),
+            };
             self.undo.give_up(node, is_expected, publish);
         }
     }

@@ -106,3 +106,18 @@ async fn a_reader_whose_upgrade_got_no_response_is_not_denied_beside_a_failed_no
         assert_unavailable(&other.extend(by_name, MINUTE).await);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_release_of_a_short_upgrade_ends_its_reader_although_no_extension_has_replaced_that() {
+    let (world, other, _) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    let _reader = client.acquire("r", as_owner().upgradable()).await.unwrap();
+    for link in &links {
+        link.plan(|command| (!is_acquire(command)).then_some(CUT));
+    }
+    let writer = client.acquire("r", as_owner().upgrade().lease(SECOND)).await.unwrap();
+    sleep(2 * SECOND).await;
+    let released = other.release((writer.resource(), writer.owner())).await;
+    sleep(SECOND).await;
+    assert_eq!(world.left(), 0, "{released:?}");
+}

@@ -347,3 +347,40 @@ async fn the_second_round_of_a_reader_that_arrives_after_the_release_leaves_no_e
     sleep(SECOND).await;
     assert_eq!(world.left(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn two_refused_requests_that_meet_on_a_free_node_leave_nothing_there() {
+    for options in [as_owner(), as_owner().shared()] {
+        let (world, other, _) = pair_of_format(3, 3).await;
+        let (rival, of_rival) = world.client_with_links(3).await;
+        of_rival[0].always(CUT);
+        let _taken = rival.acquire("r", once()).await.unwrap();
+        let (client, links) = world.client_with_links(4).await;
+        links[0].plan(only(is_undo, Mishap::RequestDelayed(ms(50))));
+        links[1..].iter().for_each(|link| link.always(Mishap::ReplyDelayed(ms(1))));
+        assert_contended(&client.acquire("r", options.clone()).await);
+        assert_contended(&other.acquire("r", options.retries(1).delay(ms(1))).await);
+        sleep(SECOND).await;
+        assert_eq!(world.left(), 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_request_does_not_keep_an_acquire_that_has_come_after_its_release() {
+    let (world, other, rival) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    links[2].always(Mishap::RequestDelayed(ms(100)));
+    let grant = client.acquire("r", as_owner()).await.unwrap();
+    other.release(by_name("r").after(&grant.step())).await.unwrap();
+    links[2].plan(only(is_undo, CUT));
+    sleep(ms(150)).await;
+    assert_eq!(world.left(), 1);
+    let taken = rival.acquire("taken", once()).await.unwrap();
+    // Without the first node, the request needs the one with the late call.
+    let (again, links) = world.client_with_links(4).await;
+    links[0].always(CUT);
+    assert_contended(&again.acquire_all(["r", "taken"], as_owner()).await);
+    rival.release(&taken).await.unwrap();
+    sleep(ms(10)).await;
+    assert_eq!(world.left(), 0);
+}

@@ -31,8 +31,11 @@ if is_own and is_revoked(KEYS[2], KEYS[1], present.owner, present.since) then
   return {'held', call('PTTL', KEYS[1]), REFUSAL, accepted}
 end
 -- An earlier round of this request has the lock, and is being undone. It does not let the request overtake
--- the waiters ahead of it.
+-- the waiters ahead of it. The same holds for a call that has come after its owner's release.
 local repeated, is_held = is_own and is_of_request(present, asked), false
+if is_own and present.request and not repeated then
+  repeated = released_up_to(KEYS[2], KEYS[1], 'w' .. present.owner) >= present.number
+end
 if is_own and not (repeated and ahead > 0) then
   -- If another request took the lock, it now belongs to both, and no undo may delete it.
   if not repeated or present.number > asked.number then value, is_held = held_at(present, asked.number), true end

@@ -122,7 +122,8 @@ if downgrade == '1' then
   if not (has_key or writer or own) then return {'absent', accepted} end
   if step and (has_key and lock or writer or {number = step}).number > step then return {'absent', accepted} end
   -- The key of a call that has come after its release is undone, and must not become an entry.
-  if has_key and released_up_to(TOKENS, LOCK, 'w' .. lock.owner) >= lock.number then return {'absent', accepted} end
+  local is_late = has_key and lock.request and released_up_to(TOKENS, LOCK, 'w' .. lock.owner) >= lock.number
+  if is_late then return {'absent', accepted} end
   -- The owner may have acquired the lock again. Otherwise the client's next round has a higher number.
   local latest = has_key and lock.number or writer and writer.number
   if writer and own and own.number > latest then latest = own.number end
@@ -172,6 +173,9 @@ else
   local reply
   slots, reply = free_slots(state == 'shared')
   if not slots then return reply end
+  -- The owner releases an upgrade to end its reader, so the upgrade must not expire first.
+  local reader = total == 0 and read('s' .. sub(field, 2))
+  if reader then expiry = math.max(expiry, reader.expiry) end
 end
 local before = 0
 if state == 'shared' then before = last_expiry() else begin() end
