@@ -24,7 +24,7 @@ use crate::core::members::servers::Servers;
 use crate::core::members::settings::{ClusterSettings, TOKEN_LEAD, address_hash};
 use crate::core::names::NodeId;
 use crate::core::time::{median, micros};
-use crate::core::vote::{Fault, majority};
+use crate::core::vote::{Fault, Vote, majority};
 use crate::entropy::Entropy;
 use crate::node::{Node, RecoveryClient};
 use crate::observer::{Event, Observer};
@@ -47,6 +47,8 @@ pub(crate) struct Maintenance {
     token_lead: AtomicU64,
     /// Whether the last round has found a node that does not vote, and has enough peers for a rebuild.
     awaits_rebuild: AtomicBool,
+    /// Whether a node has answered since then that it waits.
+    has_met_wait: AtomicBool,
 }
 
 /// Knowledge that nodes may lose.
@@ -87,6 +89,7 @@ impl Maintenance {
             max_lease,
             token_lead,
             awaits_rebuild,
+            has_met_wait: AtomicBool::new(false),
         }
     }
 
@@ -114,9 +117,16 @@ impl Maintenance {
         self.memory.lock().settings.as_ref().is_some_and(|settings| settings.format() == 4)
     }
 
-    /// Whether the last round has shown a node that can be rebuilt.
+    /// Whether the last round has shown a node that can be rebuilt, or a later vote one that waits.
     pub(crate) fn awaits_rebuild(&self) -> bool {
-        self.awaits_rebuild.load(Ordering::Relaxed)
+        self.awaits_rebuild.load(Ordering::Relaxed) || self.has_met_wait.load(Ordering::Relaxed)
+    }
+
+    /// Notes a vote on an acquire or an extension. Another client may rebuild a node before this one's next round.
+    pub(crate) fn note(&self, vote: &Vote) {
+        if matches!(vote, Vote::Guarded { remaining: Some(left), .. } if !left.is_zero()) {
+            self.has_met_wait.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Whether too many clocks have jumped, so that no quorum of votes can count.
@@ -217,6 +227,7 @@ impl Maintenance {
                 all.0[node].is_some() && !all.votes(node) && all.peers(node).is_some()
             };
             self.awaits_rebuild.store((0..markers.len()).any(awaits), Ordering::Relaxed);
+            self.has_met_wait.store(false, Ordering::Relaxed);
         }
         markers
     }

@@ -112,8 +112,8 @@ impl World {
             }
             Harm::Cut(link) => self.wire(link).cut(until),
         }
-        if let Harm::Delay(Link::Node { .. }) | Harm::Cut(Link::Node { .. }) = harm {
-            notes.record(Event::LinkDown { from, until });
+        if let Harm::Delay(Link::Node { proxy, .. }) | Harm::Cut(Link::Node { proxy, .. }) = harm {
+            notes.record(Event::LinkDown { proxy, from, until });
         }
         notes.say(format_args!("{harm:?} for {length} ms"));
         notes.wait_until(|| until).await;

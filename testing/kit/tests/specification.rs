@@ -178,8 +178,8 @@ fn a_lock_may_stay_only_after_three_faults_at_once() {
         Event::KeyLeft { key: key(), at: 300 },
         Event::Listed { key: key(), owner: job() },
         Event::Failed { key: key(), owner: job(), at: 115 },
-        Event::Releasing { key: key(), owner: job(), from: 120, until: 125 },
-        Event::LinkDown { from: 118, until: 140 },
+        Event::Releasing { key: key(), owner: job(), proxy: 1, from: 120, until: 125 },
+        Event::LinkDown { proxy: 1, from: 118, until: 140 },
         Event::NodeLost { from: 130, until: 150 },
     ];
     assert_eq!(with(&all), [Rule::LeftByThreeFaults]);
@@ -188,8 +188,9 @@ fn a_lock_may_stay_only_after_three_faults_at_once() {
         (2, Event::Failed { key: key(), owner: "one".into(), at: 115 }),
         (2, Event::Failed { key: key(), owner: job(), at: 50 }),
         (2, Event::Failed { key: key(), owner: job(), at: 141 }),
-        (4, Event::LinkDown { from: 126, until: 140 }),
-        (4, Event::LinkDown { from: 100, until: 119 }),
+        (4, Event::LinkDown { proxy: 1, from: 126, until: 140 }),
+        (4, Event::LinkDown { proxy: 1, from: 100, until: 119 }),
+        (4, Event::LinkDown { proxy: 0, from: 118, until: 140 }),
         (5, Event::NodeLost { from: 141, until: 150 }),
         (5, Event::NodeLost { from: 100, until: 119 }),
     ] {

@@ -246,6 +246,9 @@ impl Round {
         if result.is_err() && replies.votes().any(|vote| vote == Some(&cut_off)) {
             inner.pass_cutoffs(replies, self.started);
         }
+        if result.is_err() {
+            replies.votes().flatten().for_each(|vote| inner.maintenance.note(vote));
+        }
         if replies.needs_check() {
             inner.maintenance_due.notify_one();
         }
@@ -324,6 +327,7 @@ impl Undo {
         if matches!(vote, Vote::Granted | Vote::Absent) {
             return;
         }
+        self.request.inner.maintenance.note(vote);
         if matches!(vote, Vote::Guarded { remaining: None, .. }) {
             self.request.inner.maintenance_due.notify_one();
         }

@@ -285,6 +285,7 @@ impl Inner {
             outcome = Some(driver.outcome(clock, &mut replies, verdict).await);
             ended_early = outcome == Some(Some(HoldOutcome::Unavailable));
         }
+        replies.votes().flatten().for_each(|vote| self.maintenance.note(vote));
         if replies.needs_check() {
             self.maintenance_due.notify_one();
         }

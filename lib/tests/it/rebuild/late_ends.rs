@@ -183,3 +183,24 @@ async fn a_refused_request_for_several_locks_leaves_nothing_for_its_repetition_t
     sleep(SECOND).await;
     assert_eq!(world.left(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_release_waits_for_a_later_step_once_a_reply_has_shown_a_node_that_does_not_vote() {
+    let (world, other, _) = pair_of_format(3, 5).await;
+    let (client, links) = world.client_with_links(3).await;
+    let grant = client.acquire("r", as_owner()).await.unwrap();
+    let by_name = || LockRef::from((grant.resource(), grant.owner()));
+    world.memory[0].restart(Some(NodeState::default()));
+    world.builder().cluster().unwrap().overview().await.unwrap();
+    other.check_nodes_soon();
+    // The other client has copied the lock, and pauses before its second pass.
+    assert!(eventually(SLOW_STEP, async || world.left() == 5).await);
+    links[1..4].iter().for_each(|link| link.always(CUT));
+    assert_unavailable(&client.extend(by_name(), MINUTE).await);
+    links.iter().for_each(FaultyNode::heal);
+    for node in [0, 4] {
+        links[node].always(Mishap::ReplyDelayed(ms(5)));
+    }
+    let (_, rest) = client.release_step(by_name().after(&grant.step())).await.unwrap();
+    assert_ne!(rest.unwrap(), grant.step());
+}

@@ -90,7 +90,7 @@ impl Run {
         }
         sleep(dice.mostly_short(50, LONGEST)).await;
         link.heal().await;
-        self.recorder.add(Event::LinkDown { from, until: now() });
+        self.recorder.add(Event::LinkDown { proxy: 0, from, until: now() });
         // These connections deliver nothing more. The proxy notices that after its timeout, or after a reset.
         if matches!(choice, 3 | 4) && dice.one_in(2) {
             link.reset_connections();

@@ -110,10 +110,11 @@ pub enum Event {
     Listed { key: String, owner: String },
     /// An acquire, a conversion or an extension that was sent `at` this time has failed, or got no response.
     Failed { key: String, owner: String, at: u64 },
-    /// A release was under way.
-    Releasing { key: String, owner: String, from: u64, until: u64 },
-    /// A link from a proxy to a node was cut, or has held back its messages.
-    LinkDown { from: u64, until: u64 },
+    /// A release was under way through this proxy.
+    Releasing { key: String, owner: String, proxy: usize, from: u64, until: u64 },
+    /// A link from a proxy to a node was cut, or has held back its messages. Behind a load balancer, clients
+    /// can't tell the proxies apart, and `proxy` is that of the balancer.
+    LinkDown { proxy: usize, from: u64, until: u64 },
     /// A node has lost its data, and did not vote until it was rebuilt.
     NodeLost { from: u64, until: u64 },
     /// A pause that was injected, or measured outside the product.

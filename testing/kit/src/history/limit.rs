@@ -17,18 +17,18 @@ pub(super) fn is_left_by_three_faults(
     });
     let has_met_them = |of: &String| {
         events.iter().any(|event| {
-            let Event::Releasing { owner, from, until, .. } = event else { return false };
+            let Event::Releasing { owner, proxy, from, until, .. } = event else { return false };
             let grants = holds.iter().filter(|held| held.owner == *of && held.asked <= *from);
             let Some(granted) = grants.map(|held| held.asked).max().filter(|_| owner == of) else {
                 return false;
             };
             faults.iter().any(|link| {
-                let Event::LinkDown { from: down, until: up } = link else { return false };
+                let Event::LinkDown { proxy: of_link, from: down, until: up } = link else { return false };
                 let is_failure = |it: &&Event| {
                     matches!(it, Event::Failed { owner, at, .. } if owner == of && (granted..=*up).contains(at))
                 };
                 let is_loss = |it: &&Event| matches!(it, Event::NodeLost { from: lost, until: back } if lost <= up && from.max(down) <= back);
-                down <= until && from <= up && events.iter().any(is_failure) && faults.iter().any(is_loss)
+                of_link == proxy && down <= until && from <= up && events.iter().any(is_failure) && faults.iter().any(is_loss)
             })
         })
     };

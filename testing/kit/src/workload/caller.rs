@@ -149,6 +149,7 @@ impl<P: Proxies> Drop for Call<'_, P> {
             caller.record(|key, owner| Event::Releasing {
                 key,
                 owner,
+                proxy,
                 from: sent,
                 until: caller.now(),
             });

@@ -109,6 +109,7 @@ impl Copier {
     /// Handles a node's response to the extension, which may arrive after the outcome is known.
     pub(super) fn replied(&self, node: usize, vote: &Vote, slots: Option<&Slots>) {
         let Some((lock, confirmed)) = self.lock.get() else { return };
+        self.inner.maintenance.note(vote);
         match vote {
             Vote::Extended { .. } if !confirmed.has_strays(slots) => return,
             Vote::Guarded { remaining: None, .. } => self.inner.maintenance_due.notify_one(),
