@@ -251,7 +251,8 @@ impl Inner {
     ) -> ExtendRound {
         let (started, number) = (self.clock.now(), self.number().max(floor));
         held.record_extension(number);
-        let copier = Arc::new(Copier { inner: Arc::clone(self), number, lock: OnceLock::new() });
+        let copier =
+            Arc::new(Copier { inner: Arc::clone(self), number, started, lock: OnceLock::new() });
         let late = Arc::clone(&copier);
         let not_after = started + self.settings.node_timeout;
         let driver = Driver::with_late_details(not_after, move |node, vote, details| {

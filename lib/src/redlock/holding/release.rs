@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use crate::core::holding::step::{RELEASED, Step};
 use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::quorum::replies::Replies;
+use crate::core::shared::Access;
 use crate::core::stored::revocation::is_holder_refused;
 use crate::core::vote::Vote;
 use crate::error::Error;
@@ -68,7 +69,19 @@ impl Redlock {
         let found = self.find(held, true).await?;
         let named = named.map(|named| (named, found.clone()));
         let released = self.release_found(found, age).await;
-        let (Err(error), Some((named, found))) = (&released, named) else { return released };
+        let Some((named, found)) = named else { return released };
+        let error = match &released {
+            // The value was left of an earlier acquisition if the owner has upgraded on the other nodes.
+            Ok(Ended { has_met_shares: true, .. }) if !named.is_under_token() => {
+                let upgrade = found.entry(Access::Upgrade).following(found.follows);
+                return match Box::pin(self.release_found(upgrade, age)).await {
+                    Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => released,
+                    other => other,
+                };
+            }
+            Ok(_) => return released,
+            Err(error) => error,
+        };
         if let Some(other) =
             Box::pin(self.find_elsewhere((named.clone(), &found), error, true)).await
         {
@@ -115,7 +128,8 @@ impl Redlock {
         }
         let rest = released.iter().flatten().any(|ended| ended.rest.is_some()).then(step);
         let released: Vec<_> = released.into_iter().collect::<Result<_, _>>()?;
-        Ok(Ended { held_for: released.iter().filter_map(|one| one.held_for).max(), rest })
+        let held_for = released.iter().filter_map(|one| one.held_for).max();
+        Ok(Ended { held_for, rest, has_met_shares: false })
     }
 }
 
@@ -129,6 +143,8 @@ pub(crate) struct Ended {
     held_for: Option<Duration>,
     /// The step of the values that a minority of nodes has kept.
     rest: Option<Step>,
+    /// Whether it has deleted a whole lock on a minority only, and another node has entries.
+    has_met_shares: bool,
 }
 
 impl Ended {

@@ -121,3 +121,42 @@ async fn the_release_of_a_short_upgrade_ends_its_reader_although_no_extension_ha
     sleep(SECOND).await;
     assert_eq!(world.left(), 0, "{released:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_release_by_name_ends_an_upgrade_although_it_finds_an_earlier_lock_of_its_owner() {
+    let (world, other, _) = pair_of_format(3, 3).await;
+    let earlier = other.acquire("r", as_owner()).await.unwrap();
+    let (client, links) = world.client_with_links(3).await;
+    links[2].always(CUT);
+    client.release(&earlier).await.unwrap();
+    let _reader = client.acquire("r", as_owner().upgradable()).await.unwrap();
+    let writer = client.acquire("r", as_owner().upgrade()).await.unwrap();
+    let (releaser, links) = world.client_with_links(4).await;
+    let mut is_first = true;
+    links[1]
+        .plan(move |command| (is_release(command) && std::mem::take(&mut is_first)).then_some(CUT));
+    releaser.release((writer.resource(), writer.owner())).await.unwrap();
+    sleep(SECOND).await;
+    assert_eq!(world.left(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_by_name_that_is_dropped_ends_the_reader_with_its_upgrade() {
+    let (world, ..) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    let _reader = client.acquire("r", as_owner().upgradable()).await.unwrap();
+    links[2].always(CUT);
+    let writer = client.acquire("r", as_owner().upgrade()).await.unwrap();
+    let (releaser, links) = world.client_with_links(4).await;
+    for link in &links {
+        // The first release is that of the whole lock.
+        let mut seen = 0;
+        link.plan(move |command| {
+            seen += usize::from(is_release(command));
+            (seen == 2).then_some(Mishap::ReplyDelayed(ms(200)))
+        });
+    }
+    assert!(timeout(ms(100), releaser.release((writer.resource(), writer.owner()))).await.is_err());
+    sleep(SECOND).await;
+    assert_eq!(world.left(), 0);
+}

@@ -384,3 +384,16 @@ async fn a_refused_request_does_not_keep_an_acquire_that_has_come_after_its_rele
     sleep(ms(10)).await;
     assert_eq!(world.left(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_late_reply_to_an_extension_causes_no_copy_of_a_released_lock() {
+    let (world, other, _) = pair_of_format(3, 3).await;
+    let grant = other.acquire("r", as_owner()).await.unwrap();
+    let (client, links) = world.client_with_links(3).await;
+    links[2].always(Mishap::RequestDelayed(ms(200)));
+    let extension = client.extend(by_name("r"), MINUTE).await.unwrap();
+    other.release(LockRef::from(&grant).after(extension.step())).await.unwrap();
+    links[2].plan(|_| None);
+    sleep(ms(250)).await;
+    assert_eq!(world.left(), 0);
+}

@@ -101,6 +101,8 @@ pub(super) struct Copier {
     pub(super) inner: Arc<Inner>,
     /// The extension's number.
     pub(super) number: u64,
+    /// When the round began.
+    pub(super) started: Moment,
     /// Set when the extension is confirmed.
     pub(super) lock: OnceLock<(HeldLock, Confirmed)>,
 }
@@ -116,10 +118,15 @@ impl Copier {
             _ => {}
         }
         self.inner.copy_later(lock.clone(), Gap::after(node, vote));
-        if matches!(
-            vote,
-            Vote::Absent | Vote::Held { .. } | Vote::Extended { .. } | Vote::Unfenced { .. }
-        ) {
+        // After a late reply, the lock may be released. The next try inspects it first.
+        let is_in_time =
+            self.inner.clock.now() <= self.started + self.inner.settings.node_timeout / 2;
+        if is_in_time
+            && matches!(
+                vote,
+                Vote::Absent | Vote::Held { .. } | Vote::Extended { .. } | Vote::Unfenced { .. }
+            )
+        {
             self.inner.send_copy(lock, node, self.number);
         }
     }

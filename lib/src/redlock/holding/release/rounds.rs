@@ -21,6 +21,7 @@ use crate::core::op::Op;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
 use crate::core::quorum::replies::Replies;
 use crate::core::shared::Access;
+use crate::core::stored::codes::Blocker;
 use crate::core::stored::minimum::whole_millis;
 use crate::core::vote::{Reply, Report, Vote};
 use crate::error::Error;
@@ -202,7 +203,11 @@ impl Inner {
             return Err(self.hold_error("release", outcome, &replies));
         }
         self.release_reader(&release, up_to);
-        Ok(Ended { held_for, rest })
+        let has_met_shares = release.held.share.is_none()
+            && replies.votes().filter(|it| matches!(it, Some(Vote::Released { .. }))).count()
+                < self.quorum()
+            && replies.votes().flatten().any(|vote| vote.blocker() == Some(Blocker::Shares));
+        Ok(Ended { held_for, rest, has_met_shares })
     }
 
     /// Ends the read lock before an upgrade. Nodes that have missed the upgrade still have it.
@@ -217,8 +222,11 @@ impl Inner {
     /// Notes that a node has deleted the lock.
     fn note_deleted(&self, release: &Release, node: usize, up_to: u64) {
         release.deleted[node].store(true, Ordering::Release);
-        // The step is that of the upgrade, then. The request may be dropped before it has its outcome.
-        if release.held.follows.is_some() {
+        // The request may be dropped before it has its outcome. With a step, one node shows that the upgrade was granted.
+        let deleted = || release.deleted.iter().filter(|it| it.load(Ordering::Acquire)).count();
+        if release.held.share.is_some()
+            && (release.held.follows.is_some() || deleted() >= self.quorum())
+        {
             self.release_reader(release, up_to);
         }
     }
