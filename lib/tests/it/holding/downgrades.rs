@@ -148,6 +148,7 @@ async fn a_release_by_name_that_is_dropped_ends_the_reader_with_its_upgrade() {
     links[2].always(CUT);
     let writer = client.acquire("r", as_owner().upgrade()).await.unwrap();
     let (releaser, links) = world.client_with_links(4).await;
+    sleep(ms(10)).await;
     for link in &links {
         // The first release is that of the whole lock.
         let mut seen = 0;

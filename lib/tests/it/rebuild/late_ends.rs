@@ -146,8 +146,8 @@ async fn a_rebuild_does_not_overtake_a_release_that_is_under_way() {
     links[1].always(Mishap::RequestDelayed(ms(280)));
     let release =
         releaser.release(LockRef::from((grant.resource(), grant.owner())).after(&grant.step()));
-    let ((), released) = tokio::join!(biased; rebuild(&world, 0, &other), release);
-    released.unwrap();
+    let ((), result) = tokio::join!(biased; rebuild(&world, 0, &other), release);
+    result.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
