@@ -174,18 +174,20 @@ impl Key {
     ) -> Acquired {
         self.expire(now);
         let ahead = ticket.map_or(0, |ticket| self.queue.join(now, ticket));
-        // An earlier attempt of this request is being undone. It must not let the request skip the queue.
-        let repeated = |lock: &Lock| matches!(lock.entry, Entry::Call(earlier) if earlier.request == call.request);
+        // An earlier attempt of this request is being undone, and so is a call that has come after its release. They must
+        // not let the request skip the queue.
+        let released = self.released.0;
+        let is_undone =
+            |earlier: Call| earlier.request == call.request || earlier.number.max(1) <= released;
+        let repeated =
+            |lock: &Lock| matches!(lock.entry, Entry::Call(earlier) if is_undone(earlier));
         let mut floor = self.floor;
         floor.lower_to(marker.highest_token(now));
         let fenced = floor.raise_if_greater(token);
         match &mut self.lock {
             Some(lock) if lock.owner == owner && (ahead == 0 || !repeated(lock)) => {
                 let entry = match lock.entry {
-                    // An earlier attempt of this request, which is being undone.
-                    Entry::Call(earlier)
-                        if earlier.request == call.request && earlier.number <= call.number =>
-                    {
+                    Entry::Call(earlier) if is_undone(earlier) && earlier.number <= call.number => {
                         Entry::Call(call)
                     }
                     entry => Entry::Held(entry.number().max(call.number)),
