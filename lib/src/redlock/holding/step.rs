@@ -127,8 +127,7 @@ impl Inner {
             if seen.is_unclear() {
                 return Error::unavailable(quorum::report(&self.nodes, replies.votes()));
             }
-            // Other nodes may show a later `since`, if a request that the owner had given up has repeated the acquire.
-            if seen.highest > step {
+            if seen.highest > step && seen.is_replaced() != Some(true) {
                 return match self.record_step(&held.resource, seen.highest).await {
                     Ok(step) => Error::StepOutdated { step },
                     Err(error) => error,
