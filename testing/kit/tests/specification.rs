@@ -110,11 +110,20 @@ fn only_a_revocation_or_its_owner_ends_a_minimum_early() {
     assert_eq!(with(&[minimum(201), revoked("job", 150, 160)]), []);
     assert_eq!(with(&[minimum(201), Event::Revoking { key: "k".into(), at: 150 }]), []);
     assert_eq!(with(&[minimum(201), revoked("one", 85, 86)]), [Rule::MinimumHold]);
-    let ended = |owner: &str, at| Event::MinimumEnded { key: "k".into(), owner: owner.into(), at };
+    let ended = |owner: &str, at| Event::MinimumEnded {
+        key: "k".into(),
+        owner: owner.into(),
+        at,
+        keeps: 0,
+    };
     assert_eq!(with(&[minimum(201), ended("job", 150)]), []);
     for other in [ended("job", 99), ended("job", 201), ended("one", 150)] {
         assert_eq!(with(&[minimum(201), other]), [Rule::MinimumHold]);
     }
+    let keeps =
+        |keeps| Event::MinimumEnded { key: "k".into(), owner: "job".into(), at: 150, keeps };
+    assert_eq!(with(&[minimum(201), keeps(1_000)]), []);
+    assert_eq!(with(&[minimum(201), keeps(1_000_000)]), [Rule::MinimumHold]);
 }
 
 #[test]

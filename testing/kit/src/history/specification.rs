@@ -198,8 +198,10 @@ impl Lock<'_> {
         match event {
             Event::Minimum { owner, from, until, .. } if !is_exposed(owner, *from) => {
                 let ends = self.events.iter().filter_map(|event| match event {
-                    Event::MinimumEnded { owner: of, at, .. } if of == owner && at >= from => {
-                        Some(*at)
+                    Event::MinimumEnded { owner: of, at, keeps, .. }
+                        if of == owner && at >= from =>
+                    {
+                        Some((from + keeps).saturating_sub(tolerance).max(*at))
                     }
                     _ => None,
                 });

@@ -142,8 +142,9 @@ impl<P: Proxies> Drop for Call<'_, P> {
                 caller.may_stay(LATEST + body["lease"].as_u64().unwrap_or(0));
             }
         }
-        if path == RELEASE && ["minHold", "shared", "permits"].iter().all(|it| body[it].is_null()) {
-            caller.record(|key, owner| Event::MinimumEnded { key, owner, at: sent });
+        if path == RELEASE && ["shared", "permits"].iter().all(|it| body[it].is_null()) {
+            let keeps = body["minHold"].as_u64().unwrap_or(0) * 1_000;
+            caller.record(|key, owner| Event::MinimumEnded { key, owner, at: sent, keeps });
         }
         if path == RELEASE {
             caller.record(|key, owner| Event::Releasing {
