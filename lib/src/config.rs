@@ -26,6 +26,7 @@ pub use self::place::QueuePlace;
 pub use self::tls::NodeTls;
 pub(crate) use self::tls::crypto_provider;
 use crate::core::names::OwnerId;
+use crate::core::quorum::adoption::Adoption;
 use crate::core::shared::{Access, MOST_PERMITS};
 pub use crate::core::stored::minimum::MAX_MIN_HOLD;
 use crate::core::validity::Drift;
@@ -168,6 +169,9 @@ pub struct AcquireOptions {
     /// The id of an earlier request whose lock this one replaces, unless another request has adopted it.
     #[setters(skip)]
     pub(crate) renews: Option<u64>,
+    /// When it adopts the values of other requests of its owner.
+    #[setters(skip)]
+    pub(crate) adoption: Adoption,
     /// The entry to ask for, once the nodes are known to have format 3.
     #[setters(skip)]
     pub(crate) access: Option<Access>,
@@ -207,6 +211,7 @@ impl Default for AcquireOptions {
             conversion: None,
             follows: None,
             renews: None,
+            adoption: Adoption::IfNeeded,
             access: None,
             counter: None,
             place: None,

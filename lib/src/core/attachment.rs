@@ -14,6 +14,7 @@ use super::shared::{Slots, Take};
 #[derive(Clone)]
 pub(crate) enum Attachment {
     MinHold(Duration),
+    NoAdoption { min_hold: Duration },
     NoTombstone,
     Take(Arc<Take>),
     Entry { is_upgrade: bool, tombstone: bool },

@@ -33,7 +33,7 @@ use super::members::marker::change::Change;
 use super::members::marker::stored::{ServerRun, StoredMarker};
 use super::members::marker::{HEADROOM, Marker, MarkerCommand};
 use super::names::{OwnerId, Resource};
-use super::op::{NewLease, Op, Turn};
+use super::op::{AcquireMode, NewLease, Op, Turn};
 use super::rebuild::tombstone;
 use super::stored::entry::Entry;
 use super::stored::minimum::rest;
@@ -251,15 +251,11 @@ impl NodeState {
 
     /// The same rules as in `acquire.lua`. If it is plain, those of `SET … NX` and `ZADD … GT CH`.
     fn acquire(&mut self, reading: &Reading<'_>, op: &Op, accepted: &mut bool) -> Vote {
-        let Op::Acquire { lock: resource, owner, lease, min_hold, call, token, plain, turn } = op
+        let Op::Acquire { lock: resource, owner, lease, min_hold, call, token, mode, turn } = op
         else {
             return unexpected();
         };
-        let now = reading.time;
-        // An earlier round of this request is being undone, and so is a late call.
-        let is_undone = |node: &Self, lock: &Lock| {
-            lock.entry.is_of(*call) || node.is_late_call(resource, lock, now)
-        };
+        let (now, plain) = (reading.time, *mode == AcquireMode::Plain);
         if let Some(turn) = turn {
             let place = self.join(reading, resource, *turn, accepted);
             let Vote::Queued { position, .. } = place else {
@@ -269,7 +265,7 @@ impl NodeState {
             let holds = |lock: &Lock| {
                 let is_revoked =
                     || self.if_revoked(resource, owner.as_str(), lock.entry, now).is_some();
-                lock.owner == *owner && (!is_undone(self, lock) || is_revoked())
+                lock.owner == *owner && (!lock.entry.is_of(*call) || is_revoked())
             };
             if position > 0 && !self.lock(resource, now).is_some_and(holds) {
                 return reading.guarded(false).unwrap_or(place);
@@ -278,7 +274,7 @@ impl NodeState {
         let lease = *min_hold.max(lease);
         let (mut entry, mut expires) = (Entry::Call(*call), now.plus(lease));
         if let Some(lock) = self.lock(resource, now) {
-            if *plain {
+            if plain {
                 self.tokens.raise(resource, *token);
                 return reading.guarded(false).unwrap_or(Vote::Exists);
             }
@@ -289,7 +285,11 @@ impl NodeState {
             if let Some(refusal) = self.if_revoked(resource, owner.as_str(), lock.entry, now) {
                 return reading.guarded(false).unwrap_or(refusal);
             }
-            if !is_undone(self, lock) || lock.entry.number() > call.number() {
+            if !lock.entry.is_replaced_by(*call) {
+                if *mode != AcquireMode::Adopt {
+                    let number = lock.entry.number();
+                    return reading.guarded(false).unwrap_or(Vote::Newer { number });
+                }
                 entry = lock.entry.held_at(call.number());
             }
             expires = expires.max(lock.expires);

@@ -15,6 +15,17 @@ use super::shared::{Access, Slots, Take};
 use super::stored::entry::Call;
 use super::token::FencingToken;
 
+/// How a node takes a whole lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AcquireMode {
+    /// With `SET` and `ZADD`, which cost the node least. They don't show who has the key.
+    Plain,
+    /// With the script. If another request of the owner has the key, that stays as it is, and the vote is `Newer`.
+    Script,
+    /// With the script, which [adopts](super::quorum::adoption) such a value.
+    Adopt,
+}
+
 /// An operation of one node.
 ///
 /// A `number` is a reading of the token clock, and `since` the number with which the owner first took the lock.
@@ -34,9 +45,7 @@ pub(crate) enum Op {
         min_hold: Duration,
         call: Call,
         token: FencingToken,
-        /// Whether to use `SET` and `ZADD` instead, which cost the node least. They don't return the present holder,
-        /// and fail if the owner holds the lock already.
-        plain: bool,
+        mode: AcquireMode,
         /// With FIFO, the node adds or renews this ticket, and grants the lock only if no other waiter is ahead.
         turn: Option<Turn>,
     },

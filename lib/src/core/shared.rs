@@ -161,6 +161,8 @@ pub(crate) struct Take {
     pub(crate) priority: u64,
     /// Whether the entry replaces the owner's exclusive lock. Nodes that have neither refuse it.
     pub(crate) is_downgrade: bool,
+    /// Whether it [adopts](super::quorum::adoption) an entry of another request of the owner. Otherwise the vote is `Newer`.
+    pub(crate) adopts: bool,
     /// The [step](super::holding::step) that an upgrade or a downgrade follows. The node converts no later lock of the owner.
     pub(crate) follows: Option<u64>,
     /// Whether the node looks for permits of format 2. Otherwise it refuses the round if there may be any.
@@ -217,6 +219,7 @@ mod tests {
                 taken,
                 priority: 0,
                 is_downgrade: false,
+                adopts: false,
                 follows: None,
                 counts_old_permits: false,
             };

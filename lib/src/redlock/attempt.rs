@@ -12,9 +12,11 @@ use self::round::{Round, Undo};
 use super::grant::shared_validity::Validity;
 use super::request::{MAX_ROUNDS, Request};
 use super::{Grant, Inner, LockRef};
+use crate::core::quorum::adoption::{self, Adoption};
 use crate::core::quorum::stragglers::Keep;
 use crate::core::quorum::vote_count::{Failure, Won};
 use crate::core::stored::revocation;
+use crate::core::token::FencingToken;
 use crate::core::waiting::progress::FailedAttempt;
 use crate::core::waiting::token_range::TokenRange;
 use crate::entropy::roll;
@@ -50,12 +52,17 @@ impl Request {
                 ticket.record(&round.votes);
             }
             self.learn(round.votes.replies(), reason);
-            // A round that was undone too soon does not count. That happens once at most.
-            let is_repeated = round.is_undone && round.votes.is_taken_by_quorum();
+            let must_adopt =
+                !round.adopts && adoption::is_needed(round.votes.replies()) == Some(true);
+            if must_adopt && self.options.adoption == Adoption::Deferred {
+                return Some(self.adoptable(&round));
+            }
+            // A round that was undone too soon does not count, nor one that must adopt. Each happens once at most.
+            let is_repeated = round.is_undone && (must_adopt || round.votes.is_taken_by_quorum());
             if let Failure::AskAgain { floor } = reason
-                && (rounds < MAX_ROUNDS || is_repeated)
+                && (rounds < MAX_ROUNDS || is_repeated || must_adopt)
             {
-                rounds += u32::from(!is_repeated);
+                rounds += u32::from(!(is_repeated || must_adopt));
                 keep = if is_repeated { Keep::UntilTimeout } else { keep.next(&round.votes) };
                 if let Some(next) = round.with_higher_token(kept.len()) {
                     round.is_replaced = true;
@@ -63,9 +70,10 @@ impl Request {
                     continue;
                 }
                 // This undoes the last rounds before the next one.
+                let adopts = round.adopts || must_adopt;
                 kept.clear();
                 drop(round);
-                round = Round::send(self, floor, ticket.as_ref());
+                round = Round::send_again(self, floor, ticket.as_ref(), adopts);
                 continue;
             }
             let is_refused = ticket.is_some_and(|ticket| ticket.accepted().is_none());
@@ -100,6 +108,14 @@ impl Request {
         let since = if is_away { last.since } else { at };
         let votes = Some(Arc::new(round.votes.clone()));
         *last = FailedAttempt { reason, votes, at, since, proposed: round.proposed, roll };
+    }
+
+    /// The result of a request that could adopt its owner's lock by this round. It holds nothing.
+    fn adoptable(&self, round: &Round) -> Acquired {
+        let won = Won { token: FencingToken::ZERO, valid_until: round.votes.valid_until() };
+        let mut lock = self.acquired(won, round);
+        lock.source = Some(Source::Adoptable);
+        lock
     }
 
     fn acquired(&self, won: Won, round: &Round) -> Acquired {
@@ -151,6 +167,8 @@ enum Source {
     Round(Arc<Undo>),
     /// Another section of this client.
     Section(Arc<Inner>),
+    /// Nowhere yet: the request has [deferred](Adoption::Deferred) its adoption.
+    Adoptable,
 }
 
 impl Acquired {
@@ -177,6 +195,11 @@ impl Acquired {
         Some(undo.call.request())
     }
 
+    /// Whether another request must adopt the lock before it can be taken.
+    pub(super) const fn is_adoptable(&self) -> bool {
+        matches!(self.source, Some(Source::Adoptable))
+    }
+
     /// Takes the lock, which the caller must release.
     pub(super) fn take(mut self) -> Grant {
         if let Some(Source::Round(round)) = self.source.take() {
@@ -198,7 +221,7 @@ impl Drop for Acquired {
             Some(Source::Section(inner)) => {
                 inner.release_in_background(LockRef::from(&self.grant));
             }
-            None => {}
+            Some(Source::Adoptable) | None => {}
         }
     }
 }

@@ -147,15 +147,18 @@ impl Redlock {
 impl Inner {
     /// Whether the extension of a reader has failed with this error because its owner has the entry of a `writer`.
     async fn has_upgraded(&self, writer: &LockRef, error: &Error) -> bool {
-        let mut votes = error.report().into_iter().flat_map(|report| &report.nodes);
+        let votes = || error.report().into_iter().flat_map(|report| &report.nodes);
         // Nodes have no read entry after an upgrade, or don't extend it.
         let lacks_it =
             |vote: &Vote| matches!(vote, Vote::Absent | Vote::Guarded { remaining: Some(_), .. });
-        if !votes.any(|(_, vote)| vote.as_ref().is_some_and(lacks_it)) {
+        if !votes().any(|(_, vote)| vote.as_ref().is_some_and(lacks_it)) {
             return false;
         }
-        // Beside a node that has failed, one entry decides whether the lock may still be held.
-        let enough = |seen: &Sighting| seen.is_held().is_some() && seen.may_be_held(0).is_some();
+        // Beside a node that has failed or lost its data, one entry decides whether the lock may still be held.
+        let is_guarded = votes().any(|(_, vote)| matches!(vote, Some(Vote::Guarded { .. })));
+        let enough = |seen: &Sighting| {
+            seen.is_held().is_some() && seen.may_be_held(is_guarded.into()).is_some()
+        };
         let (seen, _) = self.look(writer.hold(), UNKNOWN, enough).await;
         // On fewer nodes, it may be an attempt that fails. An extension would keep that from being undone.
         let may_have_it = seen.same > 0 || seen.may_be_held(0) == Some(true);

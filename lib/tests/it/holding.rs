@@ -14,6 +14,7 @@ pub(crate) mod minimum;
 pub(crate) mod one_owner;
 pub(crate) mod refill;
 pub(crate) mod renewals;
+pub(crate) mod repetitions;
 pub(crate) mod scenarios;
 pub(crate) mod stale;
 pub(crate) mod suspended;

@@ -7,7 +7,7 @@ use crate::shares::Kind::{self, Permit, Writer};
 use everlock::explored::Kind::{Reader, Whole};
 
 use crate::together::Request::{
-    self, Downgrade, Extend, Read, Release, ReleaseByName, Upgrade, Write,
+    self, Downgrade, Extend, Read, Refused, Release, ReleaseByName, Upgrade, Write,
 };
 use crate::walk::{Walkable, walk};
 use crate::{
@@ -47,6 +47,7 @@ fn of_all_steps() -> Vec<Named> {
     vec![
         named("together-again", SHORT, again),
         named("together-released-twice", SHORT, released_twice),
+        named("together-refused", SHORT, refused),
         named("together-rebuilds", SHORT, rebuilds),
         named("together-attempt", SHORT, one_attempt),
         named("together-copies", SHORT, copied),
@@ -73,6 +74,12 @@ pub fn again(config: &mut together::Config) {
 pub fn released_twice(config: &mut together::Config) {
     config.script = &[&[Write], &[Extend], &[Release], &[Release], &[Write]];
     config.late = 6;
+}
+
+/// The owner's next request is refused while its release is under way.
+pub fn refused(config: &mut together::Config) {
+    config.script = &[&[Write], &[Release], &[Refused]];
+    (config.late, config.rebuilds) = (4, 1);
 }
 
 /// Nodes are rebuilt while the owner repeats, extends and releases its lock.
@@ -113,7 +120,8 @@ pub fn downgrades(config: &mut together::Config) {
 
 /// Eight requests of any kind, with all faults.
 pub fn all_together() -> together::Config {
-    const ANY: &[Request] = &[Write, Read, Extend, Upgrade, Downgrade, Release, ReleaseByName];
+    const ANY: &[Request] =
+        &[Write, Read, Refused, Extend, Upgrade, Downgrade, Release, ReleaseByName];
     let mut config = together::Config::default();
     (config.script, config.late) = (&[ANY; 8], 16);
     (config.rebuilds, config.copies, config.sweeps) = (3, true, true);

@@ -174,11 +174,8 @@ impl Key {
     ) -> Acquired {
         self.expire(now);
         let ahead = ticket.map_or(0, |ticket| self.queue.join(now, ticket));
-        // An earlier attempt of this request is being undone, and so is a call that has come after its release. They must
-        // not let the request skip the queue.
-        let released = self.released.0;
-        let is_undone =
-            |earlier: Call| earlier.request == call.request || earlier.number.max(1) <= released;
+        // An earlier attempt of this request is being undone. It must not let the request skip the queue.
+        let is_undone = |earlier: Call| earlier.request == call.request;
         let repeated =
             |lock: &Lock| matches!(lock.entry, Entry::Call(earlier) if is_undone(earlier));
         let mut floor = self.floor;

@@ -59,6 +59,8 @@ rules! {
     spares_copies_of_grants,
     /// The release of an upgrade ends the read lock before it.
     release_ends_reader,
+    /// A request adopts its owner's values only when it can win.
+    adopts_to_win,
     /// A reader downgrades a stale writer that other nodes have downgraded, and does not delete it.
     finishes_downgrades,
 }

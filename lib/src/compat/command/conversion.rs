@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::Command;
 use crate::core::attachment::Attachment;
 use crate::core::names::OwnerId;
-use crate::core::op::{NewLease, Op};
+use crate::core::op::{AcquireMode, NewLease, Op};
 use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::revocation;
 use crate::core::token::FencingToken;
@@ -23,8 +23,12 @@ impl From<Op> for Command {
         let minimum = |time: Duration| (!time.is_zero()).then_some(Attachment::MinHold(time));
         let entry = |is_upgrade, tombstone| Attachment::Entry { is_upgrade, tombstone };
         match op {
-            Op::Acquire { lock, owner, lease, min_hold, call, token, plain, turn } => {
-                let resource = lock.attach(minimum(min_hold));
+            Op::Acquire { lock, owner, lease, min_hold, call, token, mode, turn } => {
+                let resource = match mode {
+                    AcquireMode::Script => lock.attach(Attachment::NoAdoption { min_hold }),
+                    _ => lock.attach(minimum(min_hold)),
+                };
+                let plain = mode == AcquireMode::Plain;
                 Self::Acquire { resource, owner, lease, call, token, plain, turn }
             }
             Op::AcquireShare { lock, owner, take, lease, call, token, turn } => {
@@ -128,17 +132,25 @@ impl From<&Command> for Op {
     #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
     fn from(command: &Command) -> Self {
         use Attachment::{
-            Burial, Entry, Find, Leftover, Mark, MinHold, NoTombstone, Overtaken, Reclaim, Slots,
-            Stale, Take,
+            Burial, Entry, Find, Leftover, Mark, MinHold, NoAdoption, NoTombstone, Overtaken,
+            Reclaim, Slots, Stale, Take,
         };
         let Some(resource) = command.resource() else { return Self::Ping };
         let (lock, attachment) = resource.detach();
-        let min_hold = if let Some(MinHold(time)) = attachment { time } else { NO_TIME };
+        let min_hold = match attachment {
+            Some(MinHold(time) | NoAdoption { min_hold: time }) => time,
+            _ => NO_TIME,
+        };
         match (command, attachment) {
             (&Command::Acquire { ref owner, lease, call, token, turn, .. }, Some(Take(take))) => {
                 Self::AcquireShare { lock, owner: owner.clone(), take, lease, call, token, turn }
             }
-            (&Command::Acquire { ref owner, lease, call, token, plain, turn, .. }, _) => {
+            (&Command::Acquire { ref owner, lease, call, token, plain, turn, .. }, attachment) => {
+                let mode = match attachment {
+                    _ if plain => AcquireMode::Plain,
+                    Some(NoAdoption { .. }) => AcquireMode::Script,
+                    _ => AcquireMode::Adopt,
+                };
                 Self::Acquire {
                     lock,
                     owner: owner.clone(),
@@ -146,7 +158,7 @@ impl From<&Command> for Op {
                     min_hold,
                     call,
                     token,
-                    plain,
+                    mode,
                     turn,
                 }
             }

@@ -86,7 +86,8 @@ impl Blocked<'_> {
         }
     }
 
-    /// The downgrade that the node has missed. It keeps the writer's lease, and grants no token.
+    /// The downgrade that the node has missed. It keeps the writer's lease, and grants no token. With a later
+    /// number than the reader's first one, the entry would look like another acquisition.
     fn downgrade(self, writer: &Writer<'_>, read: &StoredShare) -> Op {
         let start = read.slots.numbers.first().copied().unwrap_or(1);
         let take = Take {
@@ -96,6 +97,7 @@ impl Blocked<'_> {
             taken: None,
             priority: 0,
             is_downgrade: true,
+            adopts: true,
             follows: Some(self.cutoff),
             counts_old_permits: false,
         };
@@ -104,7 +106,7 @@ impl Blocked<'_> {
             owner: OwnerId::unchecked(writer.owner),
             take: Arc::new(take),
             lease: Duration::from_millis(1),
-            call: Call::of_client(read.entry.number().max(writer.entry.number()), 0),
+            call: Call::of_client(read.entry.since().max(writer.entry.number()), 0),
             token: FencingToken::ZERO,
             turn: None,
         }
@@ -130,7 +132,7 @@ mod tests {
         let of_letter = |letter| match letter {
             'h' => share("holder", held(8), &[1]),
             'U' => share("w", held(5), &[]),
-            'd' => share("w", held(7), &[3]),
+            'd' => share("w", held(7).held_at(9), &[3]),
             'e' => share("w", Entry::Held { number: 9, since: 4 }, &[3]),
             _ => share("w", Entry::Call(Call::new(7, 1)), &[3]),
         };

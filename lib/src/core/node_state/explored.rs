@@ -14,7 +14,7 @@ use crate::core::members::marker::stored::{Claim, Phase, Recovery, ServerRun, St
 use crate::core::members::marker::{ClusterInfo, HEADROOM, Marker};
 use crate::core::members::settings::ClusterSettings;
 use crate::core::names::{OwnerId, Resource};
-use crate::core::op::{Hold, NewLease, Op};
+use crate::core::op::{AcquireMode, Hold, NewLease, Op};
 use crate::core::rebuild::tombstone::{Holder, Tombstone, burial, doubted};
 use crate::core::rebuild::witness::Witness;
 use crate::core::shared::{Access, Slots, Take, UPGRADABLE_SLOT};
@@ -72,6 +72,7 @@ pub enum Verb {
         request: u8,
         token: u8,
         follows: Option<u8>,
+        adopts: bool,
     },
     Extend,
     Copy {
@@ -135,7 +136,7 @@ impl Order {
         let hold = Hold { lock: &lock, owner: &owner, share: slots.as_ref(), min_hold };
         let call = |request: u8| Call::of_client(number, request.into());
         match self.verb {
-            Verb::Acquire { request, token, follows } => {
+            Verb::Acquire { request, token, follows, adopts } => {
                 let (call, token) = (call(request), FencingToken::new(micros(token)));
                 let (lease, turn) = (LEASE, None);
                 if self.kind == Kind::Whole {
@@ -146,7 +147,7 @@ impl Order {
                         min_hold,
                         call,
                         token,
-                        plain: false,
+                        mode: if adopts { AcquireMode::Adopt } else { AcquireMode::Script },
                         turn,
                     };
                 }
@@ -159,6 +160,7 @@ impl Order {
                     taken: None,
                     priority: number,
                     is_downgrade: is_reader && follows.is_some(),
+                    adopts,
                     follows: follows.map(micros),
                     counts_old_permits: false,
                 });
@@ -259,8 +261,12 @@ impl Node {
         let release = Verb::Release { tombstone: false };
         let (kind, number, verb) = match blocked.end_writers(node, &values)?.pop()? {
             Op::AcquireShare { call, take, .. } => {
-                let downgrade =
-                    Verb::Acquire { request: 0, token: 0, follows: take.follows.map(small) };
+                let downgrade = Verb::Acquire {
+                    request: 0,
+                    token: 0,
+                    follows: take.follows.map(small),
+                    adopts: true,
+                };
                 (Kind::Reader, call.number(), downgrade)
             }
             Op::Release { up_to, .. } => (Kind::Whole, up_to, release),

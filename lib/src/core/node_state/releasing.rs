@@ -68,7 +68,7 @@ impl NodeState {
         up_to: u64,
         life: Duration,
     ) {
-        let is_call = matches!(deleted, Some(Entry::Call(_)));
+        let is_call = deleted.is_some_and(Entry::is_original_call);
         // The next acquire must get a higher number. That of a call is recorded already, by its token.
         if !is_call || deleted.map(Entry::number) != Some(up_to) {
             self.tokens.raise(lock, FencingToken::new(up_to));
@@ -94,10 +94,7 @@ impl NodeState {
         let is_revoked = self.lock(resource, now).is_some_and(is_revoked);
         let before = self.lock(resource, now).map(|lock| (lock.entry, lock.expires));
         let vote = self.release(reading, resource, owner, up_to, false);
-        if !matches!(
-            (&vote, before),
-            (Vote::Newer { .. }, _) | (Vote::Released { .. }, Some((Entry::Call(_), _)))
-        ) {
+        if !matches!(vote, Vote::Newer { .. }) {
             let holder = (resource, Holder::of_lock(owner.as_str()));
             self.tombstones.leave(reading, holder, Tombstone::of_job(up_to), Duration::ZERO);
         }

@@ -57,9 +57,10 @@ impl NodeState {
         Some(self.entry_of(op.lock()?, &id)?.slots.clone())
     }
 
-    /// The number of the value that an extension or an inspection has just found.
+    /// The number of the value that an extension or an inspection has just found. For a ping, it is the floor base.
     pub(crate) fn number_of(&self, op: &Op) -> Option<u64> {
         let entry = match op {
+            Op::Ping => return Some(self.marker()?.floor_base.as_u64()),
             Op::Extend { lock, .. }
             | Op::Inspect { lock }
             | Op::Reclaim { lock, slots: None, .. } => self.locks.get(lock)?.entry,
@@ -322,7 +323,10 @@ impl NodeState {
             if !fits || self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.slots)) {
                 return Err(self.refusal(lock, now, None));
             }
-            if !is_repeated(&own) || own.entry.number() > call.number() {
+            if !own.entry.is_replaced_by(*call) {
+                if !take.adopts {
+                    return Err(Vote::Newer { number: own.entry.number() });
+                }
                 holder.entry = own.entry.held_at(call.number());
             }
             holder.expires = holder.expires.max(own.expires);

@@ -30,7 +30,7 @@ pub(crate) struct Details {
     pub(crate) generations: Option<Arc<Generations>>,
     /// The slots of the owner's entry, after an acquire or an extension.
     pub(crate) slots: Option<Arc<Slots>>,
-    /// The number of the value that an extension or an inspection has found.
+    /// The number of the value that an extension or an inspection has found. For a ping, it is the floor base.
     pub(crate) number: Option<u64>,
 }
 

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::adoption;
 use super::replies::Replies;
 use crate::core::time::{Moment, WallTime};
 use crate::core::token::FencingToken;
@@ -205,6 +206,7 @@ impl VoteCount {
         }
         let granted = self.replies.confirmed().count;
         if !self.is_quorum(granted)? {
+            adoption::is_needed(&self.replies)?;
             let failure = self.why_failed(granted, now);
             // The missing replies to a conversion may still show that the owner has no lock.
             let (absent, pending) = (
@@ -284,7 +286,7 @@ impl VoteCount {
                 Vote::Unfenced { floor } => {
                     Some(floor.unwrap_or(FencingToken::new(ahead.as_micros())))
                 }
-                // A downgrade needs a higher number than the writer has.
+                // An adoption or a downgrade needs a higher number than the owner's value has.
                 Vote::Newer { number } => Some(FencingToken::new(*number)),
                 _ => None,
             })

@@ -132,16 +132,18 @@ pub(crate) fn missed_releases(
     released.map(|(holder, entry)| holder.release(name, entry.number())).collect()
 }
 
-/// The holders in a witness that some peers lack. Only these can have a tombstone that matters.
+/// The holders in a witness with an acquisition that some peers lack. Only these can have a tombstone that matters.
 pub(crate) fn doubted<'a>(witness: &[Option<&'a StoredLock>]) -> Vec<Holder<'a>> {
     let mut peers: BTreeMap<_, usize> = BTreeMap::new();
     for lock in witness.iter().flatten() {
-        for (holder, _) in holders(lock) {
-            *peers.entry(holder).or_default() += 1;
+        for (holder, entry) in holders(lock) {
+            *peers.entry((holder, entry.since())).or_default() += 1;
         }
     }
     peers.retain(|_, count| *count < witness.len());
-    peers.into_keys().collect()
+    let mut holders: Vec<_> = peers.into_keys().map(|(holder, _)| holder).collect();
+    holders.dedup();
+    holders
 }
 
 /// The value of a peer without what these tombstones cover.
@@ -237,6 +239,7 @@ mod tests {
         let (a, later, both, one) =
             (whole("a", 5, 5), whole("a", 5, 8), shared(&["a", "b"]), shared(&["a"]));
         assert_eq!(doubted(&[Some(&a), Some(&later)]), []);
+        assert_eq!(doubted(&[Some(&a), Some(&whole("a", 8, 8))]), [Holder::of_lock("a")]);
         assert_eq!(doubted(&[Some(&a), None]), [Holder::of_lock("a")]);
         assert_eq!(doubted(&[Some(&both), Some(&one)]), [Holder::of_entry("b", false)]);
     }

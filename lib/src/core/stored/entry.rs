@@ -15,7 +15,7 @@ const HEAD_BYTES: usize = 34;
 /// A request has this many random bits. The others are a tag.
 const ID_BITS: u32 = 40;
 /// The tag of the calls that clients send.
-const OWN: u64 = 0xca_11ed;
+pub(crate) const OWN: u64 = 0xca_11ed;
 /// The tag of the copies that rebuilds make of these.
 pub(crate) const COPY: u64 = 0xc0_91ed;
 
@@ -123,6 +123,16 @@ impl Entry {
     pub(crate) fn is_of(self, call: Call) -> bool {
         matches!(self, Self::Call(own) if own.request == call.request
             || own.number < call.number && own.request == call.copied().request)
+    }
+
+    /// Whether this call takes its place. An earlier round of the same request is being undone.
+    pub(crate) fn is_replaced_by(self, call: Call) -> bool {
+        self.is_of(call) && self.number() <= call.number
+    }
+
+    /// Whether it is a call that has come from its client, and not from a rebuild.
+    pub(crate) const fn is_original_call(self) -> bool {
+        matches!(self, Self::Call(call) if !call.is_copy())
     }
 
     /// What a rebuild stores for two values of one owner: the later call if both are of one request, or else a held entry.

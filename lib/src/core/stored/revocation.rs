@@ -11,7 +11,7 @@ use sha1_smol::Sha1;
 
 use crate::core::names::Resource;
 use crate::core::stored::codes::Blocker;
-use crate::core::vote::Vote;
+use crate::core::vote::{Vote, majority};
 
 /// The beginning of the keys of all revocations.
 pub(crate) const KEY_PREFIX: &str = "everlock~revoked:";
@@ -42,9 +42,12 @@ pub(crate) fn is_refused<'a>(votes: impl IntoIterator<Item = Option<&'a Vote>>) 
 
 /// The same for a request of a holder, for which as many are enough. It ends when any quorum has refused it, and a
 /// rival's attempt or a stale value may be on one of these nodes.
-pub(crate) fn is_holder_refused<'a>(votes: impl IntoIterator<Item = Option<&'a Vote>>) -> bool {
-    let (revoked, taken) = refusals(votes);
-    revoked >= taken.max(1)
+/// So are fewer, if the nodes that have extended the lock or may still do so complete a quorum.
+pub(crate) fn is_holder_refused<'a>(votes: impl Iterator<Item = Option<&'a Vote>> + Clone) -> bool {
+    let (revoked, taken) = refusals(votes.clone());
+    let extended =
+        votes.clone().filter(|vote| matches!(vote, None | Some(Vote::Extended { .. }))).count();
+    revoked > 0 && (revoked >= taken || revoked + extended >= majority(votes.count()))
 }
 
 /// The nodes that have a revocation, and those that have another owner's value.
@@ -65,9 +68,12 @@ mod tests {
         let revoked = Vote::blocked_by(Blocker::Revocation, MARGIN);
         let stale = Vote::Held { remaining: None, since: Some(1 << 50) };
         let votes = [Some(&stale), Some(&revoked), None];
-        assert!(is_holder_refused(votes) && !is_refused(votes));
-        assert!(!is_holder_refused([Some(&stale), Some(&revoked), Some(&stale)]));
-        assert!(!is_holder_refused([Some(&Vote::Absent), None]));
+        assert!(is_holder_refused(votes.into_iter()) && !is_refused(votes));
+        assert!(!is_holder_refused([Some(&stale), Some(&revoked), Some(&stale)].into_iter()));
+        assert!(!is_holder_refused([Some(&Vote::Absent), None].into_iter()));
+        let extended = Vote::Extended { remaining: MARGIN, since: None };
+        let votes = [&extended, &stale, &revoked, &stale];
+        assert!(is_holder_refused(votes.into_iter().map(Some).chain([None])));
     }
 
     #[test]

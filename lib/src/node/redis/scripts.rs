@@ -82,6 +82,7 @@ fn assemble(name: &str, files: &[File<'_>]) -> String {
         .replace("--include tombstone.lua", file("tombstone.lua"))
         .replace("TOMBSTONE_KEY", tombstone::KEY_PREFIX)
         .replace("TOMBSTONE_LIFE", &tombstone::LIFE.as_millis().to_string())
+        .replace("OWN_TAG", &format!("{:06x}", entry::OWN))
         .replace("COPY_TAG", &format!("{:06x}", entry::COPY))
         .replace("BASE_MEMBER", BASE_MEMBER)
         .replace("REVOCATION", revocation::KEY_PREFIX)

@@ -14,9 +14,7 @@ use super::Reported;
 use crate::clock::Moment;
 use crate::config::{AcquireOptions, MAX_TOGETHER};
 use crate::core::names::Resource;
-use crate::core::op::Op;
-use crate::core::quorum::replies::Replies;
-use crate::core::vote::Vote;
+use crate::core::quorum::adoption::Adoption;
 use crate::entropy;
 use crate::error::{ConfigError, Error};
 use crate::redlock::attempt::Acquired;
@@ -32,7 +30,7 @@ const LONGEST_KEEP: Duration = Duration::from_secs(3);
 
 /// One grant for all of these locks. `None` if any has too little validity.
 fn join(held: Vec<Option<Acquired>>) -> Option<Tentative> {
-    let held = held.into_iter().map(|lock| lock.filter(Acquired::is_valid));
+    let held = held.into_iter().map(|lock| lock.filter(|it| it.is_valid() && !it.is_adoptable()));
     let held: Vec<_> = held.collect::<Option<_>>()?;
     let mut grants = held.iter().map(|lock| lock.grant().clone());
     let (first, others): (_, Vec<_>) = (grants.next()?, grants.collect());
@@ -132,9 +130,8 @@ impl Redlock {
     ) -> Result<Tentative, Error> {
         let clock = &self.inner.clock;
         let deadline = clock.now() + options.longest_wait();
-        let may_ask_again = options.owner.is_some();
-        let options = options.clone().owner(self.inner.owner_id(options));
-        let once = options.clone().retries(0);
+        let owned = options.clone().owner(self.inner.owner_id(options));
+        let options = AcquireOptions { adoption: Adoption::Deferred, ..owned };
         // The lock that the request has waited for, by its index.
         let mut awaited: Option<(usize, Acquired)> = None;
         let mut waits_in_vain = 0;
@@ -145,15 +142,7 @@ impl Redlock {
                 held[index] = Some(lock);
             }
             let started = clock.now();
-            let tries = locks.iter().zip(&mut held).map(async |(names, lock)| {
-                if lock.is_none() {
-                    *lock = Some(self.acquire_key(names.clone(), once.clone(), false).await?);
-                }
-                Ok(())
-            });
-            let mut tries = join_all(tries).await.into_iter().enumerate();
-            let refused = tries.find_map(|(index, tried)| Some((index, tried.err()?)));
-            let Some((index, error)) = refused else {
+            let Err((index, error)) = self.complete(locks, &mut held, &options).await else {
                 if let Some(grant) = join(held) {
                     return Ok(grant);
                 }
@@ -163,8 +152,7 @@ impl Redlock {
                 // The other attempts took so long that the first lock has too little validity.
                 continue;
             };
-            let won = locks.iter().zip(held).filter_map(|((_, key), lock)| lock.map(|_| key));
-            let won: Vec<_> = won.collect();
+            drop(held);
             if has_waited {
                 let longest = clock.now().saturating_since(started).mul_f64(LONGEST_PAUSE);
                 let pause = longest.mul_f64(entropy::roll(&*self.inner.entropy));
@@ -173,9 +161,6 @@ impl Redlock {
             let left = self.inner.remaining(deadline);
             let may_wait = matches!(error, Error::Contended { .. } | Error::Unavailable { .. });
             if left.is_zero() || !may_wait {
-                if may_ask_again {
-                    join_all(won.into_iter().map(|key| self.await_undo(key))).await;
-                }
                 return Err(error);
             }
             waits_in_vain += u32::from(has_waited);
@@ -191,18 +176,27 @@ impl Redlock {
         }
     }
 
-    /// Waits until a quorum has executed the undo of a lock that was given back. The owner's next request would make it
-    /// held, and if that fails as well, the lock would stay although no caller has it.
-    async fn await_undo(&self, key: &Resource) {
-        let group = self.group(key);
-        let (mut driver, mut replies) =
-            (group.driver(), Replies::new(group.nodes.len(), group.clock.now()));
-        driver.send(&group.nodes, &Op::Inspect { lock: key.clone() });
-        let is_done = |replies: &Replies| {
-            let answers = replies.votes().flatten().filter(|it| !matches!(it, Vote::Failed(_)));
-            (answers.count() >= group.quorum() || replies.pending() == 0).then_some(())
-        };
-        driver.outcome(&*group.clock, &mut replies, is_done).await;
+    /// Tries once for each lock that is not `held`. If all succeed, it adopts those that the owner has already. The error
+    /// is that of the first lock that was refused, with its index.
+    async fn complete(
+        &self,
+        locks: &[(Resource, Resource)],
+        held: &mut [Option<Acquired>],
+        options: &AcquireOptions,
+    ) -> Result<(), (usize, Error)> {
+        for adoption in [Adoption::Deferred, Adoption::AtOnce] {
+            let once = AcquireOptions { adoption, ..options.clone().retries(0) };
+            let tries = locks.iter().zip(&mut *held).map(async |(names, lock)| {
+                lock.take_if(|lock| adoption == Adoption::AtOnce && lock.is_adoptable());
+                if lock.is_none() {
+                    *lock = Some(self.acquire_key(names.clone(), once.clone(), false).await?);
+                }
+                Ok(())
+            });
+            let mut tries = join_all(tries).await.into_iter().enumerate();
+            tries.try_for_each(|(index, tried)| tried.map_err(|error| (index, error)))?;
+        }
+        Ok(())
     }
 
     /// Waits for one lock after the other. `None` if that takes too long, and nothing is held then.
@@ -224,7 +218,8 @@ impl Redlock {
         // The first locks have used up a part of their lease. After an extension, no undo would delete them.
         let again = locks.iter().zip(&held).map(async |(names, lock)| {
             let renews = lock.as_ref()?.request();
-            let options = AcquireOptions { renews, ..options.clone().retries(0) };
+            let adoption = Adoption::IfNeeded;
+            let options = AcquireOptions { renews, adoption, ..options.clone().retries(0) };
             self.acquire_key(names.clone(), options, false).await.ok()
         });
         join(join_all(again).await)

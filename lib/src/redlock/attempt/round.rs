@@ -13,8 +13,9 @@ use tokio::time::timeout;
 
 use super::ticket::Ticket;
 use crate::clock::Moment;
-use crate::core::holding::leftover::{Undone, may_be_copied};
-use crate::core::op::{Hold, Op};
+use crate::core::holding::leftover::{Leftover, Undone, may_be_copied};
+use crate::core::op::{AcquireMode, Hold, Op};
+use crate::core::quorum::adoption::Adoption;
 use crate::core::quorum::replies::Confirmed;
 use crate::core::quorum::stragglers::Keep;
 use crate::core::quorum::vote_count::{Failure, Terms, VoteCount, Won};
@@ -54,6 +55,8 @@ pub(crate) struct Round {
     driver: Driver,
     /// The nodes that were asked at once; `None` if all were.
     first: Option<NodeSet>,
+    /// Whether it [adopts](crate::core::quorum::adoption) the values of other requests of the owner.
+    pub(crate) adopts: bool,
     pub(crate) is_undone: bool,
     /// Whether the next round has asked for its slots, and has replaced its call.
     pub(crate) is_replaced: bool,
@@ -67,12 +70,28 @@ impl Round {
         above: Option<FencingToken>,
         ticket: Option<&Arc<Ticket>>,
     ) -> Self {
-        Self::send_for(request, above, ticket, None, above.is_some() || request.has_waited())
+        Self::send_again(request, above, ticket, false)
+    }
+
+    /// The same for a round that `adopts` values, by what the last one has found.
+    pub(crate) fn send_again(
+        request: &Arc<Request>,
+        above: Option<FencingToken>,
+        ticket: Option<&Arc<Ticket>>,
+        adopts: bool,
+    ) -> Self {
+        Self::send_for(
+            request,
+            above,
+            ticket,
+            (None, adopts),
+            above.is_some() || request.has_waited(),
+        )
     }
 
     /// The same for a waiter without a ticket, if only waiters of this client want the lock.
     pub(crate) fn without_rival(request: &Arc<Request>, above: Option<FencingToken>) -> Self {
-        Self::send_for(request, above, None, None, false)
+        Self::send_for(request, above, None, (None, false), false)
     }
 
     /// For readers and permits: sends a round for the slots that a quorum has given this one, whose token was too
@@ -85,21 +104,29 @@ impl Round {
         let spread = request.inner.entropy.bits() % (32 << (3 * earlier));
         let above = FencingToken::new(floor.as_u64() + spread);
         let taken = self.votes.replies().agreed_slots()?.numbers.clone();
-        Some(Self::send_for(request, Some(above), self.ticket.as_ref(), Some(taken), true))
+        Some(Self::send_for(
+            request,
+            Some(above),
+            self.ticket.as_ref(),
+            (Some(taken), self.adopts),
+            true,
+        ))
     }
 
     fn send_for(
         request: &Arc<Request>,
         above: Option<FencingToken>,
         ticket: Option<&Arc<Ticket>>,
-        slots: Option<Vec<u16>>,
+        (slots, adopts): (Option<Vec<u16>>, bool),
         is_contended: bool,
     ) -> Self {
         let inner = &request.inner;
         let turn = ticket.map(|ticket| ticket.propose(above));
         let proposed = next_sequence_number();
         let started = inner.clock.now();
-        let take = request.take(turn, slots);
+        let adopts =
+            adopts || request.options.adoption == Adoption::AtOnce || request.is_downgrade();
+        let take = request.take(turn, slots, adopts);
         let (number, token) = request.propose(take.as_ref(), above, started);
         let share = take.as_ref().map(|take| Arc::new(Slots::any(take.access)));
         let lease = request.options.lease_time();
@@ -121,8 +148,21 @@ impl Round {
         let op = if let Some(take) = take.map(Arc::new) {
             Op::AcquireShare { lock, owner, take, lease, call, token, turn }
         } else {
-            let min_hold = request.min_hold();
-            Op::Acquire { lock, owner, lease, min_hold, call, token, plain: is_first, turn }
+            let mode = match (adopts, is_first) {
+                (true, _) => AcquireMode::Adopt,
+                (false, true) => AcquireMode::Plain,
+                (false, false) => AcquireMode::Script,
+            };
+            Op::Acquire {
+                lock,
+                owner,
+                lease,
+                min_hold: request.min_hold(),
+                call,
+                token,
+                mode,
+                turn,
+            }
         };
         // If the lock is contended, all nodes must have it soon. A release is dropped together with a deferred request,
         // so the owner must have no other request or value for which that node needs the release.
@@ -154,6 +194,7 @@ impl Round {
             driver: driver.traced(request.trace.as_ref()),
             first: may_defer.then(|| inner.first_quorum.get(started)).flatten(),
             votes,
+            adopts,
             is_undone: false,
             is_replaced: false,
         };
@@ -248,6 +289,10 @@ impl Round {
         }
         if result.is_err() {
             replies.votes().flatten().for_each(|vote| inner.maintenance.note(vote));
+        }
+        if replies.votes().flatten().any(|vote| matches!(vote, Vote::Newer { .. })) {
+            // Beside this round's calls, a leftover may have looked like a held lock to the client that searches for it.
+            inner.delete_leftover(Leftover::of(self.undo.hold()), &Vote::Absent);
         }
         if replies.needs_check() {
             inner.maintenance_due.notify_one();
@@ -376,14 +421,13 @@ impl Undo {
         self.send(node, Undone { is_expected, given_up: Some(self.started) }, publish);
     }
 
-    fn op(&self, publish: bool) -> Op {
+    fn hold(&self) -> Hold<'_> {
         let (lock, owner) = (&self.request.key, &self.request.owner);
         Hold { lock, owner, share: self.share.as_ref(), min_hold: Duration::ZERO }
-            .undo(self.call, publish)
     }
 
     fn send(&self, node: usize, undone: Undone, publish: bool) {
-        let (request, op) = (&self.request, self.op(publish));
+        let (request, op) = (&self.request, self.hold().undo(self.call, publish));
         let retry_for = RETRY_FOR + request.options.lease_time();
         request.inner.cleanup.undo((node, undone), op, retry_for, request.trace.as_ref());
     }

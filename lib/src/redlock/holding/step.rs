@@ -124,7 +124,7 @@ impl Inner {
     ) -> Error {
         for held in [whole, &whole.entry(Access::Upgrade)] {
             let (seen, replies) = self.look(held.hold(), step, Sighting::shows_enough).await;
-            if seen.is_unclear() {
+            if seen.is_unclear() || seen.may_be_repeated() {
                 return Error::unavailable(quorum::report(&self.nodes, replies.votes()));
             }
             if seen.highest > step && seen.is_replaced() != Some(true) {

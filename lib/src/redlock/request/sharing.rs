@@ -41,6 +41,7 @@ impl Request {
         &self,
         turn: Option<Turn>,
         taken: Option<Vec<u16>>,
+        adopts: bool,
     ) -> Option<Take> {
         let (access, is_downgrade) = (self.options.access?, self.is_downgrade());
         // Requests of the same owner should get the same slots. After a collision, others are better.
@@ -68,6 +69,7 @@ impl Request {
             taken,
             priority,
             is_downgrade,
+            adopts,
             follows,
             counts_old_permits,
         })

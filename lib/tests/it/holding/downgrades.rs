@@ -161,3 +161,25 @@ async fn a_release_by_name_that_is_dropped_ends_the_reader_with_its_upgrade() {
     sleep(SECOND).await;
     assert_eq!(world.left(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_upgrade_is_not_denied_while_one_of_its_nodes_is_empty_and_the_other_one_slow() {
+    for releases in [false, true] {
+        let (world, ..) = pair_of_format(3, 3).await;
+        let (client, links) = world.client_with_links(3).await;
+        links[0].always(CUT);
+        let _reader = client.acquire("r", as_owner().upgradable()).await.unwrap();
+        let _writer = client.acquire("r", as_owner().upgrade()).await.unwrap();
+        let (other, links) = world.client_with_links(4).await;
+        sleep(SECOND).await;
+        links[2].always(Mishap::ReplyDelayed(ms(20)));
+        world.memory[1].restart(Some(everlock::protocol::NodeState::default()));
+        let by_name = LockRef::from((&Resource::new("r").unwrap(), &owner()));
+        let result = if releases {
+            other.release(by_name).await.map(drop)
+        } else {
+            other.extend(by_name.permits(10_000), MINUTE).await.map(drop)
+        };
+        assert!(matches!(result, Ok(()) | Err(Error::Unavailable { .. })), "{result:?}");
+    }
+}

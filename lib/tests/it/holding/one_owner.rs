@@ -377,11 +377,12 @@ async fn a_refused_request_does_not_keep_an_acquire_that_has_come_after_its_rele
     assert_eq!(world.left(), 1);
     let taken = rival.acquire("taken", once()).await.unwrap();
     // Without the first node, the request needs the one with the late call.
-    let (again, links) = world.client_with_links(4).await;
-    links[0].always(CUT);
+    let (again, of_again) = world.client_with_links(4).await;
+    of_again[0].always(CUT);
     assert_contended(&again.acquire_all(["r", "taken"], as_owner()).await);
     rival.release(&taken).await.unwrap();
-    sleep(ms(10)).await;
+    // The undo of the late call is repeated, and still finds it.
+    sleep(SECOND).await;
     assert_eq!(world.left(), 0);
 }
 

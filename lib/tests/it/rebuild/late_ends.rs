@@ -1,6 +1,6 @@
 //! Hazard: an undo or a release is late, and rebuilds have put its value on a quorum by then.
 
-use everlock::protocol::NodeState;
+use everlock::protocol::{Command, NodeState};
 
 use super::missed_releases::lose_data;
 use crate::support::prelude::*;
@@ -203,4 +203,23 @@ async fn a_release_waits_for_a_later_step_once_a_reply_has_shown_a_node_that_doe
     }
     let (_, rest) = client.release_step(by_name().after(&grant.step())).await.unwrap();
     assert_ne!(rest.unwrap(), grant.step());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_copy_does_not_follow_the_release_of_what_a_rebuild_has_stored() {
+    for options in [as_owner(), as_owner().permits(2)] {
+        let (world, other, _) = pair_of_format(3, 3).await;
+        let (client, links) = world.client_with_links(3).await;
+        let is_copy = |command: &Command| matches!(command, Command::Repair { .. });
+        links[1].plan(move |it| Some(if is_copy(it) { LATE } else { CUT }));
+        let grant = client.acquire("r", options).await.unwrap();
+        rebuild(&world, 1, &other).await;
+        other.release(LockRef::from(&grant).after(&grant.step())).await.unwrap();
+        // Its client can't delete a stray copy any more.
+        for link in &links {
+            link.always(CUT);
+        }
+        sleep(MINUTE / 2).await;
+        assert_eq!(world.left(), 0);
+    }
 }

@@ -1,5 +1,7 @@
 //! Hazard: a node misses the release of a job, and the lock stays for its lease instead of its minimum hold.
 
+use everlock::protocol::Command;
+
 use super::late_ends::{CUT, as_owner, rebuild};
 use crate::support::prelude::*;
 
@@ -51,5 +53,26 @@ async fn a_job_that_finishes_between_the_passes_of_a_rebuild_is_finished_on_the_
     tokio::join!(rebuild(&world, 0, &other), release);
     assert_eq!(world.left(), 3);
     sleep(MINIMUM).await;
+    assert_eq!(world.left(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_copy_does_not_lengthen_a_job_that_has_finished() {
+    let (world, other, _) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    links[2].plan(|command| {
+        let is_copy = matches!(command, Command::Repair { .. });
+        let mishap = if is_copy { Mishap::RequestDelayed(MINIMUM * 2) } else { CUT };
+        Some(if is_acquire(command) { Mishap::ReplyLost } else { mishap })
+    });
+    let job = client.acquire("r", as_owner().kept_by_nodes(MINIMUM)).await.unwrap();
+    sleep(SECOND).await;
+    let held = LockRef::from((job.resource(), job.owner()));
+    other.release(held.min_hold(MINIMUM)).await.unwrap();
+    // Its client can't delete a stray copy any more.
+    for link in &links {
+        link.always(CUT);
+    }
+    sleep(MINIMUM * 3).await;
     assert_eq!(world.left(), 0);
 }

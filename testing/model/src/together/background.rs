@@ -54,16 +54,17 @@ impl Config {
         let first = state.messages.iter().position(|it| it.link == link)?;
         let Message { order, has_won, .. } = state.messages.remove(first);
         let (proxy, node) = (link / NODES, link % NODES);
-        // A call that meets its own copy makes that held.
+        // A call that adopts its own copy makes that held.
         let has_value = self.nodes.seen(state.nodes[node]).value(OWNER, order.kind).is_some();
-        state.may_be_stray |=
-            has_value && state.rebuilds > 0 && matches!(order.verb, Verb::Acquire { .. });
+        state.may_be_stray |= has_value
+            && state.rebuilds > 0
+            && matches!(order.verb, Verb::Acquire { adopts: true, .. });
         let answer = self.answer(state, node, order);
         let is_due =
             if has_won { !self.rules.spares_copies_of_grants } else { self.rules.undoes_copies };
         let may_spread = is_due && state.rebuilds > 0;
         match order.verb {
-            Verb::Acquire { request, .. } if has_won && answer == Answer::Taken => {
+            Verb::Acquire { request, .. } if has_won && answer != Answer::Yes => {
                 let undo = Order { verb: Verb::Undo { request, of_copy: false }, ..order };
                 state.send((proxy, 1 << node), undo, true);
             }
@@ -152,7 +153,11 @@ impl Config {
     pub(super) fn rival(&self, state: &mut State, kind: Kind, clock: Clock, on: Set) {
         let reading = state.read(clock);
         let token = self.token(state, reading, on);
-        let acquire = of_rival(kind, token, Verb::Acquire { request: 0, token, follows: None });
+        let acquire = of_rival(
+            kind,
+            token,
+            Verb::Acquire { request: 0, token, follows: None, adopts: false },
+        );
         state.rival = is_quorum(self.execute(state, on, acquire)).then_some((kind, token));
         state.rival_has_tried = true;
     }

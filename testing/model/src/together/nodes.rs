@@ -29,8 +29,6 @@ impl Seen {
 pub(super) enum Answer {
     /// It has granted, extended, cut off or deleted.
     Yes,
-    /// It has taken the lock, but does not count.
-    Taken,
     /// Another owner's value stays in the way.
     Blocked,
     No,
@@ -79,7 +77,6 @@ impl Nodes {
             | Vote::Extended { .. }
             | Vote::Released { .. }
             | Vote::Undone { deleted: true } => Answer::Yes,
-            vote if vote.may_be_taken() => Answer::Taken,
             Vote::Exists => Answer::Blocked,
             _ => Answer::No,
         };

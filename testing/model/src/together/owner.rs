@@ -19,7 +19,9 @@ const fn bit(kind: Kind) -> u8 {
 impl Config {
     pub(super) fn requests(&self, state: &State, actions: &mut Vec<Action>) {
         let is_allowed = |request: &&Request| match (request, state.holds) {
-            (Request::Write, holds) => holds.is_none_or(|kind| kind == Kind::Whole),
+            (Request::Write | Request::Refused, holds) => {
+                holds.is_none_or(|kind| kind == Kind::Whole)
+            }
             (Request::Read, holds) => holds.is_none_or(|kind| kind == Kind::Reader),
             (Request::Extend, holds) => holds.is_some(),
             (Request::Upgrade, holds) => holds == Some(Kind::Reader),
@@ -90,6 +92,7 @@ impl Config {
         match request {
             Request::Write => self.acquire(state, (Kind::Whole, None), clock, on),
             Request::Read => self.acquire(state, (Kind::Reader, None), clock, on),
+            Request::Refused => self.refuse(state, clock, on),
             Request::Upgrade => self.acquire(state, (Kind::Upgrade, step), clock, on),
             Request::Downgrade => self.acquire(state, (Kind::Reader, step), clock, on),
             Request::Extend => self.extend(state, state.holds?, clock, on),
@@ -99,6 +102,22 @@ impl Config {
             }
         }
         Some(())
+    }
+
+    /// Whether the round that reaches these nodes is one that adopts. The one before it has changed nothing.
+    fn adopts(&self, state: &State, kind: Kind, on: Set) -> bool {
+        let has_it = |node: &usize| !self.values(state, 1 << node, kind).is_empty();
+        let own: Set = members(ALL).filter(has_it).map(|node| 1 << node).sum();
+        own != 0 && !is_quorum(on & !own) || !self.rules.adopts_to_win
+    }
+
+    fn refuse(&self, state: &mut State, clock: Clock, on: Set) {
+        let (request, reading) = (state.requests, state.read(clock));
+        let (token, adopts) = (self.token(state, reading, on), !self.rules.adopts_to_win);
+        let acquire = Verb::Acquire { request, token, follows: None, adopts };
+        for verb in [acquire, Verb::Undo { request, of_copy: false }] {
+            self.follow(state, (clock.proxy(), on), order(Kind::Whole, token, verb));
+        }
     }
 
     fn acquire(
@@ -111,9 +130,11 @@ impl Config {
         let (proxy, request, reading) = (clock.proxy(), state.requests, state.read(clock));
         let token = self.token(state, reading, on);
         let number = if self.rules.number_follows_token { token } else { reading };
-        let acquire = order(kind, number, Verb::Acquire { request, token, follows });
+        let downgrades = kind == Kind::Reader && follows.is_some();
+        let adopts = downgrades || self.adopts(state, kind, on);
+        let acquire = order(kind, number, Verb::Acquire { request, token, follows, adopts });
         let granted = self.execute(state, on, acquire);
-        let (has_won, downgrades) = (is_quorum(granted), kind == Kind::Reader && follows.is_some());
+        let has_won = is_quorum(granted);
         let undo = order(kind, number, Verb::Undo { request, of_copy: false });
         state.send((proxy, ALL & !on), acquire, has_won);
         if !has_won {

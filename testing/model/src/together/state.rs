@@ -28,6 +28,8 @@ pub enum Request {
     Write,
     /// The same for an upgradable reader.
     Read,
+    /// Asks for the whole lock and for another one, which is busy. So it is refused, and undoes its calls.
+    Refused,
     /// Extends what it holds.
     Extend,
     /// Makes the reader a writer.

@@ -1,7 +1,7 @@
 //! All steps of one owner, through proxies with different clocks.
 
 use everlock_model::configs::{
-    again, conversions, copied, downgrades, one_attempt, rebuilds, released_twice,
+    again, conversions, copied, downgrades, one_attempt, rebuilds, refused, released_twice,
 };
 use everlock_model::together::{Config, FREE, KEPT, Rules};
 
@@ -91,4 +91,9 @@ fn a_reader_outlives_the_release_of_its_upgrade() {
 #[test]
 fn a_reader_deletes_the_writer_on_which_a_downgrade_relies() {
     breaks(downgrades, KEPT, |rules| rules.finishes_downgrades = false);
+}
+
+#[test]
+fn a_request_that_is_refused_keeps_a_released_lock_alive() {
+    breaks(refused, FREE, |rules| rules.adopts_to_win = false);
 }

@@ -9,7 +9,7 @@ use crate::core::members::marker::HEADROOM;
 use crate::core::members::marker::stored::{ServerRun, StoredMarker};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::node_state::NodeState;
-use crate::core::op::Op;
+use crate::core::op::{AcquireMode, Op};
 use crate::core::stored::entry::Call;
 use crate::core::time::{WallTime, millis_ceil};
 use crate::core::token::FencingToken;
@@ -58,7 +58,7 @@ impl OldData {
                 min_hold,
                 call,
                 token: highest,
-                plain: true,
+                mode: AcquireMode::Plain,
                 turn: None,
             };
             state.execute(now, &run, &attempt);

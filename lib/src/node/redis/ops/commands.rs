@@ -11,7 +11,7 @@ use redis::{Cmd, Pipeline, Value};
 use super::shares;
 use crate::core::members::marker::KEEP_TOKENS;
 use crate::core::names::{OwnerId, Resource};
-use crate::core::op::{NewLease, Op, Turn};
+use crate::core::op::{AcquireMode, NewLease, Op, Turn};
 use crate::core::rebuild::tombstone::{self, Tombstone};
 use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::entry::{Entry, digits};
@@ -32,20 +32,33 @@ const TRIMMED_AT_ONCE: u32 = 1_000;
 
 /// The number of Redis commands for an operation.
 pub(crate) const fn count(op: &Op) -> usize {
-    if matches!(op, Op::Acquire { plain: true, .. } | Op::Inspect { .. }) { 2 } else { 1 }
+    if matches!(op, Op::Acquire { mode: AcquireMode::Plain, .. } | Op::Inspect { .. }) {
+        2
+    } else {
+        1
+    }
 }
 
 /// Adds the Redis commands for an operation.
 pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duration) {
     match op {
-        Op::Acquire { plain: true, .. } => acquire_plainly(write, keys, iter::once(op)),
-        Op::Acquire { lock, owner, lease, min_hold, call, token, turn, .. } => {
+        Op::Acquire { mode: AcquireMode::Plain, .. } => {
+            acquire_plainly(write, keys, iter::once(op));
+        }
+        Op::Acquire { lock, owner, lease, min_hold, call, token, mode, turn } => {
             let (value, lease) =
                 (Entry::Call(*call).value(owner), millis_ceil(*min_hold.max(lease)));
-            acquire(write, keys, lock, (value, lease, *token), turn.as_ref());
+            acquire(write, keys, lock, (value, lease, *token), *mode, turn.as_ref());
         }
         Op::RenewTicket { lock, turn } => {
-            acquire(write, keys, lock, (String::new(), 0, FencingToken::ZERO), Some(turn));
+            acquire(
+                write,
+                keys,
+                lock,
+                (String::new(), 0, FencingToken::ZERO),
+                AcquireMode::Script,
+                Some(turn),
+            );
         }
         Op::Extend { lock, owner, number, lease } => {
             let (time, adds) = match lease {
@@ -174,6 +187,7 @@ fn acquire(
     keys: &Keys,
     resource: &Resource,
     asked: (String, u64, FencingToken),
+    mode: AcquireMode,
     turn: Option<&Turn>,
 ) {
     let [queue, expiry] = turn.map(|_| queue_keys(keys, resource)).unwrap_or_default();
@@ -182,7 +196,7 @@ fn acquire(
     let keys = if turn.is_some() { &all } else { &all[..3] };
     let (value, lease, token) = asked;
     let acquire = script(write, &ACQUIRE, keys);
-    acquire.arg(value).arg(lease).arg(token.as_u64());
+    acquire.arg(value).arg(lease).arg(token.as_u64()).arg(u8::from(mode == AcquireMode::Adopt));
     if let Some(turn) = turn {
         let acquire = acquire.arg(format!("{:016x}", turn.request));
         acquire.arg(turn.ticket.as_u64()).arg(u8::from(!turn.accepted));

@@ -12,7 +12,7 @@ use crate::compat::command::Command;
 #[cfg(feature = "test-util")]
 use crate::core::members::marker::stored::{ServerRun, StoredMarker};
 use crate::core::node_state::Reading;
-use crate::core::op::Op;
+use crate::core::op::{AcquireMode, Op};
 use crate::core::stored::entry::Entry;
 #[cfg(feature = "test-util")]
 use crate::core::time::WallTime;
@@ -74,7 +74,10 @@ pub fn read_answer(
 }
 
 /// The number of the value that an extension or an inspection has found.
-pub(crate) fn number_of(op: &Op, values: &[Value]) -> Option<u64> {
+pub(crate) fn number_of(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<u64> {
+    if matches!(op, Op::Ping) {
+        return Some(reading?.marker?.marker.floor_base.as_u64());
+    }
     let value = match (op, values) {
         (
             Op::Extend { .. }
@@ -110,7 +113,7 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
         accepted = reading?.accepts(turn.ticket, number::<u64>(fields.last()?)? == 1);
     }
     let vote = match (op, word, fields) {
-        (Op::Acquire { plain: true, token, .. }, None, [set, raised]) => {
+        (Op::Acquire { mode: AcquireMode::Plain, token, .. }, None, [set, raised]) => {
             let is_highest = number::<u64>(raised)? == 1;
             match set {
                 Value::Okay => reading?.taken(*token, is_highest, None),
@@ -118,12 +121,13 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
                 _ => return None,
             }
         }
-        (Op::Acquire { plain: false, token, .. }, Some(word), fields) => {
+        (Op::Acquire { mode, token, .. }, Some(word), fields) if *mode != AcquireMode::Plain => {
             match (word, fields) {
                 ("granted", [_]) => reading?.taken(*token, true, None),
                 ("unfenced", [floor, _]) => {
                     reading?.taken(*token, false, Some(FencingToken::new(number(floor)?)))
                 }
+                ("newer", [highest, _]) => counted(Vote::Newer { number: text(highest)?.parse().ok()? })?,
                 ("queued", [position, length, _]) => counted(queued(position, length)?)?,
                 ("queue-full", [length, _]) => Vote::QueueFull { length: number(length)? },
                 ("held", [left, value, _]) => counted(held(left, value)?)?,

@@ -169,7 +169,7 @@ fn is_usual(take: &Take, call: Call, token: FencingToken) -> bool {
     matches!(take.access, Access::Read | Access::Permits { count: 1, .. })
         && take.taken.is_none()
         && token.as_u64() <= call.number()
-        && !(take.is_downgrade || take.counts_old_permits || is_recorded(token))
+        && !(take.is_downgrade || take.adopts || take.counts_old_permits || is_recorded(token))
         && !token.as_u64().is_multiple_of(TIDIES)
 }
 
@@ -177,7 +177,8 @@ fn terms(take: &Take) -> String {
     let (count, (lowest, highest)) = (take.access.count(), take.access.range().into_inner());
     let taken = take.taken.as_ref().map(|it| format!("={}", Slots::text(it))).unwrap_or_default();
     let follows = take.follows.map(|step| format!("@{step:016}")).unwrap_or_default();
-    format!("{count} {lowest} {highest} {}{follows}{taken}", u8::from(take.is_downgrade))
+    let adopts = if take.adopts { "!" } else { "" };
+    format!("{count} {lowest} {highest} {}{adopts}{follows}{taken}", u8::from(take.is_downgrade))
 }
 
 fn waiter<'a>(write: &'a mut Pipeline, keys: &Keys, lock: &Resource) -> &'a mut Pipeline {

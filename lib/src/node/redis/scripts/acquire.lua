@@ -2,21 +2,21 @@
 -- KEYS[1]  the lock   KEYS[2]  the highest token of each lock   KEYS[3]  the marker
 -- KEYS[4]  the queue: requests by their tickets   KEYS[5]  the expiry of each ticket, in microseconds
 -- ARGV[1]  the value that the lock would get (see core/stored/entry.rs)   ARGV[2]  the lease in milliseconds, or
---          0 to wait only   ARGV[3]  the token
--- ARGV[4]  the request that waits, if it does   ARGV[5]  its ticket   ARGV[6]  1 if the ticket is new
--- Replies  granted | unfenced floor | held ttl value | not-a-lock | queued position length |
+--          0 to wait only   ARGV[3]  the token   ARGV[4]  1 to adopt the value of another request of the owner
+-- ARGV[5]  the request that waits, if it does   ARGV[6]  its ticket   ARGV[7]  1 if the ticket is new
+-- Replies  granted | unfenced floor | newer number | held ttl value | not-a-lock | queued position length |
 --          queue-full length; and last, whether a new ticket is higher than all before it
 
 --include tickets.lua
 local call = redis.call
-local value, waiter = ARGV[1], ARGV[4]
+local value, waiter = ARGV[1], ARGV[5]
 local ahead, length, accepted = 0, 0, 0
 
 local clock = call('TIME')
 local now = clock[1] * 1000000 + clock[2]
 
 if waiter then
-  ahead, length, accepted = join(KEYS[2], KEYS[3], KEYS[4], KEYS[5], now, waiter, ARGV[5], ARGV[6])
+  ahead, length, accepted = join(KEYS[2], KEYS[3], KEYS[4], KEYS[5], now, waiter, ARGV[6], ARGV[7])
   if not ahead then return {'queue-full', length, 0} end
   if ARGV[2] == '0' then return {'queued', ahead, length or call('ZCARD', KEYS[4]), accepted} end
 end
@@ -31,14 +31,14 @@ if is_own and is_revoked(KEYS[2], KEYS[1], present.owner, present.since) then
   return {'held', call('PTTL', KEYS[1]), REFUSAL, accepted}
 end
 -- An earlier round of this request has the lock, and is being undone. It does not let the request overtake
--- the waiters ahead of it. The same holds for a call that has come after its owner's release.
+-- the waiters ahead of it.
 local repeated, is_held = is_own and is_of_request(present, asked), false
-if is_own and present.request and not repeated then
-  repeated = released_up_to(KEYS[2], KEYS[1], 'w' .. present.owner) >= present.number
-end
 if is_own and not (repeated and ahead > 0) then
-  -- If another request took the lock, it now belongs to both, and no undo may delete it.
-  if not repeated or present.number > asked.number then value, is_held = held_at(present, asked.number), true end
+  if not repeated or present.number > asked.number then
+    if ARGV[4] ~= '1' then return {'newer', present.number, accepted} end
+    -- The lock now belongs to both requests, and no undo may delete it.
+    value, is_held = held_at(present, asked.number), true
+  end
   lease = math.max(lease, call('PTTL', KEYS[1]))
 elseif ahead > 0 then
   return {'queued', ahead, length, accepted}

@@ -22,7 +22,7 @@ if is_own then
 end
 -- As in release.lua. But this tombstone only stops copies: a rebuild must keep the job for its minimum.
 redis.pcall('ZADD', KEYS[1], 'GT', number, key)
-if not (is_own and lock.request) then
+do
   local sub, tokens, holder, since, life = string.sub, KEYS[1], 'w' .. ARGV[2], '9999999999999999', TOMBSTONE_LIFE
   --include tombstone.lua
 end

@@ -8,8 +8,8 @@
 local redis, lock, first = redis, KEYS[2], ARGV[1]
 local value, named = redis.pcall('GET', lock), first:sub(1, 16)
 -- Most releases are alone, and find the call that took the lock. The function below costs the node 5 % more for these.
--- 58 is the colon of a call, and the signs below 44 are `*` and `+`.
-local found = value and not ARGV[2] and value.sub and value:byte(17) == 58 and value:sub(1, 16)
+-- The colon and the tag are those of a client's call, and the signs below 44 are `*` and `+`.
+local found = value and not ARGV[2] and value.sub and value:sub(17, 23) == ':OWN_TAG' and value:sub(1, 16)
 if found and (found == named or found < named and value:byte(34) == 32) and value:sub(35) == first:sub(18) then
   redis.call('DEL', lock)
   if found ~= named then redis.pcall('ZADD', KEYS[1], 'GT', named, lock) end
@@ -40,10 +40,11 @@ local function release(key, order, held)
   -- The tombstone of a finished job lasts for the rest of its minimum hold.
   if kind == '+' and #held > 34 + #owner then life = math.max(life, call('PTTL', key)) end
   if is_own then call('DEL', key) end
+  local is_call = kind == ':' and sub(held, 18, 23) ~= 'COPY_TAG'
   -- The next acquire must get a higher number. That of a call is recorded already, by its token.
-  if kind ~= ':' or own ~= number then redis.pcall('ZADD', KEYS[1], 'GT', number, key) end
+  if not is_call or own ~= number then redis.pcall('ZADD', KEYS[1], 'GT', number, key) end
   -- Unless the node had just the call, a late request or a copy may be under way to it.
-  if kind ~= ':' and (sign == '+' or sign == '-') then
+  if not is_call and (sign == '+' or sign == '-') then
     local tokens, holder, since = KEYS[1], 'w' .. owner, number
     --include tombstone.lua
   end

@@ -64,7 +64,7 @@ if own then
   if is_undo and not own then return {'undone', 0} end
 end
 -- As in release.lua. 58 is the colon of a call.
-local is_call = own and string.byte(own, 17) == 58
+local is_call = own and string.byte(own, 17) == 58 and (is_undo or sub(own, 18, 23) ~= 'COPY_TAG')
 if not is_call or sub(own, 1, 16) ~= number then redis.pcall('ZADD', KEYS[4], 'GT', number, lock) end
 if not is_call and (not ARGV[3] or ARGV[3] == '-') then
   local tokens, key, holder, since, life = KEYS[4], lock, field, number, TOMBSTONE_LIFE

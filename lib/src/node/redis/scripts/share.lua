@@ -6,7 +6,8 @@
 -- ARGV[5…8]  the total, the first slot to try, the priority, and the first of the low slots to try before, if any
 --          (see `Take` in core/shared.rs)
 -- ARGV[9]  unless join.lua may take the request: the number of slots, the lowest and the highest one, 1 for a
---          downgrade, `@` with the step that a conversion follows, and `=` with the slots of an earlier round, if any
+--          downgrade, `!` to adopt the entry of another request of the owner,
+--          `@` with the step that a conversion follows, and `=` with the slots of an earlier round, if any
 -- ARGV[10…12]  see tickets.lua
 -- Replies  slot (granted by join.lua); or granted total slots | unfenced total slots floor | held ttl value |
 --          refused ttl since | old-permits | newer number | absent | not-a-lock | queued position length |
@@ -168,7 +169,10 @@ elseif own then
   total, slots, expiry = math.min(total, own.total), own.slots, math.max(expiry, own.expiry)
   local fits = #numbers >= count and (numbers[1] or lowest) >= lowest and (numbers[#numbers] or 0) <= highest
   if not fits or conflicts(field, total, slots, own) then return refusal() end
-  if not repeated or own.number > asked.number then head = held_at(own, asked.number) end
+  if not repeated or own.number > asked.number then
+    if not string.find(ARGV[9] or '', '!', 1, true) then return {'newer', own.number, accepted} end
+    head = held_at(own, asked.number)
+  end
 else
   local reply
   slots, reply = free_slots(state == 'shared')

@@ -13,7 +13,7 @@ use std::time::Duration;
 use redis::{Pipeline, Value};
 
 use super::task::QueuedOp;
-use crate::core::op::Op;
+use crate::core::op::{AcquireMode, Op};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::ops::commands;
 
@@ -37,7 +37,9 @@ fn section(request: &QueuedOp, shares_tokens: bool) -> Section {
     match &request.op {
         _ if request.is_repeated => Section::Others,
         Op::Release { .. } | Op::RecordStep { .. } => Section::Releases,
-        Op::Acquire { plain: true, .. } if shares_tokens && request.sender.may_share_token => {
+        Op::Acquire { mode: AcquireMode::Plain, .. }
+            if shares_tokens && request.sender.may_share_token =>
+        {
             Section::Acquires
         }
         _ => Section::Others,
@@ -151,11 +153,11 @@ mod tests {
     fn request(word: &str) -> QueuedOp {
         let (lock, owner) = (Resource::new(&word[1..]).unwrap(), OwnerId::new("me").unwrap());
         let (call, token) = (Call::new(1, 1), FencingToken::new(1));
-        let (lease, plain, turn) = (Duration::from_secs(1), true, None);
+        let (lease, mode, turn) = (Duration::from_secs(1), AcquireMode::Plain, None);
         let op = match &word[..1] {
             "+" => {
                 let min_hold = Duration::ZERO;
-                Op::Acquire { lock, owner, lease, min_hold, call, token, plain, turn }
+                Op::Acquire { lock, owner, lease, min_hold, call, token, mode, turn }
             }
             "-" => Op::Release { lock, owner, up_to: 1, publish: true, tombstone: false },
             _ => Op::Undo { lock, owner, call, publish: true },

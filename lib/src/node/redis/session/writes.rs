@@ -18,7 +18,6 @@ use super::idle::asks_for_vote;
 use super::late::LateReply;
 use super::task::QueuedOp;
 use crate::clock::Moment;
-use crate::core::members::generation::Generations;
 use crate::core::members::marker::MAX_MAX_LEASE;
 use crate::core::members::marker::stored::StoredMarker;
 use crate::core::members::settings::SHORT_DISCOVERY;
@@ -73,11 +72,12 @@ fn to_ask_again(op: &Op, vote: Vote) -> Vote {
     }
 }
 
-fn details(op: &Op, answers: &[Value], generations: Option<&Arc<Generations>>) -> Details {
+fn details(op: &Op, answers: &[Value], reading: Option<&Reading<'_>>) -> Details {
+    let generations = reading.and_then(|it| it.marker?.generations());
     Details {
         generations: generations.filter(|_| op.needs_marker()).cloned(),
         slots: shares::slots(op, answers).map(Arc::new),
-        number: replies::number_of(op, answers),
+        number: replies::number_of(op, answers, reading),
     }
 }
 
@@ -204,7 +204,6 @@ impl Session<'_> {
             .zip(self.voting.as_ref())
             .is_some_and(|(it, voting)| voting.may_restore(it.run, it.time));
         let is_urgent = is_emptied || reading.as_ref().is_some_and(Reading::shows_new_loss);
-        let generations = reading.and(marker).and_then(StoredMarker::generations);
         if marker.is_some_and(|stored| stored.format() == 4) {
             // The next check would be too late after an upgrade.
             self.discovery.time = SHORT_DISCOVERY;
@@ -228,7 +227,8 @@ impl Session<'_> {
                     reply.vote = to_ask_again(&request.op, reply.vote);
                 }
                 self.activity.answered(&request.op, &reply.vote, now);
-                let (sender, details) = (request.sender, details(&request.op, own, generations));
+                let (sender, details) =
+                    (request.sender, details(&request.op, own, reading.as_ref()));
                 if is_late && request.op.can_grant() && reply.vote.is_confirmation() {
                     self.late.push(LateReply { arrived: now, sender, reply, details });
                 } else {

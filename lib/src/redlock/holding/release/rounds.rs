@@ -14,12 +14,13 @@ use super::Ended;
 use crate::clock::Moment;
 use crate::core::holding::copies::is_own;
 use crate::core::holding::leftover::{Leftover, Undone, for_all_nodes};
-use crate::core::holding::release::{Bounds, late_after, on_voters};
+use crate::core::holding::release::{Bounds, may_have_had_it, on_voters, slow_after};
 use crate::core::holding::step::{Sighting, Step, UNKNOWN};
 use crate::core::names::OwnerId;
 use crate::core::op::Op;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
 use crate::core::quorum::replies::Replies;
+use crate::core::quorum::stragglers::Keep;
 use crate::core::shared::Access;
 use crate::core::stored::codes::Blocker;
 use crate::core::stored::minimum::whole_millis;
@@ -47,7 +48,9 @@ struct Release {
     awaited: AtomicU64,
     /// The nodes that have deleted the lock in a round that has ended.
     deleted: SmallVec<[AtomicBool; 8]>,
-    /// The nodes whose late replies have shown a value beyond the release.
+    /// The nodes that [may have had it](may_have_had_it).
+    slow: SmallVec<[AtomicBool; 8]>,
+    /// The nodes whose late replies have shown a value beyond the release, or entries instead of a whole lock.
     later: SmallVec<[AtomicBool; 8]>,
     /// Whether a node has not answered within the node timeout.
     is_overdue: AtomicBool,
@@ -76,17 +79,32 @@ impl Release {
     /// The replies to a round. A node that has deleted the lock in an earlier one counts as if it had now.
     fn counts(&self, replies: &Replies) -> Counts {
         const RELEASED: Vote = Vote::Released { since: None };
-        Counts::of(replies.votes().zip(&self.deleted).map(|(vote, deleted)| match vote {
-            Some(Vote::Absent | Vote::Held { .. }) if deleted.load(Ordering::Acquire) => {
-                Some(&RELEASED)
-            }
+        Counts::of(replies.votes().zip(self.freed()).map(|(vote, is_freed)| match vote {
+            Some(Vote::Absent | Vote::Held { .. }) if is_freed => Some(&RELEASED),
             vote => vote,
         }))
+    }
+
+    /// Whether each node has deleted the lock so far. Once one has, so may the slow ones.
+    fn freed(&self) -> impl Iterator<Item = bool> {
+        let has_any = self.deleted.iter().any(is_set);
+        self.deleted
+            .iter()
+            .zip(&self.slow)
+            .map(move |(deleted, slow)| is_set(deleted) || has_any && is_set(slow))
+    }
+
+    fn deletions(&self) -> usize {
+        self.freed().filter(|is_freed| *is_freed).count()
     }
 
     fn outcome(&self, replies: &Replies) -> Option<HoldOutcome> {
         unless_not_a_lock(self.counts(replies).release()?, replies)
     }
+}
+
+fn is_set(flag: &AtomicBool) -> bool {
+    flag.load(Ordering::Acquire)
 }
 
 /// The highest number of the owner's values that a round has left.
@@ -135,6 +153,7 @@ impl Inner {
             bounds,
             awaited,
             deleted: none(),
+            slow: none(),
             later: none(),
             is_overdue: false.into(),
             reader_up_to: 0.into(),
@@ -183,7 +202,7 @@ impl Inner {
             self.bury_if_overdue(due, Arc::<Release>::downgrade(&release), up_to);
         }
         let ended = match release.held.follows.filter(|_| newer(&replies).is_some()) {
-            Some(step) => Box::pin(self.find_later_step(&release, step)).await?,
+            Some(step) => Box::pin(self.find_later_step(&release, &replies, step)).await?,
             None => (release.outcome(&replies).unwrap_or(HoldOutcome::Unavailable), None),
         };
         let (mut outcome, rest) = ended;
@@ -194,7 +213,9 @@ impl Inner {
         }
         let is_denied = matches!(outcome, HoldOutcome::NotHeld | HoldOutcome::HeldByAnother);
         if is_denied && newer(&replies).is_none() {
-            outcome = Box::pin(self.outcome_on_voters(&release, &replies)).await.unwrap_or(outcome);
+            outcome = Box::pin(self.outcome_on_voters(&release, &replies, up_to))
+                .await
+                .unwrap_or(outcome);
         }
         let held_for = since.map(|since| age.unwrap_or_else(|| self.age(since)));
         let took = self.clock.now().saturating_since(started);
@@ -223,9 +244,8 @@ impl Inner {
     fn note_deleted(&self, release: &Release, node: usize, up_to: u64) {
         release.deleted[node].store(true, Ordering::Release);
         // The request may be dropped before it has its outcome. With a step, one node shows that the upgrade was granted.
-        let deleted = || release.deleted.iter().filter(|it| it.load(Ordering::Acquire)).count();
         if release.held.share.is_some()
-            && (release.held.follows.is_some() || deleted() >= self.quorum())
+            && (release.held.follows.is_some() || release.deletions() >= self.quorum())
         {
             self.release_reader(release, up_to);
         }
@@ -263,6 +283,10 @@ impl Inner {
                     late.later[node].store(true, Ordering::Release);
                     doubt();
                 }
+                // The owner may have upgraded there, which the caller would have found out from this reply.
+                ref vote if vote.blocker() == Some(Blocker::Shares) => {
+                    late.later[node].store(true, Ordering::Release);
+                }
                 _ => {}
             }
         };
@@ -282,10 +306,9 @@ impl Inner {
     ) -> Replies {
         let mut queue = self.waiting.queue(&release.held.resource);
         let mut replies = Replies::new(self.nodes.len(), sent);
-        let (late_from, mut has_deleted) = (sent + late_after(self.settings.node_timeout), false);
-        // Later values on a minority can't be deleted while a node is rebuilt. Only the caller can end them.
+        let slow_from = sent + slow_after(self.settings.node_timeout);
         let awaits_all = release.held.follows.is_some() && self.maintenance.awaits_rebuild();
-        let verdict = |replies: &mut Replies, node: usize, now: Moment| {
+        let mut verdict = |replies: &mut Replies, node: usize, now: Moment| {
             let reply = replies.of(node)?;
             if let Some(subscribers @ 1..) = reply.subscribers {
                 // Other processes wait for the lock. The queue remembers it.
@@ -293,12 +316,9 @@ impl Inner {
                 queue.get_or_insert_with(open).published_to(node, subscribers);
             }
             match reply.vote {
-                Vote::Released { .. } => {
-                    self.note_deleted(release, node, up_to);
-                    has_deleted = true;
-                }
-                Vote::Absent | Vote::Held { .. } if has_deleted && now > late_from => {
-                    release.deleted[node].store(true, Ordering::Release);
+                Vote::Released { .. } => self.note_deleted(release, node, up_to),
+                ref vote if now > slow_from && may_have_had_it(vote, release.present) => {
+                    release.slow[node].store(true, Ordering::Release);
                 }
                 Vote::Failed(_) => self.cleanup.send_again(node, release.op(up_to), RETRY_FOR),
                 Vote::Newer { number } if release.bounds.next(up_to, Some(number)).is_some() => {
@@ -308,8 +328,19 @@ impl Inner {
             }
             release.outcome(replies).filter(|_| !awaits_all || replies.pending() == 0).map(drop)
         };
-        if driver.decide(&*self.clock, &mut replies, verdict).await.is_none() {
+        if driver.decide(&*self.clock, &mut replies, &mut verdict).await.is_none() {
             replies.time_out();
+        }
+        // Later values on a minority can't be deleted while a node is rebuilt. Only the caller can end them, so it should
+        // learn of them.
+        if release.held.follows.is_some() && replies.pending() > 0 && newer(&replies).is_none() {
+            let now = self.clock.now();
+            driver
+                .shorten(now + Keep::Briefly.time(now.saturating_since(sent)).unwrap_or_default());
+            let all = |replies: &mut Replies, node, now| {
+                verdict(replies, node, now).filter(|()| replies.pending() == 0)
+            };
+            driver.decide(&*self.clock, &mut replies, all).await;
         }
         release.awaited.store(0, Ordering::Release);
         replies
@@ -317,9 +348,13 @@ impl Inner {
 
     /// Judges a release again that a quorum has found nothing for. One of them may have just lost its data, and the
     /// reply to a release does not show that. `None` if the lock was not held.
-    async fn outcome_on_voters(&self, release: &Release, replies: &Replies) -> Option<HoldOutcome> {
-        let is_set = |flag: &AtomicBool| flag.load(Ordering::Acquire);
-        let found = || release.deleted.iter().map(is_set).zip(release.later.iter().map(is_set));
+    async fn outcome_on_voters(
+        &self,
+        release: &Release,
+        replies: &Replies,
+        up_to: u64,
+    ) -> Option<HoldOutcome> {
+        let found = || release.freed().zip(release.later.iter().map(is_set));
         let counts = release.counts(replies);
         if counts.done + counts.unknown + counts.pending == 0 {
             return None;
@@ -328,7 +363,7 @@ impl Inner {
             (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
         // A node answers the release first.
         driver.send(&self.nodes, &Op::Ping);
-        let verdict = |pings: &Replies| on_voters(replies, found(), pings);
+        let verdict = |pings: &Replies| on_voters((replies, up_to), found(), pings);
         let outcome = driver.outcome(&*self.clock, &mut pings, verdict).await;
         outcome.filter(|outcome| *outcome != HoldOutcome::NotHeld)
     }
@@ -336,9 +371,8 @@ impl Inner {
     /// The number of nodes that lack the owner's lock by an `inspection`, and have lost data.
     async fn count_emptied(&self, owner: &OwnerId, inspection: &Replies) -> usize {
         let pings = self.ask(&Op::Ping).await;
-        let lacks_it = |vote: &Vote| !is_own(vote, owner) && !matches!(vote, Vote::Failed(_));
         let is_emptied = |(vote, ping): &(Option<&Vote>, Reply)| {
-            vote.is_some_and(lacks_it) && matches!(ping.vote, Vote::Guarded { .. })
+            lacks(*vote, owner) && matches!(ping.vote, Vote::Guarded { .. })
         };
         inspection.votes().zip(pings).filter(is_emptied).count()
     }
@@ -349,18 +383,24 @@ impl Inner {
     async fn find_later_step(
         &self,
         release: &Release,
+        replies: &Replies,
         step: u64,
     ) -> Result<(HoldOutcome, Option<Step>), Error> {
         let (seen, inspection) = self.look(release.held.hold(), step, Sighting::shows_enough).await;
         if seen.is_unclear() {
             return Err(Error::unavailable(quorum::report(&self.nodes, inspection.votes())));
         }
-        let deleted = release.deleted.iter().filter(|it| it.load(Ordering::Acquire)).count();
+        // The next holder may have deleted a later value since.
+        let is_gone = |(before, now): &(Option<&Vote>, Option<&Vote>)| {
+            matches!(before, Some(Vote::Newer { .. })) && lacks(*now, &release.held.owner)
+        };
+        let gone = replies.votes().zip(inspection.votes()).filter(is_gone).count();
+        let deleted = release.deletions();
         let mut emptied = 0;
         if seen.may_be_held(0) == Some(false) && seen.same + deleted > 0 {
             emptied = self.count_emptied(&release.held.owner, &inspection).await;
         }
-        if seen.may_be_held(deleted + emptied) == Some(false) {
+        if seen.may_be_held(deleted + gone + emptied) == Some(false) {
             return Ok((HoldOutcome::NotHeld, None));
         }
         if seen.highest <= step {
@@ -372,6 +412,11 @@ impl Inner {
         }
         Ok((HoldOutcome::Done, Some(step)))
     }
+}
+
+/// Whether a node has answered an inspection without this owner's lock.
+fn lacks(vote: Option<&Vote>, owner: &OwnerId) -> bool {
+    vote.is_some_and(|vote| !is_own(vote, owner) && !matches!(vote, Vote::Failed(_)))
 }
 
 /// When the deleted lock was first taken.

@@ -8,7 +8,7 @@ use crate::core::members::marker::stored::StoredMarker;
 use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::node_state::contents::{Contents, Held, Record};
-use crate::core::op::{NewLease, Op, OpDiscriminants, Turn};
+use crate::core::op::{AcquireMode, NewLease, Op, OpDiscriminants, Turn};
 use crate::core::rebuild::tombstone::Holder;
 use crate::core::shared::{Access, Slots, Take, UPGRADABLE_SLOT};
 use crate::core::stored::entry::{Call, Entry};
@@ -240,7 +240,7 @@ impl Steps {
             min_hold: Duration::ZERO,
             call,
             token,
-            plain: true,
+            mode: AcquireMode::Plain,
             turn: None,
         }
     }
@@ -286,6 +286,7 @@ impl Steps {
                 .filter(|_| self.dice.one_in(3))
                 .map_or_else(|| self.fresh(), |it| self.near(it)),
             is_downgrade,
+            adopts: self.dice.one_in(if subject.entry.is_some() { 2 } else { 10 }),
             follows: (is_conversion && self.dice.one_in(2))
                 .then(|| self.number(data, subject.entry)),
             counts_old_permits: self.theme == Theme::OldPermits && !self.dice.one_in(5),
@@ -357,7 +358,11 @@ impl Steps {
             O::Acquire => {
                 let (call, turn) = (self.call(data, entry), self.turn_if_any(data));
                 let token = FencingToken::new(self.token(data, call.number()));
-                let plain = turn.is_none() && self.dice.one_in(5);
+                let mode = if turn.is_none() && self.dice.one_in(5) {
+                    AcquireMode::Plain
+                } else {
+                    self.pick(&[AcquireMode::Script, AcquireMode::Adopt, AcquireMode::Adopt])
+                };
                 Op::Acquire {
                     lock,
                     owner,
@@ -365,7 +370,7 @@ impl Steps {
                     min_hold,
                     call,
                     token,
-                    plain,
+                    mode,
                     turn,
                 }
             }

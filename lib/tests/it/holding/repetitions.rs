@@ -1,0 +1,158 @@
+//! Hazard: a request that fails has changed the values that its owner had before, so their release leaves them.
+
+use everlock::protocol::Command;
+
+use crate::support::prelude::*;
+
+const CUT: Mishap = Mishap::Refused(FaultKind::Refused);
+
+fn owner() -> OwnerId {
+    OwnerId::new("owner").unwrap()
+}
+
+fn as_owner() -> AcquireOptions {
+    once().owner(owner()).lease(MINUTE)
+}
+
+fn after(name: &str, grant: &Grant) -> LockRef {
+    LockRef::from((&Resource::new(name).unwrap(), &owner())).after(&grant.step())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_request_for_several_locks_does_not_keep_one_whose_release_is_late() {
+    for wait in [Duration::ZERO, SECOND] {
+        let (world, other, rival) = pair_of_format(3, 3).await;
+        let (client, links) = world.client_with_links(3).await;
+        let grant = client.acquire("r", as_owner()).await.unwrap();
+        let taken = rival.acquire("taken", once()).await.unwrap();
+        links[1..].iter().for_each(|link| link.always(Mishap::RequestDelayed(ms(100))));
+        let refused = async {
+            sleep(ms(10)).await;
+            other.acquire_all(["r", "taken"], as_owner().wait(wait)).await
+        };
+        let (released, refused) = tokio::join!(client.release(after("r", &grant)), refused);
+        assert_contended(&refused);
+        released.unwrap();
+        rival.release(&taken).await.unwrap();
+        world.is_clean(&rival).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repetition_that_reaches_no_quorum_leaves_the_step_as_it_is() {
+    for options in [as_owner().fifo(true), as_owner().shared()] {
+        let (world, other, _) = pair_of_format(3, 3).await;
+        let (client, links) = world.client_with_links(3).await;
+        let grant = other.acquire("r", options.clone()).await.unwrap();
+        links[1..].iter().for_each(|link| link.always(CUT));
+        sleep(ms(10)).await;
+        assert_unavailable(&client.acquire("r", options).await);
+        world.faulty[2].always(CUT);
+        let held = LockRef::from(&grant).after(&grant.step());
+        assert_eq!(other.release_step(held).await.unwrap().1, None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repetition_waits_for_the_slow_node_of_a_bare_quorum() {
+    for options in [as_owner(), as_owner().permits(1)] {
+        let (world, ..) = pair_of_format(3, 3).await;
+        let (rival, of_rival) = world.client_with_links(3).await;
+        of_rival[..2].iter().for_each(|link| link.always(CUT));
+        of_rival[2].plan(only(is_undo, CUT));
+        assert_unavailable(&rival.acquire("r", once()).await);
+        let (client, links) = world.client_with_links(4).await;
+        links[2].always(CUT);
+        let first = client.acquire("r", options.clone()).await.unwrap();
+        let (again, links) = world.client_with_links(5).await;
+        links[1].always(Mishap::ReplyDelayed(ms(40)));
+        assert!(again.acquire("r", options).await.unwrap().token() > first.token());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_succeeds_although_the_next_holder_deletes_its_later_value_first() {
+    let (world, rival, _) = pair_of_format(3, 3).await;
+    let ((client, links), (other, of_other)) =
+        (world.client_with_links(3).await, world.client_with_links(4).await);
+    links[1].always(CUT);
+    let grant = client.acquire("r", as_owner()).await.unwrap();
+    links[2].always(CUT);
+    sleep(ms(10)).await;
+    assert_unavailable(&client.extend(&grant, MINUTE).await);
+    let is_inspection = |command: &Command| matches!(command, Command::Inspect { .. });
+    of_other[0].plan(only(is_inspection, Mishap::RequestDelayed(ms(100))));
+    let next = async {
+        sleep(ms(10)).await;
+        rival.acquire("r", once()).await
+    };
+    let (released, next) = tokio::join!(other.release(after("r", &grant)), next);
+    released.unwrap();
+    rival.release(&next.unwrap()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_succeeds_although_the_next_holder_is_faster_on_one_node_of_its_quorum() {
+    // The node that deletes the lock may be the last one to reply.
+    for first in [Duration::ZERO, ms(25)] {
+        let (world, rival, _) = pair_of_format(3, 3).await;
+        let (client, links) = world.client_with_links(3).await;
+        links[1].always(CUT);
+        let grant = client.acquire("r", as_owner()).await.unwrap();
+        let (other, links) = world.client_with_links(4).await;
+        links[0].always(Mishap::ReplyDelayed(first));
+        links[2].always(Mishap::RequestDelayed(ms(20)));
+        let next = async {
+            sleep(ms(1)).await;
+            rival.acquire("r", as_owner().owner(OwnerId::new("rival").unwrap())).await
+        };
+        let (released, next) = tokio::join!(other.release(after("r", &grant)), next);
+        released.unwrap();
+        rival.release(&next.unwrap()).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_returns_the_step_of_a_failed_extension_from_a_node_that_is_a_little_slower() {
+    let (world, ..) = pair_of_format(3, 3).await;
+    let ((client, links), (other, of_other)) =
+        (world.client_with_links(3).await, world.client_with_links(4).await);
+    let grant = client.acquire("r", as_owner()).await.unwrap();
+    links[1..].iter().for_each(|link| link.always(CUT));
+    sleep(ms(10)).await;
+    assert_unavailable(&client.extend(&grant, MINUTE).await);
+    for (link, delay) in of_other.iter().zip([5, 3, 3]) {
+        link.plan(only(is_release, Mishap::ReplyDelayed(ms(delay))));
+    }
+    let (_, rest) = other.release_step(after("r", &grant)).await.unwrap();
+    assert!(rest.is_some_and(|step| step != grant.step()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fifty_refused_repetitions_change_nothing_and_fifty_others_succeed_with_a_dead_node() {
+    let (cluster, rival) = real_for_a_crowd(3).await;
+    let connect = async || builder(&cluster).node_timeout(SLOW_STEP).connect().await.unwrap();
+    let (client, other) = (connect().await, connect().await);
+    cluster.kill(2);
+    let hold_twice = async |number: usize| {
+        let (name, busy) = (format!("r{number}"), format!("busy{number}"));
+        let (both, options) = ([&name, &busy], as_owner().lease(MAX_LEASE).retries(20));
+        let taken = rival.acquire(&busy, once().lease(MAX_LEASE).retries(20)).await.unwrap();
+        let grant = client.acquire(&name, options.clone()).await.unwrap();
+        assert_contended(&other.acquire_all(both, options.clone().retries(0)).await);
+        assert_contended(&rival.acquire(&name, once()).await);
+        client.release(after(&name, &grant)).await.unwrap();
+
+        let first = client.acquire(&name, options.clone()).await.unwrap();
+        rival.release(&taken).await.unwrap();
+        let again = other.acquire_all(both, options).await.unwrap();
+        assert!(
+            again.tokens().iter().all(|(of, token)| of.as_str() == busy || *token > first.token())
+        );
+        assert!(client.release(after(&name, &first)).await.is_err());
+        assert_contended(&rival.acquire(&name, once()).await);
+        other.release(&again).await.unwrap();
+        drop(rival.acquire_all(both, once().retries(100)).await.unwrap());
+    };
+    join_all((0..50).map(hold_twice)).await;
+}
