@@ -164,12 +164,9 @@ impl Sighting {
         self.unknown + self.pending >= self.quorum
     }
 
-    /// Whether the later values on a minority may be those of a repetition, whose original is on nodes that show nothing.
-    pub(crate) const fn may_be_repeated(&self) -> bool {
-        self.same == 0
-            && self.later > 0
-            && self.later < self.quorum
-            && self.later + self.unknown >= self.quorum
+    /// Whether the nodes that show nothing would complete a quorum with so many `other` ones.
+    pub(crate) const fn may_be_hidden(&self, other: usize) -> bool {
+        self.unknown > 0 && self.unknown + other >= self.quorum
     }
 
     /// Whether a quorum may have the acquisition, or has a later one. Otherwise the last node may be needed: the others

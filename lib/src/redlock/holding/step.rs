@@ -122,9 +122,13 @@ impl Inner {
         step: u64,
         not_held: Error,
     ) -> Error {
+        let votes = not_held.report().into_iter().flat_map(|report| &report.nodes);
+        let converted =
+            votes.filter(|(_, vote)| vote.as_ref().is_some_and(Vote::may_be_taken)).count();
+        let mut error = not_held;
         for held in [whole, &whole.entry(Access::Upgrade)] {
             let (seen, replies) = self.look(held.hold(), step, Sighting::shows_enough).await;
-            if seen.is_unclear() || seen.may_be_repeated() {
+            if seen.is_unclear() {
                 return Error::unavailable(quorum::report(&self.nodes, replies.votes()));
             }
             if seen.highest > step && seen.is_replaced() != Some(true) {
@@ -133,7 +137,10 @@ impl Inner {
                     Err(error) => error,
                 };
             }
+            if seen.may_be_hidden(converted) {
+                error = Error::unavailable(quorum::report(&self.nodes, replies.votes()));
+            }
         }
-        not_held
+        error
     }
 }

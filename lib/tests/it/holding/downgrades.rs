@@ -183,3 +183,35 @@ async fn an_upgrade_is_not_denied_while_one_of_its_nodes_is_empty_and_the_other_
         assert!(matches!(result, Ok(()) | Err(Error::Unavailable { .. })), "{result:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_downgrade_is_not_denied_if_the_node_with_its_later_step_fails() {
+    let (world, ..) = pair_of_format(3, 3).await;
+    let ((client, links), (other, of_other)) =
+        (world.client_with_links(3).await, world.client_with_links(4).await);
+    links[1].always(CUT);
+    let writer = client.acquire("r", as_owner()).await.unwrap();
+    links[2].always(CUT);
+    sleep(ms(10)).await;
+    assert_unavailable(&client.extend(&writer, MINUTE).await);
+    of_other[0].plan(only(|command| matches!(command, Command::Inspect { .. }), CUT));
+    of_other[1].plan(only(is_acquire, Mishap::ReplyDelayed(ms(1))));
+    assert_unavailable(&other.acquire("r", as_owner().downgrade().after(&writer.step())).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_by_name_ends_an_upgrade_that_only_a_slow_node_has_kept() {
+    let (world, ..) = pair_of_format(3, 3).await;
+    let ((client, links), (other, of_other)) =
+        (world.client_with_links(3).await, world.client_with_links(4).await);
+    let _reader = client.acquire("r", as_owner().upgradable().lease(SECOND)).await.unwrap();
+    let writer = client.acquire("r", as_owner().upgrade().lease(SECOND)).await.unwrap();
+    sleep(ms(10)).await;
+    links[..2].iter().for_each(|link| link.always(CUT));
+    assert_unavailable(&client.extend(&writer, MINUTE).await);
+    sleep(2 * SECOND).await;
+    of_other[2].always(Mishap::ReplyDelayed(ms(20)));
+    assert!(other.release((writer.resource(), writer.owner())).await.is_err());
+    sleep(SECOND).await;
+    assert_eq!(world.left(), 0);
+}

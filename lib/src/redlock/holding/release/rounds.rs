@@ -286,6 +286,8 @@ impl Inner {
                 // The owner may have upgraded there, which the caller would have found out from this reply.
                 ref vote if vote.blocker() == Some(Blocker::Shares) => {
                     late.later[node].store(true, Ordering::Release);
+                    let upgrade = late.held.entry(Access::Upgrade);
+                    inner.delete_leftover(Leftover::of(upgrade.hold()), vote);
                 }
                 _ => {}
             }
