@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::schedule::Schedule;
 use crate::core::quorum::vote_count::{Failure, VoteCount};
 use crate::core::time::Moment;
+use crate::core::vote::Vote;
 
 /// The progress of one request.
 #[derive(Clone, Debug)]
@@ -38,6 +39,14 @@ impl FailedAttempt {
         Self { reason, votes: None, at: now, since: now, proposed: 0, roll: 0.0 }
     }
 
+    /// Whether it says nothing about other requests: the lease was too short, or a conversion has found no lock of its
+    /// owner.
+    fn is_individual(&self) -> bool {
+        let votes = self.votes.iter().flat_map(|votes| votes.replies().votes());
+        self.reason == Failure::Late
+            || !self.is_contended() && votes.flatten().any(|vote| *vote == Vote::Absent)
+    }
+
     const fn is_contended(&self) -> bool {
         matches!(self.reason, Failure::Contended { .. })
     }
@@ -57,7 +66,7 @@ impl Progress {
     /// Learns of another request's failure, if that is later than its own and does not depend on the other request.
     pub(crate) fn learn(&mut self, other: Option<&FailedAttempt>, has_ticket: bool) {
         let own = &mut self.last_failure;
-        let Some(other) = other.filter(|it| it.at > own.at && it.reason != Failure::Late) else {
+        let Some(other) = other.filter(|it| it.at > own.at && !it.is_individual()) else {
             return;
         };
         // Its own votes have its position in the nodes' queues.

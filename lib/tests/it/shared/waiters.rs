@@ -133,3 +133,46 @@ async fn busy_locks_do_not_starve_a_request_for_all_of_them() {
         assert!(guard.remaining() > ms(9_800), "{guard:?}");
     }
 }
+
+/// Fifty requests wait behind an upgrade of the same client, whose read lock is then released.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiters_do_not_fail_with_an_upgrade_whose_read_lock_has_ended() {
+    let (cluster, rival) = real_for_a_crowd(3).await;
+    let client = builder(&cluster).node_timeout(SLOW_STEP).connect().await.unwrap();
+    cluster.kill(2);
+    let as_owner = |options: AcquireOptions| options.owner(OwnerId::new("owner").unwrap());
+    let other = rival.acquire("r", once().shared().lease(MAX_LEASE)).await.unwrap();
+    let reader = rival.acquire("r", as_owner(once()).upgradable().lease(MAX_LEASE)).await.unwrap();
+    let upgrading = acquiring(&client, as_owner(patient()).upgrade().delay(ms(20)).retries(1_000));
+    let waits = async || rival.status("r").await.unwrap().writers_waiting > 0;
+    assert!(eventually(SETTLED, waits).await);
+    let write = async |_| {
+        let grant = client.acquire("r", patient()).await?;
+        client.release(&grant).await
+    };
+    let end_readers = async {
+        sleep(ms(200)).await;
+        rival.release(&reader).await.unwrap();
+        assert!(upgrading.await.unwrap().is_err());
+        rival.release(&other).await.unwrap();
+    };
+    let (written, ()) = tokio::join!(timeout(SETTLED, join_all((0..50).map(write))), end_readers);
+    for released in written.unwrap() {
+        released.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_goes_on_at_once_after_an_upgrade_whose_read_lock_has_ended() {
+    let (_world, client, rival) = pair_of_format(3, 3).await;
+    let as_owner = |options: AcquireOptions| options.owner(OwnerId::new("owner").unwrap());
+    let other = rival.acquire("r", once().shared()).await.unwrap();
+    let reader = rival.acquire("r", as_owner(once()).upgradable()).await.unwrap();
+    let upgrading = acquiring(&client, as_owner(patient()).upgrade());
+    let writing = acquiring(&client, patient());
+    sleep(ms(100)).await;
+    let (first, second) = tokio::join!(rival.release(&reader), rival.release(&other));
+    assert!(first.is_ok() && second.is_ok());
+    assert_not_held(&upgrading.await.unwrap());
+    client.release(&woken(writing).await).await.unwrap();
+}

@@ -157,8 +157,11 @@ impl<W: Clone, L> WaitQueue<W, L> {
         self.ahead = ahead;
         self.pause = (self.pause * 2).min(RENEW_EVERY);
         self.last = Some(progress.last_failure.clone());
-        // A lease that is too short for the distance to the nodes must not hold up the other waiters.
-        if progress.last_failure.reason == Failure::Late && self.waiters.len() > 1 {
+        // A lease that is too short for the distance to the nodes must not hold up the other waiters, and neither must a
+        // conversion of a lock that has ended.
+        if matches!(progress.last_failure.reason, Failure::Late | Failure::NotALock)
+            && self.waiters.len() > 1
+        {
             self.end_turn(position, Phase::Dismissed(None), now, out);
             self.try_by(Some(now));
         } else {
