@@ -47,6 +47,8 @@ struct Target<'a> {
     /// The rest of its lease, by the last reading.
     remaining: Duration,
     is_confirmed: bool,
+    /// Whether the caller has named the acquisition, so that no later one may be revoked.
+    is_named: bool,
 }
 
 /// A lock on the nodes that vote.
@@ -69,9 +71,9 @@ impl Redlock {
     /// With an `acquisition` from [`Redlock::list`], only that one is revoked, and never a later holder. Without one, all
     /// present holders are.
     ///
-    /// [`Error::NotHeld`] means that the lock is free, and [`Error::HeldByAnother`] that this acquisition has ended.
-    /// Nothing was changed then. After [`Error::Unavailable`], or if the future is dropped, the revocation may be in
-    /// effect. It is safe to repeat it with the same `acquisition`.
+    /// [`Error::NotHeld`] means that the lock is free, and [`Error::HeldByAnother`] that this acquisition has ended or
+    /// was converted. No present holder was revoked then. After [`Error::Unavailable`], or if the future is dropped, the
+    /// revocation may be in effect. It is safe to repeat it with the same `acquisition`.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -120,11 +122,11 @@ impl Redlock {
             Some(name) => Some(self.read_holders(name).await?),
             None => None,
         };
-        let holders = reading.revoke(self, &chosen).await?;
+        let holders = reading.revoke(self, &chosen, acquisition.is_some()).await?;
         if let Some(second) = &second {
             let mut same = second.owners();
             same.retain(|owner| chosen.iter().any(|first| first.id == owner.id));
-            second.revoke(self, &same).await?;
+            second.revoke(self, &same, acquisition.is_some()).await?;
         }
         Ok(Revocation { holders })
     }
@@ -157,9 +159,10 @@ impl<'a> Reading<'a> {
         &self,
         redlock: &Redlock,
         owners: &[Owner<'_>],
+        is_named: bool,
     ) -> Result<Vec<ListedHolder>, Error> {
         let (group, now) = (self.group, self.group.number());
-        let mut targets: Vec<_> = owners.iter().map(Target::of).collect();
+        let mut targets: Vec<_> = owners.iter().map(|owner| Target::of(owner, is_named)).collect();
         for Target { since, .. } in &targets {
             group.event(&Event::Revoking {
                 acquisition: Acquisition(*since),
@@ -200,7 +203,7 @@ impl<'a> Reading<'a> {
             let stored = replies.iter().filter(|reply| reply.vote == Vote::Granted).count();
             let lasts_for = group.remaining(started + life(target.remaining));
             let left =
-                present.get(target.owner).filter(|it| it.numbers().min() <= Some(target.number));
+                present.get(target.owner).map(|owner| target.follow(owner)).transpose()?.flatten();
             target.remaining = left.and_then(Owner::remaining).unwrap_or_default();
             target.is_confirmed = left.is_none_or(|left| {
                 let refusing = left.copies.iter().filter(|copy| copy.is_revoked).count();
@@ -216,7 +219,7 @@ impl<'a> Reading<'a> {
 }
 
 impl<'a> Target<'a> {
-    fn of(owner: &Owner<'a>) -> Self {
+    fn of(owner: &Owner<'a>, is_named: bool) -> Self {
         let kind = owner.copies[0].kind;
         Self {
             owner: owner.id,
@@ -226,7 +229,26 @@ impl<'a> Target<'a> {
             remaining: owner.remaining().unwrap_or_default(),
             // A finished job extends nothing.
             is_confirmed: kind == ListedKind::Finished,
+            is_named,
         }
+    }
+
+    /// The `present` lock of its owner, unless that is a later acquisition. A conversion may have come before the
+    /// revocation. It is revoked instead, or is an error if the acquisition was named.
+    fn follow<'b>(&mut self, present: &'b Owner<'b>) -> Result<Option<&'b Owner<'b>>, Error> {
+        if present.numbers().min() <= Some(self.number) {
+            return Ok(Some(present));
+        }
+        let kind = present.copies[0].kind;
+        if kind == self.kind || kind == ListedKind::Finished {
+            return Ok(None);
+        }
+        if self.is_named {
+            let (retry_after, report) = (present.remaining(), Report::default());
+            return Err(Error::HeldByAnother { retry_after, report });
+        }
+        (self.kind, self.number) = (kind, present.numbers().max().unwrap_or(self.number));
+        Ok(Some(present))
     }
 
     /// The operation that stores the revocation.

@@ -224,3 +224,37 @@ async fn a_minimum_hold_ends_after_a_change_of_the_limits_but_no_earlier_lease_d
         assert!(old.remaining() <= remaining && remaining <= MAX_LEASE, "{key}: {remaining:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_conversion_that_overtakes_a_revocation_is_revoked_or_reported() {
+    let owner = OwnerId::new("owner").unwrap();
+    let as_owner = || once().owner(owner.clone()).lease(MINUTE);
+    for (first, conversion) in
+        [(as_owner().upgradable(), as_owner().upgrade()), (as_owner(), as_owner().downgrade())]
+    {
+        for is_named in [false, true] {
+            let (world, client, _) = pair_of_format(3, 3).await;
+            let (operator, links) = world.client_with_links(3).await;
+            let _first = client.acquire("r", first.clone()).await.unwrap();
+            let listed = operator.list("r", None).await.unwrap().locks[0].holders[0].acquisition;
+            let is_revocation = |command: &Command| matches!(command, Command::Repair { .. });
+            for link in &links {
+                link.plan(only(is_revocation, Mishap::RequestDelayed(ms(20))));
+            }
+            let converting = async {
+                sleep(ms(10)).await;
+                client.acquire("r", conversion.clone()).await.unwrap()
+            };
+            let revoking = operator.revoke("r", listed.filter(|_| is_named));
+            let (revoked, converted) = tokio::join!(revoking, converting);
+            let extended = client.extend(&converted, MINUTE).await;
+            if is_named {
+                assert!(matches!(revoked, Err(Error::HeldByAnother { .. })), "{revoked:?}");
+                extended.unwrap();
+            } else {
+                assert!(revoked.unwrap().holders[0].remaining > Some(SECOND));
+                assert!(matches!(extended, Err(Error::Revoked { .. })), "{extended:?}");
+            }
+        }
+    }
+}
