@@ -42,7 +42,9 @@ async fn is_refused(client: &Redlock, name: &str) {
 
 /// A client that gives up at once if no quorum votes.
 async fn impatient(cluster: &RedisCluster) -> Redlock {
-    builder(cluster).patience(Duration::ZERO).initialise(Some(MAX_LEASE)).connect().await.unwrap()
+    // With a short timeout, a slow reply to a release would count as a deletion.
+    let builder = builder(cluster).patience(Duration::ZERO).node_timeout(SLOW_STEP);
+    builder.initialise(Some(MAX_LEASE)).connect().await.unwrap()
 }
 
 #[tokio::test]

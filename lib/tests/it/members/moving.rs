@@ -205,6 +205,8 @@ async fn a_lock_with_a_tombstone_stays_released_although_an_old_node_has_it() {
         if name == "extended" {
             client.extend(&grant, MINUTE).await.unwrap();
         }
+        // A call that the last node has not granted is undone there, and then copied.
+        assert!(client.drained(SLOW_STEP).await);
         assert!(eventually(SLOW_STEP, async || old[2].get(name).is_some()).await);
         released.push(grant);
     }
