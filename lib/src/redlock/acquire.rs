@@ -128,9 +128,9 @@ impl Redlock {
                 let next = request.next_attempt();
                 let has_place = ticket.as_ref().is_none_or(|ticket| ticket.accepted().is_some());
                 if next.is_none() || !has_place {
-                    let error = request.error();
-                    let is_full = matches!(error, Error::QueueFull { .. });
-                    let Some(next) = next.filter(|_| !is_full) else { return Err(error) };
+                    let Some(next) = next.filter(|_| request.full_queue().is_none()) else {
+                        return Err(request.give_up());
+                    };
                     // Meanwhile, the refused tickets must not delay others.
                     drop(ticket);
                     request.report_waiting();

@@ -157,14 +157,20 @@ impl Request {
         }
     }
 
-    /// The error for a request that failed, from the last attempt.
-    pub(super) fn error(&self) -> Error {
+    /// The length of the queue, if the last attempt has found it full.
+    pub(super) fn full_queue(&self) -> Option<u32> {
+        let votes = self.progress.lock().last_failure.votes.clone()?;
+        length_if_full(&votes, self.inner.quorum())
+    }
+
+    /// Ends a request that has failed, with the error of its last attempt. Its place in the queue may stay from now on.
+    pub(super) fn give_up(&self) -> Error {
         let (attempts, inner) = (self.attempts(), &self.inner);
         let FailedAttempt { reason, votes, at, .. } = self.progress.lock().last_failure.clone();
         let replies = votes.iter().flat_map(|votes| votes.replies().counted());
         let report = quorum::report(&inner.nodes, replies.chain(repeat(None)));
         let has_converted = self.has_converted.load(Ordering::Relaxed);
-        if let Some(length) = votes.and_then(|votes| length_if_full(&votes, inner.quorum())) {
+        if let Some(length) = self.full_queue() {
             return Error::QueueFull { attempts, length, report };
         }
         match reason {

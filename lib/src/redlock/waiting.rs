@@ -138,7 +138,7 @@ pub(super) async fn wait(
         }
         if request.is_revoked.load(Ordering::Relaxed) {
             // No later attempt can succeed.
-            return Some(Err(request.error()));
+            return Some(Err(request.give_up()));
         }
         // The task makes the last attempt at the end of the plan, and responds after that.
         let mut time = if left.is_zero() { RENEW_EVERY } else { left };
@@ -151,7 +151,9 @@ pub(super) async fn wait(
             time = time.min(inner.remaining(mark.due));
         }
         let changed = tokio::time::timeout(time, request.changed.notified()).await;
-        if let (Err(_), Some(ticket)) = (changed, ticket) {
+        // At the end of the plan, a renewal could arrive after the waiter's next request has left the queue.
+        let has_just_ended = overdue.is_none() && inner.remaining(request.end()).is_zero();
+        if let (Err(_), Some(ticket), false) = (changed, ticket, has_just_ended) {
             ticket.renew();
             place.queue.handle(Event::TicketRenewed);
         }
@@ -167,7 +169,7 @@ fn result_of(exit: Exit<Acquired>, request: &Request) -> Option<Result<Acquired,
             if let Some(progress) = progress {
                 *request.progress.lock() = progress;
             }
-            (is_refused || request.next_attempt().is_none()).then(|| Err(request.error()))
+            (is_refused || request.next_attempt().is_none()).then(|| Err(request.give_up()))
         }
     }
 }

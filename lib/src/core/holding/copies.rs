@@ -25,6 +25,11 @@ pub(crate) fn is_own(vote: &Vote, owner: &OwnerId) -> bool {
     matches!(vote, Vote::Holder { owner: holder, .. } if **holder == *owner.as_str())
 }
 
+/// Whether it shows a value that this owner has taken after the step with this `number`: a repetition, or its next lock.
+pub(crate) fn is_later(vote: &Vote, owner: &OwnerId, number: u64) -> bool {
+    is_own(vote, owner) && matches!(vote, Vote::Holder { since, .. } if began_after(*since, number))
+}
+
 /// Whether the owner may still hold the lock of the step with this `number`, by the replies to an inspection so far.
 /// `None` if that is not known yet.
 pub(crate) fn may_be_held<'a>(
@@ -36,12 +41,7 @@ pub(crate) fn may_be_held<'a>(
     for vote in votes {
         nodes += 1;
         match vote {
-            // This may be a repetition, or the owner's next lock.
-            Some(vote @ Vote::Holder { since, .. })
-                if is_own(vote, owner) && began_after(*since, number) =>
-            {
-                later += 1;
-            }
+            Some(vote) if is_later(vote, owner, number) => later += 1,
             Some(vote) if is_own(vote, owner) => own += 1,
             Some(vote) if vote.found() == Some(Blocker::Placeholder) => hidden += 1,
             Some(Vote::Failed(_)) => failed += 1,

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::copies::FIRST_PAUSE;
+use super::step::UNKNOWN;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
 use crate::core::quorum::replies::Replies;
 use crate::core::stored::codes::Blocker;
@@ -92,7 +93,9 @@ pub(crate) fn on_voters(
 ) -> Option<HoldOutcome> {
     let (mut counts, mut is_any_silent) = (Counts::default(), false);
     // A node whose rebuild has seen the number of the release may have answered that before it voted again.
-    let is_rebuilt = |node| pings.number_of(node).is_some_and(|floor_base| floor_base >= up_to);
+    let is_rebuilt = |node| {
+        up_to != UNKNOWN && pings.number_of(node).is_some_and(|floor_base| floor_base >= up_to)
+    };
     let voting = pings.voting().enumerate().map(|(node, votes)| votes && !is_rebuilt(node));
     for (((vote, (has_deleted, has_later)), ping), votes) in
         replies.votes().zip(found).zip(pings.votes()).zip(voting)

@@ -25,7 +25,9 @@ use tokio::sync::Notify;
 use self::table::{Sent, Step, Table};
 use super::cleanup::RETRY_FOR;
 use crate::clock::Moment;
-use crate::core::holding::copies::{FIRST_PAUSE, has_ended, is_own, may_be_held, stray_copies};
+use crate::core::holding::copies::{
+    FIRST_PAUSE, has_ended, is_later, is_own, may_be_held, stray_copies,
+};
 use crate::core::holding::leftover::Leftover;
 use crate::core::members::servers::Servers;
 use crate::core::names::{OwnerId, Resource};
@@ -244,7 +246,11 @@ impl Inner {
         let now = self.clock.now();
         let took = now.saturating_since(started);
         let lacking = self.copies.table.lock().inspected(lock, is_held, took, now);
-        for node in lacking.into_iter().filter(|node| self.takes_copies(*node)) {
+        // A copy would make the call of a later request held, which may still fail.
+        let has_later =
+            |node| replies.of(node).is_some_and(|it| is_later(&it.vote, &lock.owner, lock.number));
+        for node in lacking.into_iter().filter(|node| self.takes_copies(*node) && !has_later(*node))
+        {
             self.send_copy(lock, node, lock.number);
         }
     }

@@ -23,6 +23,9 @@ use crate::redlock::grant::shared_validity::Validity;
 use crate::redlock::quorum::Driver;
 use crate::redlock::{Inner, LockRef, Redlock};
 
+/// How often a round is repeated with a higher number, after it has met a cutoff or a value with one.
+const MAX_REPEATS: u32 = 3;
+
 /// A lease that was extended.
 #[derive(Clone, Debug)]
 pub struct Extension {
@@ -146,33 +149,35 @@ impl Inner {
         mut lease: NewLease,
     ) -> Result<Extension, Error> {
         let (started, trace) = (self.clock.now(), self.follow());
+        let mut floor = held.validity.as_ref().map_or(0, Validity::number);
         if let Some(step) = held.follows {
-            Box::pin(self.check_step(held, step, started)).await?;
+            floor = floor.max(Box::pin(self.check_step(held, step, started)).await?);
         }
-        let floor = held.validity.as_ref().map_or(0, Validity::number);
         let mut round = self.ask_to_extend(held, (lease, floor), None, trace.as_ref()).await;
         if let Some((acquisition, time)) = self.to_reclaim(held, lease, &round) {
             lease = NewLease::AtLeast(time);
             round = Box::pin(self.reclaim(held, acquisition, (time, floor), trace.as_ref())).await;
         }
-        if round.was_cut_off() {
-            self.pass_cutoffs(&round.replies, started);
-        }
+        self.pass_cutoffs_of(&round);
         if let Some(lease) = self.restore(held, &round) {
             let refill =
                 Refill::after(&round.replies, self.clock.now(), self.settings.node_timeout);
             let asked = (lease, round.highest_number());
             round = Box::pin(self.ask_again(held, asked, refill, trace.as_ref())).await;
-        } else if let Some(lease) = round.after_cutoff(lease) {
-            let asked = (lease, round.highest_number());
-            round = Box::pin(self.ask_to_extend(held, asked, None, trace.as_ref())).await;
+            self.pass_cutoffs_of(&round);
         }
-        if let Some(lease) = round.if_behind(lease) {
-            let asked = (lease, round.highest_number());
-            round = Box::pin(self.ask_to_extend(held, asked, None, trace.as_ref())).await;
-            if let Some((acquisition, time)) = self.to_reclaim(held, lease, &round) {
-                let asked = (time, asked.1);
-                round = Box::pin(self.reclaim(held, acquisition, asked, trace.as_ref())).await;
+        let mut again = lease;
+        for _ in 0..MAX_REPEATS {
+            let Some(next) = round.after_cutoff(again).or_else(|| round.if_behind(again)) else {
+                break;
+            };
+            let floor = round.highest_number();
+            again = next;
+            round = Box::pin(self.ask_to_extend(held, (again, floor), None, trace.as_ref())).await;
+            self.pass_cutoffs_of(&round);
+            if let Some((acquisition, time)) = self.to_reclaim(held, again, &round) {
+                round =
+                    Box::pin(self.reclaim(held, acquisition, (time, floor), trace.as_ref())).await;
             }
         }
         if held.follows.is_some_and(|step| round.began_after(step) >= self.quorum()) {
@@ -204,6 +209,12 @@ impl Inner {
             }
         }
         Ok(extension)
+    }
+
+    fn pass_cutoffs_of(&self, round: &ExtendRound) {
+        if round.was_cut_off() {
+            self.pass_cutoffs(&round.replies, round.started);
+        }
     }
 
     /// Asks again after the free nodes were sent copies. If rivals' attempts have kept these away, it repeats both.

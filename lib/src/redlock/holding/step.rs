@@ -77,12 +77,13 @@ impl Inner {
     }
 
     /// Fails if the owner has acquired the lock again after this step, so that an extension must leave it as it is.
+    /// Otherwise returns the highest number that the nodes have shown for it.
     pub(crate) async fn check_step(
         &self,
         held: &LockRef,
         step: u64,
         started: Moment,
-    ) -> Result<(), Error> {
+    ) -> Result<u64, Error> {
         let enough = |seen: &Sighting| seen.is_replaced().is_some();
         let (seen, replies) = self.look(held.hold(), step, enough).await;
         let failed = replies.votes().filter(|vote| matches!(vote, Some(Vote::Failed(_))));
@@ -91,7 +92,7 @@ impl Inner {
         } else if seen.is_replaced() == Some(true) {
             HoldOutcome::NotHeld
         } else {
-            return Ok(());
+            return Ok(seen.highest);
         };
         self.event(&Event::Extended { outcome, took: self.clock.now().saturating_since(started) });
         Err(self.hold_error("extend", outcome, &replies))

@@ -19,22 +19,11 @@ fn by_name(name: &str) -> LockRef {
     LockRef::from((&Resource::new(name).unwrap(), &owner()))
 }
 
-/// A client whose token clock is behind the nodes by `lag`, since their replies have been so late.
-async fn lagging(world: &World, seed: u64, lag: Duration) -> (Redlock, Vec<FaultyNode>) {
-    let (client, links) = world.client_with_links(seed).await;
-    for link in &links {
-        link.always(Mishap::ReplyDelayed(lag));
-    }
-    let grant = client.acquire("other", once()).await.unwrap();
-    client.release(&grant).await.unwrap();
-    links.iter().for_each(FaultyNode::heal);
-    (client, links)
-}
-
 #[tokio::test(start_paused = true)]
 async fn what_follows_an_upgrade_leaves_the_reader_of_the_next_downgrade() {
     let (world, rival, _) = pair_of_format(3, 3).await;
-    let ((a, links), (b, _)) = (world.client_with_links(3).await, lagging(&world, 4, ms(5)).await);
+    let ((a, links), (b, _)) =
+        (world.client_with_links(3).await, world.lagging_client(4, ms(5)).await);
     let _reader = a.acquire("r", as_owner().upgradable()).await.unwrap();
     sleep(ms(100)).await;
     for link in &links {
@@ -56,7 +45,7 @@ async fn a_release_that_has_returned_leaves_the_next_lock_of_its_owner() {
     for permits in [None, Some(3)] {
         let (world, rival, _) = pair_of_format(3, 3).await;
         let (a, of_a) = world.client_with_links(3).await;
-        let (b, of_b) = lagging(&world, 4, ms(20)).await;
+        let (b, of_b) = world.lagging_client(4, ms(20)).await;
         let options = || permits.map_or(as_owner(), |count| as_owner().permits(count));
         let _first = a.acquire("r", options()).await.unwrap();
         sleep(ms(100)).await;
@@ -73,7 +62,7 @@ async fn a_release_that_has_returned_leaves_the_next_lock_of_its_owner() {
 async fn an_extension_counts_no_value_that_a_late_release_deletes() {
     let (world, _, _) = pair_of_format(3, 3).await;
     let (a, of_a) = world.client_with_links(3).await;
-    let (b, of_b) = lagging(&world, 4, ms(20)).await;
+    let (b, of_b) = world.lagging_client(4, ms(20)).await;
     let _first = a.acquire("r", as_owner()).await.unwrap();
     sleep(ms(100)).await;
     of_a[2].always(Mishap::RequestDelayed(ms(50)));
@@ -90,7 +79,7 @@ async fn an_extension_counts_no_value_that_a_late_release_deletes() {
 async fn a_lock_that_another_client_releases_at_once_leaves_no_key() {
     let (world, a, _) = pair_of_format(3, 3).await;
     for lag in 1..30 {
-        let (b, _) = lagging(&world, 3, ms(lag)).await;
+        let (b, _) = world.lagging_client(3, ms(lag)).await;
         // The first grant shows the client which nodes to ask first.
         let grant = a.acquire("other", once()).await.unwrap();
         a.release(&grant).await.unwrap();
@@ -330,9 +319,33 @@ async fn a_release_is_not_denied_if_the_last_node_has_a_later_step() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_release_is_not_denied_if_the_node_with_a_later_step_falls_silent() {
+    let (world, other, _) = pair_of_format(3, 3).await;
+    let (grant, releaser, links) = on_one_node_after_a_loss(&world).await;
+    assert_unavailable(&other.extend(by_name("r"), MINUTE).await);
+    links[1].plan(only(|command| matches!(command, Command::Inspect { .. }), CUT));
+    for link in [&links[0], &links[2]] {
+        link.plan(only(is_release, Mishap::ReplyDelayed(ms(1))));
+    }
+    assert_unavailable(&releaser.release(by_name("r").after(&grant.step())).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_is_not_denied_if_an_emptied_node_has_the_call_of_a_failed_repetition() {
+    let (world, ..) = pair_of_format(3, 3).await;
+    let (other, of_other) = world.client_with_links(5).await;
+    let (grant, releaser, links) = on_one_node_after_a_loss(&world).await;
+    of_other[0].plan(only(is_undo, CUT));
+    of_other[1..].iter().for_each(|link| link.always(CUT));
+    assert_unavailable(&other.acquire("r", as_owner()).await);
+    links[1].always(CUT);
+    assert_unavailable(&releaser.release(by_name("r").after(&grant.step())).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_second_round_of_a_reader_that_arrives_after_the_release_leaves_no_entry() {
     let (world, other, _) = pair_of_format(3, 3).await;
-    let (client, links) = lagging(&world, 3, ms(50)).await;
+    let (client, links) = world.lagging_client(3, ms(50)).await;
     let stays = other.acquire("r", once().shared()).await.unwrap();
     let mut rounds = 0;
     links[2].plan(move |command| {

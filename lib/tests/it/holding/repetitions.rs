@@ -128,6 +128,78 @@ async fn a_release_returns_the_step_of_a_failed_extension_from_a_node_that_is_a_
     assert!(rest.is_some_and(|step| step != grant.step()));
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_extension_after_a_step_needs_one_round_although_its_clock_is_behind() {
+    let (world, client, _) = pair_of_format(3, 3).await;
+    let (other, links) = world.lagging_client(3, ms(50)).await;
+    let grant = client.acquire("r", as_owner()).await.unwrap();
+    let rounds = Arc::new(AtomicU32::new(0));
+    let counted = Arc::clone(&rounds);
+    links[0].plan(move |command| {
+        counted.fetch_add(matches!(command, Command::Extend { .. }).into(), Ordering::Relaxed);
+        None
+    });
+    other.extend(after("r", &grant), MINUTE).await.unwrap();
+    assert_eq!(rounds.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_with_no_known_step_finds_that_readers_have_the_lock() {
+    let (world, reader, _) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    let _reader = reader.acquire("r", once().shared()).await.unwrap();
+    for (link, delay) in links.iter().zip([1, 1, 5]) {
+        link.always(Mishap::ReplyDelayed(ms(delay)));
+    }
+    let held = LockRef::from((&Resource::new("r").unwrap(), &owner()));
+    let refused = client.release(held.after(&everlock::Step::unknown())).await;
+    assert!(matches!(refused, Err(Error::HeldByAnother { .. })), "{refused:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_has_a_result_if_the_only_deletion_is_reported_with_the_deciding_reply() {
+    let (world, ..) = pair_of_format(3, 3).await;
+    let ((client, links), (other, of_other)) =
+        (world.client_with_links(3).await, world.client_with_links(4).await);
+    links[..2].iter().for_each(|link| link.always(CUT));
+    links[2].plan(only(is_undo, Mishap::RequestLost));
+    assert_unavailable(&client.acquire("r", as_owner()).await);
+    of_other[1..].iter().for_each(|link| link.always(Mishap::ReplyDelayed(ms(8))));
+    other.release((&Resource::new("r").unwrap(), &owner())).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_does_not_keep_the_call_of_a_repetition_that_fails() {
+    let (world, ..) = pair_of_format(3, 3).await;
+    let ((client, links), (other, of_other)) =
+        (world.client_with_links(3).await, world.client_with_links(4).await);
+    links[0].plan(only(is_acquire, CUT));
+    let grant = client.acquire("r", as_owner()).await.unwrap();
+    of_other[1..].iter().for_each(|link| link.always(Mishap::RequestLost));
+    of_other[0].plan(only(is_undo, Mishap::RequestDelayed(ms(50))));
+    sleep(ms(1)).await;
+    assert_unavailable(&other.acquire("r", as_owner()).await);
+    sleep(SECOND).await;
+    assert!(world.holders("r").iter().all(Option::is_some));
+    assert_eq!(client.release_step(after("r", &grant)).await.unwrap().1, None);
+    assert_eq!(world.holders("r"), [None, None, None]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fifty_requests_of_one_owner_through_five_clients_all_get_the_lock_with_a_dead_node() {
+    let (cluster, rival) = real_for_a_crowd(3).await;
+    let connect = async |_| builder(&cluster).node_timeout(SLOW_STEP).connect().await.unwrap();
+    let clients = join_all((0..5).map(connect)).await;
+    cluster.kill(2);
+    let options = as_owner().lease(MAX_LEASE).wait(SETTLED).retries(1_000).delay(ms(10));
+    let asking = clients.iter().cycle().take(50).map(|client| acquiring(client, options.clone()));
+    let grants = join_all(asking).await.into_iter().map(|grant| grant.unwrap().unwrap());
+    let last = grants.map(|grant| grant.token()).max().unwrap();
+    assert_contended(&rival.acquire("r", once()).await);
+    clients[0].release((&Resource::new("r").unwrap(), &owner())).await.unwrap();
+    assert!(rival.acquire("r", once().retries(10)).await.unwrap().token() > last);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fifty_refused_repetitions_change_nothing_and_fifty_others_succeed_with_a_dead_node() {
     let (cluster, rival) = real_for_a_crowd(3).await;

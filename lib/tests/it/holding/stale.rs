@@ -119,6 +119,18 @@ async fn a_distant_holder_is_not_stopped_by_the_cutoffs_of_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_extension_whose_clock_is_behind_succeeds_although_a_cutoff_stops_its_second_round() {
+    let (world, holder, _) = pair_of_format(3, 3).await;
+    block_first_node(&world);
+    let (other, links) = world.lagging_client(3, ms(50)).await;
+    let grant = holder.acquire("r", once()).await.unwrap();
+    for link in &links {
+        link.always(Mishap::ReplyDelayed(ms(8)));
+    }
+    other.extend((grant.resource(), grant.owner()), MINUTE).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cutoff_does_not_let_a_late_release_delete_a_later_lock_of_the_owner() {
     let (world, first, second) = pair_of_format(3, 3).await;
     block_first_node(&world);

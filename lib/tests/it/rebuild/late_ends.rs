@@ -223,3 +223,25 @@ async fn a_late_copy_does_not_follow_the_release_of_what_a_rebuild_has_stored() 
         assert_eq!(world.left(), 0);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_late_copy_does_not_bring_back_a_lock_from_a_node_that_had_an_earlier_call_of_its_owner()
+{
+    for options in [as_owner(), as_owner().shared()] {
+        let (world, other, _) = pair_of_format(3, 3).await;
+        let ((first, of_first), (client, links)) =
+            (world.client_with_links(3).await, world.client_with_links(4).await);
+        of_first[1].plan(only(is_release, Mishap::RequestLost));
+        let earlier = first.acquire("r", options.clone()).await.unwrap();
+        first.release(&earlier).await.unwrap();
+        sleep(ms(1)).await;
+        let is_copy = |command: &Command| matches!(command, Command::Repair { .. });
+        links[1].plan(only(is_copy, Mishap::RequestDelayed(ms(20))));
+        let grant = client.acquire("r", options).await.unwrap();
+        sleep(ms(10)).await;
+        other.release(LockRef::from(&grant)).await.unwrap();
+        sleep(ms(50)).await;
+        rebuild(&world, 2, &other).await;
+        drop(other.acquire("r", once()).await.unwrap());
+    }
+}

@@ -125,6 +125,22 @@ impl World {
         (client.unwrap(), links)
     }
 
+    /// The same with a token clock that is behind the nodes by `lag`, since their replies have been so late.
+    pub(crate) async fn lagging_client(
+        &self,
+        seed: u64,
+        lag: Duration,
+    ) -> (Redlock, Vec<FaultyNode>) {
+        let (client, links) = self.client_with_links(seed).await;
+        for link in &links {
+            link.always(Mishap::ReplyDelayed(lag));
+        }
+        let grant = client.acquire("other", once()).await.unwrap();
+        client.release(&grant).await.unwrap();
+        links.iter().for_each(FaultyNode::heal);
+        (client, links)
+    }
+
     /// A client with a clock that is wrong by `skew` seconds, and can be changed.
     pub(crate) async fn client_with_clock(
         &self,

@@ -1,5 +1,6 @@
 //! Hazard: waiters with `fifo` that are served out of order, or that block the queue after they have ended.
 
+use everlock::config::QueuePlace;
 use everlock::protocol::{MAX_QUEUE, TICKET_LIFE};
 
 use crate::support::prelude::*;
@@ -282,4 +283,41 @@ async fn a_release_wakes_few_of_many_clients() {
         let per_lock = attempts.load(Ordering::Relaxed) / CLIENTS;
         assert!(per_lock <= most, "{per_lock} attempts for each {hold} ms");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_that_would_keep_its_place_leaves_it_with_the_lock_after_a_refused_ticket() {
+    let (world, holder, _) = pair_of_format(3, 3).await;
+    let (client, _) = world.lagging_client(3, ms(50)).await;
+    let grant = hold(&holder).await;
+    let place = QueuePlace::new(None, true).unwrap();
+    let waiting = acquiring(&client, in_turn().in_place(place));
+    queue_reaches(&holder, 1).await;
+    holder.release(&grant).await.unwrap();
+    client.release(&woken(waiting).await).await.unwrap();
+    sleep(ms(10)).await;
+    drop(holder.acquire("r", once().fifo(true)).await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_keeps_its_place_does_not_bring_it_back_after_the_next_one() {
+    let (world, holder, near) = pair_of_format(3, 3).await;
+    let (far, links) = world.client_with_links(3).await;
+    let is_renewal = |command: &Command| matches!(command, Command::RenewTicket { .. });
+    for link in &links {
+        link.plan(only(is_renewal, Mishap::RequestDelayed(ms(20))));
+    }
+    let grant = hold(&holder).await;
+    let place = QueuePlace::new(None, true).unwrap();
+    // Behind another waiter, a request makes no last attempt.
+    let ahead = acquiring(&far, patient());
+    sleep(ms(10)).await;
+    assert_contended(&far.acquire("r", in_turn().wait(ms(200)).in_place(place.clone())).await);
+    ahead.abort();
+    yield_now().await;
+    holder.release(&grant).await.unwrap();
+    let last = QueuePlace::new(place.text().as_deref(), false).unwrap();
+    near.release(&near.acquire("r", in_turn().in_place(last)).await.unwrap()).await.unwrap();
+    sleep(ms(50)).await;
+    assert_eq!(holder.queue_length("r").await.unwrap(), 0);
 }

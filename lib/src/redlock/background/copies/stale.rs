@@ -1,6 +1,7 @@
 //! Deletes the stale values that keep a holder's copies from nodes (`core/stored/stale.rs`).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -17,6 +18,9 @@ use crate::core::vote::Vote;
 use crate::node::RecoveryClient;
 use crate::redlock::Inner;
 
+/// Clients that are next to the nodes estimate their time less exactly than a round trip.
+const LEAST_LEAD: Duration = Duration::from_millis(1);
+
 impl Inner {
     /// Deletes the stale values on the `blocked` nodes.
     pub(super) async fn delete_stale(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
@@ -32,7 +36,8 @@ impl Inner {
         if let Some(median) = replies.median_time() {
             self.align(started, median);
             let now = self.clock.now();
-            self.tokens.lock().pass(now, median.plus(now.saturating_since(started)).as_micros());
+            let lead = now.saturating_since(started).max(LEAST_LEAD);
+            self.tokens.lock().pass(now, median.plus(lead).as_micros());
         }
     }
 

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::Ended;
 use crate::clock::Moment;
-use crate::core::holding::copies::is_own;
+use crate::core::holding::copies::{is_later, is_own};
 use crate::core::holding::leftover::{Leftover, Undone, for_all_nodes};
 use crate::core::holding::release::{Bounds, may_have_had_it, on_voters, slow_after};
 use crate::core::holding::step::{Sighting, Step, UNKNOWN};
@@ -48,6 +48,8 @@ struct Release {
     awaited: AtomicU64,
     /// The nodes that have deleted the lock in a round that has ended.
     deleted: SmallVec<[AtomicBool; 8]>,
+    /// The `since` of the last value that a node has deleted, or zero.
+    since: AtomicU64,
     /// The nodes that [may have had it](may_have_had_it).
     slow: SmallVec<[AtomicBool; 8]>,
     /// The nodes whose late replies have shown a value beyond the release, or entries instead of a whole lock.
@@ -153,6 +155,7 @@ impl Inner {
             bounds,
             awaited,
             deleted: none(),
+            since: 0.into(),
             slow: none(),
             later: none(),
             is_overdue: false.into(),
@@ -203,7 +206,11 @@ impl Inner {
         }
         let ended = match release.held.follows.filter(|_| newer(&replies).is_some()) {
             Some(step) => Box::pin(self.find_later_step(&release, &replies, step)).await?,
-            None => (release.outcome(&replies).unwrap_or(HoldOutcome::Unavailable), None),
+            None if newer(&replies).is_some() => {
+                (release.outcome(&replies).unwrap_or(HoldOutcome::Unavailable), None)
+            }
+            // If a late deletion has opened a denial again, the pings below decide.
+            None => (release.outcome(&replies).unwrap_or(HoldOutcome::NotHeld), None),
         };
         let (mut outcome, rest) = ended;
         let counts = release.counts(&replies);
@@ -240,9 +247,15 @@ impl Inner {
         }
     }
 
-    /// Notes that a node has deleted the lock.
-    fn note_deleted(&self, release: &Release, node: usize, up_to: u64) {
+    /// Notes that a node has deleted the lock, which was first taken there at `since`.
+    fn note_deleted(&self, release: &Release, node: usize, since: Option<u64>, up_to: u64) {
         release.deleted[node].store(true, Ordering::Release);
+        // A node that had an earlier call of the owner has left no tombstone, although a copy may be under way to it.
+        if since
+            .is_some_and(|since| ![0, since].contains(&release.since.swap(since, Ordering::AcqRel)))
+        {
+            self.cleanup.bury(&release.op(up_to));
+        }
         // The request may be dropped before it has its outcome. With a step, one node shows that the upgrade was granted.
         if release.held.share.is_some()
             && (release.held.follows.is_some() || release.deletions() >= self.quorum())
@@ -264,8 +277,8 @@ impl Inner {
             let highest = if is_dropped { up_to.max(late.bounds.at_once) } else { up_to };
             let doubt = || inner.delete_leftover(Leftover::of(late.held.hold()), &reply.vote);
             match reply.vote {
-                Vote::Released { .. } => {
-                    inner.note_deleted(&late, node, up_to);
+                Vote::Released { since } => {
+                    inner.note_deleted(&late, node, since, up_to);
                     if late.is_overdue.load(Ordering::Acquire) {
                         if let Some(again) = for_all_nodes(&late.op(up_to), Undone::default()) {
                             inner.cleanup.send_to_all(&again);
@@ -318,7 +331,7 @@ impl Inner {
                 queue.get_or_insert_with(open).published_to(node, subscribers);
             }
             match reply.vote {
-                Vote::Released { .. } => self.note_deleted(release, node, up_to),
+                Vote::Released { since } => self.note_deleted(release, node, since, up_to),
                 ref vote if now > slow_from && may_have_had_it(vote, release.present) => {
                     release.slow[node].store(true, Ordering::Release);
                 }
@@ -370,11 +383,12 @@ impl Inner {
         outcome.filter(|outcome| *outcome != HoldOutcome::NotHeld)
     }
 
-    /// The number of nodes that lack the owner's lock by an `inspection`, and have lost data.
-    async fn count_emptied(&self, owner: &OwnerId, inspection: &Replies) -> usize {
+    /// The number of nodes that lack the acquisition of a `step` by an `inspection`, and have lost data.
+    async fn count_emptied(&self, owner: &OwnerId, step: u64, inspection: &Replies) -> usize {
         let pings = self.ask(&Op::Ping).await;
         let is_emptied = |(vote, ping): &(Option<&Vote>, Reply)| {
-            lacks(*vote, owner) && matches!(ping.vote, Vote::Guarded { .. })
+            (lacks(*vote, owner) || vote.is_some_and(|vote| is_later(vote, owner, step)))
+                && matches!(ping.vote, Vote::Guarded { .. })
         };
         inspection.votes().zip(pings).filter(is_emptied).count()
     }
@@ -399,14 +413,19 @@ impl Inner {
         let gone = replies.votes().zip(inspection.votes()).filter(is_gone).count();
         let deleted = release.deletions();
         let mut emptied = 0;
-        if seen.may_be_held(0) == Some(false) && seen.same + deleted > 0 {
-            emptied = self.count_emptied(&release.held.owner, &inspection).await;
+        if seen.may_be_held(0) == Some(false) {
+            emptied = self.count_emptied(&release.held.owner, step, &inspection).await;
         }
         if seen.may_be_held(deleted + gone + emptied) == Some(false) {
             return Ok((HoldOutcome::NotHeld, None));
         }
         if seen.highest <= step {
-            return Ok((if deleted > 0 { HoldOutcome::Done } else { HoldOutcome::NotHeld }, None));
+            let outcome = match deleted {
+                0 if seen.may_be_hidden(gone + emptied) => HoldOutcome::Unavailable,
+                0 => HoldOutcome::NotHeld,
+                _ => HoldOutcome::Done,
+            };
+            return Ok((outcome, None));
         }
         let step = self.record_step(&release.held.resource, seen.highest).await?;
         if seen.may_be_held(emptied) == Some(true) {
