@@ -2,6 +2,7 @@
 //! specification checks what its clients see.
 //!
 //! - `EVERLOCK_OPERATIONS` is the least number of requests. `EVERLOCK_FIRST_SEED` is the first seed.
+//! - `EVERLOCK_FAULTS` is `none` or `many`, instead of the usual mix.
 //! - `EVERLOCK_SEED` runs one seed, and prints a short history for each kind of finding.
 //! - `EVERLOCK_TRACE=1` adds the commands to the nodes to these histories, and `EVERLOCK_WHOLE=1` does not
 //!   shrink them.
@@ -20,10 +21,11 @@ mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use everlock_testkit::history::{Event, Rule};
+use everlock_testkit::history::{Event, Kind, Rule};
 use everlock_testkit::schedules::{number_in, search};
+use everlock_testkit::workload::{Action, Turn, Verb, Wish};
 
-use plan::Plan;
+use plan::{Fault, Harm, Link, Plan, Planned};
 use run::run;
 use shrink::{describe, shrink};
 
@@ -40,9 +42,23 @@ const EVENTS: &str = "stall after a command, stall after a response, late discon
     message delayed, message lost, restart, error: no response, error: contended, error: revoked, \
     grant after a wait, grant of several after a wait, free after a restart";
 
+fn faults() -> Option<String> {
+    std::env::var("EVERLOCK_FAULTS").ok()
+}
+
+fn plan_of(seed: u64) -> Plan {
+    let plan = Plan::draw(seed);
+    match faults().as_deref() {
+        None => plan,
+        Some("none") => Plan { faults: Vec::new(), ..plan },
+        Some("many") => plan.with_many_faults(),
+        Some(other) => panic!("EVERLOCK_FAULTS is {other:?}: set it to none or many"),
+    }
+}
+
 /// The number of events of each kind, and the rules that were broken.
 fn summary(seed: u64) -> (BTreeMap<String, u64>, Vec<Rule>) {
-    let plan = Plan::draw(seed);
+    let plan = plan_of(seed);
     let outcome = std::panic::catch_unwind(|| run(&plan, false));
     let outcome = outcome.unwrap_or_else(|_| panic!("seed {seed} has panicked"));
     let faults = outcome.faults.iter().map(|(name, times)| ((*name).to_owned(), *times));
@@ -76,7 +92,7 @@ fn summary(seed: u64) -> (BTreeMap<String, u64>, Vec<Rule>) {
 }
 
 fn short_history(seed: u64, rule: Rule) -> String {
-    let plan = Plan::draw(seed);
+    let plan = plan_of(seed);
     let plan = if number_in("EVERLOCK_WHOLE").is_some() { plan } else { shrink(&plan, rule) };
     let history = describe(&plan, number_in("EVERLOCK_TRACE").is_some());
     format!("{rule:?} with {history}")
@@ -123,9 +139,37 @@ fn clients_of_several_proxies_see_what_is_promised() {
     }
     assert!(!fails, "the specification is broken: see the histories above");
     if only.is_none() {
-        for name in SUCCESSES.split(", ").chain(EVENTS.split(", ")) {
+        let events = EVENTS.split(", ").filter(|_| faults().as_deref() != Some("none"));
+        for name in SUCCESSES.split(", ").chain(events) {
             assert!(counts.get(name).is_some_and(|times| *times >= 10), "too few of: {name}");
         }
+    }
+}
+
+#[test]
+fn a_holder_outlasts_two_faults_and_its_loss_after_three_is_recognised() {
+    let turn = Turn {
+        owner: "holder".into(),
+        is_single_use: true,
+        names_steps: true,
+        keys: vec!["a".into()],
+        wish: Some(Wish { kind: Kind::Write, lease: 2_000, wait: 0, fifo: false, min_hold: 0 }),
+        actions: vec![Action { verb: Verb::Work(3_000), seed: 1 }],
+        aborts: 0,
+        seed: 2,
+    };
+    let is_small = |plan: &Plan| (plan.nodes.len(), plan.proxies.len()) == (3, 2);
+    let turns = vec![Planned { client: 0, at: 0, turn }];
+    let plan = Plan { turns, ..(0..50).map(Plan::draw).find(is_small).unwrap() };
+    let cut = |proxy| Harm::Cut(Link::Node { proxy, node: 1 });
+    let harms = [Harm::Restart { node: 0 }, cut(0), cut(1)];
+    for (count, expected) in [(2, &[][..]), (3, &[Rule::LostByThreeFaults])] {
+        let faults = harms[..count].iter().map(|&harm| Fault { at: 200, length: 3_000, harm });
+        let outcome = run(&Plan { faults: faults.collect(), ..plan.clone() }, false);
+        assert_eq!(outcome.findings.iter().map(|it| it.rule).collect::<Vec<_>>(), expected);
+        let has_renewed =
+            |it: &Event| matches!(it, Event::Held(held) if held.until - held.from >= 3_000_000);
+        assert_eq!(outcome.events.iter().any(has_renewed), count == 2);
     }
 }
 

@@ -63,6 +63,13 @@ pub(crate) struct Fault {
     pub(crate) harm: Harm,
 }
 
+impl Fault {
+    fn draw(dice: &Dice, longest: u64, harm: Harm) -> Self {
+        let length = u64::try_from(dice.mostly_short(5, longest).as_millis()).unwrap();
+        Self { at: dice.below(LENGTH), length, harm }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Planned {
     pub(crate) client: usize,
@@ -149,16 +156,36 @@ impl Plan {
         plan
     }
 
+    /// The same plan with more faults of links and nodes, so that several often meet.
+    pub(crate) fn with_many_faults(mut self) -> Self {
+        let dice = &Dice::stream(self.seed, 1);
+        let mut more = Vec::new();
+        more.extend((0..5).map(|_| Fault::draw(dice, 1_280, Harm::Delay(self.draw_link(dice)))));
+        more.extend((0..4).map(|_| Fault::draw(dice, 2_560, Harm::Cut(self.draw_link(dice)))));
+        let restart = || Harm::Restart { node: dice.index(self.nodes.len()) };
+        more.extend((0..4).map(|_| Fault::draw(dice, 320, restart())));
+        self.faults.extend(more);
+        self.faults.sort_by_key(|fault| fault.at);
+        self
+    }
+
+    fn draw_link(&self, dice: &Dice) -> Link {
+        match pick(dice, &self.delays).0 {
+            _ if dice.one_in(2) => Link::Node {
+                proxy: dice.index(self.proxies.len()),
+                node: dice.index(self.nodes.len()),
+            },
+            link => link,
+        }
+    }
+
     /// Most plans lack some kinds of faults.
     fn draw_faults(&self, dice: &Dice) -> Vec<Fault> {
         use Message::{Acquire, Extend, Other, Release, Response};
 
         let proxy = || dice.index(self.proxies.len());
         let node = || dice.index(self.nodes.len());
-        let link = || match pick(dice, &self.delays).0 {
-            _ if dice.one_in(2) => Link::Node { proxy: proxy(), node: node() },
-            link => link,
-        };
+        let link = || self.draw_link(dice);
         // Each point of the code is equally likely, so a proxy mostly stalls at those that it seldom reaches.
         let point = || {
             let paths = [None, Some("/lock/acquire"), Some("/lock/extend"), Some("/lock/release")];
@@ -173,10 +200,7 @@ impl Plan {
         };
         let mut faults = Vec::new();
         let mut add = |counts: &[u64], longest: u64, harm: &dyn Fn() -> Harm| {
-            for _ in 0..pick(dice, counts) {
-                let length = u64::try_from(dice.mostly_short(5, longest).as_millis()).unwrap();
-                faults.push(Fault { at: dice.below(LENGTH), length, harm: harm() });
-            }
+            faults.extend((0..pick(dice, counts)).map(|_| Fault::draw(dice, longest, harm())));
         };
         add(&[0, 60, 200, 200], 40, &stall);
         add(&[0, 0, 3, 10], 2_560, &stall);

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use everlock::Resource;
 use everlock_testkit::history::{Event, Finding, check};
 use everlock_testkit::workload::{Client, keys_of, probe};
 use tokio::runtime::Builder;
@@ -12,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::plan::{Fault, LENGTH, Plan, Planned, START};
-use crate::world::{PREFIX, View, World};
+use crate::world::{View, World};
 
 /// After the last fault, proxies have this time for their clean-ups.
 const CLEAN_UP: Duration = Duration::from_secs(15);
@@ -42,6 +41,7 @@ async fn play(plan: &Plan, is_traced: bool) -> Outcome {
     let errors = plan.nodes.iter().map(|skew| skew.ahead);
     let spread = errors.clone().max().unwrap().abs_diff(errors.min().unwrap());
     world.notes.record(Event::Clocks { spread });
+    world.notes.record(Event::Nodes { count: plan.nodes.len() });
     let (mut clients, mut weather) = (JoinSet::new(), JoinSet::new());
     for client in plan.turns.iter().map(|planned| planned.client).collect::<BTreeSet<_>>() {
         let turns = plan.turns.iter().cloned().enumerate();
@@ -88,9 +88,7 @@ async fn look_for_leftovers(world: &Arc<World>, plan: &Plan) {
     let (notes, view) = (&world.notes, View { world: Arc::clone(world), client: 0 });
     let keys = keys_of(&notes.events.lock());
     for key in &keys {
-        let name = Resource::new(format!("{PREFIX}:anonymous:{key}")).unwrap();
-        let mut servers = world.servers.memory.iter();
-        if servers.any(|node| node.read(|data, now| data.holder(&name, now).is_some())) {
+        if !world.values(key).is_empty() {
             notes.record(Event::KeyLeft { key: key.clone(), at: notes.now() });
         }
     }

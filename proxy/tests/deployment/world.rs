@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use everlock::Redlock;
 use everlock::node::Node;
+use everlock::{OwnerId, Redlock, Resource};
 use everlock_proxy::config::{Limits, Settings, Sources};
 use everlock_proxy::{App, Authenticator, Recorders, serve_body};
 
 use everlock_testkit::history::{Event, Response};
-use everlock_testkit::workload::Proxies;
+use everlock_testkit::workload::{Proxies, keys_of};
 use serde_json::Value;
 use tokio::sync::{Mutex, Notify, oneshot};
 use tokio::time::sleep;
@@ -24,7 +24,7 @@ use crate::servers::Servers;
 use crate::wire::Wire;
 
 /// The beginning of the keys on the nodes.
-pub(crate) const PREFIX: &str = "e";
+const PREFIX: &str = "e";
 /// A node must vote again within this time after its restart.
 const RECOVERY: Duration = Duration::from_mins(1);
 
@@ -112,8 +112,10 @@ impl World {
             }
             Harm::Cut(link) => self.wire(link).cut(until),
         }
-        if let Harm::Delay(Link::Node { proxy, .. }) | Harm::Cut(Link::Node { proxy, .. }) = harm {
-            notes.record(Event::LinkDown { proxy, from, until });
+        if let Harm::Delay(Link::Node { proxy, node }) | Harm::Cut(Link::Node { proxy, node }) =
+            harm
+        {
+            notes.record(Event::LinkDown { proxy, node, from, until });
         }
         notes.say(format_args!("{harm:?} for {length} ms"));
         notes.wait_until(|| until).await;
@@ -132,6 +134,7 @@ impl World {
             self.wire(Link::Node { proxy, node }).cut(until);
         }
         self.servers.restart(node);
+        self.record_values();
         self.notes.wait_until(|| until).await;
         self.proxies.iter().for_each(|proxy| proxy.redlock.check_nodes_soon());
         let rebuilding = async {
@@ -141,8 +144,32 @@ impl World {
         };
         let rebuilt = tokio::time::timeout(RECOVERY, rebuilding).await;
         assert!(rebuilt.is_ok(), "node {node} does not vote again");
-        self.notes.record(Event::NodeLost { from, until: self.notes.now() });
+        self.notes.record(Event::NodeLost { node, from, until: self.notes.now() });
         self.notes.say(format_args!("node {node} votes again"));
+    }
+
+    /// The nodes that have a value for this key, each with its owner.
+    pub(crate) fn values(&self, key: &str) -> Vec<(usize, OwnerId)> {
+        let name = Resource::new(format!("{PREFIX}:anonymous:{key}")).unwrap();
+        let owners = self
+            .servers
+            .memory
+            .iter()
+            .map(|node| node.read(|data, now| data.holder(&name, now).cloned()));
+        owners.enumerate().filter_map(|(node, owner)| Some((node, owner?))).collect()
+    }
+
+    /// Records the writers on each node.
+    fn record_values(&self) {
+        let keys = keys_of(&self.notes.events.lock());
+        for key in keys {
+            for (node, owner) in self.values(&key) {
+                if let Some(owner) = owner.as_str().strip_prefix("u#") {
+                    let (key, owner, at) = (key.clone(), owner.to_owned(), self.notes.now());
+                    self.notes.record(Event::Stored { key, owner, node, at });
+                }
+            }
+        }
     }
 
     /// Drops the stalls that have not begun.

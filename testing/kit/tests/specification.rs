@@ -161,7 +161,6 @@ fn a_request_for_several_keys_is_denied_with_any_that_an_unanswered_release_has_
 
 #[test]
 fn only_a_pause_during_its_renewals_excuses_a_loss() {
-    let lost = || Event::Lost { key: "k".into(), owner: "job".into(), since: 110, at: 120 };
     assert_eq!(with(&[lost(), Event::Pause { from: 105, until: 115 }]), []);
     assert_eq!(with(&[lost(), Event::Pause { from: 105, until: 110 }]), [Rule::LostHolder]);
     assert_eq!(with(&[lost(), Event::Fault { at: 115 }]), [Rule::LostHolder]);
@@ -180,32 +179,163 @@ fn a_released_lock_must_be_free() {
     assert_eq!(with(&[left()]), [Rule::KeyLeft]);
 }
 
+fn failed(owner: &str, proxy: usize, from: u64) -> Event {
+    Event::Failed { key: "k".into(), owner: owner.into(), proxy, from, until: from + 1 }
+}
+
+const fn link_down(proxy: usize, node: usize, from: u64, until: u64) -> Event {
+    Event::LinkDown { proxy, node, from, until }
+}
+
+/// Checks that these events give a `limit`, and that each replacement gives a `breach`.
+#[track_caller]
+fn is_exactly(all: &[Event], limit: Rule, replacements: Vec<(usize, Event)>, breach: Rule) {
+    assert_eq!(with(all), [limit]);
+    for (index, other) in replacements {
+        let mut events = all.to_vec();
+        events[index] = other;
+        assert_eq!(with(&events), [breach], "{events:?}");
+    }
+}
+
 #[test]
 fn a_lock_may_stay_only_after_three_faults_at_once() {
     let (key, job) = (|| "k".to_owned(), || "job".to_owned());
     let all = [
         Event::KeyLeft { key: key(), at: 300 },
         Event::Listed { key: key(), owner: job() },
-        Event::Failed { key: key(), owner: job(), at: 115 },
+        failed("job", 0, 115),
         Event::Releasing { key: key(), owner: job(), proxy: 1, from: 120, until: 125 },
-        Event::LinkDown { proxy: 1, from: 118, until: 140 },
-        Event::NodeLost { from: 130, until: 150 },
+        link_down(1, 0, 118, 140),
+        Event::NodeLost { node: 2, from: 130, until: 150 },
     ];
-    assert_eq!(with(&all), [Rule::LeftByThreeFaults]);
-    for (index, other) in [
+    let others = vec![
         (1, Event::Listed { key: key(), owner: "one".into() }),
-        (2, Event::Failed { key: key(), owner: "one".into(), at: 115 }),
-        (2, Event::Failed { key: key(), owner: job(), at: 50 }),
-        (2, Event::Failed { key: key(), owner: job(), at: 141 }),
-        (4, Event::LinkDown { proxy: 1, from: 126, until: 140 }),
-        (4, Event::LinkDown { proxy: 1, from: 100, until: 119 }),
-        (4, Event::LinkDown { proxy: 0, from: 118, until: 140 }),
-        (5, Event::NodeLost { from: 141, until: 150 }),
-        (5, Event::NodeLost { from: 100, until: 119 }),
+        (2, failed("one", 0, 115)),
+        (2, failed("job", 0, 50)),
+        (2, failed("job", 0, 141)),
+        (4, link_down(1, 0, 126, 140)),
+        (4, link_down(1, 0, 100, 119)),
+        (4, link_down(0, 0, 118, 140)),
+        (4, link_down(1, 2, 118, 140)),
+        (5, Event::NodeLost { node: 2, from: 141, until: 150 }),
+        (5, Event::NodeLost { node: 2, from: 100, until: 119 }),
+    ];
+    is_exactly(&all, Rule::LeftByThreeFaults, others, Rule::KeyLeft);
+}
+
+#[test]
+fn a_lock_may_stay_if_its_late_release_meets_two_losses() {
+    let (key, job) = (|| "k".to_owned(), || "job".to_owned());
+    let all = [
+        Event::KeyLeft { key: key(), at: 900_000 },
+        Event::Listed { key: key(), owner: job() },
+        Event::Releasing { key: key(), owner: job(), proxy: 1, from: 120, until: 125 },
+        link_down(1, 0, 118, 124),
+        Event::NodeLost { node: 1, from: 100, until: 130 },
+        Event::NodeLost { node: 2, from: 130, until: 150 },
+    ];
+    let others = vec![
+        (3, link_down(0, 0, 118, 124)),
+        (3, link_down(1, 0, 100, 119)),
+        (4, Event::NodeLost { node: 1, from: 100, until: 119 }),
+        (5, Event::NodeLost { node: 1, from: 130, until: 150 }),
+        (5, Event::NodeLost { node: 2, from: 400_000, until: 500_000 }),
+    ];
+    is_exactly(&all, Rule::LeftByThreeFaults, others, Rule::KeyLeft);
+}
+
+fn lost() -> Event {
+    Event::Lost { key: "k".into(), owner: "job".into(), since: 110, at: 120 }
+}
+
+#[test]
+fn a_holder_may_lose_its_lock_if_three_faults_leave_no_renewal_a_quorum() {
+    let all = [
+        lost(),
+        Event::Nodes { count: 3 },
+        failed("job", 0, 110),
+        failed("job", 1, 115),
+        link_down(0, 1, 105, 130),
+        link_down(1, 2, 105, 130),
+        Event::NodeLost { node: 0, from: 105, until: 130 },
+    ];
+    let others = vec![
+        (1, Event::Nodes { count: 5 }),
+        (1, Event::Fault { at: 105 }),
+        (3, failed("job", 2, 115)),
+        (4, link_down(0, 0, 105, 130)),
+        (4, link_down(0, 1, 112, 130)),
+        (5, link_down(1, 2, 105, 114)),
+        (6, Event::NodeLost { node: 0, from: 105, until: 114 }),
+    ];
+    is_exactly(&all, Rule::LostByThreeFaults, others, Rule::LostHolder);
+}
+
+#[test]
+fn a_holder_may_lose_its_lock_if_a_node_fails_before_it_can_delete_a_stale_key() {
+    let stored =
+        |owner: &str, node| Event::Stored { key: "k".into(), owner: owner.into(), node, at: 105 };
+    let all = [
+        lost(),
+        Event::Nodes { count: 3 },
+        Event::Succeeded { key: "k".into(), owner: "job".into(), proxy: 0, at: 100 },
+        link_down(0, 1, 95, 108),
+        stored("two", 1),
+        Event::NodeLost { node: 0, from: 105, until: 109 },
+        failed("job", 1, 110),
+        failed("two", 1, 96),
+    ];
+    let others = vec![
+        (3, link_down(1, 1, 95, 108)),
+        (3, link_down(0, 1, 101, 108)),
+        (3, link_down(0, 1, 95, 104)),
+        (4, stored("job", 1)),
+        (4, stored("two", 2)),
+        (7, failed("two", 0, 96)),
+    ];
+    is_exactly(&all, Rule::LostByThreeFaults, others, Rule::LostHolder);
+}
+
+#[test]
+fn a_holder_that_was_revoked_may_lose_its_lock() {
+    assert_eq!(with(&[lost(), revoked("job", 111, 112)]), []);
+    assert_eq!(with(&[lost(), revoked("next", 111, 112)]), [Rule::LostHolder]);
+    assert_eq!(with(&[lost(), revoked("job", 121, 122)]), [Rule::LostHolder]);
+}
+
+fn refused(code: &str, from: u64, until: u64) -> Event {
+    Event::Refused { key: "k".into(), owner: "waiter".into(), code: code.into(), from, until }
+}
+
+#[test]
+fn an_error_needs_a_reason() {
+    let (fault, unavailable) = (|| Event::Fault { at: 1 }, || refused("unavailable", 30, 40));
+    let converting = |owner: &str, from, until| Event::Converting {
+        key: "k".into(),
+        owner: owner.into(),
+        from,
+        until,
+    };
+    assert_eq!(with(&[fault(), refused("not_a_lock", 30, 40)]), [Rule::WrongError]);
+    assert_eq!(with(&[fault(), unavailable()]), []);
+    assert_eq!(with(&[unavailable()]), [Rule::WrongError]);
+    assert_eq!(with(&[unavailable(), converting("waiter", 20, 25)]), []);
+    assert_eq!(with(&[unavailable(), converting("waiter", 30, 40)]), [Rule::WrongError]);
+    assert_eq!(with(&[unavailable(), converting("job", 20, 25)]), [Rule::WrongError]);
+}
+
+#[test]
+fn without_faults_a_waiter_gets_a_lock_that_is_free() {
+    let waited = || refused("contended", 0, 500_000);
+    assert_eq!(with(&[waited()]), [Rule::Starved]);
+    assert_eq!(rules(|holds| holds[7].until = 100_000, &[waited()]), []);
+    for reason in [
+        Event::Fault { at: 1 },
+        Event::MayStay { key: "k".into(), until: 100_000 },
+        Event::Gathering { key: "k".into(), from: 200_000, until: 210_000 },
     ] {
-        let mut events = all.clone();
-        events[index] = other;
-        assert_eq!(with(&events), [Rule::KeyLeft], "{events:?}");
+        assert_eq!(with(&[waited(), reason]), []);
     }
 }
 

@@ -60,12 +60,12 @@ impl Run {
                 return link.heal().await;
             }
             if is_rough() && !dice.one_in(3) {
-                self.cut(link, &name, &dice).await;
+                self.cut(link, node, &name, &dice).await;
             }
         }
     }
 
-    async fn cut(&self, link: &FaultProxy, name: &str, dice: &Dice) {
+    async fn cut(&self, link: &FaultProxy, node: usize, name: &str, dice: &Dice) {
         let choice = dice.index(6);
         let kinds = [
             "link: long delay",
@@ -90,7 +90,7 @@ impl Run {
         }
         sleep(dice.mostly_short(50, LONGEST)).await;
         link.heal().await;
-        self.recorder.add(Event::LinkDown { proxy: 0, from, until: now() });
+        self.recorder.add(Event::LinkDown { proxy: 0, node, from, until: now() });
         // These connections deliver nothing more. The proxy notices that after its timeout, or after a reset.
         if matches!(choice, 3 | 4) && dice.one_in(2) {
             link.reset_connections();
@@ -138,7 +138,7 @@ impl Run {
             }
         };
         let is_back = timeout(BACK_WITHIN, rebuilt).await.is_ok();
-        self.recorder.add(Event::NodeLost { from, until: now() });
+        self.recorder.add(Event::NodeLost { node, from, until: now() });
         if is_back {
             self.recorder.note(&format!("{name}: votes again"));
         } else {

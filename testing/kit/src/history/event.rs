@@ -108,15 +108,27 @@ pub enum Event {
     KeyLeft { key: String, at: u64 },
     /// The list has shown this holder after all faults had healed.
     Listed { key: String, owner: String },
-    /// An acquire, a conversion or an extension that was sent `at` this time has failed, or got no response.
-    Failed { key: String, owner: String, at: u64 },
+    /// An acquire, a conversion or an extension through this proxy has failed, or got no response.
+    Failed { key: String, owner: String, proxy: usize, from: u64, until: u64 },
+    /// Such a request has succeeded.
+    Succeeded { key: String, owner: String, proxy: usize, at: u64 },
+    /// A holder or a waiter got an error with this code.
+    Refused { key: String, owner: String, code: String, from: u64, until: u64 },
+    /// An acquire of several keys was under way. It may keep some while it waits for the others.
+    Gathering { key: String, from: u64, until: u64 },
+    /// An upgrade or a downgrade was under way.
+    Converting { key: String, owner: String, from: u64, until: u64 },
+    /// A node had this owner's value when another one lost its data. Only the simulation can tell.
+    Stored { key: String, owner: String, node: usize, at: u64 },
     /// A release was under way through this proxy.
     Releasing { key: String, owner: String, proxy: usize, from: u64, until: u64 },
     /// A link from a proxy to a node was cut, or has held back its messages. Behind a load balancer, clients
     /// can't tell the proxies apart, and `proxy` is that of the balancer.
-    LinkDown { proxy: usize, from: u64, until: u64 },
+    LinkDown { proxy: usize, node: usize, from: u64, until: u64 },
     /// A node has lost its data, and did not vote until it was rebuilt.
-    NodeLost { from: u64, until: u64 },
+    NodeLost { node: usize, from: u64, until: u64 },
+    /// The number of nodes, in a history that tells the proxies apart.
+    Nodes { count: usize },
     /// A pause that was injected, or measured outside the product.
     Pause { from: u64, until: u64 },
     /// The nodes' clocks differ by up to this time.
@@ -153,11 +165,17 @@ impl Event {
             | Self::Probed { key, .. }
             | Self::Listed { key, .. }
             | Self::Failed { key, .. }
+            | Self::Succeeded { key, .. }
+            | Self::Refused { key, .. }
+            | Self::Gathering { key, .. }
+            | Self::Converting { key, .. }
+            | Self::Stored { key, .. }
             | Self::Releasing { key, .. }
             | Self::KeyLeft { key, .. } => Some(key),
             Self::Pause { .. }
             | Self::LinkDown { .. }
             | Self::NodeLost { .. }
+            | Self::Nodes { .. }
             | Self::Clocks { .. }
             | Self::Fault { .. }
             | Self::Call { .. } => None,

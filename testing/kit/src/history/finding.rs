@@ -17,8 +17,14 @@ pub enum Rule {
     Revocation,
     /// A holder was told within its validity that it does not have the lock.
     FalseNotHeld,
+    /// A request got an error whose reason it can't have met.
+    WrongError,
+    /// Without faults, a waiter did not get a lock that was free.
+    Starved,
     /// A holder that renews lost its lock without a pause.
     LostHolder,
+    /// The same after three faults at once, which is a stated limit.
+    LostByThreeFaults,
     /// A released lock is not free.
     Blocked,
     /// A released lock is not free after one more restart.
@@ -32,7 +38,7 @@ pub enum Rule {
 impl Rule {
     /// Whether a finding fails a run. The others are counted.
     pub const fn fails(self) -> bool {
-        !matches!(self, Self::LeftByThreeFaults)
+        !matches!(self, Self::LostByThreeFaults | Self::LeftByThreeFaults)
     }
 }
 

@@ -7,7 +7,8 @@
 mod checker;
 mod event;
 mod finding;
-mod limit;
+mod limits;
+mod refusals;
 mod specification;
 mod turns;
 

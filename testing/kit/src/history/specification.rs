@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::limit::is_left_by_three_faults;
-use super::{Event, Finding, Held, Kind, Rule};
+use super::limits::{is_left_by_three_faults, is_lost_by_three_faults};
+use super::{Event, Finding, Held, Kind, Rule, refusals};
 
 /// A minimum hold may be short by this many microseconds, plus the spread of the nodes' clocks.
 const MINIMUM_TOLERANCE: u64 = 250_000;
@@ -37,11 +37,21 @@ pub fn check(events: &[Event]) -> Vec<Finding> {
         }
     }
     // A request for several keys is denied if one of them is not held.
-    let mut exposed = HashSet::new();
+    let (mut exposed, mut limited) = (HashSet::new(), HashSet::new());
     for lock in locks.values() {
         let losses = lock.events.iter().filter_map(|event| loss(event));
         exposed.extend(losses.filter(|(owner, at)| lock.is_exposed_at_all(owner, *at)));
+        for event in &lock.events {
+            let Event::Lost { owner, since, at, .. } = event else { continue };
+            if lock.was_revoked(owner, *at) {
+                exposed.insert((owner, *at));
+            } else if is_lost_by_three_faults((owner, *since, *at), &lock.events, &faults) {
+                limited.insert((owner.as_str(), *at));
+            }
+        }
     }
+    let has_faults =
+        faults.iter().any(|it| matches!(it, Event::Fault { .. } | Event::Pause { .. }));
     let mut findings = Vec::new();
     for (key, mut lock) in locks {
         lock.events.retain(|event| loss(event).is_none_or(|it| !exposed.contains(&it)));
@@ -51,8 +61,13 @@ pub fn check(events: &[Event]) -> Vec<Finding> {
         lock.exclusion(&mut report);
         lock.token_order(&mut report);
         for event in &lock.events {
-            if let Some((rule, at, text)) = lock.breach(event, &faults, &together, tolerance) {
-                report(rule, at, text);
+            let of_error = || refusals::breach(event, (&lock.holds, &lock.events), has_faults);
+            if let Some((rule, at, text)) =
+                lock.breach(event, &faults, &together, tolerance).or_else(of_error)
+            {
+                let is_limit =
+                    rule == Rule::LostHolder && loss(event).is_some_and(|it| limited.contains(&it));
+                report(if is_limit { Rule::LostByThreeFaults } else { rule }, at, text);
             }
         }
     }
@@ -98,6 +113,16 @@ impl Lock<'_> {
 
     fn is_exposed_at_all(&self, of: &str, time: u64) -> bool {
         self.is_exposed(of, time, false) || self.is_exposed(of, time, true)
+    }
+
+    /// Whether a revocation has named this owner during the hold that it had until this time.
+    fn was_revoked(&self, of: &str, time: u64) -> bool {
+        let holds = self.holds.iter().filter(|held| held.owner == of && held.from < time);
+        holds.map(|held| held.asked).max().is_some_and(|granted| {
+            self.events.iter().any(|event| {
+                matches!(event, Event::Revoked { owner, asked, at, .. } if owner == of && granted <= *at && *asked < time)
+            })
+        })
     }
 
     /// What is promised to a holder.

@@ -146,18 +146,35 @@ impl<P: Proxies> Drop for Call<'_, P> {
             let keeps = body["minHold"].as_u64().unwrap_or(0) * 1_000;
             caller.record(|key, owner| Event::MinimumEnded { key, owner, at: sent, keeps });
         }
-        if path == RELEASE {
-            caller.record(|key, owner| Event::Releasing {
+        let (from, until) = (sent, caller.now());
+        match (path, self.response.as_ref().is_some_and(Response::is_success)) {
+            (RELEASE, _) => {
+                caller.record(|key, owner| Event::Releasing { key, owner, proxy, from, until });
+            }
+            (ACQUIRE | EXTEND, true) => {
+                caller.record(|key, owner| Event::Succeeded { key, owner, proxy, at: until });
+            }
+            (ACQUIRE | EXTEND, false) => {
+                caller.record(|key, owner| Event::Failed { key, owner, proxy, from, until });
+            }
+            _ => {}
+        }
+        if path == ACQUIRE && caller.turn.keys.len() > 1 {
+            caller.record(|key, _| Event::Gathering { key, from, until });
+        }
+        if body["upgrade"] == true || body["downgrade"] == true {
+            caller.record(|key, owner| Event::Converting { key, owner, from, until });
+        }
+        if let Some(code) = self.response.as_ref().and_then(Response::code)
+            && caller.turn.wish.is_some()
+        {
+            caller.record(|key, owner| Event::Refused {
                 key,
                 owner,
-                proxy,
-                from: sent,
-                until: caller.now(),
+                code: code.into(),
+                from,
+                until,
             });
-        } else if [ACQUIRE, EXTEND].contains(&path)
-            && !self.response.as_ref().is_some_and(Response::is_success)
-        {
-            caller.record(|key, owner| Event::Failed { key, owner, at: sent });
         }
         caller.proxies.record(Event::Call {
             owner: caller.turn.owner.clone(),
