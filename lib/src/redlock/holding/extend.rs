@@ -23,8 +23,9 @@ use crate::redlock::grant::shared_validity::Validity;
 use crate::redlock::quorum::Driver;
 use crate::redlock::{Inner, LockRef, Redlock};
 
-/// How often a round is repeated with a higher number, after it has met a cutoff or a value with one.
-const MAX_REPEATS: u32 = 3;
+/// How often a round that has met a cutoff is repeated. The repetition for a value with a higher number does not count,
+/// since safety depends on it.
+const MAX_CUTOFFS: u32 = 3;
 
 /// A lease that was extended.
 #[derive(Clone, Debug)]
@@ -166,11 +167,15 @@ impl Inner {
             round = Box::pin(self.ask_again(held, asked, refill, trace.as_ref())).await;
             self.pass_cutoffs_of(&round);
         }
-        let mut again = lease;
-        for _ in 0..MAX_REPEATS {
-            let Some(next) = round.after_cutoff(again).or_else(|| round.if_behind(again)) else {
-                break;
+        let (mut again, mut cutoffs, mut has_caught_up) = (lease, 0, false);
+        loop {
+            let next = if round.was_cut_off() {
+                cutoffs += 1;
+                round.after_cutoff(again).filter(|_| cutoffs <= MAX_CUTOFFS)
+            } else {
+                round.if_behind(again).filter(|_| !std::mem::replace(&mut has_caught_up, true))
             };
+            let Some(next) = next else { break };
             let floor = round.highest_number();
             again = next;
             round = Box::pin(self.ask_to_extend(held, (again, floor), None, trace.as_ref())).await;
