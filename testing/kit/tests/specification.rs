@@ -208,8 +208,10 @@ fn a_lock_may_stay_only_after_three_faults_at_once() {
         Event::Releasing { key: key(), owner: job(), proxy: 1, from: 120, until: 125 },
         link_down(1, 0, 118, 140),
         Event::NodeLost { node: 2, from: 130, until: 150 },
+        Event::Stored { key: key(), owner: job(), node: 0, at: 130 },
     ];
     let others = vec![
+        (6, Event::Stored { key: key(), owner: job(), node: 1, at: 130 }),
         (1, Event::Listed { key: key(), owner: "one".into() }),
         (2, failed("one", 0, 115)),
         (2, failed("job", 0, 50)),

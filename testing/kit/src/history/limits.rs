@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use super::{Event, Held};
 
-/// A copy that has passed a release is deleted within this many microseconds, unless a node is lost before.
-const COPY_CHECKED: u64 = 300_000;
+/// A value that a release has left is deleted within this many microseconds, if enough nodes vote.
+const DELETED_WITHIN: u64 = 300_000;
 
 /// The proxy, the start and the end of a request.
 type Request = (usize, u64, u64);
@@ -74,7 +74,7 @@ pub(super) fn is_left_by_three_faults(
             };
             let release = (*proxy, *from, *until);
             hides_a_number((of, granted), release, events, faults)
-                || lets_a_copy_pass(release, faults)
+                || meets_two_losses(release, faults)
         })
     };
     listed.clone().next().is_some() && listed.clone().all(has_met_one)
@@ -93,19 +93,29 @@ fn hides_a_number(
     events: &[&Event],
     faults: &[&Event],
 ) -> bool {
-    links_of(release, faults).any(|link| {
+    // The simulation shows which nodes had the value at the next loss.
+    let stored = || {
+        events.iter().filter_map(|event| match event {
+            Event::Stored { owner: of, node, at, .. } if of == owner && *at >= release.1 => {
+                Some((*at, *node))
+            }
+            _ => None,
+        })
+    };
+    let has_kept = |node| stored().min().is_none_or(|(at, _)| stored().any(|it| it == (at, node)));
+    links_of(release, faults).filter(|link| has_kept(link.node)).any(|link| {
         failures(owner, events).any(|(_, at, _)| (granted..=link.until).contains(&at))
             && losses_during(link, faults).any(|loss| release.1 <= loss.until)
     })
 }
 
-/// A release deletes the call on a node that is being rebuilt, and is late on the others. So that node gets a copy, and has
-/// no tombstone. Before the copy is checked, another node loses its data, and the rebuild copies it again.
-fn lets_a_copy_pass(release @ (_, from, until): Request, faults: &[&Event]) -> bool {
+/// A late release leaves a value while a node is rebuilt: one with a higher number, or a copy to that node, which has
+/// had the call and so has no tombstone. Before a client has deleted the value, another node loses its data.
+fn meets_two_losses(release @ (_, from, until): Request, faults: &[&Event]) -> bool {
     let losses = || outages(faults).filter(|it| it.proxy.is_none());
     let is_paused = |it: &&Event| matches!(it, Event::Pause { from: began, until: ended } if *began <= until && from <= *ended);
     let is_next = |first: Outage, next: Outage| {
-        next.node != first.node && (from..=until + COPY_CHECKED).contains(&next.from)
+        next.node != first.node && (from..=until + DELETED_WITHIN).contains(&next.from)
     };
     (faults.iter().any(is_paused) || links_of(release, faults).next().is_some())
         && losses()
