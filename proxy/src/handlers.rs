@@ -26,7 +26,8 @@ use crate::telemetry;
 
 /// `POST /lock/extend`
 pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -> Handled {
-    let (held, lease) = request.check(caller.max_lease(app.max_lease()), app.redlock.now())?;
+    let arrived = app.redlock.now();
+    let (held, lease) = request.check(caller.max_lease(app.max_lease()), arrived)?;
     let refusal = app.identity_limits.request(caller, true).err();
     let _turn = limited::if_held(app, caller, &held, refusal).await?;
     let namespaces = app.authenticator.namespaces_to_extend(caller).await?;
@@ -42,8 +43,11 @@ pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -
         }
         Err(_) => {}
     }
-    let (extension, step) =
-        extended.map_err(|error| failure(app, "extend", &error, held.soft_fail))?;
+    let (extension, step) = extended.map_err(|error| match error {
+        // The client may have renewed the lock by another request meanwhile.
+        Error::Lost if !held.has_expired(arrived) => outage::late_extension(held.soft_fail),
+        error => failure(app, "extend", &error, held.soft_fail),
+    })?;
     let valid_from = SystemClock.now();
     let body = ExtendResponse {
         extended: true,

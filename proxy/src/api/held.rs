@@ -185,6 +185,11 @@ impl ReleaseRequest {
 }
 
 impl Held {
+    /// Whether the validity that the client has stated is over.
+    pub(crate) fn has_expired(&self, now: Moment) -> bool {
+        self.valid_until.is_some_and(|end| end <= now)
+    }
+
     /// The lock for the library. `resource` translates keys to names.
     pub(crate) fn holding(&self, resource: impl Fn(&str) -> Resource) -> LockRef {
         let held = LockRef::from((&resource(&self.key), &self.owner));

@@ -1,4 +1,4 @@
-//! The error of a request for which no quorum of nodes votes.
+//! The error of a request for which no quorum of nodes votes in time.
 //!
 //! Invariant: it contains no address of a node.
 
@@ -40,6 +40,13 @@ pub(super) fn problem_of_holder(report: &Report) -> Problem {
     let has_failures = votes.any(|vote| matches!(vote, Vote::Failed(_)));
     let problem = problem(report);
     Problem { header: problem.header.filter(|_| !has_failures), ..problem }
+}
+
+/// The error for an extension whose result came too late to rely on. It says nothing about the lock.
+pub(super) fn late_extension(soft_fail: bool) -> Problem {
+    let message = "the extension took longer than its validFor or its lease: repeat it if the lock is \
+                   still valid";
+    Problem { soft_fail, ..Problem::new(Code::Unavailable, message) }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use everlock_testkit::{RedisCluster, RedisServer, eventually};
+use futures_util::future::join_all;
 use serde_json::json;
 
 use crate::admin::admin_of;
@@ -163,4 +164,47 @@ async fn attempts_that_time_out_leave_no_key() {
     eventually(RECOVERY, || async { left() == 0 }).await;
     traffic.abort();
     assert_eq!(left(), 0);
+}
+
+#[tokio::test]
+async fn an_extension_that_outlasts_its_stated_validity_does_not_deny_the_lock() {
+    let nodes = RedisCluster::start(3);
+    let flags = ["--node-timeout", "10s"];
+    let first = Proxy::over(&nodes, &flags).await.ready().await;
+    let second = Proxy::over(&nodes, &flags).await.ready().await;
+    let (first, second) = (first.client(), second.client());
+    let mut bodies = Vec::new();
+    for index in 0..50 {
+        let mut body = json!({"key": format!("k{index}"), "uuid": "u", "lease": 60_000});
+        match index % 4 {
+            1 => body["shared"] = true.into(),
+            2 => body["permits"] = 3.into(),
+            3 => body["also"] = json!([format!("other{index}")]),
+            _ => {}
+        }
+        body["step"] = first.acquire(body.clone()).await.json["step"].clone();
+        bodies.push(body);
+    }
+    let extend_all = async |client: &Client, left: u64| {
+        let bodies = bodies.iter().cloned().map(|mut body| {
+            body["validFor"] = left.into();
+            body.to_string()
+        });
+        join_all(bodies.map(|body| client.post("/lock/extend", body))).await
+    };
+
+    nodes.kill(0);
+    nodes.pause(1);
+    let resume = async {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        nodes.resume(1);
+    };
+    for late in tokio::join!(extend_all(&second, 20), resume).0 {
+        assert_eq!((late.status, &late.json["code"]), (503, &json!("unavailable")), "{late:?}");
+        assert!(late.json["message"].as_str().unwrap().contains("validFor"), "{late:?}");
+    }
+    assert_eq!(second.try_acquire("k0", "rival").await.status, 409);
+    for answer in extend_all(&first, 30_000).await {
+        assert_eq!(answer.status, 200, "{answer:?}");
+    }
 }
