@@ -129,6 +129,27 @@ async fn a_release_returns_the_step_of_a_failed_extension_from_a_node_that_is_a_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_repeated_release_returns_the_step_of_a_failed_extension_again() {
+    let (world, ..) = pair_of_format(3, 3).await;
+    let ((client, links), (first, of_first), (second, _)) = (
+        world.client_with_links(3).await,
+        world.client_with_links(4).await,
+        world.client_with_links(5).await,
+    );
+    let grant = client.acquire("r", as_owner()).await.unwrap();
+    links[1..].iter().for_each(|link| link.always(CUT));
+    sleep(ms(10)).await;
+    assert_unavailable(&client.extend(&grant, MINUTE).await);
+    // The first proxy does not reach the node with the higher number.
+    of_first[0].always(CUT);
+    assert_eq!(first.release_step(after("r", &grant)).await.unwrap().1, None);
+    let (_, rest) = second.release_step(after("r", &grant)).await.unwrap();
+    let rest = LockRef::from((&Resource::new("r").unwrap(), &owner())).after(&rest.unwrap());
+    assert_not_held(&second.release(rest).await);
+    assert_eq!(world.holders("r"), [None, None, None]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_extension_after_a_step_needs_one_round_although_its_clock_is_behind() {
     let (world, client, _) = pair_of_format(3, 3).await;
     let (other, links) = world.lagging_client(3, ms(50)).await;

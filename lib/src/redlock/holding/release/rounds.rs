@@ -416,7 +416,9 @@ impl Inner {
         if seen.may_be_held(0) == Some(false) {
             emptied = self.count_emptied(&release.held.owner, step, &inspection).await;
         }
-        if seen.may_be_held(deleted + gone + emptied) == Some(false) {
+        // The response to an earlier release may have been lost, and with it the step of these values.
+        let has_rest = seen.highest > step && seen.later == 0;
+        if seen.may_be_held(deleted + gone + emptied) == Some(false) && !has_rest {
             return Ok((HoldOutcome::NotHeld, None));
         }
         if seen.highest <= step {
