@@ -245,6 +245,12 @@ fn a_lock_may_stay_if_its_late_release_meets_two_losses() {
         (5, Event::NodeLost { node: 2, from: 400_000, until: 500_000 }),
     ];
     is_exactly(&all, Rule::LeftByThreeFaults, others, Rule::KeyLeft);
+    for (kept, rule) in [(1, Rule::LeftByThreeFaults), (2, Rule::KeyLeft)] {
+        let stored =
+            (0..kept).map(|node| Event::Stored { key: key(), owner: job(), node, at: 130 });
+        let events = all.iter().cloned().chain(stored).chain([Event::Nodes { count: 3 }]);
+        assert_eq!(with(&events.collect::<Vec<_>>()), [rule]);
+    }
 }
 
 fn lost() -> Event {

@@ -92,7 +92,7 @@ pub enum Event {
     DowngradeDenied { key: String, owner: String, at: u64, valid_until: u64 },
     /// An owner was promised a minimum hold. A release without `minHold` ends it.
     Minimum { key: String, owner: String, from: u64, until: u64 },
-    /// The owner has sent a release of the whole lock, also in a later turn. It `keeps` a minimum of so many microseconds.
+    /// The owner has sent a release of the whole lock or a downgrade, also in a later turn. It `keeps` a minimum of so many microseconds.
     MinimumEnded { key: String, owner: String, at: u64, keeps: u64 },
     /// A revocation was sent, and its result is unknown.
     Revoking { key: String, at: u64 },

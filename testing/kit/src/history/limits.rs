@@ -55,6 +55,21 @@ fn failures(of: &str, events: &[&Event]) -> impl Iterator<Item = Request> {
     })
 }
 
+/// The times of losses at which a node had a value of this owner, each with that node.
+fn stored(of: &str, events: &[&Event]) -> impl Iterator<Item = (u64, usize)> {
+    events.iter().filter_map(move |event| match event {
+        Event::Stored { owner, node, at, .. } if owner == of => Some((*at, *node)),
+        _ => None,
+    })
+}
+
+fn node_count(faults: &[&Event]) -> Option<usize> {
+    faults.iter().find_map(|fault| match fault {
+        Event::Nodes { count } => Some(*count),
+        _ => None,
+    })
+}
+
 /// Whether each owner that still has a released lock has met one of the two cases in which it may stay.
 pub(super) fn is_left_by_three_faults(
     holds: &[&Held],
@@ -74,7 +89,7 @@ pub(super) fn is_left_by_three_faults(
             };
             let release = (*proxy, *from, *until);
             hides_a_number((of, granted), release, events, faults)
-                || meets_two_losses(release, faults)
+                || meets_two_losses(of, release, events, faults)
         })
     };
     listed.clone().next().is_some() && listed.clone().all(has_met_one)
@@ -94,15 +109,8 @@ fn hides_a_number(
     faults: &[&Event],
 ) -> bool {
     // The simulation shows which nodes had the value at the next loss.
-    let stored = || {
-        events.iter().filter_map(|event| match event {
-            Event::Stored { owner: of, node, at, .. } if of == owner && *at >= release.1 => {
-                Some((*at, *node))
-            }
-            _ => None,
-        })
-    };
-    let has_kept = |node| stored().min().is_none_or(|(at, _)| stored().any(|it| it == (at, node)));
+    let later = || stored(owner, events).filter(|(at, _)| *at >= release.1);
+    let has_kept = |node| later().min().is_none_or(|(at, _)| later().any(|it| it == (at, node)));
     links_of(release, faults).filter(|link| has_kept(link.node)).any(|link| {
         failures(owner, events).any(|(_, at, _)| (granted..=link.until).contains(&at))
             && losses_during(link, faults).any(|loss| release.1 <= loss.until)
@@ -111,11 +119,23 @@ fn hides_a_number(
 
 /// A late release leaves a value while a node is rebuilt: one with a higher number, or a copy to that node, which has
 /// had the call and so has no tombstone. Before a client has deleted the value, another node loses its data.
-fn meets_two_losses(release @ (_, from, until): Request, faults: &[&Event]) -> bool {
+fn meets_two_losses(
+    owner: &str,
+    release @ (_, from, until): Request,
+    events: &[&Event],
+    faults: &[&Event],
+) -> bool {
     let losses = || outages(faults).filter(|it| it.proxy.is_none());
     let is_paused = |it: &&Event| matches!(it, Event::Pause { from: began, until: ended } if *began <= until && from <= *ended);
+    // The simulation shows whether the release has taken effect on a quorum.
+    let is_on_minority = |time: u64| {
+        let kept = stored(owner, events).filter(|(at, _)| *at == time).count();
+        node_count(faults).is_none_or(|nodes| kept <= nodes / 2)
+    };
     let is_next = |first: Outage, next: Outage| {
-        next.node != first.node && (from..=until + DELETED_WITHIN).contains(&next.from)
+        next.node != first.node
+            && (from..=until + DELETED_WITHIN).contains(&next.from)
+            && is_on_minority(next.from)
     };
     (faults.iter().any(is_paused) || links_of(release, faults).next().is_some())
         && losses()
@@ -128,12 +148,7 @@ pub(super) fn is_lost_by_three_faults(
     events: &[&Event],
     faults: &[&Event],
 ) -> bool {
-    let Some(nodes) = faults.iter().find_map(|fault| match fault {
-        Event::Nodes { count } => Some(*count),
-        _ => None,
-    }) else {
-        return false;
-    };
+    let Some(nodes) = node_count(faults) else { return false };
     let blocked = blocked_nodes(owner, since, events, faults);
     // The end of the validity has cut the last one short.
     let renewals: Vec<_> =

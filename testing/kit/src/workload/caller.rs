@@ -146,6 +146,9 @@ impl<P: Proxies> Drop for Call<'_, P> {
             let keeps = body["minHold"].as_u64().unwrap_or(0) * 1_000;
             caller.record(|key, owner| Event::MinimumEnded { key, owner, at: sent, keeps });
         }
+        if body["downgrade"] == true {
+            caller.record(|key, owner| Event::MinimumEnded { key, owner, at: sent, keeps: 0 });
+        }
         let (from, until) = (sent, caller.now());
         match (path, self.response.as_ref().is_some_and(Response::is_success)) {
             (RELEASE, _) => {
