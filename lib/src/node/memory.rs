@@ -52,11 +52,11 @@ struct State {
 
 impl State {
     /// The details of the reply to a command that was just executed.
-    fn details(&self, op: &Op) -> Details {
+    fn details(&self, op: &Op, vote: &Vote) -> Details {
         let marker = self.node.stored_marker().filter(|_| op.needs_marker());
         Details {
             generations: marker.and_then(|stored| stored.generations().cloned()),
-            slots: self.node.slots_of(op).map(Arc::new),
+            slots: self.node.slots_of(op, vote).map(Arc::new),
             number: self.node.number_of(op),
         }
     }
@@ -124,7 +124,7 @@ impl MemoryNode {
     #[cfg(feature = "test-util")]
     #[doc(hidden)]
     pub fn deliver(&self, command: &Command, reply: Reply, sender: ReplySender) {
-        let details = self.state.lock().details(&command.clone().into());
+        let details = self.state.lock().details(&command.clone().into(), &reply.vote);
         sender.reply_with(reply, details);
     }
 
@@ -133,7 +133,7 @@ impl MemoryNode {
         let mut state = self.state.lock();
         let State { node, run } = &mut *state;
         let mut reply = node.execute(now, run, op);
-        let details = state.details(op);
+        let details = state.details(op, &reply.vote);
         drop(state);
         if let Some((resource, release)) = published(op, &reply.vote) {
             let count = self.subscribers.notify(resource.as_str(), Some(release));

@@ -48,11 +48,12 @@ fn a_correct_history_has_no_findings() {
 
 #[test]
 fn each_kind_of_second_holder_is_found() {
-    let mutations: [fn(&mut [Held]); 7] = [
+    let mutations: [fn(&mut [Held]); 8] = [
         |holds| holds[0].until = 21,
         |holds| holds[1].until = 51,
         |holds| holds[1].kind = Kind::Upgradable,
-        |holds| holds[5].kind = Kind::Permits { of: 5, take: 2 },
+        |holds| (holds[5].kind, holds[5].permits) = (Kind::Permits { of: 5, take: 2 }, vec![3, 4]),
+        |holds| holds[4].permits = vec![1],
         |holds| holds[5].kind = Kind::Permits { of: 2, take: 1 },
         |holds| holds[5].permits = vec![2],
         |holds| holds[6].until = 201,

@@ -46,11 +46,18 @@ fn id_of(owner: &OwnerId, is_upgrade: bool) -> ShareId {
 }
 
 impl NodeState {
-    /// The slots that go with the reply to an operation that was just executed.
-    pub(crate) fn slots_of(&self, op: &Op) -> Option<Slots> {
+    /// The slots that go with the reply to an operation that was just executed. A refusal has none: the owner's earlier
+    /// entry may have fewer slots than the request, and clients would count other votes for these.
+    pub(crate) fn slots_of(&self, op: &Op, vote: &Vote) -> Option<Slots> {
         let id = match op {
-            Op::AcquireShare { owner, take, .. } => id_of(owner, take.access == Access::Upgrade),
-            Op::ExtendShare { owner, is_upgrade, .. } => id_of(owner, *is_upgrade),
+            Op::AcquireShare { owner, take, .. } if vote.may_be_taken() => {
+                id_of(owner, take.access == Access::Upgrade)
+            }
+            Op::ExtendShare { owner, is_upgrade, .. }
+                if matches!(vote, Vote::Extended { .. } | Vote::Guarded { .. }) =>
+            {
+                id_of(owner, *is_upgrade)
+            }
             Op::Reclaim { slots, .. } => return slots.as_deref().cloned(),
             _ => return None,
         };

@@ -371,13 +371,14 @@ fn essence(op: &Op, (reply, details): (Reply, Details)) -> impl PartialEq + std:
     {
         *since = Blocker::digest(0).since();
     }
-    let has_entry = matches!(vote, Vote::Granted | Vote::Unfenced { .. } | Vote::Extended { .. });
+    // The vote of a guarded node in memory does not show whether it has extended the entry.
+    let is_hidden = matches!((op, &vote), (Op::ExtendShare { .. }, Vote::Guarded { .. }));
     let has_found = matches!(vote, Vote::Extended { .. } | Vote::Holder { .. });
     // A server gives the number before an extension, and a node in memory the one after it.
     let number =
         details.number.filter(|_| has_found).map(|it| it.max(op.confirms().unwrap_or_default()));
     let subscribers = subscribers.filter(|_| matches!(vote, Vote::Released { .. }));
-    (vote, accepted, subscribers, details.slots.filter(|_| has_entry), number)
+    (vote, accepted, subscribers, details.slots.filter(|_| !is_hidden), number)
 }
 
 fn essence_of_response(mut response: Response) -> String {
