@@ -258,3 +258,33 @@ async fn a_conversion_that_overtakes_a_revocation_is_revoked_or_reported() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fifty_conversions_do_not_escape_their_revocations_with_a_dead_node() {
+    let (cluster, operator) = real_for_a_crowd(3).await;
+    let clients = join_all((0..2).map(|_| client_in_a_crowd(&cluster))).await;
+    cluster.kill(2);
+    let race = async |number: u64| {
+        let name = format!("r{number}");
+        let as_owner = || once().owner(OwnerId::new("owner").unwrap()).lease(MAX_LEASE);
+        let (first, conversion) = match number % 2 {
+            0 => (as_owner().upgradable(), as_owner().upgrade()),
+            _ => (as_owner(), as_owner().downgrade()),
+        };
+        let first = clients[0].acquire(&name, first.retries(20)).await.unwrap();
+        let converting = async {
+            sleep(ms(number / 4)).await;
+            clients[1].acquire(&name, conversion).await
+        };
+        let (revoked, converted) = tokio::join!(operator.revoke(&name, None), converting);
+        if revoked.is_err() {
+            operator.revoke(&name, None).await.unwrap();
+        }
+        match converted {
+            Ok(grant) => is_revoked(clients[0].extend(&grant, MAX_LEASE).await),
+            Err(_) => assert!(clients[0].extend(&first, MAX_LEASE).await.is_err(), "{name}"),
+        }
+        assert_contended(&operator.acquire(&name, once()).await);
+    };
+    join_all((0..50).map(race)).await;
+}

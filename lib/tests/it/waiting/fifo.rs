@@ -321,3 +321,38 @@ async fn a_request_that_keeps_its_place_does_not_bring_it_back_after_the_next_on
     sleep(ms(50)).await;
     assert_eq!(holder.queue_length("r").await.unwrap(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fifty_waiters_keep_their_places_through_other_clients_with_a_dead_node() {
+    let (cluster, holder) = real_for_a_crowd(3).await;
+    let clients = join_all((0..5).map(|_| client_in_a_crowd(&cluster))).await;
+    cluster.kill(2);
+    let grant = holder.acquire("r", in_turn().lease(MAX_LEASE)).await.unwrap();
+    queue_reaches(&holder, 0).await;
+    let (inside, continued) = (AtomicU64::new(0), AtomicU64::new(0));
+    let take_turn = async |number: usize| {
+        let mut text = None;
+        for client in clients.iter().cycle().skip(number).take(600) {
+            let place = QueuePlace::new(text.as_deref(), true).unwrap();
+            let options = in_turn().wait(ms(200)).in_place(place.clone());
+            let Ok(grant) = client.acquire("r", options).await else {
+                continued.fetch_add(u64::from(text.is_none()), Ordering::Relaxed);
+                text = place.text();
+                continue;
+            };
+            assert_eq!(inside.fetch_add(1, Ordering::Relaxed), 0);
+            sleep(ms(1)).await;
+            inside.fetch_sub(1, Ordering::Relaxed);
+            return client.release(&grant).await.unwrap();
+        }
+        panic!("waiter {number} has not got the lock");
+    };
+    let release = async {
+        assert!(eventually(SLOW_STEP, async || continued.load(Ordering::Relaxed) >= 50).await);
+        holder.release(&grant).await.unwrap();
+    };
+    tokio::join!(join_all((0..50).map(take_turn)), release);
+    // A ticket that is left would stay for longer than this.
+    let is_empty = async || holder.queue_length("r").await.unwrap() == 0;
+    assert!(eventually(TICKET_LIFE / 2, is_empty).await);
+}
