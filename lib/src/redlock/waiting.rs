@@ -122,6 +122,11 @@ pub(super) async fn wait(
     let inner = &request.inner;
     // The longest time until the last attempt has ended. With custom nodes, the task may have ended with its runtime.
     let longest = request.options.jitter + inner.settings.node_timeout * MAX_ROUNDS + CLAIM_TIMEOUT;
+    // So close to the end of the plan, a renewal could arrive after the waiter's next request has left the queue.
+    let quiet = match request.options.place {
+        Some(_) => inner.settings.node_timeout.min(RENEW_EVERY / 2),
+        None => Duration::ZERO,
+    };
     let (mut overdue, mut mark) = (None, None);
     loop {
         let left = inner.remaining(request.end());
@@ -151,9 +156,8 @@ pub(super) async fn wait(
             time = time.min(inner.remaining(mark.due));
         }
         let changed = tokio::time::timeout(time, request.changed.notified()).await;
-        // At the end of the plan, a renewal could arrive after the waiter's next request has left the queue.
-        let has_just_ended = overdue.is_none() && inner.remaining(request.end()).is_zero();
-        if let (Err(_), Some(ticket), false) = (changed, ticket, has_just_ended) {
+        let is_ending = overdue.is_none() && inner.remaining(request.end()) <= quiet;
+        if let (Err(_), Some(ticket), false) = (changed, ticket, is_ending) {
             ticket.renew();
             place.queue.handle(Event::TicketRenewed);
         }

@@ -24,16 +24,21 @@ pub(crate) fn add_converting(
     }
     let entries = by_owner(witness.iter().flatten().filter_map(|lock| lock.shares.as_deref()));
     let keys: Vec<_> = witness.iter().flatten().map(|lock| Candidate::of(lock)).collect();
-    for ((owner, _), read) in entries.iter().filter(|((_, is_exclusive), _)| !is_exclusive) {
+    let copied: BTreeSet<_> = shares.iter().map(StoredShare::id).collect();
+    for (id @ (owner, _), read) in entries.iter().filter(|((_, is_exclusive), _)| !is_exclusive) {
         let upgraded = entries.get(&(owner.clone(), true)).map_or(&[][..], Vec::as_slice);
         let whole = keys.iter().filter(|key| key.is_of(owner));
-        let counts = [read.len(), upgraded.len(), whole.clone().count()];
-        if counts.iter().any(|count| *count >= needed) || counts.iter().sum::<usize>() < needed {
+        let writers = [upgraded.len(), whole.clone().count()];
+        let converting: usize = writers.iter().sum();
+        // The number of read entries does not show that they are copied: an earlier one may have another slot.
+        let is_copied = copied.contains(id) || writers.iter().any(|count| *count >= needed);
+        if is_copied || converting == 0 || read.len() + converting < needed {
             continue;
         }
+        let Some(&latest) = read.iter().max_by_key(|it| it.entry.number()) else { continue };
         let leases = read.iter().chain(upgraded).map(|it| it.lease).chain(whole.map(|it| it.lease));
-        let (lease, first) = (leases.max().unwrap_or_default(), read[0]);
-        shares.push(StoredShare { lease, entry: first.entry.held_at(0), ..first.clone() });
+        let lease = leases.max().unwrap_or_default();
+        shares.push(StoredShare { lease, entry: latest.entry.held_at(0), ..latest.clone() });
         let key = Candidate::of(&StoredLock { value: shared_value().into(), lease, shares: None });
         match owners.iter_mut().find(|known| known.has_owner_of(&key)) {
             Some(known) => known.lease = known.lease.max(lease),
@@ -63,6 +68,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::core::names::Resource;
+    use crate::core::rebuild::witness::Witness;
     use crate::core::rebuild::{candidates, copy};
     use crate::core::shared::{Slots, UPGRADABLE_SLOT};
     use crate::core::stored::entry::Entry;
@@ -101,6 +108,17 @@ mod tests {
             add_converting(&witness, 5, (&mut owners, &mut shares));
             assert_eq!(copy(&owners).map(|it| it.lease), expected.first().map(|it| it.lease));
             assert_eq!(shares, expected);
+        }
+    }
+
+    #[test]
+    fn an_earlier_reader_with_another_slot_does_not_hide_a_downgrade() {
+        let earlier = StoredShare { entry: Entry::Held { number: 2, since: 2 }, ..share(&[8], 1) };
+        let (earlier, reader) = (shared(earlier), shared(share(&[7], 9)));
+        for (writer, expected) in [(Some(whole(20)), vec![share(&[7], 20)]), (None, vec![])] {
+            let values = [Some(&earlier), Some(&reader), writer.as_ref(), None];
+            let witness = Witness::of((&Resource::new("r").unwrap(), &values), &[], 5);
+            assert_eq!(witness.shares, expected);
         }
     }
 

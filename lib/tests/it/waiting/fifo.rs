@@ -301,25 +301,28 @@ async fn a_waiter_that_would_keep_its_place_leaves_it_with_the_lock_after_a_refu
 
 #[tokio::test(start_paused = true)]
 async fn a_request_that_keeps_its_place_does_not_bring_it_back_after_the_next_one() {
-    let (world, holder, near) = pair_of_format(3, 3).await;
-    let (far, links) = world.client_with_links(3).await;
-    let is_renewal = |command: &Command| matches!(command, Command::RenewTicket { .. });
-    for link in &links {
-        link.plan(only(is_renewal, Mishap::RequestDelayed(ms(20))));
+    // With the longer wait, a renewal is due just before its end.
+    for wait in [ms(200), ms(1_015)] {
+        let (world, holder, near) = pair_of_format(3, 3).await;
+        let (far, links) = world.client_with_links(3).await;
+        let is_renewal = |command: &Command| matches!(command, Command::RenewTicket { .. });
+        for link in &links {
+            link.plan(only(is_renewal, Mishap::RequestDelayed(ms(20))));
+        }
+        let grant = hold(&holder).await;
+        let place = QueuePlace::new(None, true).unwrap();
+        // Behind another waiter, a request makes no last attempt.
+        let ahead = acquiring(&far, patient());
+        sleep(ms(10)).await;
+        assert_contended(&far.acquire("r", in_turn().wait(wait).in_place(place.clone())).await);
+        ahead.abort();
+        yield_now().await;
+        holder.release(&grant).await.unwrap();
+        let last = QueuePlace::new(place.text().as_deref(), false).unwrap();
+        near.release(&near.acquire("r", in_turn().in_place(last)).await.unwrap()).await.unwrap();
+        sleep(ms(50)).await;
+        assert_eq!(holder.queue_length("r").await.unwrap(), 0);
     }
-    let grant = hold(&holder).await;
-    let place = QueuePlace::new(None, true).unwrap();
-    // Behind another waiter, a request makes no last attempt.
-    let ahead = acquiring(&far, patient());
-    sleep(ms(10)).await;
-    assert_contended(&far.acquire("r", in_turn().wait(ms(200)).in_place(place.clone())).await);
-    ahead.abort();
-    yield_now().await;
-    holder.release(&grant).await.unwrap();
-    let last = QueuePlace::new(place.text().as_deref(), false).unwrap();
-    near.release(&near.acquire("r", in_turn().in_place(last)).await.unwrap()).await.unwrap();
-    sleep(ms(50)).await;
-    assert_eq!(holder.queue_length("r").await.unwrap(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
