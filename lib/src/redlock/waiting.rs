@@ -123,10 +123,8 @@ pub(super) async fn wait(
     // The longest time until the last attempt has ended. With custom nodes, the task may have ended with its runtime.
     let longest = request.options.jitter + inner.settings.node_timeout * MAX_ROUNDS + CLAIM_TIMEOUT;
     // So close to the end of the plan, a renewal could arrive after the waiter's next request has left the queue.
-    let quiet = match request.options.place {
-        Some(_) => inner.settings.node_timeout.min(RENEW_EVERY / 2),
-        None => Duration::ZERO,
-    };
+    let quiet = inner.settings.node_timeout.min(RENEW_EVERY / 2);
+    let is_ending = || request.options.place.is_some() && inner.remaining(request.end()) <= quiet;
     let (mut overdue, mut mark) = (None, None);
     loop {
         let left = inner.remaining(request.end());
@@ -156,8 +154,7 @@ pub(super) async fn wait(
             time = time.min(inner.remaining(mark.due));
         }
         let changed = tokio::time::timeout(time, request.changed.notified()).await;
-        let is_ending = overdue.is_none() && inner.remaining(request.end()) <= quiet;
-        if let (Err(_), Some(ticket), false) = (changed, ticket, is_ending) {
+        if let (Err(_), Some(ticket), false) = (changed, ticket, is_ending()) {
             ticket.renew();
             place.queue.handle(Event::TicketRenewed);
         }
