@@ -133,8 +133,8 @@ impl World {
         for proxy in 0..self.proxies.len() {
             self.wire(Link::Node { proxy, node }).cut(until);
         }
-        self.servers.restart(node);
         self.record_values();
+        self.servers.restart(node);
         self.notes.wait_until(|| until).await;
         self.proxies.iter().for_each(|proxy| proxy.redlock.check_nodes_soon());
         let rebuilding = async {
