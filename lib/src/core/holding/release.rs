@@ -83,6 +83,13 @@ impl Bounds {
     }
 }
 
+const fn is_of_connection(kind: FaultKind) -> bool {
+    matches!(
+        kind,
+        FaultKind::Timeout | FaultKind::Refused | FaultKind::Unreachable | FaultKind::Disconnected
+    )
+}
+
 /// The outcome of a release whose `replies` say that the lock is not held, without the nodes that don't vote by the
 /// `pings` that followed it. `None` if that is not known yet. `found` says for each node whether it has deleted the lock
 /// by now, and whether its late reply has shown a later value.
@@ -104,9 +111,9 @@ pub(crate) fn on_voters(
         let is_hidden = vote.and_then(Vote::blocker) == Some(Blocker::Placeholder);
         let is_silent =
             has_later || is_hidden || has_failed(vote) || vote.is_none() && has_failed(ping);
-        // A ping is a write, which a full server refuses. A timeout shows nothing, since this client may have been paused.
+        // A ping is a write, which a full server refuses. A failure of the connection shows nothing.
         let has_refused =
-            matches!(ping, Some(Vote::Failed(fault)) if fault.kind != FaultKind::Timeout);
+            matches!(ping, Some(Vote::Failed(fault)) if !is_of_connection(fault.kind));
         is_any_silent |= is_silent;
         *if has_deleted {
             &mut counts.done

@@ -113,6 +113,18 @@ async fn a_release_succeeds_although_the_next_holder_is_faster_on_one_node_of_it
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_release_succeeds_if_a_node_that_lacks_the_lock_is_cut_off_before_it_shows_why() {
+    let (world, ..) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    links[1].always(CUT);
+    let grant = client.acquire("r", as_owner()).await.unwrap();
+    let (other, links) = world.client_with_links(4).await;
+    world.memory[2].restart(Some(everlock::protocol::NodeState::default()));
+    links[2].plan(only(|command| matches!(command, Command::Ping), CUT));
+    other.release(after("r", &grant)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_release_returns_the_step_of_a_failed_extension_from_a_node_that_is_a_little_slower() {
     let (world, ..) = pair_of_format(3, 3).await;
     let ((client, links), (other, of_other)) =
@@ -126,6 +138,26 @@ async fn a_release_returns_the_step_of_a_failed_extension_from_a_node_that_is_a_
     }
     let (_, rest) = other.release_step(after("r", &grant)).await.unwrap();
     assert!(rest.is_some_and(|step| step != grant.step()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_ends_with_its_minimum_hold_although_an_extension_has_reached_only_the_slowest_node()
+{
+    let (world, ..) = pair_of_format(3, 3).await;
+    let ((client, links), (other, of_other)) =
+        (world.client_with_links(3).await, world.client_with_links(4).await);
+    let grant = client.acquire("r", as_owner().min_hold(SECOND)).await.unwrap();
+    links[1..].iter().for_each(|link| link.always(CUT));
+    sleep(ms(10)).await;
+    assert_unavailable(&client.extend(&grant, MINUTE).await);
+    of_other[0].always(Mishap::ReplyDelayed(ms(1)));
+    let job = after("r", &grant).min_hold(SECOND);
+    let released = other.release_step(job.clone()).await;
+    let Err(Error::StepOutdated { step }) = released else { panic!("{released:?}") };
+    assert_eq!(other.release_step(job.after(&step)).await.unwrap().1, None);
+    assert_contended(&other.acquire("r", once()).await);
+    sleep(SECOND).await;
+    assert_eq!(world.holders("r"), [None, None, None]);
 }
 
 #[tokio::test(start_paused = true)]

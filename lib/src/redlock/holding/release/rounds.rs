@@ -402,7 +402,10 @@ impl Inner {
         replies: &Replies,
         step: u64,
     ) -> Result<(HoldOutcome, Option<Step>), Error> {
-        let (seen, inspection) = self.look(release.held.hold(), step, Sighting::shows_enough).await;
+        // Finished jobs on the other nodes are a quorum, too, but don't show the later value.
+        let enough =
+            |seen: &Sighting| seen.shows_enough() && (seen.highest > step || seen.later > 0);
+        let (seen, inspection) = self.look(release.held.hold(), step, enough).await;
         if seen.is_unclear() {
             return Err(Error::unavailable(quorum::report(&self.nodes, inspection.votes())));
         }
