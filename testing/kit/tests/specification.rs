@@ -48,12 +48,11 @@ fn a_correct_history_has_no_findings() {
 
 #[test]
 fn each_kind_of_second_holder_is_found() {
-    let mutations: [fn(&mut [Held]); 8] = [
+    let mutations: [fn(&mut [Held]); 7] = [
         |holds| holds[0].until = 21,
         |holds| holds[1].until = 51,
         |holds| holds[1].kind = Kind::Upgradable,
-        |holds| (holds[5].kind, holds[5].permits) = (Kind::Permits { of: 5, take: 2 }, vec![3, 4]),
-        |holds| holds[4].permits = vec![1],
+        |holds| holds[5].kind = Kind::Permits { of: 5, take: 2 },
         |holds| holds[5].kind = Kind::Permits { of: 2, take: 1 },
         |holds| holds[5].permits = vec![2],
         |holds| holds[6].until = 201,
@@ -181,7 +180,13 @@ fn a_released_lock_must_be_free() {
 }
 
 fn failed(owner: &str, proxy: usize, from: u64) -> Event {
-    Event::Failed { key: "k".into(), owner: owner.into(), proxy, from, until: from + 1 }
+    Event::Failed {
+        key: "k".into(),
+        owner: owner.into(),
+        proxy: Some(proxy),
+        from,
+        until: from + 1,
+    }
 }
 
 const fn link_down(proxy: usize, node: usize, from: u64, until: u64) -> Event {
@@ -206,7 +211,7 @@ fn a_lock_may_stay_only_after_three_faults_at_once() {
         Event::KeyLeft { key: key(), at: 300 },
         Event::Listed { key: key(), owner: job() },
         failed("job", 0, 115),
-        Event::Releasing { key: key(), owner: job(), proxy: 1, from: 120, until: 125 },
+        Event::Releasing { key: key(), owner: job(), proxy: Some(1), from: 120, until: 125 },
         link_down(1, 0, 118, 140),
         Event::NodeLost { node: 2, from: 130, until: 150 },
         Event::Stored { key: key(), owner: job(), node: 0, at: 130 },
@@ -233,7 +238,7 @@ fn a_lock_may_stay_if_its_late_release_meets_two_losses() {
     let all = [
         Event::KeyLeft { key: key(), at: 900_000 },
         Event::Listed { key: key(), owner: job() },
-        Event::Releasing { key: key(), owner: job(), proxy: 1, from: 120, until: 125 },
+        Event::Releasing { key: key(), owner: job(), proxy: Some(1), from: 120, until: 125 },
         link_down(1, 0, 118, 124),
         Event::NodeLost { node: 1, from: 100, until: 130 },
         Event::NodeLost { node: 2, from: 130, until: 150 },
@@ -282,13 +287,29 @@ fn a_holder_may_lose_its_lock_if_three_faults_leave_no_renewal_a_quorum() {
 }
 
 #[test]
+fn a_renewal_without_a_known_proxy_needs_one_proxy_that_had_no_quorum() {
+    let unknown =
+        Event::Failed { key: "k".into(), owner: "job".into(), proxy: None, from: 110, until: 112 };
+    let all = [
+        lost(),
+        Event::Nodes { count: 3 },
+        unknown,
+        link_down(0, 1, 105, 130),
+        link_down(1, 2, 105, 130),
+        Event::NodeLost { node: 0, from: 105, until: 130 },
+    ];
+    let others = vec![(2, failed("job", 2, 110)), (5, link_down(2, 0, 105, 130))];
+    is_exactly(&all, Rule::LostByThreeFaults, others, Rule::LostHolder);
+}
+
+#[test]
 fn a_holder_may_lose_its_lock_if_a_node_fails_before_it_can_delete_a_stale_key() {
     let stored =
         |owner: &str, node| Event::Stored { key: "k".into(), owner: owner.into(), node, at: 105 };
     let all = [
         lost(),
         Event::Nodes { count: 3 },
-        Event::Succeeded { key: "k".into(), owner: "job".into(), proxy: 0, at: 100 },
+        Event::Succeeded { key: "k".into(), owner: "job".into(), proxy: Some(0), at: 100 },
         link_down(0, 1, 95, 108),
         stored("two", 1),
         Event::NodeLost { node: 0, from: 105, until: 109 },

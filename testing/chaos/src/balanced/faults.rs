@@ -33,6 +33,7 @@ fn is_rough() -> bool {
 impl Run {
     /// Injects faults until the run is over. Afterwards, all have healed, and the links have no delay.
     pub(super) async fn inject_faults(&self) {
+        self.recorder.add(Event::Nodes { count: FEW_NODES });
         let links = (0..PROXIES * FEW_NODES).map(|link| self.disturb_link(link));
         let proxies = (0..PROXIES).map(|proxy| self.disturb_proxy(proxy));
         join3(join_all(links), join_all(proxies), self.restart_nodes()).await;
@@ -60,12 +61,12 @@ impl Run {
                 return link.heal().await;
             }
             if is_rough() && !dice.one_in(3) {
-                self.cut(link, node, &name, &dice).await;
+                self.cut(link, (proxy, node), &name, &dice).await;
             }
         }
     }
 
-    async fn cut(&self, link: &FaultProxy, node: usize, name: &str, dice: &Dice) {
+    async fn cut(&self, link: &FaultProxy, (proxy, node): (usize, usize), name: &str, dice: &Dice) {
         let choice = dice.index(6);
         let kinds = [
             "link: long delay",
@@ -90,7 +91,7 @@ impl Run {
         }
         sleep(dice.mostly_short(50, LONGEST)).await;
         link.heal().await;
-        self.recorder.add(Event::LinkDown { proxy: 0, node, from, until: now() });
+        self.recorder.add(Event::LinkDown { proxy, node, from, until: now() });
         // These connections deliver nothing more. The proxy notices that after its timeout, or after a reset.
         if matches!(choice, 3 | 4) && dice.one_in(2) {
             link.reset_connections();

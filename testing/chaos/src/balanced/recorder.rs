@@ -147,13 +147,17 @@ impl Proxies for Recorder {
         Some(Response { status: response.status, body: response.body, dur: response.dur })
     }
 
+    fn served_by(&self, _: usize, response: Option<&Response>) -> Option<usize> {
+        serde_json::from_value(response?.body.get("proxy")?.clone()).ok()
+    }
+
     fn record(&self, mut event: Event) {
-        if let Event::Call { what, response, proxy, .. } = &mut event {
+        if let Event::Call { what, response, .. } = &mut event {
             let outcome = response.as_ref().map_or("no response", |it| it.code().unwrap_or("ok"));
             self.count(WORKLOAD, what, outcome, 1);
-            let served_by =
-                response.as_mut().and_then(|it| it.body.as_object_mut()?.remove("proxy"));
-            *proxy = served_by.and_then(|it| serde_json::from_value(it).ok()).unwrap_or(*proxy);
+            if let Some(body) = response.as_mut().and_then(|it| it.body.as_object_mut()) {
+                body.remove("proxy");
+            }
         }
         if self.may_ignore_steps {
             self.add_ignored_step(&event);

@@ -108,10 +108,11 @@ pub enum Event {
     KeyLeft { key: String, at: u64 },
     /// The list has shown this holder after all faults had healed.
     Listed { key: String, owner: String },
-    /// An acquire, a conversion or an extension through this proxy has failed, or got no response.
-    Failed { key: String, owner: String, proxy: usize, from: u64, until: u64 },
+    /// An acquire, a conversion or an extension through this proxy has failed, or got no response. Behind a load
+    /// balancer, only a response names the proxy.
+    Failed { key: String, owner: String, proxy: Option<usize>, from: u64, until: u64 },
     /// Such a request has succeeded.
-    Succeeded { key: String, owner: String, proxy: usize, at: u64 },
+    Succeeded { key: String, owner: String, proxy: Option<usize>, at: u64 },
     /// A holder or a waiter got an error with this code.
     Refused { key: String, owner: String, code: String, from: u64, until: u64 },
     /// An acquire of several keys was under way. It may keep some while it waits for the others.
@@ -121,13 +122,12 @@ pub enum Event {
     /// A node had this owner's value when another one lost its data. Only the simulation can tell.
     Stored { key: String, owner: String, node: usize, at: u64 },
     /// A release was under way through this proxy.
-    Releasing { key: String, owner: String, proxy: usize, from: u64, until: u64 },
-    /// A link from a proxy to a node was cut, or has held back its messages. Behind a load balancer, clients
-    /// can't tell the proxies apart, and `proxy` is that of the balancer.
+    Releasing { key: String, owner: String, proxy: Option<usize>, from: u64, until: u64 },
+    /// A link from a proxy to a node was cut, or has held back its messages.
     LinkDown { proxy: usize, node: usize, from: u64, until: u64 },
     /// A node has lost its data, and did not vote until it was rebuilt.
     NodeLost { node: usize, from: u64, until: u64 },
-    /// The number of nodes, in a history that tells the proxies apart.
+    /// The number of nodes.
     Nodes { count: usize },
     /// A pause that was injected, or measured outside the product.
     Pause { from: u64, until: u64 },

@@ -9,8 +9,8 @@ use super::{Event, Held};
 /// A value that a release has left is deleted within this many microseconds, if enough nodes vote.
 const DELETED_WITHIN: u64 = 300_000;
 
-/// The proxy, the start and the end of a request.
-type Request = (usize, u64, u64);
+/// The proxy if it is known, the start and the end of a request.
+type Request = (Option<usize>, u64, u64);
 
 /// A node that has lost its data, or a link to one that is down.
 #[derive(Clone, Copy)]
@@ -95,9 +95,10 @@ pub(super) fn is_left_by_three_faults(
     listed.clone().next().is_some() && listed.clone().all(has_met_one)
 }
 
-/// The links that were down for a request.
+/// The links that were down for a request. If its proxy is not known, those of all proxies.
 fn links_of((proxy, from, until): Request, faults: &[&Event]) -> impl Iterator<Item = Outage> {
-    outages(faults).filter(move |it| it.proxy == Some(proxy) && it.overlaps(from, until))
+    let is_used = move |it: &Outage| it.proxy.is_some_and(|of| proxy.is_none_or(|own| own == of));
+    outages(faults).filter(move |it| is_used(it) && it.overlaps(from, until))
 }
 
 /// A request that fails raises the number of the owner's value on one node. That node misses the release, so no client
@@ -153,10 +154,15 @@ pub(super) fn is_lost_by_three_faults(
     // The end of the validity has cut the last one short.
     let renewals: Vec<_> =
         failures(owner, events).filter(|(_, from, until)| since <= *from && *until < at).collect();
-    let has_no_quorum = |&(proxy, from, until): &Request| {
-        let met = |it: &Outage| it.proxy.is_none_or(|of| of == proxy) && it.overlaps(from, until);
-        let failed = outages(faults).filter(met).map(|it| it.node).chain(blocked.iter().copied());
-        nodes - failed.collect::<BTreeSet<_>>().len() <= nodes / 2
+    let has_no_quorum = |&request @ (_, from, until): &Request| {
+        let lacks_it = |proxy: Option<usize>| {
+            let met =
+                |it: &Outage| (it.proxy.is_none() || it.proxy == proxy) && it.overlaps(from, until);
+            let failed =
+                outages(faults).filter(met).map(|it| it.node).chain(blocked.iter().copied());
+            nodes - failed.collect::<BTreeSet<_>>().len() <= nodes / 2
+        };
+        lacks_it(None) || links_of(request, faults).any(|link| lacks_it(link.proxy))
     };
     let meets_three = |&(_, time, _): &Request| {
         let present = outages(faults).filter(|it| it.overlaps(time, time));
@@ -176,12 +182,12 @@ fn blocked_nodes(of: &str, before: u64, events: &[&Event], faults: &[&Event]) ->
         }
         _ => None,
     });
-    let Some((succeeded, proxy)) = successes.max() else { return Vec::new() };
+    let Some((succeeded, Some(proxy))) = successes.max() else { return Vec::new() };
     // If the same link has left the value, there were only two faults.
     let has_used = |rival: &str, link: Outage| {
         events.iter().any(|event| {
             matches!(event, Event::Releasing { owner, proxy, from, until, .. } | Event::Failed { owner, proxy, from, until, .. }
-                if owner == rival && link.proxy == Some(*proxy) && link.overlaps(*from, *until))
+                if owner == rival && link.proxy == *proxy && link.overlaps(*from, *until))
         })
     };
     let has_rival = |link: Outage, time: u64| {

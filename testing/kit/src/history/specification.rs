@@ -139,12 +139,6 @@ impl Lock<'_> {
     fn exclusion(&self, report: &mut impl FnMut(Rule, u64, String)) {
         let mut present: Vec<(&Held, Kind)> = Vec::new();
         for &held in &self.holds {
-            // A uuid that is used again may still have more. Some clients don't report their permits.
-            if let Kind::Permits { take, .. } = held.kind
-                && (1..take as usize).contains(&held.permits.len())
-            {
-                report(Rule::Exclusion, held.from, format!("{held}, with only {:?}", held.permits));
-            }
             let Some(kind) = self.promised(held) else { continue };
             present.retain(|(other, _)| other.until > held.from);
             let others = present.iter().filter(|(other, _)| other.owner != held.owner);

@@ -132,7 +132,7 @@ struct Call<'a, P: Proxies> {
 
 impl<P: Proxies> Drop for Call<'_, P> {
     fn drop(&mut self) {
-        let Self { caller, path, proxy, body, sent, .. } = *self;
+        let Self { caller, path, proxy: chosen, body, sent, .. } = *self;
         if !self.response.as_ref().is_some_and(Response::is_final) {
             let downgrade = body["downgrade"] == true;
             if (path == RELEASE || downgrade) && body["step"].is_null() {
@@ -150,6 +150,7 @@ impl<P: Proxies> Drop for Call<'_, P> {
             caller.record(|key, owner| Event::MinimumEnded { key, owner, at: sent, keeps: 0 });
         }
         let (from, until) = (sent, caller.now());
+        let proxy = caller.proxies.served_by(chosen, self.response.as_ref());
         match (path, self.response.as_ref().is_some_and(Response::is_success)) {
             (RELEASE, _) => {
                 caller.record(|key, owner| Event::Releasing { key, owner, proxy, from, until });
@@ -181,7 +182,7 @@ impl<P: Proxies> Drop for Call<'_, P> {
         }
         caller.proxies.record(Event::Call {
             owner: caller.turn.owner.clone(),
-            proxy,
+            proxy: proxy.unwrap_or(chosen),
             path: path.to_owned(),
             request: body.clone(),
             response: self.response.take(),

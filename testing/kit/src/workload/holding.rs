@@ -69,8 +69,9 @@ impl Holding {
         let permits: Vec<u32> = numbers.map_or_else(Vec::new, |numbers| {
             serde_json::from_value(numbers).expect("permits are numbers")
         });
-        if let Kind::Permits { .. } = self.kind {
-            assert!(!permits.is_empty(), "{body}");
+        if let Kind::Permits { take, .. } = self.kind {
+            // A uuid that is used again may still have more.
+            assert!(permits.len() >= take as usize, "{body}");
         }
         caller.record(|key, owner| {
             let token = body.get("fencingTokens").map_or(&body["fencingToken"], |all| &all[&key]);

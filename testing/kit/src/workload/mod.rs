@@ -41,6 +41,11 @@ pub trait Proxies: Sync {
         body: &Value,
     ) -> impl Future<Output = Option<Response>> + Send;
 
+    /// The proxy that got a request which was sent to the `chosen` one, if that is known.
+    fn served_by(&self, chosen: usize, _response: Option<&Response>) -> Option<usize> {
+        Some(chosen)
+    }
+
     /// Adds an event to the history.
     fn record(&self, event: Event);
 }
