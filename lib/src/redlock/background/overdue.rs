@@ -26,10 +26,13 @@ struct State {
     /// Each with the end of its time, and its number.
     releases: VecDeque<(Moment, Weak<dyn Unanswered>, u64)>,
     has_task: bool,
+    /// The last one that was not answered by its time. While it exists, a node is silent.
+    last: Option<Weak<dyn Unanswered>>,
 }
 
 impl Inner {
-    /// Stores the tombstone of a release, unless all nodes have answered it at the time `due`.
+    /// Stores the tombstone of a release, unless all nodes have answered it at the time `due`. Beside a node that
+    /// is silent already, it does so at once: the process may end before that time.
     pub(crate) fn bury_if_overdue(
         self: &Arc<Self>,
         due: Moment,
@@ -37,6 +40,10 @@ impl Inner {
         up_to: u64,
     ) {
         let mut state = self.overdue.0.lock();
+        if state.last.as_ref().is_some_and(|last| last.strong_count() > 0) {
+            drop(state);
+            return self.bury_overdue(&release, up_to);
+        }
         while state.releases.front().is_some_and(|(_, first, _)| first.strong_count() == 0) {
             state.releases.pop_front();
         }
@@ -45,6 +52,12 @@ impl Inner {
             drop(state);
             let client = Arc::downgrade(self);
             self.background.spawn(move || run(Weak::clone(&client)));
+        }
+    }
+
+    fn bury_overdue(&self, release: &Weak<dyn Unanswered>, up_to: u64) {
+        if let Some(unanswered) = release.upgrade() {
+            self.cleanup.bury(&unanswered.overdue(up_to));
         }
     }
 }
@@ -61,10 +74,11 @@ async fn run(client: Weak<Inner>) {
             state.has_task = next.is_some();
             (first, next)
         };
-        if let Some(op) =
-            first.and_then(|(_, release, up_to)| Some(release.upgrade()?.overdue(up_to)))
-        {
-            inner.cleanup.bury(&op);
+        if let Some((_, release, up_to)) = first {
+            inner.bury_overdue(&release, up_to);
+            if release.strong_count() > 0 {
+                inner.overdue.0.lock().last = Some(release);
+            }
         }
         drop(inner);
         match next {

@@ -245,3 +245,21 @@ async fn a_late_copy_does_not_bring_back_a_lock_from_a_node_that_had_an_earlier_
         drop(other.acquire("r", once()).await.unwrap());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_release_beside_a_node_that_is_known_to_be_silent_outlasts_its_client() {
+    let (world, other, _) = pair_of_format(3, 3).await;
+    let (client, links) = world.client_with_links(3).await;
+    let earlier = client.acquire("earlier", as_owner()).await.unwrap();
+    let grant = client.acquire("r", as_owner()).await.unwrap();
+    sleep(SECOND).await;
+    links[2].always(LATE);
+    client.release(&earlier).await.unwrap();
+    sleep(SECOND).await;
+    client.release(&grant).await.unwrap();
+    // The client dies before this release is overdue.
+    sleep(ms(10)).await;
+    links[..2].iter().for_each(|link| link.always(CUT));
+    rebuild(&world, 0, &other).await;
+    assert_eq!(world.holders("r"), [None, None, None]);
+}
