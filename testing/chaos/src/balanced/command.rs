@@ -10,9 +10,11 @@ use std::time::Duration;
 use everlock_testkit::history::{Event, Held, Kind};
 use everlock_testkit::{Dice, ProcessUnderTest, Signal};
 use serde::{Deserialize, Serialize};
+use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
 use super::deployment::PROXIES;
+use super::relay::relay;
 use super::{Run, key_sets_at};
 use crate::pauses::{Cause, Shares, Target};
 use crate::processes::start_bound;
@@ -107,15 +109,25 @@ impl Run {
         let dice = self.dice(500 + number);
         for turn in (0_u64..).take_while(|_| now() < self.until) {
             let job = Job::draw(format!("command{number}-{turn}"), &dice);
-            let url = format!("http://{}", self.deployment.balancer.addr());
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let url = format!("http://{}", listener.local_addr().unwrap());
             let arguments = job.arguments(&dice);
             self.recorder.note_on(&job.keys, &format!("everlock lock {}", arguments.join(" ")));
             let arguments = arguments.iter().map(String::as_str);
             let arguments: Vec<_> = ["lock", "--url", &url].into_iter().chain(arguments).collect();
             let program = &self.deployment.proxies[dice.index(PROXIES)].program;
             let mut process = start_bound(program, &arguments);
-            let signal = self.may_signal(&mut process, &job, &dice).await;
-            let status = process.wait_exit(END_WITHIN).await;
+            let on_failure = |proxy, from| {
+                self.recorder.add_failure(&job.keys, &job.owner, (proxy, from, now()));
+            };
+            let running = async {
+                let signal = self.may_signal(&mut process, &job, &dice).await;
+                (signal, process.wait_exit(END_WITHIN).await)
+            };
+            let (signal, status) = tokio::select! {
+                ended = running => ended,
+                () = relay(listener, self.deployment.balancer.addr(), &on_failure) => unreachable!(),
+            };
             self.record_job(&job, &process, status, signal);
             sleep(dice.millis(0, 300)).await;
         }

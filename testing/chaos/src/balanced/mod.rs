@@ -8,6 +8,7 @@ mod command;
 mod deployment;
 mod faults;
 mod recorder;
+mod relay;
 mod report;
 mod sdk;
 

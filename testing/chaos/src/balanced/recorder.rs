@@ -57,6 +57,18 @@ impl Recorder {
         }
     }
 
+    /// Adds an extension that has failed: its proxy if that is known, its start and its end.
+    pub(super) fn add_failure(
+        &self,
+        keys: &[String],
+        owner: &str,
+        (proxy, from, until): (Option<usize>, u64, u64),
+    ) {
+        for key in keys.iter().cloned() {
+            self.add(Event::Failed { key, owner: owner.into(), proxy, from, until });
+        }
+    }
+
     /// Adds a line for people.
     pub(super) fn note(&self, text: &str) {
         writeln!(self.state.lock().unwrap().file, "{}", json!({"at": now(), "note": text}))

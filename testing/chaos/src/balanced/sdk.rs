@@ -6,6 +6,7 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::time::Duration;
 
+use everlock_testkit::history::{Event, Response};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 
@@ -46,8 +47,10 @@ impl Run {
         let status = node.wait_exit(END_WITHIN).await;
 
         for line in BufReader::new(File::open(&history).unwrap()).lines().map(Result::unwrap) {
-            self.recorder
-                .add(serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}")));
+            let event =
+                serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"));
+            self.note_failed_extension(&event);
+            self.recorder.add(event);
         }
         fs::remove_file(history).unwrap();
         let counts = serde_json::from_str::<BTreeMap<String, u64>>(&node.stdout());
@@ -59,6 +62,18 @@ impl Run {
         for (what, times) in counts {
             let (action, outcome) = what.split_once(": ").unwrap();
             self.recorder.count(SDK, action, outcome, times);
+        }
+    }
+
+    fn note_failed_extension(&self, event: &Event) {
+        if let Event::Call { owner, proxy, path, request, response, sent, ended, .. } = event
+            && path == "/lock/extend"
+            && !response.as_ref().is_some_and(Response::is_success)
+        {
+            let keys = request["also"].as_array().into_iter().flatten().chain([&request["key"]]);
+            let keys: Vec<_> = keys.filter_map(Value::as_str).map(str::to_owned).collect();
+            let proxy = response.as_ref().map(|_| *proxy);
+            self.recorder.add_failure(&keys, owner, (proxy, *sent, *ended));
         }
     }
 
