@@ -6,7 +6,7 @@
 mod sharing;
 
 use std::iter::repeat;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -62,8 +62,9 @@ pub(super) struct Request {
     pub(super) counts_old_permits: AtomicBool,
     /// Whether nodes have given a round different slots.
     had_other_slots: AtomicBool,
-    /// Whether a node has executed its downgrade. No undo restores the writer there, so the caller must not get a refusal.
-    has_converted: AtomicBool,
+    /// The rounds of its downgrade that a node may have executed. No undo restores the writer there, so the caller must
+    /// not get a refusal.
+    conversions: AtomicU32,
 }
 
 impl Request {
@@ -108,7 +109,7 @@ impl Request {
             limit_for_others: OnceLock::new(),
             counts_old_permits: AtomicBool::new(false),
             had_other_slots: AtomicBool::new(false),
-            has_converted: AtomicBool::new(false),
+            conversions: AtomicU32::new(0),
             options,
         })
     }
@@ -169,12 +170,14 @@ impl Request {
         let FailedAttempt { reason, votes, at, .. } = self.progress.lock().last_failure.clone();
         let replies = votes.iter().flat_map(|votes| votes.replies().counted());
         let report = quorum::report(&inner.nodes, replies.chain(repeat(None)));
-        let has_converted = self.has_converted.load(Ordering::Relaxed);
+        let may_have_converted = self.conversions.load(Ordering::Relaxed) > 0;
         if let Some(length) = self.full_queue() {
             return Error::QueueFull { attempts, length, report };
         }
         match reason {
-            Failure::Contended { .. } if has_converted => Error::Unavailable { attempts, report },
+            Failure::Contended { .. } if may_have_converted => {
+                Error::Unavailable { attempts, report }
+            }
             _ if self.is_revoked.load(Ordering::Relaxed) => Error::Revoked { report },
             Failure::Contended { free_in, .. } => {
                 if let Some(place) = &self.options.place {

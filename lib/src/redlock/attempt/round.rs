@@ -16,7 +16,7 @@ use crate::clock::Moment;
 use crate::core::holding::leftover::{Leftover, Undone, may_be_copied};
 use crate::core::op::{AcquireMode, Hold, Op};
 use crate::core::quorum::adoption::Adoption;
-use crate::core::quorum::replies::Confirmed;
+use crate::core::quorum::replies::{Confirmed, Replies};
 use crate::core::quorum::stragglers::Keep;
 use crate::core::quorum::vote_count::{Failure, Terms, VoteCount, Won};
 use crate::core::shared::Slots;
@@ -126,6 +126,7 @@ impl Round {
         let started = inner.clock.now();
         let adopts =
             adopts || request.options.adoption == Adoption::AtOnce || request.is_downgrade();
+        request.begin_round();
         let take = request.take(turn, slots, adopts);
         let (number, token) = request.propose(take.as_ref(), above, started);
         let share = take.as_ref().map(|take| Arc::new(Slots::any(take.access)));
@@ -266,7 +267,12 @@ impl Round {
             votes.replies().pending() > 0
                 && (has_ticket || tries_once && votes.is_refused_by_quorum().is_none())
         };
-        if matches!(result, Err(Failure::Contended { .. })) && is_open(&self.votes) {
+        let is_refused = matches!(result, Err(Failure::Contended { .. }));
+        if is_refused && self.undo.request.is_downgrade() {
+            // Only all nodes together show that none has converted the lock.
+            let all = |replies: &Replies| (replies.pending() == 0).then_some(());
+            Box::pin(self.driver.outcome(clock, self.votes.replies_mut(), all)).await;
+        } else if is_refused && is_open(&self.votes) {
             let took = if has_ticket { Duration::ZERO } else { now.saturating_since(self.started) };
             self.driver.shorten(now + STRAGGLER_TIMEOUT.max(took));
             let all = |votes: &mut VoteCount, _, _| (!is_open(votes)).then_some(());

@@ -105,11 +105,18 @@ impl Request {
         (number, token)
     }
 
+    /// Notes a round that is sent. That of a downgrade counts as executed until all nodes have refused it.
+    pub(in crate::redlock) fn begin_round(&self) {
+        if self.is_downgrade() {
+            self.conversions.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     /// Notes what a round that failed has shown of readers and permits.
     pub(in crate::redlock) fn learn(&self, replies: &Replies, reason: Failure) {
         self.had_other_slots.fetch_or(replies.has_other_slots(), Ordering::Relaxed);
-        if self.is_downgrade() && replies.votes().flatten().any(Vote::may_be_taken) {
-            self.has_converted.store(true, Ordering::Relaxed);
+        if self.is_downgrade() && !replies.votes().any(|it| it.is_none_or(Vote::may_be_taken)) {
+            self.conversions.fetch_sub(1, Ordering::Relaxed);
         }
         for vote in replies.votes().flatten() {
             match (vote, self.options.access, reason) {

@@ -215,3 +215,22 @@ async fn a_release_by_name_ends_an_upgrade_that_only_a_slow_node_has_kept() {
     sleep(SECOND).await;
     assert_eq!(world.left(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_downgrade_is_refused_only_if_all_nodes_have_refused_it() {
+    for mishap in [Mishap::ReplyDelayed(ms(100)), Mishap::ReplyLost] {
+        let (world, ..) = pair_of_format(3, 3).await;
+        let ((client, links), (operator, of_operator)) =
+            (world.client_with_links(3).await, world.client_with_links(4).await);
+        for name in ["refused", "converted"] {
+            let _writer = client.acquire(name, as_owner()).await.unwrap();
+            operator.revoke(name, None).await.unwrap();
+            of_operator[2].always(CUT);
+        }
+        links[2].always(Mishap::ReplyDelayed(ms(100)));
+        let refused = client.acquire("refused", as_owner().downgrade()).await;
+        assert!(matches!(refused, Err(Error::Revoked { .. })), "{refused:?}");
+        links[2].always(mishap);
+        assert_unavailable(&client.acquire("converted", as_owner().downgrade()).await);
+    }
+}
