@@ -286,7 +286,7 @@ impl Inner {
     async fn drained(&self) {
         // Nodes respond in order, so this waits for all earlier commands.
         self.ask(&Op::Ping).await;
-        while self.waiting.is_cancelling() || self.copies.is_busy() {
+        while self.waiting.is_cancelling() || self.copies.is_busy() || self.leftovers.is_busy() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         self.cleanup.done().await;

@@ -2,7 +2,7 @@
 
 pub(crate) mod late_ends;
 mod late_jobs;
-mod missed_releases;
+pub(crate) mod missed_releases;
 pub(crate) mod tombstones;
 
 use everlock::cluster::Recovery;

@@ -301,6 +301,13 @@ impl LockClient {
         }
     }
 
+    /// Waits a moment for what a failed request has left to do on the nodes.
+    pub(super) async fn finish_clean_up(&self) {
+        if let Server::Nodes(redlock) = &self.server {
+            nodes::finish(redlock).await;
+        }
+    }
+
     /// Finishes a small rebuild before the command exits, since no other client may run for long enough.
     pub(super) async fn finish_rebuilds(&self) {
         if let Server::Nodes(redlock) = &self.server {

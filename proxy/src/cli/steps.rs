@@ -188,7 +188,10 @@ impl ExtendArgs {
         };
         let extended = match extended {
             Ok(extended) => extended,
-            Err(failure) => return Err(client.explain(failure).await),
+            Err(failure) => {
+                client.finish_clean_up().await;
+                return Err(client.explain(failure).await);
+            }
         };
         let validity = left(extended.valid_until);
         let mut object = json!({"extended": true, "message": null, "validity": validity});

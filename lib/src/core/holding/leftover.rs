@@ -6,9 +6,10 @@
 
 use std::time::Duration;
 
-use super::copies::is_own;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{Hold, Op};
+use crate::core::quorum::hold_outcome::Counts;
+use crate::core::stored::codes::StoredOwner;
 use crate::core::time::Moment;
 use crate::core::vote::{Reply, Vote, majority};
 
@@ -55,6 +56,14 @@ pub(crate) fn is_doubtful(vote: &Vote, undone: Undone, is_late: impl FnOnce() ->
     }
 }
 
+/// Whether a quorum has refused an extension or the end of a job that another node may have executed. The value there
+/// then has a higher number than the tombstone of the release that it has missed.
+pub(crate) fn may_be_raised<'a>(mut votes: impl Iterator<Item = Option<&'a Vote>> + Clone) -> bool {
+    let counts = Counts::of(votes.clone());
+    counts.absent + counts.other >= majority(votes.clone().count())
+        && (counts.done > 0 || votes.any(|vote| vote.is_none_or(Vote::may_be_taken)))
+}
+
 /// The lock or the entry of an owner that may be left over.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Leftover {
@@ -93,7 +102,14 @@ impl Leftover {
 
     /// Whether it exists, by the replies of all nodes to its inspection. `None` if a node that has failed may have it.
     pub(crate) fn exists(&self, replies: &[Reply]) -> Option<bool> {
-        let own = replies.iter().filter(|reply| is_own(&reply.vote, &self.owner)).count();
+        let is_own = |reply: &&Reply| match &reply.vote {
+            Vote::Holder { owner, .. } => {
+                StoredOwner::job(owner.as_bytes())
+                    == StoredOwner::job(self.owner.as_str().as_bytes())
+            }
+            _ => false,
+        };
+        let own = replies.iter().filter(is_own).count();
         let has_failed = replies.iter().any(|reply| matches!(reply.vote, Vote::Failed(_)));
         (own > 0 || !has_failed).then_some((1..majority(replies.len())).contains(&own))
     }

@@ -9,8 +9,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::cleanup::RETRY_FOR;
-use crate::core::holding::leftover::Leftover;
-use crate::core::holding::release::wait_for_release;
+use crate::core::holding::leftover::{Leftover, may_be_raised};
+use crate::core::holding::release::{slow_after, wait_for_release};
+use crate::core::op::Hold;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
 use crate::core::quorum::replies::Replies;
 use crate::core::stored::stale::{MOST_AHEAD, cutoff_at};
@@ -33,6 +34,15 @@ struct Search {
     tries: u32,
     /// The highest number that a node has shown.
     newer: u64,
+    /// Whether a process that ends should wait for the next try.
+    is_urgent: bool,
+}
+
+impl Leftovers {
+    /// Whether an urgent search has not made its first try.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.0.lock().values().any(|search| search.is_urgent)
+    }
 }
 
 impl Inner {
@@ -44,17 +54,33 @@ impl Inner {
         );
         let delay =
             if is_ended { Duration::ZERO } else { wait_for_release(self.settings.node_timeout) };
-        let Some(now) = self.tokens.lock().nodes_time(self.clock.now()) else { return };
         let newer = if let Vote::Newer { number } = vote { *number } else { 0 };
+        self.search(leftover, Search { newer, ..Search::default() }, delay);
+    }
+
+    /// The same if the request with these `replies` [may have raised](may_be_raised) a value. No tombstone covers that,
+    /// and the former holder is about to end.
+    pub(crate) fn delete_if_raised(self: &Arc<Self>, hold: Hold<'_>, replies: &Replies) {
+        if may_be_raised(replies.votes()) {
+            // After this time, a release that is under way does not answer that the lock was not held.
+            let delay = slow_after(self.settings.node_timeout);
+            self.search(Leftover::of(hold), Search { is_urgent: true, ..Search::default() }, delay);
+        }
+    }
+
+    fn search(self: &Arc<Self>, leftover: Leftover, new: Search, delay: Duration) {
+        let Some(now) = self.tokens.lock().nodes_time(self.clock.now()) else { return };
+        let newer = new.newer;
         // With fewer nodes, a quorum is all of them. Nodes take no cutoff for a number from a wrong clock.
         if self.nodes.len() < 3 || self.has_format_2() || newer > now.plus(MOST_AHEAD).as_micros() {
             return;
         }
         let mut all = self.leftovers.0.lock();
         if let Some(search) = all.get_mut(&leftover) {
-            *search = Search { tries: 0, newer: search.newer.max(newer) };
+            let is_urgent = search.is_urgent || new.is_urgent;
+            *search = Search { tries: 0, newer: search.newer.max(newer), is_urgent };
         } else if all.len() < MAX_LEFTOVERS {
-            all.insert(leftover.clone(), Search { tries: 0, newer });
+            all.insert(leftover.clone(), new);
             drop(all);
             let client = Arc::downgrade(self);
             self.background.spawn(move || run(Weak::clone(&client), leftover.clone(), delay));
@@ -99,8 +125,10 @@ async fn run(client: Weak<Inner>, leftover: Leftover, mut pause: Duration) {
         let Some(newer) = inner.leftovers.0.lock().get_mut(&leftover).map(begin) else { return };
         let is_done = inner.try_to_delete(&leftover, newer).await;
         let mut all = inner.leftovers.0.lock();
+        let Some(search) = all.get_mut(&leftover) else { return };
         // After another doubt meanwhile, this is zero.
-        let tries = all.get(&leftover).map_or(TRIES, |search| search.tries);
+        let tries = search.tries;
+        search.is_urgent &= tries == 0;
         if tries >= if is_done { 1 } else { TRIES } {
             all.remove(&leftover);
             return;

@@ -196,6 +196,7 @@ impl Inner {
             return Err(Error::Lost);
         }
         if outcome != HoldOutcome::Done {
+            self.delete_if_raised(held.hold(), replies);
             return Err(self.hold_error("extend", outcome, replies));
         }
         let mut confirmed = confirmed_for(replies.counted(), self.nodes.len()).unwrap_or_default();

@@ -3,6 +3,7 @@
 use everlock::{ListedKind, ListedLock};
 
 use super::listing::listed;
+use crate::rebuild::missed_releases::lose_data;
 use crate::support::prelude::*;
 
 async fn with_leftovers(client: &Redlock) -> Vec<ListedLock> {
@@ -160,5 +161,50 @@ async fn placeholders_and_leftovers_are_shown_and_stay_deleted() {
         assert!(grant.token() < next.token());
         let number = cluster[2].command(&["ZSCORE", "everlock~tokens", key]);
         assert!(!number.contains("e+") && !number.contains("99999999"), "{number}");
+    }
+}
+
+#[tokio::test]
+async fn a_former_holder_does_not_bring_back_its_lock_through_a_node_that_was_down() {
+    let cluster = RedisCluster::start_durable(3);
+    let connect = async || {
+        let builder = builder(&cluster).node_timeout(5 * SECOND);
+        builder.initialise(Some(MAX_LEASE)).connect().await.unwrap()
+    };
+    let (holder, hour) = (connect().await, 60 * MINUTE);
+    let kinds =
+        [("whole", once()), ("permit", once().permits(1)), ("job", once().kept_by_nodes(hour))];
+    let mut grants = Vec::new();
+    for (name, kind) in kinds {
+        grants.push(holder.acquire(name, kind.lease(MAX_LEASE).retries(20)).await.unwrap());
+        holder.drained(SLOW_STEP).await;
+        assert!(eventually(SLOW_STEP, async || cluster[2].get(name).is_some()).await);
+    }
+    drop(holder);
+    // The operator's command ends before the node is back, so its releases never arrive there.
+    let link = FaultProxy::in_front_of(&cluster[2]).await;
+    link.door(Door::Closed).await;
+    let operator = bare().node_urls([cluster[0].url(), cluster[1].url(), link.url()]);
+    let operator = operator.node_timeout(SLOW_STEP).connect().await.unwrap();
+    for grant in &grants {
+        operator.force_release(grant.resource(), None).await.unwrap();
+    }
+
+    let holder = connect().await;
+    assert!(all_vote(&holder, SLOW_STEP).await);
+    assert_not_held(&holder.extend(&grants[0], MAX_LEASE).await);
+    assert_not_held(&holder.extend(&grants[1], MAX_LEASE).await);
+    let job = LockRef::from((grants[2].resource(), grants[2].owner())).min_hold(hour);
+    // A slow node counts as if it had had the lock.
+    let finished = holder.release(job).await;
+    assert!(matches!(finished, Ok(_) | Err(Error::NotHeld { .. })), "{finished:?}");
+    assert!(holder.drained(SLOW_STEP).await);
+    drop(holder);
+
+    let next = connect().await;
+    lose_data(&cluster, 0, &next).await;
+    assert_eq!(locks_left(&cluster), [""; 0]);
+    for grant in &grants {
+        drop(next.acquire(grant.resource(), once().retries(20)).await.unwrap());
     }
 }

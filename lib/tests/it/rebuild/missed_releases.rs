@@ -39,7 +39,7 @@ async fn buried(server: &RedisServer, count: usize) {
     assert!(eventually(SLOW_STEP, are_there).await, "{:?}", server.keys());
 }
 
-pub(super) async fn lose_data(cluster: &RedisCluster, node: usize, client: &Redlock) {
+pub(crate) async fn lose_data(cluster: &RedisCluster, node: usize, client: &Redlock) {
     cluster[node].command(&["FLUSHALL"]);
     let is_marked = async || {
         client.readiness().await;

@@ -198,6 +198,8 @@ impl Inner {
         if let Some(number) = newer(&replies) {
             let leftover = Leftover::of(release.held.hold());
             self.delete_leftover(leftover, &Vote::Newer { number });
+        } else if !release.held.min_hold.is_zero() {
+            self.delete_if_raised(release.held.hold(), &replies);
         }
         // The handlers of missing replies have the other references.
         if Arc::strong_count(&release) > 1 {
