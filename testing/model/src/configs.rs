@@ -335,6 +335,8 @@ fn of_new_servers() -> Vec<Named> {
         named("generations-four-nodes", SHORT, |config| *config = generations(4, 2, false)),
         named::<crate::reclaims::Config>("reclaims", SHORT, |_| {}),
         named::<crate::reclaims::Config>("reclaims-upgraded", SHORT, |it| it.is_upgraded = true),
+        named::<crate::reclaims::Config>("reclaims-unfenced", SHORT, |it| it.is_unfenced = true),
+        named::<crate::reclaims::Config>("reclaims-return", SHORT, |it| it.has_one_proxy = true),
         named::<crate::reclaims::values::Config>("reclaims-values", SHORT, |_| {}),
         named("generations-four-servers", LONG, |config| *config = generations(3, 4, false)),
         named("generations-five-nodes", LONG, |config| *config = generations(5, 2, false)),

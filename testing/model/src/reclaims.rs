@@ -1,6 +1,7 @@
 //! The model of holders that reclaim their lock on a single node, during its recovery wait.
 //!
 //! The node's address moves to an empty server, and the old one keeps answering. Requests and replies may be late.
+//! Servers evict the lock. After a promotion, the address may also lead to the old server for a while.
 //! [`values`] explores which values a reclaim replaces. All times here count down to zero.
 
 pub mod values;
@@ -10,8 +11,9 @@ use stateright::{Model, Property};
 /// The name of the promise in the output.
 pub const ONE_HOLDER: &str = "P1: a lock that is reclaimed has one holder";
 
-/// Also the recovery wait.
 const LEASE: u8 = 3;
+/// How long an old primary takes writes after a promotion. The recovery wait exceeds the lease by as much.
+const MARGIN: u8 = 4;
 const DISCOVERY_TIME: u8 = 2;
 /// That of format 3.
 const OLD_DISCOVERY_TIME: u8 = 4;
@@ -29,6 +31,14 @@ rules! {
     waits_again,
     /// After an upgrade, the old discovery time is kept for as long as it lasts.
     keeps_old_discovery,
+    /// After a promotion, reclaims count only if no client can reach the old primary.
+    needs_fence,
+    /// Without a recent look-up, a renewal counts only if its lease ends before a successor's wait.
+    limits_renewal,
+    /// An eviction does not let reclaims count sooner.
+    keeps_reclaim_time,
+    /// A server that the address returns to waits.
+    guards_returned,
 }
 
 /// The configuration of the model.
@@ -38,6 +48,10 @@ pub struct Config {
     pub rules: Rules,
     /// Whether the node was just upgraded, and the second client only knows format 3.
     pub is_upgraded: bool,
+    /// Whether the new server is a promoted replica, and look-ups lead to either server until the old one stops.
+    pub is_unfenced: bool,
+    /// Whether both clients use one proxy, whose address may return to the old server.
+    pub has_one_proxy: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -46,6 +60,10 @@ struct Server {
     key: Option<(usize, u8)>,
     /// The time until it votes.
     wait: u8,
+    /// The time until reclaims count.
+    closed: u8,
+    /// Whether it was promoted, and has not voted since.
+    is_promoted: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -60,7 +78,7 @@ struct Request {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Client {
     is_on_old_server: bool,
-    /// The rest of the discovery time.
+    /// The rest of the discovery time and the recovery wait since the last look-up.
     trust: u8,
     validity: u8,
     request: Option<Request>,
@@ -74,6 +92,8 @@ pub struct State {
     clients: [Client; 2],
     /// The time until clients of format 3 count no server any more.
     old_discovery: u8,
+    /// After a promotion, the time until the old primary stops.
+    old_writes: Option<u8>,
 }
 
 /// A step. The number is a client.
@@ -83,6 +103,12 @@ pub enum Action {
     Tick,
     /// The address moves to an empty server, whose wait begins.
     Replace,
+    /// The address returns to the old server.
+    Return,
+    /// The present server evicts the lock, and its wait begins again.
+    Evict,
+    /// The client looks up the address, and a cache leads it to the old primary.
+    LookUpOld(usize),
     /// The client looks up the address.
     LookUp(usize),
     /// It sends a renewal if it holds the lock, and otherwise an acquire.
@@ -97,8 +123,11 @@ impl State {
     fn tick(&mut self) {
         let fall = |time: &mut u8| *time = time.saturating_sub(1);
         fall(&mut self.old_discovery);
+        self.old_writes.iter_mut().for_each(fall);
         for server in &mut self.servers {
             fall(&mut server.wait);
+            fall(&mut server.closed);
+            server.is_promoted &= server.wait > 0;
             server.key = server.key.map(|(owner, left)| (owner, left - 1)).filter(|it| it.1 > 0);
         }
         for client in &mut self.clients {
@@ -110,14 +139,43 @@ impl State {
 }
 
 impl Config {
-    fn replace(self, state: &mut State) {
+    const fn recovery_wait(self) -> u8 {
+        if self.is_unfenced { LEASE + MARGIN } else { LEASE }
+    }
+
+    /// Whether the client's last look-up is within the discovery time.
+    const fn is_confirmed(self, client: Client) -> bool {
+        client.trust > self.recovery_wait()
+    }
+
+    /// The present server after a loss of its data.
+    fn emptied(self, state: &State) -> Server {
         let old = if self.rules.keeps_old_discovery { state.old_discovery } else { 0 };
-        let (left, whole) = (state.servers[0].wait, LEASE + DISCOVERY_TIME.max(old));
+        let (left, whole) = (state.servers[0].wait, self.recovery_wait() + DISCOVERY_TIME.max(old));
         let wait = if left > 0 && !self.rules.waits_again { left } else { whole };
-        state.servers = [Server { key: None, wait }, state.servers[0]];
+        let closed = wait.saturating_sub(self.recovery_wait());
+        Server { key: None, wait, closed, is_promoted: self.is_unfenced }
+    }
+
+    fn evict(self, state: &mut State) {
+        let Server { closed, is_promoted, .. } = state.servers[0];
+        let closed = if self.rules.keeps_reclaim_time { closed } else { 0 };
+        state.servers[0] = Server { closed, is_promoted, ..self.emptied(state) };
+    }
+
+    fn come_back(self, state: &mut State) {
+        let old = state.servers[1];
+        self.replace(state);
+        let guarded = Server { key: old.key, is_promoted: true, ..state.servers[0] };
+        state.servers[0] = if self.rules.guards_returned { guarded } else { old };
+    }
+
+    fn replace(self, state: &mut State) {
+        state.servers = [self.emptied(state), state.servers[0]];
+        state.old_writes = self.is_unfenced.then_some(MARGIN);
         for client in &mut state.clients {
-            if std::mem::replace(&mut client.is_on_old_server, true) {
-                // The model has two servers, so the oldest one stops.
+            if std::mem::replace(&mut client.is_on_old_server, true) || self.has_one_proxy {
+                // The model has two servers, so the oldest one stops. A proxy has one connection.
                 client.trust = 0;
                 client.request = None;
             }
@@ -126,6 +184,9 @@ impl Config {
 
     fn execute(self, state: &mut State, owner: usize) -> Option<()> {
         let client = &mut state.clients[owner];
+        if client.is_on_old_server && state.old_writes == Some(0) {
+            return None;
+        }
         let server = &mut state.servers[usize::from(client.is_on_old_server)];
         let mut request = client.request.take().filter(|it| !it.is_confirmed)?;
         let is_own = server.key.is_some_and(|(holder, _)| holder == owner);
@@ -136,7 +197,8 @@ impl Config {
         let may_store = request.is_reclaim || !request.is_renewal;
         if is_own || replaces || may_store && server.key.is_none() {
             server.key = Some((owner, LEASE));
-            let is_open = server.wait <= LEASE || !self.rules.follows_discovery;
+            let is_open = (server.closed == 0 || !self.rules.follows_discovery)
+                && !(server.is_promoted && self.rules.needs_fence);
             request.is_confirmed = server.wait == 0 || request.is_reclaim && is_open;
         }
         client.request = Some(request).filter(|it| it.is_confirmed);
@@ -147,7 +209,11 @@ impl Config {
         let client = &mut state.clients[client];
         let request = client.request.take()?;
         let is_late = request.is_renewal && client.validity == 0 && self.rules.within_validity;
-        if request.is_confirmed && !is_late && (client.trust > 0 || !self.rules.limits_arrival) {
+        let ends_in_time = request.validity <= client.trust || !self.rules.limits_renewal;
+        let counts = self.is_confirmed(*client)
+            || !self.rules.limits_arrival && !request.is_renewal
+            || request.is_renewal && !request.is_reclaim && ends_in_time;
+        if request.is_confirmed && !is_late && counts {
             client.validity = client.validity.max(request.validity);
         }
         Some(())
@@ -163,20 +229,25 @@ impl Model for Config {
         if self.is_upgraded {
             // Its server has not got the upgrade.
             (state.old_discovery, state.clients[1].trust) =
-                (OLD_DISCOVERY_TIME, OLD_DISCOVERY_TIME);
+                (OLD_DISCOVERY_TIME, OLD_DISCOVERY_TIME + LEASE);
         }
         vec![state]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        actions.extend([Action::Tick, Action::Replace]);
+        actions.extend([Action::Tick, Action::Evict]);
+        actions.extend(state.old_writes.is_none().then_some(Action::Replace));
+        actions.extend(self.has_one_proxy.then_some(Action::Return));
         for (index, client) in state.clients.iter().enumerate() {
             let may_look_up = !(self.is_upgraded && index == 1)
                 && (client.request.is_none() || !client.is_on_old_server);
             actions.extend(may_look_up.then_some(Action::LookUp(index)));
+            if state.old_writes > Some(0) && client.request.is_none() {
+                actions.push(Action::LookUpOld(index));
+            }
             if client.request.is_some() {
                 actions.extend([Action::Execute(index), Action::End(index)]);
-            } else if client.trust > 0 {
+            } else if self.is_confirmed(*client) || client.validity > 0 && client.trust > 0 {
                 actions.push(Action::Send(index));
             }
         }
@@ -187,9 +258,12 @@ impl Model for Config {
         match action {
             Action::Tick => state.tick(),
             Action::Replace => self.replace(&mut state),
-            Action::LookUp(client) => {
+            Action::Return => self.come_back(&mut state),
+            Action::Evict => self.evict(&mut state),
+            Action::LookUp(client) | Action::LookUpOld(client) => {
                 let client = &mut state.clients[client];
-                (client.is_on_old_server, client.trust) = (false, DISCOVERY_TIME);
+                client.is_on_old_server = matches!(action, Action::LookUpOld(_));
+                client.trust = DISCOVERY_TIME + self.recovery_wait();
             }
             Action::Send(client) => {
                 let client = &mut state.clients[client];
@@ -211,9 +285,12 @@ impl Model for Config {
             Property::always(ONE_HOLDER, |_, state: &State| {
                 state.clients.iter().any(|client| client.validity == 0)
             }),
-            Property::sometimes("a holder reclaims its lock", |_, state: &State| {
+            Property::sometimes("a holder reclaims its lock", |config: &Self, state: &State| {
                 let reclaims = |it: &Client| it.request.is_some_and(|it| it.is_reclaim);
-                state.clients.iter().any(|it| reclaims(it) && it.validity > 0 && it.trust > 0)
+                state
+                    .clients
+                    .iter()
+                    .any(|it| reclaims(it) && it.validity > 0 && config.is_confirmed(*it))
             }),
         ]
     }

@@ -45,7 +45,29 @@ fn a_second_loss_forgets_the_reclaimed_lock() {
 #[test]
 fn a_client_of_format_3_counts_the_old_server_for_longer() {
     let rules = Rules { keeps_old_discovery: false, ..Rules::default() };
-    super::breaks(Config { rules, is_upgraded: true }, ONE_HOLDER);
+    super::breaks(Config { rules, is_upgraded: true, ..Config::default() }, ONE_HOLDER);
+}
+
+#[test]
+fn the_old_primary_grants_a_lock_that_was_reclaimed_after_a_promotion() {
+    let rules = Rules { needs_fence: false, ..Rules::default() };
+    super::breaks(Config { rules, is_unfenced: true, ..Config::default() }, ONE_HOLDER);
+}
+
+#[test]
+fn a_server_that_returns_grants_a_lock_of_its_successor() {
+    let rules = Rules { guards_returned: false, ..Rules::default() };
+    super::breaks(Config { rules, has_one_proxy: true, ..Config::default() }, ONE_HOLDER);
+}
+
+#[test]
+fn a_renewal_on_the_old_server_outlasts_the_wait() {
+    gives_two_holders(|rules| rules.limits_renewal = false);
+}
+
+#[test]
+fn an_eviction_lets_a_lock_be_reclaimed_too_early() {
+    gives_two_holders(|rules| rules.keeps_reclaim_time = false);
 }
 
 #[test]
