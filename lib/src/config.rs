@@ -334,4 +334,6 @@ pub(crate) struct Settings {
     /// A maximum lease below that of the cluster; `None` for the cluster's.
     pub(crate) max_lease: Option<Duration>,
     pub(crate) allow_eviction: bool,
+    /// Whether clients can't reach the old primary after a failover.
+    pub(crate) is_fenced: bool,
 }

@@ -10,3 +10,4 @@ pub(crate) mod moving;
 pub(crate) mod recovery;
 pub(crate) mod servers;
 pub(crate) mod settings;
+pub(crate) mod succession;

@@ -235,6 +235,20 @@ impl Op {
         }
     }
 
+    /// The shortest lease that serves a renewal; `None` for other operations.
+    pub(crate) const fn renews_for(&self) -> Option<Duration> {
+        match self {
+            Self::Extend {
+                lease: NewLease::AtLeast(lease) | NewLease::LongerBy(lease), ..
+            }
+            | Self::ExtendShare {
+                lease: NewLease::AtLeast(lease) | NewLease::LongerBy(lease),
+                ..
+            } => Some(*lease),
+            _ => None,
+        }
+    }
+
     /// Whether the answer can count for holding the lock.
     pub(crate) const fn can_grant(&self) -> bool {
         self.acquires() || self.confirms().is_some()

@@ -184,6 +184,11 @@ pub enum FaultKind {
     Unexpected,
     /// A Redis Cluster does not serve the node's slot there at present: it moves, or the Redis Cluster is down.
     Redirected,
+    /// A single node waits after a failover, and its old primary may still take writes. So holders can't keep their
+    /// locks: see [`fenced_failover`](crate::RedlockBuilder::fenced_failover).
+    FailedOver,
+    /// New connections to a single node fail, but the present one works. Holders can still renew their locks.
+    Unconfirmed,
 }
 
 /// A node's failure to answer one command.

@@ -46,6 +46,7 @@ impl NodeHealth {
                     // Other commands may succeed.
                     FaultKind::Timeout
                     | FaultKind::Backlog
+                    | FaultKind::FailedOver
                     | FaultKind::NoPermission
                     | FaultKind::Unexpected => self,
                     _ => Self::Down,

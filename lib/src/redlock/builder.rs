@@ -45,6 +45,10 @@ pub struct RedlockBuilder {
     /// `volatile-` policy is rebuilt after each eviction, or waits. Those with an `allkeys-` policy are refused, and
     /// in format 2 all whose `maxmemory-policy` is not `noeviction`.
     allow_eviction: bool,
+    /// States that no client can write to the old primary of a single node after a failover, as `?failover=fenced` does
+    /// in a URL. Only then, or with Sentinels, holders keep their locks through a failover. If the statement is wrong,
+    /// a lock can get a second holder.
+    fenced_failover: bool,
     /// The first segment of all keys on the nodes, by default [`DEFAULT_GLOBAL_PREFIX`].
     ///
     /// The lock `orders:42` has the key `<global prefix>:<identity>:orders:42`, also for the HTTP API, the
@@ -80,6 +84,7 @@ impl Default for RedlockBuilder {
             patience: DEFAULT_PATIENCE,
             max_lease: None,
             allow_eviction: false,
+            fenced_failover: false,
             global_prefix: DEFAULT_GLOBAL_PREFIX.to_owned(),
             identity: DEFAULT_IDENTITY.to_owned(),
             initialise: None,

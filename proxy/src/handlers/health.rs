@@ -88,13 +88,13 @@ pub(crate) fn alive() -> Answer {
     Answer::json(StatusCode::OK, &Health { status: "ok" })
 }
 
-/// `/readyz`. Operators also get the state of each node. With `?for=holders`, a node that takes reclaims is enough.
+/// `/readyz`. Operators also get the state of each node. With `?for=holders`, a node that takes renewals is enough.
 pub(crate) async fn ready(app: &App, is_operator: bool, query: Option<&str>) -> Answer {
     let seen = check_nodes(app).await;
     let decisive = decisive(&seen);
     let is_for_holders = query.is_some_and(|it| it.split('&').any(|pair| pair == "for=holders"));
     let problem =
-        problem(app, decisive).filter(|_| !(is_for_holders && takes_reclaims(app, decisive)));
+        problem(app, decisive).filter(|_| !(is_for_holders && serves_holders(app, decisive)));
     let (all, failed) = (seen.len(), seen.iter().filter(|group| !group.is_ready()).count());
     let warning =
         format!("no quorum in {failed} of {all} groups of nodes: their locks can't be served");
@@ -113,16 +113,17 @@ pub(crate) async fn ready(app: &App, is_operator: bool, query: Option<&str>) -> 
     }
 }
 
-/// Whether holders can reclaim their locks through this proxy, now or within seconds.
-fn takes_reclaims(app: &App, seen: &everlock::Readiness) -> bool {
+/// Whether holders can renew or reclaim their locks through this proxy, now or within seconds.
+fn serves_holders(app: &App, seen: &everlock::Readiness) -> bool {
     let waits = match &seen.nodes[..] {
         [(_, Vote::Guarded { .. })] => true,
         // This is the vote after an eviction.
         [(_, Vote::Failed(fault))] => fault.kind == FaultKind::OutOfMemory,
         _ => false,
     };
-    waits
-        && app.redlock.has_reclaims()
+    let renews =
+        matches!(&seen.nodes[..], [(_, Vote::Failed(it))] if it.kind == FaultKind::Unconfirmed);
+    (renews || waits && app.redlock.has_reclaims())
         && !app.leaving.is_cancelled()
         && app.authenticator.is_ready()
 }

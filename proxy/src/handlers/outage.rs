@@ -13,12 +13,7 @@ const NO_QUORUM: &str = "no quorum of nodes can grant locks";
 /// The error for these responses. If a quorum depends on nodes that wait, it has the rest of their wait.
 pub(super) fn problem(report: &Report) -> Problem {
     let Some(left) = report.votes_in() else {
-        // These details say that a node is full or evicts keys, and have no address.
-        let full = report.nodes.iter().find_map(|(_, vote)| match vote {
-            Some(Vote::Failed(fault)) if fault.kind == FaultKind::OutOfMemory => Some(fault),
-            _ => None,
-        });
-        let cause = full.map(|fault| format!(": a node lacks memory: {}", fault.detail));
+        let cause = report.nodes.iter().find_map(|(_, vote)| cause(vote.as_ref()?));
         return Problem::new(
             Code::Unavailable,
             format!("{NO_QUORUM}{}", cause.unwrap_or_default()),
@@ -32,6 +27,19 @@ pub(super) fn problem(report: &Report) -> Problem {
     );
     let header = Some((RETRY_AFTER, seconds.into()));
     Problem { header: header.map(Box::new), ..Problem::new(Code::Unavailable, message) }
+}
+
+/// The cause and the remedy, for the faults whose text has no address.
+fn cause(vote: &Vote) -> Option<String> {
+    let Vote::Failed(fault) = vote else { return None };
+    match fault.kind {
+        FaultKind::OutOfMemory => Some(format!(": a node lacks memory: {}", fault.detail)),
+        FaultKind::FailedOver => Some(format!(": {}", fault.detail)),
+        FaultKind::Unconfirmed => {
+            Some(": new connections to the node fail: check its maxclients and password".to_owned())
+        }
+        _ => None,
+    }
 }
 
 /// The same for the holder of a lock. Failed nodes may return at any time, so it must keep trying.

@@ -115,7 +115,7 @@ impl FaultKind {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Refused => "refused",
-            Self::Unreachable => "unreachable",
+            Self::Unreachable | Self::Unconfirmed => "unreachable",
             Self::Timeout => "timeout",
             Self::Disconnected => "disconnected",
             Self::Loading => "loading",
@@ -128,6 +128,7 @@ impl FaultKind {
             Self::Unsuitable | Self::UnknownCluster => "misconfigured",
             Self::Unexpected => "unexpected answer",
             Self::Redirected => "slot not served",
+            Self::FailedOver => "failed over",
         }
     }
 }

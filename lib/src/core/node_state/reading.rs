@@ -41,6 +41,15 @@ impl Reading<'_> {
             .map_or(Some(NotVoting::Unmarked), |stored| stored.not_voting(self.run, self.time))
     }
 
+    /// Like [`Self::not_voting`], but a node that evicts keys during its wait just waits. That wait will begin again,
+    /// so it protects a reclaimed lock whose key is evicted.
+    fn state_for_holders(&self) -> Option<NotVoting> {
+        let reason = self.not_voting()?;
+        let evicted = self.marker.filter(|stored| stored.has_only_evicted(self.run, self.time));
+        let left = evicted.and_then(|stored| Some(stored.recovery.as_ref()?.wait_left(self.time)));
+        Some(left.filter(|left| !left.is_zero()).map_or(reason, NotVoting::Guarded))
+    }
+
     /// Whether a client must guard the node or raise its highest time before answers can count again.
     pub(crate) fn needs_check(&self) -> bool {
         self.time > self.highest_time || self.not_voting().is_some_and(NotVoting::needs_guard)
@@ -57,7 +66,7 @@ impl Reading<'_> {
     /// The vote in place of an answer that does not count; `None` if it counts. The command may have
     /// `taken` the lock.
     pub(crate) fn guarded(&self, taken: bool) -> Option<Vote> {
-        let remaining = match self.not_voting() {
+        let remaining = match self.state_for_holders() {
             None if self.time <= self.highest_time => return None,
             Some(NotVoting::Guarded(left)) => Some(left),
             _ => None,
@@ -71,7 +80,7 @@ impl Reading<'_> {
         // The client then asks again with an ordinary extension.
         let too_late = guarded(Some(Duration::ZERO));
         let from = self.marker.and_then(|stored| stored.recovery.as_ref()?.reclaims_from);
-        match (self.not_voting(), from) {
+        match (self.state_for_holders(), from) {
             (None, _) => too_late,
             (Some(NotVoting::Guarded(_)), Some(from)) if self.time < from => {
                 guarded(Some(from.saturating_since(self.time)))

@@ -11,6 +11,7 @@ use crate::clock::WallTime;
 use crate::core::members::marker::ClusterInfo;
 use crate::core::members::marker::stored::StoredMarker;
 use crate::core::members::settings::ClusterSettings;
+use crate::core::members::succession::Succession;
 use crate::core::token::TokenClock;
 use crate::core::vote::majority;
 use crate::environment::Environment;
@@ -23,6 +24,8 @@ pub(crate) struct ClientContext {
     /// It changes only if the nodes are initialised again.
     cluster: Mutex<Option<Arc<Named>>>,
     servers: Mutex<Vec<Server>>,
+    /// The earlier servers, if the client has a single node.
+    pub(super) succession: Mutex<Succession>,
 }
 
 /// The server that a node's connection leads to.
@@ -51,6 +54,7 @@ impl ClientContext {
             tokens: Arc::downgrade(tokens),
             cluster: Mutex::default(),
             servers: Mutex::new(vec![Server::default(); nodes]),
+            succession: Mutex::default(),
         })
     }
 
@@ -62,6 +66,11 @@ impl ClientContext {
     /// The client's cluster, once a quorum of nodes has named it.
     pub(super) fn cluster(&self) -> Option<Arc<Named>> {
         self.cluster.lock().clone()
+    }
+
+    /// Whether holders must not reclaim their locks, since an old primary may still grant them.
+    pub(super) fn forbids_reclaims(&self) -> bool {
+        !self.environment.settings.is_fenced && self.succession.lock().is_failing_over()
     }
 
     /// The median of the nodes' clocks, if it is known.

@@ -195,12 +195,16 @@ impl<'a> Session<'a> {
             return true;
         }
         self.activity.asked(now);
-        self.discovery.used();
+        let needs_look_up = (self.task.waiting.iter())
+            .any(|request| asks_for_vote(&request.op) && !self.discovery.covers(&request.op, now));
+        if needs_look_up {
+            self.discovery.used();
+        }
         let is_outdated = self.marker.is_outdated(now) || self.is_emptied();
         if is_outdated {
             self.begin_short_check();
         }
-        !self.discovery.must_wait(now) && !is_outdated
+        !(needs_look_up && self.discovery.must_wait(now) || is_outdated)
     }
 
     /// Subscribes to the releases of these locks and of those that have changed, or unsubscribes.

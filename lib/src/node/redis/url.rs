@@ -27,10 +27,12 @@ const NOT_A_URL: &str = "not the URL of a Redis server: it takes \
      redis+cluster://host[:port],…, rediss for TLS, or redis+unix:///path; special characters of a \
      password are percent-encoded, # as %23, / as %2F and a comma as %2C";
 const PARAMETERS: &str = "the URL has a parameter or a fragment that is not known: it takes \
-     ?prefix= and protocol=, for a socket also db=, user= and pass=, for Sentinel also \
+     ?prefix=, failover= and protocol=, for a socket also db=, user= and pass=, for Sentinel also \
      sentinel_username=, sentinel_password= and sentinel_tls=, and with TLS #insecure; a #, ? or & \
      of a password is percent-encoded, as %23, %3F or %26";
 const PROTOCOL: &str = "the URL's protocol is not known: it takes resp2 or resp3";
+const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no client can write to \
+     the old primary after a failover";
 const PREFIX: &str = "the URL's prefix can't be used: it takes at most 64 printable ASCII \
      characters, and in a Redis Cluster no { or }";
 const NO_NAME: &str = "the URL does not name the primary that the Sentinels monitor: it takes \
@@ -125,9 +127,21 @@ pub(crate) struct Target {
     pub(super) access: Access,
     /// The beginning of all keys.
     pub(crate) prefix: String,
+    /// Whether it has `failover=fenced`.
+    states_fence: bool,
 }
 
 impl Target {
+    /// A target without further parameters.
+    pub(super) const fn new(servers: Servers, access: Access, prefix: String) -> Self {
+        Self { servers, access, prefix, states_fence: false }
+    }
+
+    /// Whether clients with this URL leave the old primary within the discovery time.
+    pub(crate) const fn is_fenced(&self) -> bool {
+        self.states_fence || matches!(self.servers, Servers::Sentinel { .. })
+    }
+
     pub(crate) const fn is_cluster(&self) -> bool {
         matches!(self.servers, Servers::Cluster(_))
     }
@@ -219,7 +233,8 @@ impl Server {
         let pairs = url.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
         let parameter = |pair: &str| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let is_known = ["protocol", "prefix"].contains(&name) || extra.contains(&name);
+            let is_known =
+                ["protocol", "prefix", "failover"].contains(&name) || extra.contains(&name);
             Some((is_known.then(|| name.to_owned())?, decoded(value)?))
         };
         let parameters: HashMap<_, _> =
@@ -234,6 +249,9 @@ impl Server {
             Some("3" | "resp3") | None => false,
             Some(_) => return Err(PROTOCOL),
         };
+        if parameters.get("failover").is_some_and(|value| value != "fenced") {
+            return Err(FAILOVER);
+        }
         let is_printable = |byte| (b' '..=b'~').contains(&byte);
         let fits = |text: &String| text.len() <= MAX_PREFIX_BYTES && text.bytes().all(is_printable);
         if !parameters.get("prefix").is_none_or(fits) {
@@ -246,7 +264,8 @@ impl Server {
 
     fn target(&self, servers: Servers) -> Target {
         let prefix = self.parameters.get("prefix").cloned().unwrap_or_default();
-        Target { servers, access: self.access.clone(), prefix }
+        let states_fence = self.parameters.contains_key("failover");
+        Target { servers, access: self.access.clone(), prefix, states_fence }
     }
 }
 

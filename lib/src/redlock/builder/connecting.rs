@@ -164,6 +164,7 @@ impl RedlockBuilder {
                 patience: self.patience,
                 max_lease: self.max_lease,
                 allow_eviction: self.allow_eviction,
+                is_fenced: self.is_fenced(),
             },
             clock: Arc::clone(&self.clock),
             entropy: Arc::clone(&self.entropy),

@@ -56,6 +56,7 @@ impl RedlockBuilder {
     /// | parameter | meaning |
     /// |---|---|
     /// | `prefix=app:` | All keys begin with this text, also everlock's own. At most 64 printable ASCII characters. |
+    /// | `failover=fenced` | See [`fenced_failover`](Self::fenced_failover). |
     /// | `protocol=resp2` | RESP3 is not tried. Without it, the client changes to RESP2 if a server refuses RESP3. |
     /// | `sentinel_username=`, `sentinel_password=` | The login for the Sentinels. They never get that of the primary. |
     /// | `sentinel_tls=true` or `false` | Whether the Sentinels have TLS, if they differ from the primary. |
@@ -198,6 +199,17 @@ impl RedlockBuilder {
         problems.extend(self.node_tls.check().err());
         problems.extend(self.credentials.as_ref().and_then(|provider| provider.check().err()));
         problems
+    }
+
+    /// Whether holders on a single node keep their locks through a failover. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn is_fenced(&self) -> bool {
+        self.fenced_failover || self.only_target().is_some_and(Target::is_fenced)
+    }
+
+    fn only_target(&self) -> Option<&Target> {
+        let [Source::Target(target)] = &self.sources[..] else { return None };
+        target.as_ref().ok()
     }
 
     /// The ways to the servers of the source at this index.

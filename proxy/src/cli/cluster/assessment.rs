@@ -28,6 +28,8 @@ pub(super) struct Server {
     pub(super) keeps_data: bool,
     /// Whether Sentinels name it.
     pub(super) has_sentinels: bool,
+    /// Whether they do, or its URL has `failover=fenced`.
+    pub(super) is_fenced: bool,
     /// Whether Redis Cluster stops while a slot has no primary; `None` if that is not known.
     pub(super) requires_full_coverage: Option<bool>,
 }
@@ -90,6 +92,16 @@ impl Assessment {
             .into_iter()
             .flat_map(|(title, texts)| texts.iter().map(move |text| format!("{title}: {text}")));
         std::iter::once(format!("set-up: {}", self.summary)).chain(lines).collect()
+    }
+}
+
+/// What a failover of a single node of format 4 does to its holders.
+pub(super) const fn failover_note(is_fenced: bool) -> &'static str {
+    if is_fenced {
+        "holders keep their locks through a restart and through a failover, if all clients have this URL"
+    } else {
+        "holders keep their locks through a restart, but lose them in a failover: use a Sentinel URL, or \
+         add ?failover=fenced to the URL if no client can write to an old primary"
     }
 }
 
@@ -174,6 +186,11 @@ impl Deployment {
         if self.has_reclaims {
             said.survives
                 .push("a short outage that loses data, with the locks that are renewed".to_owned());
+            if server.is_fenced {
+                said.survives.push("a short failover, with the locks that are renewed".to_owned());
+            } else {
+                said.change.push(failover_note(false).to_owned());
+            }
         } else if !self.has_old_format {
             let upgrade = "so that holders keep their locks during the pause, run `everlock cluster upgrade` \
                            once no program of release 0.3.0 is left";

@@ -11,7 +11,7 @@ use everlock::{ConfigError, FaultKind, NodeId};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::assessment::counted;
+use super::assessment::{counted, failover_note};
 use super::{WaitArg, Waiting, notes};
 use crate::cli::output::{Failure, JsonArg, Result, show_result};
 use crate::config::{NodeAccess, shown};
@@ -62,7 +62,8 @@ impl InitArgs {
         let options = InitOptions::new().limits(limits).unattended(self.unattended);
         let options = self.groups.into_iter().fold(options, InitOptions::groups);
         let options = self.group_size.into_iter().fold(options, InitOptions::group_size);
-        let cluster = self.nodes.checked()?.builder().cluster()?;
+        let nodes = self.nodes.checked()?;
+        let cluster = nodes.builder().cluster()?;
         // An unattended run may find a node empty that programs of release 0.3.0 still use.
         let format = self.format.or((cluster.nodes().len() == 1 && !self.unattended).then_some(4));
         let options = format.into_iter().fold(options, InitOptions::format);
@@ -82,6 +83,9 @@ impl InitArgs {
             let mut notes = if done.is_new { notes(overview.max_lease, wait) } else { Vec::new() };
             if done.cluster.nodes == 1 && format > Some(2) {
                 notes.push(pause_of_one_node(&overview));
+                if format == Some(4) {
+                    notes.push(failover_note(nodes.builder().is_fenced()).to_owned());
+                }
                 if format == Some(3) && groups.is_none() {
                     let remedy = "in format 3, holders lose their locks in that pause: `everlock cluster upgrade` \
                                   changes that, but release 0.3.0 can't use the node then";

@@ -123,6 +123,7 @@ impl State {
             has_sentinels: url
                 .split_once("://")
                 .is_some_and(|(scheme, _)| scheme.ends_with("+sentinel")),
+            is_fenced: everlock::Redlock::builder().node_urls([url]).is_fenced(),
             requires_full_coverage: None,
         };
         let servers = match &self.placement {

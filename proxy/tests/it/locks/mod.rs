@@ -15,6 +15,7 @@ mod losses;
 mod messages;
 mod names;
 mod nested;
+mod one_server;
 mod outages;
 mod proxies;
 mod reclaims;

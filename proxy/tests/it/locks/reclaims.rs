@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use everlock_testkit::{HaProxy, ProcessUnderTest, RedisServer, Sentinels, eventually};
+use everlock_testkit::{FaultProxy, HaProxy, ProcessUnderTest, RedisServer, Sentinels, eventually};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -18,12 +18,15 @@ const KINDS: [&[&str]; 5] =
     [&[], &["--shared"], &["--permits", "3", "--take", "2"], &["--min-hold", "1h"], &["--also"]];
 
 /// Fails in the way that this number chooses. Returns when a primary runs again.
-async fn fail(servers: &Sentinels, number: usize) {
+async fn fail(servers: &Sentinels, address: &FaultProxy, number: usize) {
     let index = servers.primary_index();
     let primary = &servers.servers()[index];
     match number % 3 {
         // The old primary keeps answering.
-        0 => drop(servers.promote()),
+        0 => {
+            address.move_to(&servers.servers()[servers.promote()]);
+            address.reset_connections();
+        }
         kind => {
             if kind == 1 {
                 assert_eq!(primary.command(&["SAVE"]), "OK");
@@ -45,10 +48,21 @@ async fn acquire(client: &Client, body: &Value) -> Option<Value> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_outlive_restarts_and_failovers() {
+    jobs_outlive(|servers, _| servers.url()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn jobs_outlive_restarts_and_fenced_failovers() {
+    jobs_outlive(|_, address| format!("{}?failover=fenced", address.url())).await;
+}
+
+/// `url` chooses between the Sentinels, and an address that always leads to their primary.
+async fn jobs_outlive(url: fn(&Sentinels, &FaultProxy) -> String) {
     let outages = std::env::var("EVERLOCK_OUTAGES").map_or(1, |it| it.parse().unwrap());
     let count = if outages > 1 { 50 } else { 2 * KINDS.len() };
     let servers = Sentinels::builder().sentinels(3).down_after(SOON).start();
-    let urls = [servers.url()];
+    let address = FaultProxy::in_front_of(servers.primary()).await;
+    let urls = [url(&servers, &address)];
     let (_, output) = cluster("init", &urls, &["--max-lease", "15s"]).await;
     assert!(output.contains("format 4"), "{output}");
     let proxies = [Proxy::over_urls(&urls, &[]).await, Proxy::over_urls(&urls, &[]).await];
@@ -70,7 +84,7 @@ async fn jobs_outlive_restarts_and_failovers() {
 
     let once = |key: String| json!({"key": key, "lease": 1_000, "retryAttempts": 0});
     for outage in 0..outages {
-        fail(&servers, outage).await;
+        fail(&servers, &address, outage).await;
         let back = Instant::now();
         rival.until_ready(503).await;
         let mut next = 0;

@@ -16,6 +16,8 @@ use crate::core::token::FencingToken;
 
 /// A client must renew its claim within this time. Otherwise another one takes over.
 pub(crate) const CLAIM_LIFE: Duration = Duration::from_secs(2);
+/// The recorded promotion of a server that has returned. Its successor may still run, like an old primary.
+const RETURNED: &str = "returned";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(
@@ -38,6 +40,8 @@ pub(crate) enum Change {
     Indexed(ServerRun),
     /// Treats a replaced server as one that has lost data. `generation` is `None` for format 2.
     Renew { generation: Option<u64>, settings: ClusterSettings },
+    /// The same for a single node whose address leads to an earlier server again.
+    Returned { generation: u64 },
     /// Gives a server that has lost data its new generation.
     Number { position: usize, generation: u64 },
     /// Adds the generations and settings that other nodes know. Unless a quorum of voting nodes has these
@@ -66,7 +70,11 @@ impl Change {
         match self {
             Self::Command(command) => apply_command(command, stored, None, run, now),
             Self::Guard(loss, settings) => {
+                let evicted = stored.clone().filter(|it| it.has_only_evicted(run, now));
                 apply_command(MarkerCommand::Guard(loss), stored, Some(settings), run, now);
+                if let (Some(before), Some(stored)) = (evicted.and_then(|it| it.recovery), stored) {
+                    wait_again(stored, &before, run, now);
+                }
             }
             Self::Restore(mut earlier) if stored.is_none() => {
                 // The server has forgotten its tokens, but none of them was further ahead.
@@ -108,13 +116,13 @@ impl Change {
                 let recovery = recovery.insert(Recovery::new(position, settings, run));
                 // The time of the change may be later than the node's clock, so a guard must have ended long ago.
                 if std::mem::take(&mut marker.voting_from).plus(CLAIM_LIFE) > now {
-                    recovery.lose(run);
+                    recovery.lose(run, now);
                 } else {
                     recovery.is_indexed = false;
                 }
             }
             (Self::Renew { generation: None, settings }, recovery @ None) => {
-                recovery.insert(Recovery::new(NO_POSITION, settings, run)).lose(run);
+                recovery.insert(Recovery::new(NO_POSITION, settings, run)).lose(run, now);
                 marker.voting_from = WallTime::default();
                 marker.floor_base = marker.floor_base.max(token_at(now.plus(TOKEN_LEAD)));
                 marker.cause = marker.cause.or(Some(Cause::Restarted));
@@ -122,8 +130,13 @@ impl Change {
             (Self::Renew { generation: seen @ Some(_), .. }, Some(recovery))
                 if seen == generation =>
             {
-                recovery.lose(run);
+                recovery.lose(run, now);
                 marker.floor_base = marker.floor_base.max(token_at(now.plus(lead)));
+                marker.cause = Some(Cause::Restarted);
+            }
+            (Self::Returned { generation: seen }, Some(recovery)) if Some(seen) == generation => {
+                recovery.lose(run, now);
+                recovery.promotion = run.promotion.clone().or_else(|| Some(RETURNED.into()));
                 marker.cause = Some(Cause::Restarted);
             }
             (Self::Finish { id, known, floor_base }, Some(recovery))
@@ -177,11 +190,13 @@ impl Recovery {
     }
 
     /// Records a loss of data.
-    fn lose(&mut self, run: &ServerRun) {
+    fn lose(&mut self, run: &ServerRun, now: WallTime) {
+        // A restart must not hide the promotion that the node still waits for.
+        let awaited = self.promotion.take().filter(|_| !self.wait_left(now).is_zero());
         (self.phase, self.reclaims_from) = (Phase::Lost, None);
         // After a rebuild or the wait, all locks that matter have their names in the index.
         self.is_indexed = true;
-        self.promotion.clone_from(&run.promotion);
+        self.promotion = run.promotion.clone().or(awaited);
         self.evictions.begin(run.statistics);
     }
 
@@ -248,6 +263,21 @@ impl Recovery {
     }
 }
 
+/// Begins the wait of a single node in the same write that records an eviction. The server is the same, so reclaims
+/// count as `before`, or at once if it voted. Separate steps would never finish while it keeps evicting.
+fn wait_again(stored: &mut StoredMarker, before: &Recovery, run: &ServerRun, now: WallTime) {
+    let Phase::VotesFrom { time, .. } = before.phase else { return };
+    let (position, generation) = (before.generations.position, before.generations.own + 1);
+    let (wait, floor_base) = (before.wait_left(now), FencingToken::ZERO);
+    Change::Number { position, generation }.apply_to_current(stored, run, now);
+    Change::Wait { generation, wait, floor_base }.apply_to_current(stored, run, now);
+    if let Some(recovery) = &mut stored.recovery {
+        // The marker has zero for a wait without reclaims.
+        let voted_from = wait.is_zero().then(|| time.max(WallTime::from_micros(1)));
+        recovery.reclaims_from = voted_from.or(before.reclaims_from);
+    }
+}
+
 fn token_at(time: WallTime) -> FencingToken {
     FencingToken::new(time.as_micros())
 }
@@ -299,7 +329,7 @@ fn apply_command(
         if std::mem::take(&mut marker.voting_from) != WallTime::default() {
             let recovery =
                 recovery.get_or_insert_with(|| Recovery::new(NO_POSITION, settings, run));
-            recovery.lose(run);
+            recovery.lose(run, now);
             if has_evicted {
                 // The public causes have none for this.
                 (marker.cause, recovery.evictions.is_cause) = (None, true);

@@ -142,6 +142,14 @@ impl StoredMarker {
             .is_some_and(|(record, seen)| !seen.is_allowed && record.shows_loss(seen.counters))
     }
 
+    /// Whether a node of format 4 has evicted keys, and its server is otherwise unchanged.
+    pub(crate) fn has_only_evicted(&self, run: &ServerRun, now: WallTime) -> bool {
+        self.format() == 4
+            && self.has_evicted(run)
+            && not_voting(Some(&self.marker), &run.id, now).is_none()
+            && self.recovery.as_ref().is_some_and(|it| !it.is_promoted(run))
+    }
+
     /// The number of evictions that the server counts, if its statistics have shown its last loss of data. It is zero
     /// if they were only reset.
     pub(crate) fn evicted_keys(&self, run: &ServerRun) -> Option<u64> {

@@ -74,11 +74,20 @@ impl Checker {
         if admission.cluster().is_none() {
             return Ok(Check { facts, admission, state: None });
         }
-        let found = match loss {
+        let Marked { run, stored, .. } = &found.marked;
+        let has_returned =
+            stored.as_ref().is_some_and(|it| self.context.succession.lock().has_returned(it, run));
+        let mut found = match loss {
             Some(loss) => self.guard(loss).await?,
             None => self.renew_redirected(found).await?,
         };
+        if has_returned && let Some(generation) = found.marked.generations().map(|it| it.own) {
+            found = self.connection.change(found, &Change::Returned { generation }).await?;
+        }
         let state = self.connection.raise(found).await?;
+        if let Some(stored) = &state.stored {
+            self.context.succession.lock().note(stored, &state.run, state.time);
+        }
         self.context.set_cluster(self.node, state.stored.as_ref());
         Ok(Check { facts, admission, state: Some(state) })
     }

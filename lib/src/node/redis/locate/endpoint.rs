@@ -71,7 +71,7 @@ impl Target {
         provider: Option<&Provider>,
     ) -> Result<Located, String> {
         let id = self.id();
-        let Self { servers, access, prefix } = self;
+        let Self { servers, access, prefix, .. } = self;
         let login = Login::new(&access, provider, &id);
         let dialer = Dialer::new(&access, tls, &announcers(&servers, &access), login)?;
         let endpoint = match servers {

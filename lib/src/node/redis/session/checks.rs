@@ -10,6 +10,7 @@ use super::task::QueuedOp;
 use crate::clock::Moment;
 use crate::core::members::marker::NotVoting;
 use crate::core::members::marker::stored::Marked;
+use crate::core::members::succession::UNFENCED;
 use crate::core::op::Op;
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::Admission;
@@ -69,8 +70,12 @@ impl Session<'_> {
             self.reported = None;
         }
         let evicted = state.as_ref().and_then(Marked::eviction_problem).map(str::to_owned);
-        let warnings: Vec<_> =
+        let mut warnings: Vec<_> =
             facts.warnings().into_iter().chain(self.discovery.warning()).chain(evicted).collect();
+        let format = state.as_ref().and_then(|state| Some(state.stored.as_ref()?.format()));
+        if format == Some(4) && self.task.context.forbids_reclaims() {
+            warnings.push(UNFENCED.to_owned());
+        }
         let (version, warnings) = (&*facts.version, &*warnings);
         if state.is_some() && self.reported.as_deref() != Some(warnings) {
             environment.event(&Event::NodeUp { node, version, warnings });
@@ -95,6 +100,9 @@ impl Session<'_> {
             is_due |= self.marker.is_news(Some(stored));
             let age = if self.connection.is_slot { LOOK_UP_AGE } else { Duration::ZERO };
             self.discovery.time = stored.discovery_time().saturating_sub(age);
+            let alone = stored.settings().filter(|_| stored.marker.cluster.nodes == 1);
+            let wait = alone.map_or(Duration::ZERO, |settings| settings.recovery_wait);
+            self.discovery.recovery_wait = wait.saturating_sub(environment.settings.drift.of(wait));
         }
         self.marker = CachedMarker::new(state, environment.clock.now());
         self.task.status.send_modify(|status| {
@@ -120,10 +128,17 @@ impl Session<'_> {
                 let why = "it answers, but too few other nodes do";
                 Some(Fault::unsent(FaultKind::UnknownCluster, why))
             }
+            _ if self.is_forbidden(&request.op) => Some(unfenced()),
+            _ if self.discovery.covers(&request.op, self.last_sent_at) => None,
             _ if request.op.can_grant() => self.discovery.refusal(self.last_sent_at),
             _ if request.op == Op::Ping => self.discovery.refusal_of_ping(self.last_sent_at),
             _ => None,
         }
+    }
+
+    /// Whether this is a reclaim that must not count.
+    pub(super) fn is_forbidden(&self, op: &Op) -> bool {
+        matches!(op, Op::Reclaim { .. }) && self.task.context.forbids_reclaims()
     }
 
     /// Whether the server belongs to the client's cluster, as far as that is known. If not, the problem may be
@@ -134,6 +149,10 @@ impl Session<'_> {
         let own = self.task.context.cluster();
         named.is_some_and(|named| own.is_none_or(|own| own.cluster == *named))
     }
+}
+
+pub(super) fn unfenced() -> Fault {
+    Fault::unsent(FaultKind::FailedOver, UNFENCED)
 }
 
 fn refused(problem: &str) -> Fault {

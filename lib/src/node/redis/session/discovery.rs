@@ -5,6 +5,7 @@
 //!
 //! Invariant: a command that can grant a lock is sent only within the discovery time after a look-up, or after all
 //! other nodes have confirmed the server's generation. Its confirmation counts only if it arrives within such a time.
+//! A renewal on a single node also counts if its lease ends before a successor could vote.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use super::hints::Hints;
 use super::idle::IDLE_PAUSE;
 use crate::clock::Moment;
 use crate::core::members::settings::{SHORT_DISCOVERY, discovery_time};
-use crate::core::vote::{Fault, FaultKind};
+use crate::core::op::Op;
+use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::node::redis::connect::connector::LookUp;
 use crate::node::redis::locate::moves::Signals;
 
@@ -54,6 +56,8 @@ pub(crate) struct Discovery {
     run_id: Arc<str>,
     /// The server counts for this long after a confirmation.
     pub(crate) time: Duration,
+    /// A successor of a single node grants no lock for this long after that time. Zero for other nodes.
+    pub(crate) recovery_wait: Duration,
     confirmed_at: Moment,
     started: Moment,
     /// Whether a vote was asked for since the last look-up began.
@@ -76,6 +80,7 @@ impl Discovery {
             hints,
             run_id,
             time: discovery_time(Duration::MAX),
+            recovery_wait: Duration::ZERO,
             confirmed_at: started,
             started,
             is_used: false,
@@ -128,6 +133,23 @@ impl Discovery {
         now < self.confirmed_at + self.time
     }
 
+    /// The time until a successor could grant a lock.
+    fn protected_for(&self, now: Moment) -> Duration {
+        (self.confirmed_at + self.time + self.recovery_wait).saturating_since(now)
+    }
+
+    /// Whether this is a renewal that needs no recent look-up.
+    pub(crate) fn covers(&self, op: &Op, now: Moment) -> bool {
+        op.renews_for().is_some_and(|lease| lease <= self.protected_for(now))
+    }
+
+    /// Limits the lease of such a renewal, since its key may last longer than it has asked for.
+    pub(crate) fn limit(&self, vote: &mut Vote, now: Moment) {
+        if let Vote::Extended { remaining, .. } = vote {
+            *remaining = self.protected_for(now).min(*remaining);
+        }
+    }
+
     /// Whether commands must wait for a look-up, which begins now. That happens after the process was idle or
     /// suspended.
     pub(crate) fn must_wait(&mut self, now: Moment) -> bool {
@@ -146,7 +168,9 @@ impl Discovery {
     /// Why the server's votes don't count; `None` if they do.
     pub(crate) fn refusal(&mut self, now: Moment) -> Option<Fault> {
         let problem = (!self.is_confirmed(now)).then(|| self.warning())?;
-        Some(Fault::unsent(FaultKind::Unreachable, problem.unwrap_or_default()))
+        let renews = !self.protected_for(now).is_zero();
+        let kind = if renews { FaultKind::Unconfirmed } else { FaultKind::Unreachable };
+        Some(Fault::unsent(kind, problem.unwrap_or_default()))
     }
 
     /// Like [`Discovery::refusal`], for a ping. It waits for no look-up, since it grants nothing.
@@ -159,7 +183,7 @@ impl Discovery {
         let fault = self.failure.as_ref()?;
         Some(format!(
             "new connections fail, so its address may lead to another server: check its name and \
-             password ({fault})"
+             password, and maxclients ({fault})"
         ))
     }
 }

@@ -14,6 +14,7 @@ use redis::{Pipeline, RedisResult, Value};
 
 use super::Session;
 use super::batch::Batch;
+use super::checks::unfenced;
 use super::idle::asks_for_vote;
 use super::late::LateReply;
 use super::task::QueuedOp;
@@ -154,6 +155,16 @@ impl Session<'_> {
         Some(fault)
     }
 
+    /// Notes the server between two checks: the end of its wait, or a promotion just before a reclaim.
+    fn note_server(&self, reading: Option<&Reading<'_>>, requests: &[QueuedOp]) {
+        let reclaims = |request: &QueuedOp| matches!(request.op, Op::Reclaim { .. });
+        if let Some(&Reading { marker: Some(stored), run, time, .. }) = reading
+            && (self.voting.is_none() || requests.iter().any(reclaims))
+        {
+            self.task.context.succession.lock().note(stored, run, time);
+        }
+    }
+
     pub(super) fn receive(&mut self, answered: Answered) -> Result<(), Fault> {
         let Answered { sent_at, requests, batch, answers, highest_time, sections } = answered;
         if sent_at == self.last_sent_at {
@@ -198,6 +209,7 @@ impl Session<'_> {
             reading.map(|((time, highest_time), run)| Reading { time, marker, run, highest_time });
         self.needs_check |=
             self.marker.has_news || reading.as_ref().is_some_and(Reading::needs_check);
+        self.note_server(reading.as_ref(), &requests);
         let is_emptied = time.is_some() && self.is_emptied();
         let is_restored = reading
             .filter(|_| is_emptied)
@@ -226,10 +238,18 @@ impl Session<'_> {
                 if is_restored {
                     reply.vote = to_ask_again(&request.op, reply.vote);
                 }
+                if self.is_forbidden(&request.op) {
+                    reply.vote = Vote::Failed(Fault { maybe_done: true, ..unfenced() });
+                }
+                let is_covered = is_late && self.discovery.covers(&request.op, now);
+                if is_covered {
+                    self.discovery.limit(&mut reply.vote, now);
+                }
                 self.activity.answered(&request.op, &reply.vote, now);
                 let (sender, details) =
                     (request.sender, details(&request.op, own, reading.as_ref()));
-                if is_late && request.op.can_grant() && reply.vote.is_confirmation() {
+                if is_late && !is_covered && request.op.can_grant() && reply.vote.is_confirmation()
+                {
                     self.late.push(LateReply { arrived: now, sender, reply, details });
                 } else {
                     sender.reply_with(reply, details);

@@ -123,6 +123,7 @@ fn each_mistake_has_its_own_error() {
         ("redis://a?prefix=ä", PREFIX),
         (&format!("redis://a?prefix={}", "x".repeat(65)), PREFIX),
         ("redis://a?protocol=4", PROTOCOL),
+        ("redis://a?failover=yes", FAILOVER),
     ] {
         assert_eq!(address(url), Err(problem.to_owned()), "{url}");
     }

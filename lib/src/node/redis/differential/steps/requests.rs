@@ -161,6 +161,7 @@ impl Steps {
             C::Upgrade => Change::Upgrade { position, settings },
             C::Indexed => Change::Indexed(self.run()),
             C::Renew => Change::Renew { generation: (self.format == 3).then_some(0), settings },
+            C::Returned => Change::Returned { generation: 0 },
             C::Number => Change::Number { position, generation },
             C::Announce => Change::Announce { known, settings, were_lost: self.dice.one_in(2) },
             C::Wait => Change::Wait { generation, wait: MAX_LEASE, floor_base },

@@ -41,7 +41,7 @@ impl Target {
         let login = primary.redis_connection_info.unwrap_or_default();
         let (user, password, db) = (login.username, login.password, login.db);
         let access = Access { encryption, user, password, db, is_resp2: false };
-        Ok(Self { servers, access, prefix })
+        Ok(Self::new(servers, access, prefix))
     }
 
     #[cfg(feature = "cluster")]
@@ -51,7 +51,7 @@ impl Target {
         let seeds = Self::each(config.urls.as_deref(), config.connections.as_deref())?;
         let (_, access, prefix) = seeds[0].clone();
         let servers = Servers::Cluster(seeds.into_iter().map(|(address, ..)| address).collect());
-        Ok(Self { servers, access, prefix }.for_cluster()?)
+        Ok(Self::new(servers, access, prefix).for_cluster()?)
     }
 
     /// The address, the access and the prefix of each server of a list. There is at least one.
@@ -70,7 +70,7 @@ impl Target {
             return Err("the configuration names no server".to_owned());
         }
         let one = |target: Result<Self, String>| match target? {
-            Self { servers: Servers::One(address), access, prefix } => {
+            Self { servers: Servers::One(address), access, prefix, .. } => {
                 Ok((address, access, prefix))
             }
             _ => Err("each URL of the configuration must be that of one server".to_owned()),
@@ -83,6 +83,6 @@ impl Target {
         let info =
             connection.into_connection_info().map_err(|error| error.category().to_owned())?;
         let (address, access): (Address, _) = Access::of(&info)?;
-        Ok(Self { servers: Servers::One(address), access, prefix: String::new() })
+        Ok(Self::new(Servers::One(address), access, String::new()))
     }
 }
