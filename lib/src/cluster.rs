@@ -34,6 +34,7 @@ pub use status::{NodeStatus, is_ready};
 pub use upgrade::{FORMAT, NEWEST_FORMAT, NodeUpgrade, Upgrade};
 
 use crate::clock::Clock;
+use crate::core::members::init::Init;
 use crate::core::members::marker::stored::Marked;
 pub use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::core::vote::{Fault, FaultKind};
@@ -58,6 +59,8 @@ pub struct Cluster {
     default_format: u32,
     /// Whether servers that may evict keys need format 3.
     refuses_eviction: bool,
+    /// The parameter `init` of a single node's URL.
+    url_init: Option<Init>,
 }
 
 impl Cluster {
@@ -79,6 +82,7 @@ impl Cluster {
             slot_groups: None,
             default_format,
             refuses_eviction: false,
+            url_init: None,
         }
     }
 

@@ -25,6 +25,7 @@ pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
 pub use self::place::QueuePlace;
 pub use self::tls::NodeTls;
 pub(crate) use self::tls::crypto_provider;
+use crate::core::members::init::Init;
 use crate::core::names::OwnerId;
 use crate::core::quorum::adoption::Adoption;
 use crate::core::shared::{Access, MOST_PERMITS};
@@ -336,4 +337,6 @@ pub(crate) struct Settings {
     pub(crate) allow_eviction: bool,
     /// Whether clients can't reach the old primary after a failover.
     pub(crate) is_fenced: bool,
+    /// The parameter `init` of a single node's URL.
+    pub(crate) init: Option<Init>,
 }

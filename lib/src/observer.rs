@@ -121,6 +121,14 @@ pub enum Event<'a> {
         /// Problems of its configuration.
         warnings: &'a [String],
     },
+    /// This client has initialised an empty server, since its URL has `init`.
+    #[non_exhaustive]
+    Initialised {
+        /// The node.
+        node: &'a NodeId,
+        /// What that means for locks, for the log.
+        notice: &'a str,
+    },
     /// A node became unusable, or another attempt to connect to it failed.
     NodeDown {
         /// The node.
@@ -203,6 +211,7 @@ impl Event<'_> {
         match self {
             Self::CleanedUp { node, .. }
             | Self::NodeUp { node, .. }
+            | Self::Initialised { node, .. }
             | Self::NodeDown { node, .. }
             | Self::NodeGuarded { node, .. }
             | Self::Rebuilding { node, .. }

@@ -18,7 +18,7 @@
 //!
 //! | level | content |
 //! |---|---|
-//! | warn | a lock is lost or revoked; a node is down or guarded; a rebuild or a clean-up has failed; the clocks disagree |
+//! | warn | a lock is lost or revoked; a node is down, guarded, or initialised by its URL; a rebuild or a clean-up has failed; the clocks disagree |
 //! | info | a node is up, or was rebuilt |
 //! | debug | an acquire waits or ends; a release; an extension |
 //! | trace | each round of requests; a span `command` for each command to a node |
@@ -117,6 +117,7 @@ fn write_node(event: &Event<'_>, is_news: bool) {
         Event::NodeUp { node, version, warnings } => {
             info!(target: TARGET, %node, version, ?warnings, "node is up");
         }
+        Event::Initialised { node, notice } => warn!(target: TARGET, %node, "{notice}"),
         Event::NodeDown { node, fault } if is_news => {
             warn!(target: TARGET, %node, %fault, "node is down");
         }

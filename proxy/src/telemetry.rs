@@ -238,6 +238,7 @@ impl Observer for Events {
                     tracing::warn!(%node, "{warning}");
                 }
             }
+            Event::Initialised { node, notice, .. } => tracing::warn!(%node, "{notice}"),
             // The other nodes may still grant the lock.
             Event::Answered { node, vote: Vote::NotALock, .. } if is_due(&self.not_a_lock) => {
                 tracing::warn!(%node, "the key of a lock contains something else");

@@ -73,6 +73,7 @@ impl Cluster {
         if self.nodes().is_empty() {
             return Err(ConfigError::NoNodes);
         }
+        let options = options.with_url(self.url_init)?;
         options.check_format(options.format.unwrap_or(self.default_format))?;
         if options.format == Some(4) && self.nodes().len() > 1 {
             return Err(ConfigError::out_of_bounds("format", &4, "2 or 3 with several nodes"));
@@ -96,6 +97,12 @@ impl Cluster {
             begun = begun.or(seen.largest.as_ref().map(|_| now));
             let waited = now.saturating_since(begun.unwrap_or(started));
             if let Some(cluster) = seen.largest.clone() {
+                let stored = markers.iter().flatten().find_map(|marked| marked.stored.as_ref());
+                if let Some(problem) =
+                    self.url_init.zip(stored).and_then(|(it, of)| it.mismatch(of))
+                {
+                    return Err(ConfigError::BadUrl { index: 1, problem });
+                }
                 // Deployment files keep the first maximum lease after `cluster set`.
                 if options.max_lease() != Some(cluster.max_lease) {
                     let present = Markers(&markers).settings().map(|settings| settings.max_lease);
@@ -239,10 +246,7 @@ impl Cluster {
             let new = ClusterSettings::new(max_lease, wait, addresses);
             let now = markers.iter().flatten().map(|marked| marked.time).max().unwrap_or_default();
             settings = Some(match options.format {
-                // The node may have had format 3 before it lost its data.
-                Some(4) if options.unattended => {
-                    ClusterSettings { version: new.version, ..new.clone().succeeding(&new, now) }
-                }
+                Some(4) if options.unattended => new.in_format_4_unattended(now),
                 Some(4) => new.in_format_4(),
                 _ => new,
             });

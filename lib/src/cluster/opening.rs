@@ -51,6 +51,7 @@ impl Opener {
         let mut cluster = Cluster::new(nodes, clock, entropy, self.observer.clone(), self.format);
         // An application's own nodes decide that themselves.
         cluster.refuses_eviction = !environment.settings.allow_eviction && self.format > 2;
+        cluster.url_init = environment.settings.init;
         Ok(Group { environment, tokens, cluster })
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use derive_setters::Setters;
 
+use crate::core::members::init::Init;
 use crate::core::members::layout::Shape;
 use crate::core::members::marker::{DEFAULT_MAX_LEASE, MAX_MAX_LEASE, MIN_MAX_LEASE};
 use crate::core::members::settings::LONGEST_MAX_LEASE;
@@ -79,6 +80,24 @@ impl InitOptions {
             groups: None,
             group_size: None,
         }
+    }
+
+    /// The options with the limits and the format of a URL's `init`. Fails if they have others.
+    pub(crate) fn with_url(self, init: Option<Init>) -> Result<Self, ConfigError> {
+        let Some(init) = init else { return Ok(self) };
+        let (max_lease, wait) = init.limits();
+        for (option, differs) in [
+            ("maximum lease", self.limits.max_lease.is_some_and(|own| own != max_lease)),
+            ("recovery wait", self.limits.recovery_wait.is_some_and(|own| own != wait)),
+            ("format", self.format.is_some_and(|own| own != 4)),
+        ] {
+            if differs {
+                let problem =
+                    format!("the URL's {init} sets another {option}: remove one of the two");
+                return Err(ConfigError::BadUrl { index: 1, problem });
+            }
+        }
+        Ok(self.limits(Limits::new().max_lease(max_lease).recovery_wait(wait)).format(4))
     }
 
     pub(super) const fn shape(&self) -> Shape {

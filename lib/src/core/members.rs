@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod clock_monitor;
 pub(crate) mod generation;
 pub(crate) mod groups;
+pub(crate) mod init;
 pub(crate) mod layout;
 pub(crate) mod marker;
 pub(crate) mod moving;

@@ -12,8 +12,7 @@ use self::sources::Source;
 use crate::clock::{Clock, SystemClock};
 use crate::cluster::InitOptions;
 use crate::config::{
-    DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY, DEFAULT_NODE_TIMEOUT, DEFAULT_PATIENCE, NodeTls,
-    Provider,
+    DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY, DEFAULT_NODE_TIMEOUT, NodeTls, Provider,
 };
 use crate::core::validity::DEFAULT_DRIFT_FACTOR;
 use crate::entropy::{Entropy, SystemEntropy};
@@ -37,8 +36,9 @@ pub struct RedlockBuilder {
     node_timeout: Duration,
     /// The fraction of each lease that is reserved for clock drift: 0 to 0.5.
     drift_factor: f64,
-    /// How long an acquire request retries without a quorum before it fails.
-    patience: Duration,
+    /// How long an acquire request retries without a quorum before it fails. With `?init=` in the URL, the default is
+    /// longer by the server's pause.
+    patience: Option<Duration>,
     /// A maximum lease for this client, below that of the cluster.
     max_lease: Option<Duration>,
     /// Whether evictions are ignored, although one can give a lock to a second holder. By default, a server with a
@@ -81,7 +81,7 @@ impl Default for RedlockBuilder {
             credentials: None,
             node_timeout: DEFAULT_NODE_TIMEOUT,
             drift_factor: DEFAULT_DRIFT_FACTOR,
-            patience: DEFAULT_PATIENCE,
+            patience: None,
             max_lease: None,
             allow_eviction: false,
             fenced_failover: false,

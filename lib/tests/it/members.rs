@@ -14,3 +14,4 @@ pub(crate) mod reclaims;
 mod reclaims_random;
 mod restart;
 pub(crate) mod spare_servers;
+mod url_init;

@@ -17,7 +17,8 @@ use super::{lists, parse, time};
 pub struct NodeAccess {
     /// Redis node: redis://[USER:PASSWORD@]HOST:PORT, or redis+sentinel://HOST:PORT,…/NAME. Give all
     /// nodes: repeat the flag, or separate them by commas or spaces. Or give one Redis Cluster:
-    /// redis+cluster://HOST:PORT,…. For TLS write rediss; ?prefix=TEXT goes before all keys
+    /// redis+cluster://HOST:PORT,…. For TLS write rediss; ?prefix=TEXT goes before all keys. For one
+    /// server, ?init=30s or ?init=test replaces `cluster init`
     #[arg(long, env = "EVERLOCK_NODES", value_name = "URL")]
     pub node: Vec<String>,
     /// File with the password for nodes whose URL has none. Changes apply without a restart

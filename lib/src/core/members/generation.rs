@@ -5,6 +5,16 @@
 //!
 //! Invariant: a vote does not count if any answer of the same round knows a higher generation of its node.
 
+use crate::core::time::WallTime;
+
+/// The low bits of a generation are random, so that two servers don't get the same one.
+pub(crate) const RANDOM_BITS: u32 = 20;
+
+/// The lowest generation that a server gets at this time.
+pub(crate) const fn generation_at(now: WallTime) -> u64 {
+    (now.as_micros() / 1_000) << RANDOM_BITS
+}
+
 /// The generation of all nodes of a new or upgraded cluster.
 pub(crate) const FIRST_GENERATION: u64 = 0;
 

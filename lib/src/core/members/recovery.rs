@@ -5,7 +5,7 @@
 //!
 //! Invariant: a generation is chosen only while a quorum of nodes answers, and a rebuild reads a quorum of others.
 
-use super::generation::Generations;
+use super::generation::{Generations, RANDOM_BITS, generation_at};
 use super::marker::NotVoting;
 use super::marker::change::Change;
 use super::marker::stored::{Marked, Phase, Recovery};
@@ -13,9 +13,6 @@ use super::settings::{ClusterSettings, TOKEN_LEAD};
 use crate::core::time::{WallTime, median};
 use crate::core::token::FencingToken;
 use crate::core::vote::majority;
-
-/// The low bits of a generation are random, so that two servers don't get the same one.
-const RANDOM_BITS: u32 = 20;
 
 /// The markers of a client's nodes; `None` for nodes that did not answer, or belong to no cluster or another one.
 #[derive(Clone, Copy)]
@@ -174,7 +171,7 @@ impl<'a> Markers<'a> {
     /// nodes know.
     pub(crate) fn next_generation(self, position: usize, now: WallTime, random: u64) -> u64 {
         let counter = (self.known()[position] >> RANDOM_BITS).saturating_add(1);
-        counter.max(now.as_micros() / 1_000) << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS)
+        (counter << RANDOM_BITS).max(generation_at(now)) | random >> (u64::BITS - RANDOM_BITS)
     }
 
     /// The change for a node that does not know all generations, or has old settings.

@@ -76,6 +76,11 @@ impl ClusterSettings {
         Self { old_discovery_end: self.old_discovery_end.or(Some(WallTime::default())), ..self }
     }
 
+    /// The same for a node that may have had format 3 before it lost its data.
+    pub(crate) fn in_format_4_unattended(self, now: WallTime) -> Self {
+        Self { version: self.version, ..self.clone().succeeding(&self, now) }
+    }
+
     /// The next version, for a node that gets it at `now` in place of `earlier` settings of format 3. Their clients
     /// may still count another server, and don't check when its replies arrive.
     pub(crate) fn succeeding(self, earlier: &Self, now: WallTime) -> Self {

@@ -1,8 +1,9 @@
 //! The URLs of servers, which may have passwords.
 //!
-//! Invariant: errors contain no part of a URL, and addresses no part of a password. An unencoded `#` or `?` in a
+//! Invariant: errors and addresses contain no part of a password. An unencoded `#` or `?` in a
 //! password would end it, and the rest would become a fragment or a parameter. So unknown ones are refused.
 
+mod parameters;
 #[cfg(test)]
 mod tests;
 
@@ -15,7 +16,9 @@ use redis::{
     Client, ClientTlsConfig, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, TlsCertificates,
 };
 
+use self::parameters::{PARAMETERS, decoded};
 use crate::config::{Credentials, NodeTls, crypto_provider};
+use crate::core::members::init::Init;
 use crate::core::names::NodeId;
 
 const SERVER_PORT: u16 = 6379;
@@ -26,10 +29,6 @@ const NOT_A_URL: &str = "not the URL of a Redis server: it takes \
      redis://[user:password@]host[:port][/db], redis+sentinel://host[:port],…/NAME, \
      redis+cluster://host[:port],…, rediss for TLS, or redis+unix:///path; special characters of a \
      password are percent-encoded, # as %23, / as %2F and a comma as %2C";
-const PARAMETERS: &str = "the URL has a parameter or a fragment that is not known: it takes \
-     ?prefix=, failover= and protocol=, for a socket also db=, user= and pass=, for Sentinel also \
-     sentinel_username=, sentinel_password= and sentinel_tls=, and with TLS #insecure; a #, ? or & \
-     of a password is percent-encoded, as %23, %3F or %26";
 const PROTOCOL: &str = "the URL's protocol is not known: it takes resp2 or resp3";
 const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no client can write to \
      the old primary after a failover";
@@ -129,12 +128,13 @@ pub(crate) struct Target {
     pub(crate) prefix: String,
     /// Whether it has `failover=fenced`.
     states_fence: bool,
+    pub(crate) init: Option<Init>,
 }
 
 impl Target {
     /// A target without further parameters.
     pub(super) const fn new(servers: Servers, access: Access, prefix: String) -> Self {
-        Self { servers, access, prefix, states_fence: false }
+        Self { servers, access, prefix, states_fence: false, init: None }
     }
 
     /// Whether clients with this URL leave the old primary within the discovery time.
@@ -149,20 +149,19 @@ impl Target {
     pub(crate) fn parse(url: &str) -> Result<Self, String> {
         let url = url.trim();
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
-        let parsed = match scheme.to_ascii_lowercase().split_once('+') {
+        match scheme.to_ascii_lowercase().split_once('+') {
             Some((scheme, "sentinel")) => Self::sentinel(scheme, rest),
             Some((scheme, "cluster")) => Self::cluster(scheme, rest),
             _ => Server::parse(url, &[]).map(|it| it.target(Servers::One(it.address.clone()))),
-        };
-        parsed.map_err(ToOwned::to_owned)
+        }
     }
 
-    fn sentinel(scheme: &str, rest: &str) -> Result<Self, &'static str> {
+    fn sentinel(scheme: &str, rest: &str) -> Result<Self, String> {
         let list = List::parse(scheme, rest, SENTINEL_PORT)?;
         let (name, db) = list.path.split_once('/').unwrap_or((list.path, ""));
         // With an @, it would be the end of a password.
         if name.is_empty() || name.contains('@') {
-            return Err(NO_NAME);
+            return Err(NO_NAME.to_owned());
         }
         let name = decoded(name).ok_or(NO_NAME)?;
         let known = ["sentinel_username", "sentinel_password", "sentinel_tls"];
@@ -172,17 +171,17 @@ impl Target {
             (Some("false"), _) => Encryption::None,
             (Some("true"), Encryption::None) => Encryption::Tls,
             (Some("true") | None, same) => same,
-            _ => return Err(SENTINEL_TLS),
+            _ => return Err(SENTINEL_TLS.to_owned()),
         };
         let access = Access { encryption, user, password, ..Access::default() };
         let sentinels = list.hosts.into_iter().map(|host| (host, access.clone())).collect();
         Ok(server.target(Servers::Sentinel { sentinels, name }))
     }
 
-    fn cluster(scheme: &str, rest: &str) -> Result<Self, &'static str> {
+    fn cluster(scheme: &str, rest: &str) -> Result<Self, String> {
         let list = List::parse(scheme, rest, SERVER_PORT)?;
         let target = Server::parse(&list.with_path(list.path), &[])?;
-        target.target(Servers::Cluster(list.hosts)).for_cluster()
+        Ok(target.target(Servers::Cluster(list.hosts)).for_cluster()?)
     }
 
     /// Refuses what a Redis Cluster does not have.
@@ -223,49 +222,43 @@ struct Server {
     address: Address,
     access: Access,
     parameters: HashMap<String, String>,
+    init: Option<Init>,
 }
 
 impl Server {
     /// `extra` are the parameters that only this kind of URL has.
-    fn parse(url: &str, extra: &[&str]) -> Result<Self, &'static str> {
+    fn parse(url: &str, extra: &[&str]) -> Result<Self, String> {
         let url = redis::parse_redis_url(url).ok_or(NOT_A_URL)?;
         let extra = if url.scheme().ends_with("unix") { &["db", "user", "pass"] } else { extra };
-        let pairs = url.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
-        let parameter = |pair: &str| {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let is_known =
-                ["protocol", "prefix", "failover"].contains(&name) || extra.contains(&name);
-            Some((is_known.then(|| name.to_owned())?, decoded(value)?))
-        };
-        let parameters: HashMap<_, _> =
-            pairs.map(parameter).collect::<Option<_>>().ok_or(PARAMETERS)?;
+        let parameters = parameters::read(url.query().unwrap_or_default(), url.fragment(), extra)?;
         let is_tls = matches!(url.scheme(), "rediss" | "valkeys");
         let is_insecure = is_tls && url.fragment() == Some("insecure");
         if !(url.fragment().unwrap_or_default().is_empty() || is_insecure) {
-            return Err(PARAMETERS);
+            return Err(PARAMETERS.to_owned());
         }
         let is_resp2 = match parameters.get("protocol").map(String::as_str) {
             Some("2" | "resp2") => true,
             Some("3" | "resp3") | None => false,
-            Some(_) => return Err(PROTOCOL),
+            Some(_) => return Err(PROTOCOL.to_owned()),
         };
         if parameters.get("failover").is_some_and(|value| value != "fenced") {
-            return Err(FAILOVER);
+            return Err(FAILOVER.to_owned());
         }
         let is_printable = |byte| (b' '..=b'~').contains(&byte);
         let fits = |text: &String| text.len() <= MAX_PREFIX_BYTES && text.bytes().all(is_printable);
         if !parameters.get("prefix").is_none_or(fits) {
-            return Err(PREFIX);
+            return Err(PREFIX.to_owned());
         }
         let info = url.into_connection_info().map_err(|_| NOT_A_URL)?;
         let (address, access) = Access::of(&info)?;
-        Ok(Self { info, address, access: Access { is_resp2, ..access }, parameters })
+        let init = parameters.get("init").map(|value| parameters::init(value)).transpose()?;
+        Ok(Self { info, address, access: Access { is_resp2, ..access }, parameters, init })
     }
 
     fn target(&self, servers: Servers) -> Target {
         let prefix = self.parameters.get("prefix").cloned().unwrap_or_default();
         let states_fence = self.parameters.contains_key("failover");
-        Target { servers, access: self.access.clone(), prefix, states_fence }
+        Target { servers, access: self.access.clone(), prefix, states_fence, init: self.init }
     }
 }
 
@@ -308,11 +301,6 @@ impl<'a> List<'a> {
     fn with_path(&self, path: &str) -> String {
         format!("{}://{}host/{path}{}", self.scheme, self.login, self.end)
     }
-}
-
-/// Decodes percent-encoded text. A `+` stays, since passwords often have one.
-fn decoded(text: &str) -> Option<String> {
-    percent_encoding::percent_decode_str(text).decode_utf8().ok().map(Into::into)
 }
 
 impl NodeTls {

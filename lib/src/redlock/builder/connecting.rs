@@ -14,9 +14,10 @@ use crate::cluster::{
 };
 use crate::compat::deprecated::events::with_old_events;
 use crate::config::{
-    DEFAULT_NODE_TIMEOUT, MAX_NODE_TIMEOUT, MIN_LEASE, MIN_NODE_TIMEOUT, Namespace, Provider,
-    Settings,
+    DEFAULT_NODE_TIMEOUT, DEFAULT_PATIENCE, MAX_NODE_TIMEOUT, MIN_LEASE, MIN_NODE_TIMEOUT,
+    Namespace, Provider, Settings,
 };
+use crate::core::members::init::Init;
 use crate::core::members::recovery::Markers;
 use crate::core::validity::{DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR};
 use crate::environment::Environment;
@@ -149,6 +150,7 @@ impl RedlockBuilder {
                            is cut off: use `node_sentinel_config` or a redis+sentinel:// URL";
             return Err(ConfigError::BadUrl { index: 1, problem: problem.to_owned() });
         }
+        let init = self.url_init()?;
         self.node_tls.check()?;
         self.credentials.iter().try_for_each(Provider::check)?;
         let timeouts = MIN_NODE_TIMEOUT..=MAX_NODE_TIMEOUT;
@@ -161,10 +163,13 @@ impl RedlockBuilder {
             settings: Settings {
                 node_timeout: self.node_timeout,
                 drift: drift.unwrap_or_default(),
-                patience: self.patience,
+                patience: self
+                    .patience
+                    .unwrap_or(DEFAULT_PATIENCE + init.map_or(Duration::ZERO, Init::pause)),
                 max_lease: self.max_lease,
                 allow_eviction: self.allow_eviction,
                 is_fenced: self.is_fenced(),
+                init,
             },
             clock: Arc::clone(&self.clock),
             entropy: Arc::clone(&self.entropy),

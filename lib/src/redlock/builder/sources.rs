@@ -9,6 +9,7 @@ use redis::aio::MultiplexedConnection;
 
 use super::RedlockBuilder;
 use crate::config::{Credentials, Provider};
+use crate::core::members::init::Init;
 use crate::core::names::NodeId;
 use crate::error::ConfigError;
 use crate::node::Node;
@@ -56,6 +57,8 @@ impl RedlockBuilder {
     /// | parameter | meaning |
     /// |---|---|
     /// | `prefix=app:` | All keys begin with this text, also everlock's own. At most 64 printable ASCII characters. |
+    /// | `init=30s` | A single server needs no `cluster init`. If it is empty, it gets this maximum lease, and grants locks after a pause. |
+    /// | `init=test` | The same without any pause, so a restart can give a lock a second holder. |
     /// | `failover=fenced` | See [`fenced_failover`](Self::fenced_failover). |
     /// | `protocol=resp2` | RESP3 is not tried. Without it, the client changes to RESP2 if a server refuses RESP3. |
     /// | `sentinel_username=`, `sentinel_password=` | The login for the Sentinels. They never get that of the primary. |
@@ -196,6 +199,7 @@ impl RedlockBuilder {
             };
             problems.extend(problem.map(|problem| ConfigError::BadUrl { index, problem }));
         }
+        problems.extend(self.url_init().err());
         problems.extend(self.node_tls.check().err());
         problems.extend(self.credentials.as_ref().and_then(|provider| provider.check().err()));
         problems
@@ -205,6 +209,19 @@ impl RedlockBuilder {
     #[doc(hidden)]
     pub fn is_fenced(&self) -> bool {
         self.fenced_failover || self.only_target().is_some_and(Target::is_fenced)
+    }
+
+    /// The parameter `init` of the URL. Fails if there are other nodes, or options that contradict it.
+    pub(super) fn url_init(&self) -> Result<Option<Init>, ConfigError> {
+        let has_init =
+            |source: &Source| matches!(source, Source::Target(Ok(it)) if it.init.is_some());
+        let Some(index) = self.sources.iter().position(has_init) else { return Ok(None) };
+        let Some(target) = self.only_target().filter(|target| !target.is_cluster()) else {
+            let problem = "the URL's init is only for a single server: remove it, and run `everlock \
+                           cluster init` once for several nodes or a Redis Cluster";
+            return Err(ConfigError::BadUrl { index: index + 1, problem: problem.to_owned() });
+        };
+        self.initialise.unwrap_or_default().with_url(target.init).map(|_| target.init)
     }
 
     fn only_target(&self) -> Option<&Target> {

@@ -297,6 +297,7 @@ impl DirectArgs {
                 .identity(self.identity.as_str())
                 .node_timeout(self.settings.node_timeout)
                 .drift_factor(self.settings.drift_factor)
+                .observer(std::sync::Arc::new(super::nodes::Notices))
                 .patience(patience);
             match builder.connect().await {
                 Err(error @ ConfigError::Unreachable { .. })

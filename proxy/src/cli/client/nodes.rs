@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use everlock::clock::Moment;
 use everlock::cluster::LONGEST_MAX_LEASE;
+use everlock::observer::{Event, Observer};
 use everlock::{Error, Extension, LockRef, Receipt, Redlock, Report, Resource, Step};
 use serde_json::json;
 
 use super::{ATTEMPTS, Acquired, Extended, Failure, Lock, MAX_LATER_STEPS, Options, Result};
 use crate::api::{AcquireRequest, AcquireResponse, receipt};
 use crate::cli::MAX_WAIT;
+use crate::cli::output::print_stderr;
 use crate::millis::millis;
 
 /// How long to wait for the other nodes after a quorum has responded. A node that does not respond must
@@ -19,6 +21,17 @@ use crate::millis::millis;
 const FINISH_WITHIN: Duration = Duration::from_millis(200);
 /// The longest time by which a rebuild delays the exit.
 pub(super) const REBUILD_WITHIN: Duration = Duration::from_secs(3);
+
+/// Reports that this command has initialised a server.
+pub(super) struct Notices;
+
+impl Observer for Notices {
+    fn event(&self, event: &Event<'_>) {
+        if let Event::Initialised { node, notice, .. } = event {
+            print_stderr(&format!("warning: {node}: {notice}"));
+        }
+    }
+}
 
 pub(super) async fn acquire(
     redlock: &Redlock,

@@ -78,6 +78,12 @@ impl MoveArgs {
         }
         let started = Instant::now();
         let moved = moving.finish_with(copy_identities(&old, Some(&new))).await.map_err(failure)?;
+        if old.nodes().len() == 1 {
+            print_stderr(
+                &"note: replace all URLs with ?init= before the old server is emptied or restarted, or \
+                  their clients begin a second deployment there",
+            );
+        }
         Ok(show_moved(&moved, started.elapsed()))
     }
 }

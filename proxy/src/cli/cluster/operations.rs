@@ -147,6 +147,11 @@ impl SetArgs {
         let overview = cluster.set(limits).await.map_err(failure)?;
         let mut notes = notes(overview.max_lease, overview.recovery_wait);
         notes.extend(shortened(overview.extra_wait).map(|longer| format!("nodes wait {longer}")));
+        if cluster.nodes().len() == 1 {
+            let urls = "if URLs have ?init=, give them this recovery wait: clients with another one don't \
+                        start, and would set theirs on an emptied server";
+            notes.push(urls.to_owned());
+        }
         print(&State::read(&cluster, Some(overview)).await, &notes);
         Ok(ExitCode::SUCCESS)
     }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{BINARY, Client, Proxy, SOON, cluster, words};
+use crate::support::{BINARY, Client, Proxy, SOON, cluster, run, words};
 
 /// Longer than the lease of a job.
 const FAULT_TIME: Duration = Duration::from_secs(12);
@@ -178,4 +178,33 @@ async fn jobs_outlive_a_server_that_keeps_evicting() {
     }
     assert!(server.info("evicted_keys").unwrap().parse::<u32>().unwrap() > 10);
     jobs.assert_running().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn jobs_of_fifty_machines_initialise_an_emptied_server_and_run_once() {
+    let server = RedisServer::start();
+    let url = format!("{}?init=15s", server.url());
+    cluster("init", std::slice::from_ref(&url), &[]).await;
+    let asked = Instant::now();
+    let (status, output) =
+        run(&words(&format!("acquire report --lease 15s --node {url}")), &[]).await;
+    assert!(status.success(), "{output}");
+    server.restart();
+    let line =
+        format!("lock report --node {url} --if-held skip --min-hold 1h --patience 2m -- echo ran");
+    let mut jobs: Vec<_> =
+        (0..50).map(|_| ProcessUnderTest::spawn(BINARY, &words(&line), &[])).collect();
+    let saying = |jobs: &[ProcessUnderTest], text| {
+        jobs.iter().filter(|job| job.output().contains(text)).count()
+    };
+    assert!(
+        eventually(6 * SOON, async || saying(&jobs, "ran\n") > 0).await,
+        "{}",
+        jobs[0].output()
+    );
+    assert!(asked.elapsed() > Duration::from_secs(15), "the forgotten lease has not ended");
+    for job in &mut jobs {
+        assert!(job.wait_exit(3 * SOON).await.success(), "{}", job.output());
+    }
+    assert_eq!((saying(&jobs, "ran\n"), saying(&jobs, "init=15s has initialised")), (1, 1));
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 use super::evictions::EvictionRecord;
 use super::stored::{Claim, NO_POSITION, Phase, Recovery, ServerRun, StoredMarker};
 use super::{Cause, DataLoss, HEADROOM, MarkerCommand, NotVoting};
-use crate::core::members::generation::Generations;
+use crate::core::clocks::Baseline;
+use crate::core::members::generation::{Generations, generation_at};
 use crate::core::members::settings::{ClusterSettings, TOKEN_LEAD};
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
@@ -30,6 +31,8 @@ pub(crate) enum Change {
     Command(MarkerCommand),
     /// Guards the node, and gives it format 3 if it has lost data.
     Guard(DataLoss, ClusterSettings),
+    /// The same, but a single node without a recovery wait then votes at once, with a floor above its earlier tokens.
+    VoteAtOnce(DataLoss, ClusterSettings),
     /// Gives an emptied server its earlier marker, if [`StoredMarker::may_restore`] allows that.
     Restore(Box<StoredMarker>),
     /// Activates a prepared node with format 3.
@@ -74,6 +77,12 @@ impl Change {
                 apply_command(MarkerCommand::Guard(loss), stored, Some(settings), run, now);
                 if let (Some(before), Some(stored)) = (evicted.and_then(|it| it.recovery), stored) {
                     wait_again(stored, &before, run, now);
+                }
+            }
+            Self::VoteAtOnce(loss, settings) => {
+                Self::Guard(loss, settings).apply(stored, run, now);
+                if let Some(stored) = stored.as_mut().filter(|it| it.may_skip_wait(run, now)) {
+                    skip_wait(stored, now);
                 }
             }
             Self::Restore(mut earlier) if stored.is_none() => {
@@ -276,6 +285,17 @@ fn wait_again(stored: &mut StoredMarker, before: &Recovery, run: &ServerRun, now
         let voted_from = wait.is_zero().then(|| time.max(WallTime::from_micros(1)));
         recovery.reclaims_from = voted_from.or(before.reclaims_from);
     }
+}
+
+/// Lets a single node vote now. Its tokens from before were not further ahead than the lead.
+fn skip_wait(stored: &mut StoredMarker, now: WallTime) {
+    let StoredMarker { marker, recovery: Some(recovery) } = stored else { return };
+    let baseline = Some(Baseline { offset: 0, width: 0, at: now });
+    (marker.clock.first, marker.clock.baseline) = (baseline, baseline);
+    (marker.cause, marker.floor_base) = (None, token_at(now.plus(TOKEN_LEAD)));
+    let own = (recovery.generations.own + 1).max(generation_at(now));
+    recovery.generations = Arc::new(Generations { position: 0, own, known: vec![own] });
+    recovery.phase = Phase::VotesFrom { time: WallTime::default(), claim: None };
 }
 
 fn token_at(time: WallTime) -> FencingToken {

@@ -176,14 +176,21 @@ impl StoredMarker {
     /// Whether this marker may be written again after its server was emptied. That needs a single node whose operator
     /// has given up the recovery wait, and the same server, so that no earlier one can still answer.
     pub(crate) fn may_restore(&self, run: &ServerRun, now: WallTime) -> bool {
-        let is_allowed = |it: &Recovery| {
-            it.settings.recovery_wait.is_zero()
-                && it.settings.protected_until <= now
-                && !it.is_promoted(run)
-        };
-        self.marker.cluster.nodes == 1
+        self.is_unprotected(now)
             && not_voting(Some(&self.marker), &run.id, now).is_none()
-            && self.recovery.as_ref().is_some_and(is_allowed)
+            && self.recovery.as_ref().is_some_and(|it| !it.is_promoted(run))
+    }
+
+    /// Whether the node does not vote, and a client with `init=test` may change that.
+    pub(crate) fn may_skip_wait(&self, run: &ServerRun, now: WallTime) -> bool {
+        self.is_unprotected(now) && self.not_voting(run, now).is_some()
+    }
+
+    /// Whether this is a single node on whose recovery wait no lease relies.
+    fn is_unprotected(&self, now: WallTime) -> bool {
+        let has_none =
+            |it: &ClusterSettings| it.recovery_wait.is_zero() && it.protected_until <= now;
+        self.marker.cluster.nodes == 1 && self.settings().is_some_and(has_none)
     }
 
     /// The generations that go with the node's replies.

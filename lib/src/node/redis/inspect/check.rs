@@ -4,6 +4,8 @@
 //! A check takes two or three round trips. Commands don't wait for it, except on a new connection, and after the
 //! client was idle or suspended.
 
+mod init;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +17,7 @@ use crate::core::members::admission::{ServerFacts, admit_marked, unfit, unfit_by
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::{Marked, StoredMarker};
 use crate::core::members::marker::{DataLoss, MarkerCommand};
+use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::Admission;
 use crate::node::redis::client_context::ClientContext;
@@ -23,6 +26,8 @@ use crate::node::redis::connect::info::Facts;
 
 /// Commands wait for at most this long after a marker was restored.
 const LONGEST_RESTORE: Duration = Duration::from_millis(200);
+/// The range of tokens that the first requests need then.
+const TOKEN_ROOM: Duration = Duration::from_millis(2);
 
 /// The result of a check.
 pub(crate) struct Check {
@@ -37,6 +42,7 @@ pub(crate) struct Checker {
     pub(crate) connection: Connection,
     pub(crate) context: Arc<ClientContext>,
     pub(crate) node: usize,
+    pub(crate) id: NodeId,
     /// Facts from after this moment need not be read again.
     pub(crate) facts_after: Moment,
     pub(crate) has_commands: bool,
@@ -119,7 +125,10 @@ impl Checker {
         let joins_format_2 = context.cluster().is_some_and(|known| known.settings.is_none());
         let problem =
             unfit_by_eviction(facts, &found.marked, joins_format_2, connection.latest().may_evict);
-        Ok(problem.filter(|_| !connection.allows_eviction).map_or(Ok(found), Err))
+        match problem.filter(|_| !connection.allows_eviction) {
+            Some(problem) => Ok(Err(problem)),
+            None => Box::pin(self.apply_init(found)).await,
+        }
     }
 
     fn admit(&self, facts: &ServerFacts, state: &Marked) -> (Admission, Option<DataLoss>) {
@@ -155,14 +164,19 @@ impl Checker {
             (None, None) => Change::Command(MarkerCommand::Guard(loss)),
         };
         let found = self.connection.change(found, &change).await?;
-        if let (Change::Restore(_), Marked { time, stored: Some(stored), .. }) =
-            (change, &found.marked)
-        {
-            // Until then, each token is too low or too far ahead.
-            let floor = WallTime::from_micros(stored.marker.floor_base.as_u64());
-            let left = floor.saturating_since(time.plus(stored.token_lead()));
-            tokio::time::sleep(left.min(LONGEST_RESTORE) + Duration::from_millis(2)).await;
+        if matches!(change, Change::Restore(_)) {
+            until_tokens_fit(&found.marked).await;
         }
         Ok(found)
+    }
+}
+
+/// Waits while each token is too low or too far ahead, for a node that votes at once after a loss of data.
+async fn until_tokens_fit(Marked { time, stored, .. }: &Marked) {
+    let Some(stored) = stored else { return };
+    let floor = WallTime::from_micros(stored.marker.floor_base.as_u64()).plus(TOKEN_ROOM);
+    let left = floor.saturating_since(time.plus(stored.token_lead()));
+    if !left.is_zero() {
+        tokio::time::sleep(left.min(LONGEST_RESTORE)).await;
     }
 }

@@ -48,6 +48,7 @@ impl Session<'_> {
             connection: self.connection.clone(),
             context: Arc::clone(&self.task.context),
             node: self.task.index,
+            id: self.task.id.clone(),
             facts_after,
             has_commands: self.has_commands,
             voting: self.voting.clone(),
@@ -72,8 +73,9 @@ impl Session<'_> {
         let evicted = state.as_ref().and_then(Marked::eviction_problem).map(str::to_owned);
         let mut warnings: Vec<_> =
             facts.warnings().into_iter().chain(self.discovery.warning()).chain(evicted).collect();
-        let format = state.as_ref().and_then(|state| Some(state.stored.as_ref()?.format()));
-        if format == Some(4) && self.task.context.forbids_reclaims() {
+        let stored = state.as_ref().and_then(|state| state.stored.as_ref());
+        warnings.extend(environment.settings.init.zip(stored).and_then(|(it, of)| it.mismatch(of)));
+        if stored.is_some_and(|it| it.format() == 4) && self.task.context.forbids_reclaims() {
             warnings.push(UNFENCED.to_owned());
         }
         let (version, warnings) = (&*facts.version, &*warnings);

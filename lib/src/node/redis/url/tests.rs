@@ -75,7 +75,7 @@ fn what_would_be_ignored_is_refused() {
         "rediss://host/#other",
         "unix:///r.sock?password=x",
     ] {
-        assert_eq!(address(url), Err(PARAMETERS.to_owned()), "{url}");
+        assert!(address(url).unwrap_err().ends_with(PARAMETERS), "{url}");
     }
     for url in ["", "host", "host:6379", "http://host", "redis://", "redis://:a"] {
         assert_eq!(address(url), Err(NOT_A_URL.to_owned()), "{url}");
@@ -118,7 +118,15 @@ fn each_mistake_has_its_own_error() {
         ("http+cluster://a", NOT_A_URL),
         ("redis+cluster://a/1", NO_DATABASE),
         ("redis+cluster://a?prefix={x}", PREFIX),
-        ("redis+cluster://a?sentinel_password=x", PARAMETERS),
+        ("redis+cluster://a?sentinel_password=x", &format!("sentinel_password: {PARAMETERS}")),
+        ("redis://a?ssl=true", &format!("ssl: {PARAMETERS}")),
+        ("redis://a?family=0?init=30s", &format!("family: {PARAMETERS}")),
+        ("redis://user:12?secret=x@a", PARAMETERS),
+        ("unix:///r.sock?pass=a&secret=x", PARAMETERS),
+        ("redis://a?init=30", parameters::INIT),
+        ("redis://a?init=0s", parameters::INIT),
+        ("redis://a?init=1M", parameters::INIT),
+        ("redis://a?init=test&init=30s", parameters::INIT_TWICE),
         ("redis://a?prefix=%0A", PREFIX),
         ("redis://a?prefix=ä", PREFIX),
         (&format!("redis://a?prefix={}", "x".repeat(65)), PREFIX),
@@ -127,4 +135,12 @@ fn each_mistake_has_its_own_error() {
     ] {
         assert_eq!(address(url), Err(problem.to_owned()), "{url}");
     }
+}
+
+#[test]
+fn the_timeouts_and_pool_sizes_of_other_clients_are_ignored() {
+    let target =
+        parse("redis://a/2?family=0&socket_timeout=5&init=1m30s&connectTimeout=9&pool_size=3");
+    assert_eq!(target.id().as_str(), "a:6379/2");
+    assert_eq!(target.init.unwrap().to_string(), "init=90s");
 }

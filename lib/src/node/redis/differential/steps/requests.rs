@@ -156,6 +156,7 @@ impl Steps {
                 MarkerCommand::Guard(loss),
             ])),
             C::Guard => Change::Guard(loss, settings),
+            C::VoteAtOnce => Change::VoteAtOnce(loss, settings),
             C::Restore => Change::Restore(Box::new(self.marker())),
             C::Activate => Change::Activate { nonce: "nonce".to_owned(), position, settings },
             C::Upgrade => Change::Upgrade { position, settings },

@@ -1,0 +1,62 @@
+//! Applies the parameter `init` of the URL to the server of a check.
+//!
+//! Invariant: a server that is refused for its limits stays unchanged. An operator's commands initialise nothing here.
+
+use super::Checker;
+use crate::core::members::init::Init;
+use crate::core::members::marker::ClusterInfo;
+use crate::core::members::marker::stored::Marked;
+use crate::core::members::settings::address_hash;
+use crate::core::vote::Fault;
+use crate::entropy::uuid_v7;
+use crate::node::redis::inspect::marker::Found;
+use crate::observer::Event;
+
+impl Checker {
+    /// The marker after that, or why the server can't be used.
+    pub(super) async fn apply_init(
+        &mut self,
+        mut found: Found,
+    ) -> Result<Result<Found, String>, Fault> {
+        let init = self.context.environment.settings.init.filter(|_| !self.context.is_dropped());
+        let Some(init) = init else { return Ok(Ok(found)) };
+        let (known, Marked { time, run, stored }) = (self.context.cluster(), &found.marked);
+        let is_due = match stored {
+            Some(stored) => init == Init::Test && stored.may_skip_wait(run, *time),
+            // A client that knows the cluster guards the server with the settings that it remembers.
+            None => init == Init::Test || known.is_none(),
+        };
+        if is_due {
+            found = self.initialise(init).await?;
+        }
+        // Running clients follow `cluster set`, so that it ends no holder.
+        let stored = found.marked.stored.as_ref().filter(|it| {
+            it.marker.nonce.is_none()
+                && known.is_none_or(|known| known.cluster != it.marker.cluster)
+        });
+        if let Some(problem) = stored.and_then(|stored| init.mismatch(stored)) {
+            return Ok(Err(problem));
+        }
+        if init == Init::Test {
+            super::until_tokens_fit(&found.marked).await;
+        }
+        Ok(Ok(found))
+    }
+
+    async fn initialise(&mut self, init: Init) -> Result<Found, Fault> {
+        let found = self.connection.find_marker(true).await?;
+        let (environment, now) = (&self.context.environment, found.marked.time);
+        let id = uuid_v7(&*environment.entropy, now).to_string();
+        let known = self.context.cluster();
+        let known = known.and_then(|it| Some((it.cluster.clone(), it.settings.clone()?)));
+        let (cluster, settings) = known.unwrap_or_else(|| {
+            let cluster = ClusterInfo { id: id.clone(), nodes: 1, max_lease: init.limits().0 };
+            (cluster, init.settings(address_hash(&self.id), now))
+        });
+        let found = self.connection.change(found, &init.change(cluster, settings)).await?;
+        if found.marked.marker().is_some_and(|marker| marker.cluster.id == id) {
+            environment.event(&Event::Initialised { node: &self.id, notice: &init.notice() });
+        }
+        Ok(found)
+    }
+}
