@@ -48,6 +48,8 @@ const CHECK_TICKS: u32 = 20;
 const HEARTBEAT_TICKS: u32 = 4;
 /// An idle session checks the server itself if the upkeep has not read the marker for this long.
 const MAX_MARKER_AGE: Duration = Duration::from_secs(7);
+/// The first vote after a rest may need a name look-up, a connection with TLS and a login, and then its own round trip.
+const WAKE_UP_ROUND_TRIPS: u32 = 8;
 
 pub(super) struct Session<'a> {
     task: &'a mut NodeTask,
@@ -251,7 +253,13 @@ impl<'a> Session<'a> {
 
     /// Whether the node votes, and the client has no use for it at present.
     fn is_idle(&self, now: Moment) -> bool {
-        self.voting.is_some() && self.activity.is_idle(now)
+        self.voting.is_some() && self.activity.is_idle(now) && !self.is_far()
+    }
+
+    /// Whether a request after a rest would take most of its timeout, so that the session must stay ready.
+    fn is_far(&self) -> bool {
+        let timeout = self.task.context.environment.settings.node_timeout;
+        self.connection.known.round_trip() * WAKE_UP_ROUND_TRIPS > timeout
     }
 
     /// Looks at the upkeep's last answer, which saves an idle session its own requests.
@@ -290,6 +298,9 @@ impl<'a> Session<'a> {
             || self.connection.listener.is_closed();
         if is_due || has_changed || self.needs_check || !self.is_member() {
             self.begin_check();
+        }
+        if self.is_far() {
+            self.discovery.used();
         }
         self.discovery.tick(now, is_idle);
         if !is_idle && self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.writes.is_empty() {

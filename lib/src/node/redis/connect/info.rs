@@ -1,5 +1,7 @@
 //! Reads a server's answers to `INFO`, and keeps the facts that all users of its connection need.
 
+use std::time::Duration;
+
 use parking_lot::Mutex;
 use redis::{Pipeline, RedisResult, Value};
 
@@ -94,6 +96,8 @@ pub(crate) struct Facts {
 #[derive(Default)]
 pub(crate) struct Known {
     latest: Mutex<(Latest, [String; CHECKED_FIELDS.len()])>,
+    /// The times of the last reads of the marker.
+    round_trips: Mutex<[Option<Duration>; 3]>,
     /// Locked while it is read from the server, so that the others wait for the result.
     pub(crate) facts: tokio::sync::Mutex<Option<Facts>>,
 }
@@ -101,6 +105,17 @@ pub(crate) struct Known {
 impl Known {
     pub(crate) fn latest(&self) -> Latest {
         self.latest.lock().0
+    }
+
+    /// The server's distance: the shortest of the last round trips, since the others include waiting.
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.round_trips.lock().iter().flatten().copied().min().unwrap_or_default()
+    }
+
+    pub(crate) fn note_round_trip(&self, time: Duration) {
+        let mut last = self.round_trips.lock();
+        last.rotate_right(1);
+        last[0] = Some(time);
     }
 
     /// Notes that the whole answer to a write with a vote has come.

@@ -121,6 +121,8 @@ impl<'a> Pair<'a> {
         let steps = Steps::new(seed, &server.connection.run_id);
         server.reset(steps.channels).await;
         let (clock, published) = (Arc::<StoppedClock>::default(), Arc::<Mutex<Vec<_>>>::default());
+        // Otherwise the times in a marker would depend on the round trip.
+        server.connection.clock = clock.clone();
         let memory = MemoryNode::new(&server.connection.run_id, clock.clone());
         let lines = Arc::clone(&published);
         let on_release = Arc::new(move |number| lines.lock().push(format!("published {number:?}")));

@@ -21,7 +21,8 @@ use crate::node::redis::format;
 use crate::node::redis::format::unreadable;
 use crate::node::redis::ops::commands;
 
-/// A marker must be written within this time after it was read. Each further try has four times as long.
+/// A marker must be written within this time after it was read, or within two round trips. Each further try has four
+/// times as long.
 pub(crate) const SHORTEST_ALLOWANCE: Duration = Duration::from_millis(50);
 /// With a longer one, the clock would seem to have stepped back.
 const LONGEST_ALLOWANCE: Duration = Duration::from_secs(2);
@@ -132,10 +133,12 @@ impl Connection {
             let mut read = Pipeline::new();
             // The time is read after the marker, since a change counts from that time on.
             read.cmd("GET").arg(self.keys.marker()).cmd("TIME");
-            let all = Sections::All { asked_at: self.clock.now() };
+            let asked_at = self.clock.now();
+            let all = Sections::All { asked_at };
             let sections = if with_info { all } else { Sections::NONE };
             sections.add_to(&mut read);
             let mut answers = self.send(&read).await?;
+            self.known.note_round_trip(self.clock.now().saturating_since(asked_at));
             let run = self.run(sections, &mut answers)?;
             let found = Found::new(&answers, run)?;
             if sections.cover(self.sections_for(found.marked.stored.as_ref())) {
@@ -151,7 +154,8 @@ impl Connection {
         mut found: Found,
         change: &Change,
     ) -> Result<Found, Fault> {
-        let mut allowance = SHORTEST_ALLOWANCE;
+        let mut allowance =
+            (2 * self.known.round_trip()).clamp(SHORTEST_ALLOWANCE, LONGEST_ALLOWANCE);
         for _ in 0..=MAX_TRIES {
             let Marked { time, run, stored } = &found.marked;
             let latest = time.plus(allowance);
