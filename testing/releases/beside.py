@@ -1,5 +1,5 @@
 #!/usr/bin/env -S python3 -B
-"""Runs a release and the current version on the same five nodes, and upgrades them while locks are held.
+"""Runs a release and the current version on the same nodes, and upgrades them while locks are held.
 
     testing/releases/beside.py            the last release
     testing/releases/beside.py b389d16
@@ -21,7 +21,7 @@ from pathlib import Path
 import scenario
 from services import ROOT, TARGET, Json, Proxy, World, build, expect, program_of, until
 
-LAST_RELEASE = "5d5406dc"
+LAST_RELEASE = "599c39fc"
 MAX_LEASE = 60_000
 
 
@@ -70,9 +70,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("release", nargs="?", default=LAST_RELEASE, help="a commit, or the path of its program")
     parser.add_argument("--current", type=Path, help="the current program, so that it is not built")
+    parser.add_argument("--nodes", type=int, choices=[1, 5], default=5, help="the number of nodes")
     args = parser.parse_args()
     release, current = program_of(args.release), args.current or build(ROOT, TARGET)
-    with World() as world:
+    with World(args.nodes) as world:
         old, facts = scenario.write(world, release, MAX_LEASE)
         # The last node was guarded. Format 3 has rebuilt it.
         voting = 5 if world.has_rebuilds() else 4
@@ -92,7 +93,7 @@ def main() -> None:
             expect(401, new.lock("acquire", key, {"key": "any"}))
         print(f"ok: {len(facts['revoked'])} deleted API keys are refused")
         nodes = json.loads(world.run(current, "cluster", "status", "--json"))
-        if [(node["maxLease"], node["votes"]) for node in nodes] != [(MAX_LEASE, at < voting) for at in range(5)]:
+        if [(node["maxLease"], node["votes"]) for node in nodes] != [(MAX_LEASE, at < voting) for at in range(args.nodes)]:
             raise AssertionError(f"the maximum lease or the guard of the last node has changed: {nodes}")
         print("ok: the maximum lease and the guard are kept")
         scenario.attempt([new], facts, 35)

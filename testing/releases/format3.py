@@ -48,6 +48,8 @@ def write(world: World, program: Path, proxy: Proxy, facts: Json) -> None:
     locks = Locks(proxy, facts)
     for kind in [readers, permits, conversions, several, minimum_holds, revocations]:
         kind(locks)
+    if len(world.nodes) == 1:
+        return
     # So the last node has what a rebuild stores.
     world.nodes[4].stop()
     world.nodes[4].start()

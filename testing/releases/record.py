@@ -1,5 +1,5 @@
 #!/usr/bin/env -S python3 -B
-"""Records the data that a release writes to five nodes, for the tests in proxy/tests/it/releases/.
+"""Records the data that a release writes to its nodes, for the tests in proxy/tests/it/releases/.
 
     testing/releases/record.py 5d5406dc testing/releases/5d5406dc
 
@@ -25,9 +25,10 @@ def main() -> None:
     parser.add_argument("release", help="a commit, or the path of its program")
     parser.add_argument("folder", type=Path, help="where to write the data set")
     parser.add_argument("--by-hand", metavar="RELEASE", help="then delete the markers, and go on with this release")
+    parser.add_argument("--nodes", type=int, choices=[1, 5], default=5, help="the number of nodes")
     args = parser.parse_args()
     program = program_of(args.release)
-    with World() as world:
+    with World(args.nodes) as world:
         proxies, facts = scenario.write(world, program, MAX_LEASE)
         for proxy in proxies:
             proxy.stop()

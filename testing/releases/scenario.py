@@ -4,6 +4,7 @@ import time
 from pathlib import Path
 
 import format3
+import format4
 from services import LICENCE, Json, Proxy, World, expect, until
 
 
@@ -13,10 +14,11 @@ def write(world: World, program: Path, max_lease: int) -> tuple[list[Proxy], Jso
     if world.has_rebuilds():
         world.run(program, "cluster", "set", "--recovery-wait", f"{max_lease - 1000}ms")
     proxies = [Proxy(program, world), Proxy(program, world)]
-    # The last node loses its data, so it is guarded. From format 3 on, it is then rebuilt.
-    world.nodes[4].stop()
-    world.nodes[4].start()
-    until("the node is guarded", lambda: world.nodes[4].command("EXISTS", "everlock~marker"))
+    if len(world.nodes) > 1:
+        # The last node loses its data, so it is guarded. From format 3 on, it is then rebuilt.
+        world.nodes[4].stop()
+        world.nodes[4].start()
+        until("the node is guarded", lambda: world.nodes[4].command("EXISTS", "everlock~marker"))
 
     def issue() -> str:
         return world.run(program, "keys", "issue", "--identity", "acme")
@@ -34,6 +36,8 @@ def write(world: World, program: Path, max_lease: int) -> tuple[list[Proxy], Jso
     if world.has_rebuilds():
         format3.write(world, program, proxies[0], facts)
     until("the usage is stored", lambda: usage(proxies[1], facts) == facts["attempts"])
+    if world.has_reclaims():
+        format4.write(world, program, proxies, facts)
     return proxies, facts
 
 

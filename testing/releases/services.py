@@ -202,14 +202,14 @@ class Proxy:
 
 
 class World(ExitStack):
-    """Five nodes and Polar. All processes end with the `with` block."""
+    """The nodes and Polar. All processes end with the `with` block."""
 
-    def __init__(self) -> None:
+    def __init__(self, nodes: int) -> None:
         super().__init__()
         folder = self.enter_context(TemporaryDirectory())
         self.polar = Polar()
         self.nodes: list[Node] = []
-        for _ in range(5):
+        for _ in range(nodes):
             self.nodes.append(Node(folder))
             self.callback(self.nodes[-1].stop)
         self.environment = {
@@ -232,3 +232,6 @@ class World(ExitStack):
     def has_rebuilds(self) -> bool:
         """Whether the nodes have format 3 or a later one."""
         return not self.has_format_1() and int(self.nodes[0].command("GET", "everlock~marker").split()[0]) >= 3
+
+    def has_reclaims(self) -> bool:
+        return self.has_rebuilds() and bool(self.nodes[0].command("GET", "everlock~marker").startswith(b"4 "))

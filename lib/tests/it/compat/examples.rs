@@ -137,6 +137,20 @@ mod v5d5406dc {
     }
 }
 
+/// Those that 5d5406dc lacks.
+mod v599c39fc {
+    use super::{servers, simulated};
+
+    examples! { "599c39fc";
+        docs_rust,
+        docs_rust_2 => refresh(&super::simulated(3).await.1).await.unwrap(),
+        docs_rust_3,
+        cluster_moving => example().await.unwrap(),
+        redlock_force,
+        sync_guard,
+    }
+}
+
 /// Five Redis servers that are initialised.
 async fn servers() -> RedisCluster {
     real(5).await.0

@@ -32,6 +32,11 @@ async fn those_of_5d5406dc_work() {
     replay("5d5406dc").await;
 }
 
+#[tokio::test]
+async fn those_of_599c39fc_work() {
+    replay("599c39fc").await;
+}
+
 async fn replay(release: &str) {
     let fixture = |extension: &str| {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/command_lines");

@@ -83,7 +83,7 @@ pub(super) fn start(name: &str) -> (RedisCluster, Facts) {
     (nodes, facts)
 }
 
-/// Replaces the data of five nodes. Their clocks have reached all tokens, as format 3 requires.
+/// Replaces the data of the nodes. Their clocks have reached all tokens, as format 3 requires.
 pub(super) fn load(name: &str, nodes: &RedisCluster) -> Facts {
     load_with(name, nodes, false)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use everlock_testkit::{FakePolar, PolarLicence, RedisCluster, eventually};
 use serde_json::{Value, json};
 
-use super::data_set::{Facts, Lock, VOTING, load_with, start};
+use super::data_set::{Facts, Lock, VOTING, load, load_with, start};
 use crate::identity::licences::{CUSTOMER, licence, licensed};
 use crate::identity::setup::Holder;
 use crate::support::{Answer, Proxy, SOON, cluster};
@@ -24,6 +24,18 @@ async fn the_data_of_bc491ef_is_whole_after_the_upgrade() {
 async fn the_data_of_5d5406dc_is_whole() {
     let (nodes, facts) = start("5d5406dc");
     check_data(&nodes, &facts, 5).await;
+}
+
+#[tokio::test]
+async fn the_data_of_599c39fc_is_whole() {
+    let (nodes, facts) = start("599c39fc");
+    check_data(&nodes, &facts, 5).await;
+}
+
+#[tokio::test]
+async fn the_data_of_599c39fc_is_whole_in_format_4() {
+    let node = RedisCluster::start(1);
+    check_data(&node, &load("599c39fc-one-node", &node), 1).await;
 }
 
 #[tokio::test]
@@ -87,9 +99,9 @@ async fn check(name: &str, voting: usize) {
 async fn check_data(nodes: &RedisCluster, facts: &Facts, voting: usize) {
     let (_, output) = cluster("status", &nodes.urls(), &["--json"]).await;
     let status: Value = serde_json::from_str(&output).unwrap();
-    for node in 0..5 {
+    for node in 0..nodes.len() {
         assert_eq!(status[node]["maxLease"], facts.max_lease, "{output}");
-        assert_eq!(status[node]["format"], 3, "{output}");
+        assert_eq!(status[node]["format"], if nodes.len() == 1 { 4 } else { 3 }, "{output}");
         assert_eq!(status[node]["votes"], node < voting, "{output}");
     }
 

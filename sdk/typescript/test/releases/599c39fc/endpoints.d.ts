@@ -1,0 +1,5 @@
+export declare class Endpoints {
+    constructor(given: string);
+    get current(): string;
+    avoid(url: string): void;
+}
