@@ -55,7 +55,10 @@ impl NodeState {
             self.locks.remove(resource);
         }
         let holder = tombstone.then(|| Holder::of_lock(owner.as_str()));
-        self.record_release(reading, (resource, holder), entry, up_to, life);
+        // The highest number stands for any. No acquire could get above it.
+        if up_to < Call::MAX_NUMBER {
+            self.record_release(reading, (resource, holder), entry, up_to, life);
+        }
         vote
     }
 
@@ -95,11 +98,11 @@ impl NodeState {
         let before = self.lock(resource, now).map(|lock| (lock.entry, lock.expires));
         let vote = self.release(reading, resource, owner, up_to, false);
         if !matches!(vote, Vote::Newer { .. }) {
+            self.tokens.raise(resource, FencingToken::new(up_to));
             let holder = (resource, Holder::of_lock(owner.as_str()));
             self.tombstones.leave(reading, holder, Tombstone::of_job(up_to), Duration::ZERO);
         }
         if let (Vote::Released { .. }, Some((entry, expires))) = (&vote, before) {
-            self.tokens.raise(resource, FencingToken::new(up_to));
             let expires = expires.min(now.plus(rest(min_hold, entry.since(), up_to)));
             if expires > now && !is_revoked {
                 let finished = StoredOwner::Finished(owner.as_str()).id();

@@ -17,7 +17,7 @@ use std::ops::Range;
 use everlock::cluster::Cluster;
 use everlock::entropy::SystemEntropy;
 use everlock::node::memory::MemoryNode;
-use everlock::protocol::{Entry, NodeState};
+use everlock::protocol::NodeState;
 use everlock_testkit::nodes::conformance::release;
 
 use prelude::*;
@@ -173,8 +173,7 @@ impl World {
     pub(crate) fn lose(&self, grant: &Grant, nodes: Range<usize>) {
         for node in &self.memory[nodes] {
             let (resource, owner) = (grant.resource().clone(), grant.owner().clone());
-            let number = node.read(|data, now| data.entry(&resource, now).map(Entry::number));
-            node.apply(&release(resource, owner, number.unwrap_or_default(), false));
+            node.apply(&release(resource, owner, u64::MAX, false));
         }
     }
 

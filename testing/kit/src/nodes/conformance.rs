@@ -350,6 +350,7 @@ macro_rules! node_conformance {
             tokens::tokens_are_kept_for_an_hour
             tokens::old_tokens_are_rejected_after_a_data_loss
             release::a_release_keeps_a_newer_lock
+            release::a_release_of_any_number_leaves_the_lock_free
             release::a_release_without_a_lock_raises_the_highest_token
             release::releases_are_published_on_request
             extend::an_extension_keeps_the_longer_lease

@@ -12,7 +12,7 @@ local value, named = redis.pcall('GET', lock), first:sub(1, 16)
 local found = value and not ARGV[2] and value.sub and value:sub(17, 23) == ':OWN_TAG' and value:sub(1, 16)
 if found and (found == named or found < named and value:byte(34) == 32) and value:sub(35) == first:sub(18) then
   redis.call('DEL', lock)
-  if found ~= named then redis.pcall('ZADD', KEYS[1], 'GT', named, lock) end
+  if found ~= named and named ~= '9999999999999999' then redis.pcall('ZADD', KEYS[1], 'GT', named, lock) end
   local subscribers = first:byte(17) < 44 and redis.pcall('PUBLISH', 'CHANNEL' .. lock, named) or 0
   if subscribers == 0 then return value end
   return {'released', value, type(subscribers) == 'number' and subscribers or -1}
@@ -42,7 +42,8 @@ local function release(key, order, held)
   if is_own then call('DEL', key) end
   local is_call = kind == ':' and sub(held, 18, 23) ~= 'COPY_TAG'
   -- The next acquire must get a higher number. That of a call is recorded already, by its token.
-  if not is_call or own ~= number then redis.pcall('ZADD', KEYS[1], 'GT', number, key) end
+  -- The highest number stands for any. No acquire could get above it.
+  if (not is_call or own ~= number) and number ~= '9999999999999999' then redis.pcall('ZADD', KEYS[1], 'GT', number, key) end
   -- Unless the node had just the call, a late request or a copy may be under way to it.
   if not is_call and (sign == '+' or sign == '-') then
     local tokens, holder, since = KEYS[1], 'w' .. owner, number

@@ -35,6 +35,15 @@ pub async fn a_release_without_a_lock_raises_the_highest_token(make: Make<'_>) {
     assert_eq!(bench.acquire("b", 2, 9).await, floor(9));
 }
 
+pub async fn a_release_of_any_number_leaves_the_lock_free(make: Make<'_>) {
+    let bench = Bench::open(make).await;
+    let release = || super::release(bench.resource.clone(), owner("a"), u64::MAX, false);
+    bench.set("a", 1, 1).await;
+    assert_eq!(bench.ask(release()).await, Vote::Released { since: Some(bench.number(1)) });
+    assert_eq!(bench.ask(release()).await, Vote::Absent);
+    assert_eq!(bench.acquire("b", 2, 2).await, Vote::Granted);
+}
+
 pub async fn releases_are_published_on_request(make: Make<'_>) {
     let bench = Bench::open(make).await;
     let mut releases = Releases::subscribe(&bench).await;
