@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::NodeState;
+use super::holders::Holder;
+use super::shares::Key;
 use super::ticket_queue::count;
 use crate::core::names::Resource;
 use crate::core::operator::survey::{ListedKind, Seen, SeenHolder};
@@ -56,6 +58,16 @@ impl NodeState {
         most: Duration,
         now: WallTime,
     ) -> bool {
+        if self.open(name, now) == Key::Shared {
+            let (id, expires) = ((owner.into(), false), now.plus(most));
+            let reader = self.entry_of(name, &id).filter(|reader| reader.expires > expires);
+            let Some(reader) = reader.cloned() else { return true };
+            let is_revoked = self.if_revoked(name, owner, reader.entry, now).is_some();
+            if is_revoked {
+                self.put_entry(name, id, Holder { expires, ..reader });
+            }
+            return is_revoked;
+        }
         let Some(lock) = self.lock(name, now).filter(|lock| lock.owner.as_str() == owner) else {
             return true;
         };

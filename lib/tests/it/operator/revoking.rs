@@ -288,3 +288,26 @@ async fn fifty_conversions_do_not_escape_their_revocations_with_a_dead_node() {
     };
     join_all((0..50).map(race)).await;
 }
+
+#[tokio::test]
+async fn a_revocation_ends_the_minimum_hold_that_a_downgrade_has_kept() {
+    let (_cluster, on_servers) = real_for_a_crowd(3).await;
+    let (_world, in_memory, _) = pair_of_format(3, 3).await;
+    for client in [on_servers, in_memory] {
+        let own = || once().owner(OwnerId::new("daily").unwrap()).retries(20);
+        let _writer = client.acquire("r", own().kept_by_nodes(24 * 60 * MINUTE)).await.unwrap();
+        let reader = client.acquire("r", own().downgrade()).await.unwrap();
+        let other = client.acquire("r", once().shared().retries(20)).await.unwrap();
+        client.drained(SLOW_STEP).await;
+        let acquisition = listed(&client, "r").await[0].holders[0].acquisition;
+
+        let stated = client.revoke("r", acquisition).await.unwrap().holders[0].remaining;
+        assert_eq!(stated, client.max_lease());
+        client.extend(&other, MINUTE).await.unwrap();
+        client.release(&other).await.unwrap();
+        is_revoked(client.extend(&reader, MINUTE).await);
+        let refusal = client.acquire("r", once()).await.unwrap_err();
+        let Error::Contended { retry_after, .. } = refusal else { panic!("{refusal:?}") };
+        assert!(Some(reader.remaining()) < retry_after && retry_after <= stated, "{refusal:?}");
+    }
+}

@@ -179,7 +179,7 @@ impl Theme {
                     (O::CopyShare, 1),
                     (O::Revoke, 1),
                 ],
-                &[],
+                &[R::Shorten],
                 &[],
             ),
             Self::OldPermits => {

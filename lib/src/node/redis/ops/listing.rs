@@ -8,6 +8,7 @@ use std::time::Duration;
 use redis::{Pipeline, Value};
 
 use super::rebuilding::unreadable;
+use super::shares;
 use crate::core::names::Resource;
 use crate::core::operator::survey::{Seen, SeenHolder};
 use crate::core::time::millis_ceil;
@@ -47,8 +48,7 @@ impl Connection {
         most: Duration,
     ) -> Result<Response, Fault> {
         let mut write = Pipeline::new();
-        let call =
-            script(&mut write, &SHORTEN, &[&*self.keys.of(lock.as_str()), self.keys.tokens()]);
+        let call = shares::call(&mut write, &SHORTEN, (&self.keys, lock));
         call.arg(owner).arg(millis_ceil(most));
         self.call(&SHORTEN, &write).await.map(Response::Done)
     }

@@ -39,7 +39,8 @@ impl Reading<'_> {
             ListedKind::Exclusive if target.remaining.is_zero() => {
                 self.delete_finished(redlock, target).await
             }
-            ListedKind::Exclusive if target.remaining > most => self.shorten(target, most).await,
+            // A downgrade passes the minimum on to the reader.
+            _ if target.remaining > most => self.shorten(target, most).await,
             _ => Ok(()),
         }
     }

@@ -44,7 +44,7 @@ impl Steps {
             },
             R::Lacking => Request::Lacking(self.locks()[..=self.dice.index(2)].into()),
             R::Shorten => {
-                let subject = self.subject(data, false);
+                let subject = self.subject(data, !data.shares.is_empty());
                 let owner = subject.owner.as_str().to_owned();
                 Request::Shorten { lock: subject.lock, owner, most: self.lease(data) }
             }
