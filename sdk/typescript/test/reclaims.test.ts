@@ -27,3 +27,17 @@ test("each kind of lock outlives a restart", async (context) => {
   // The release of a lost lock rejects.
   await Promise.all(locks.map((lock) => lock.release()));
 });
+
+test("work that ends within its validity succeeds, although the server has lost its lock", async (context) => {
+  const server = await singleProxy("5m");
+  context.after(() => server.stop());
+  const everlock = new Everlock({ endpoint: server.url, onReleaseFailure: (error) => assert.fail(error) });
+  const waits = async (): Promise<boolean> =>
+    (await fetch(`${server.url}/readyz?for=holders`)).ok && !(await fetch(`${server.url}/readyz`)).ok;
+  const result = await everlock.withLock({ key: "k", lease: 300_000 }, async () => {
+    await server.restart();
+    await eventually("the node waits", waits);
+    return "done";
+  });
+  assert.equal(result, "done");
+});

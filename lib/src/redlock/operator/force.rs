@@ -3,7 +3,7 @@
 //! These are ordinary releases. So they leave the records that keep copies and rebuilds from restoring the values, and
 //! the next token is higher. `core/operator/force.rs` chooses them.
 //!
-//! Invariant: it succeeds only if a quorum of nodes answers, and none that answers has any of these values left.
+//! Invariant: it succeeds only if a quorum of nodes votes, and none that answers has any of these values left.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -160,7 +160,10 @@ impl Inner {
 
     async fn read_keys(&self, keys: Arc<[Resource]>) -> Result<Reading, Error> {
         let nodes: Vec<_> = (0..self.nodes.len()).collect();
-        let (answers, failures) = self.survey(&nodes, &keys, self.settings.node_timeout).await;
+        let survey = self.survey(&nodes, &keys, self.settings.node_timeout);
+        let ((answers, failures), voters) = tokio::join!(survey, self.voters());
+        // Nodes that wait may have forgotten the holder, and a single one lets it reclaim its lock.
+        voters?;
         if answers.len() < self.quorum() {
             return Err(self.too_few(failures));
         }

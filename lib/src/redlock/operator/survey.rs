@@ -106,7 +106,14 @@ impl Inner {
         if !serves(&*self.nodes[node]) {
             return Err(Vote::Failed(Fault::unsent(FaultKind::Unreachable, "not in use")));
         }
-        let marked = self.reader(node, timeout).mark(Change::READ).await.map_err(Vote::Failed)?;
+        let read =
+            async || self.reader(node, timeout).mark(Change::READ).await.map_err(Vote::Failed);
+        let mut marked = read().await?;
+        if !matches!(marked.not_voting(), None | Some(NotVoting::Guarded(_))) {
+            // No client has noticed the loss of data. The check begins the wait, so that its end is known.
+            let _ = tokio::time::timeout(timeout, self.nodes[node].check()).await;
+            marked = read().await?;
+        }
         match marked.not_voting() {
             None => Ok(marked),
             Some(NotVoting::Guarded(left)) => {
@@ -125,6 +132,13 @@ impl Inner {
             return Err(self.too_few(failures.filter_map(|(node, it)| Some((node, it.err()?)))));
         }
         Ok(all.into_iter().enumerate().filter_map(|(node, it)| Some((node, it.ok()?))).collect())
+    }
+
+    /// Whether a quorum of nodes waits after a loss of data.
+    pub(crate) async fn is_paused(&self) -> bool {
+        let all = (0..self.nodes.len()).map(|node| self.voter(node, self.settings.node_timeout));
+        let all = join_all(all).await;
+        all.iter().filter(|it| matches!(it, Err(Vote::Guarded { .. }))).count() >= self.quorum()
     }
 
     /// The owners of a lock that are revoked, as far as the nodes that answer show it.

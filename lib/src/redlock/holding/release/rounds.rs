@@ -374,7 +374,9 @@ impl Inner {
         let found = || release.freed().zip(release.later.iter().map(is_set));
         let counts = release.counts(replies);
         if counts.done + counts.unknown + counts.pending == 0 {
-            return None;
+            // No other owner gets a lock that these nodes have forgotten, so it may have been valid until now.
+            let is_lock = !replies.votes().any(|vote| vote == Some(&Vote::NotALock));
+            return (is_lock && self.is_paused().await).then_some(HoldOutcome::Done);
         }
         let (mut pings, mut driver) =
             (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
