@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import os
 import re
 import sys
 import threading
@@ -46,6 +47,7 @@ class Lock:
 
     def __init__(self, url: str, key: str, lease: float, api_key: str | None) -> None:
         self.token = 0
+        self._process = os.getpid()
         self._url = url.rstrip("/")
         self._lease = lease
         self._headers = {"Content-Type": "application/json"}
@@ -60,8 +62,14 @@ class Lock:
 
     def remaining(self) -> float:
         """The time for which the work may rely on the lock. Once it is 0, it stays 0."""
+        if self._is_inherited():
+            return 0.0
         with self._validity:
             return max(self._valid_until - now(), 0.0)
+
+    def _is_inherited(self) -> bool:
+        """Whether this is the child of a fork. The lock stays that of the parent."""
+        return os.getpid() != self._process
 
     def _send(self, operation: str, fields: Json, timeout: float) -> tuple[Json, float]:
         """Sends one request. Returns the response, and the end of its validity."""
@@ -149,14 +157,15 @@ def hold(url: str, key: str, *, lease: float = 15, wait: float = 60, api_key: st
         lock._acquire(wait)
         renewals.start()
         yield lock
-        if lock.remaining() == 0:
+        if lock.remaining() == 0 and not lock._is_inherited():
             raise LockError("lost", "the lock has ended before the work")
     finally:
-        lock._is_done.set()
-        # A renewal in progress gets a moment to end. There is none if the acquire has failed.
-        with suppress(RuntimeError):
-            renewals.join(0.5)
-        with lock._validity:
-            lock._valid_until = 0.0
-        # An acquire that has failed may have been granted, too.
-        lock._release()
+        if not lock._is_inherited():
+            lock._is_done.set()
+            # A renewal in progress gets a moment to end. There is none if the acquire has failed.
+            with suppress(RuntimeError):
+                renewals.join(0.5)
+            with lock._validity:
+                lock._valid_until = 0.0
+            # An acquire that has failed may have been granted, too.
+            lock._release()

@@ -1,9 +1,10 @@
 //! Random numbers. No other module draws them, so that tests can replace them by a seeded generator.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
-use rand::rngs::StdRng;
+use rand::rngs::{StdRng, SysRng};
 use rand::{Rng, SeedableRng};
 
 use crate::clock::{Clock as _, SystemClock, WallTime};
@@ -15,13 +16,36 @@ pub trait Entropy: Send + Sync + fmt::Debug {
     fn bits(&self) -> u64;
 }
 
-/// A generator for each thread, seeded by the operating system.
+/// A generator for each thread, seeded by the operating system. The child of a fork gets a new seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemEntropy;
 
 impl Entropy for SystemEntropy {
     fn bits(&self) -> u64 {
-        rand::rng().next_u64()
+        thread_local! {
+            static GENERATOR: RefCell<Generator> = RefCell::new(Generator::new(std::process::id()));
+        }
+        GENERATOR.with_borrow_mut(|generator| generator.bits(std::process::id()))
+    }
+}
+
+/// The numbers of one thread. A fork copies them, and equal owner ids would give two holders.
+struct Generator {
+    process: u32,
+    numbers: StdRng,
+}
+
+impl Generator {
+    fn new(process: u32) -> Self {
+        let numbers = StdRng::try_from_rng(&mut SysRng);
+        Self { process, numbers: numbers.expect("the operating system has random numbers") }
+    }
+
+    fn bits(&mut self, process: u32) -> u64 {
+        if self.process != process {
+            *self = Self::new(process);
+        }
+        self.numbers.next_u64()
     }
 }
 
@@ -87,6 +111,13 @@ mod tests {
     fn fresh_owner_ids_differ() {
         let all: std::collections::BTreeSet<_> = (0..1_000).map(|_| OwnerId::fresh()).collect();
         assert_eq!(all.len(), 1_000);
+    }
+
+    #[test]
+    fn the_children_of_a_fork_draw_other_numbers() {
+        let copy = || Generator { process: 1, numbers: StdRng::seed_from_u64(7) };
+        let [parent, again, child, sibling] = [1, 1, 2, 3].map(|process| copy().bits(process));
+        assert!(parent == again && parent != child && child != sibling);
     }
 
     #[test]

@@ -105,6 +105,21 @@ class ClientTest(unittest.TestCase):
             self.until(lambda: len(lost) > 0)
         self.assertEqual(self.everlock("status", "k"), "free")
 
+    def test_a_forked_child_neither_has_nor_releases_the_lock(self) -> None:
+        program = f"""
+import os, subprocess, sys
+from client import hold
+with hold({self.url!r}, "k", lease={PATIENCE}) as lock:
+    if os.fork() == 0:
+        sys.exit(lock.remaining() > 0)
+    print(os.wait()[1], flush=True)
+    subprocess.run([{EVERLOCK!r}, "status", "k", "--json", "--base-url", {self.url!r}])
+"""
+        code, status = subprocess.check_output([sys.executable, "-c", program], text=True).splitlines()
+        self.assertIn('"locked":true', status)
+        self.assertEqual(code, "0")
+        self.assertEqual(self.everlock("status", "k"), "free")
+
     def test_a_revoked_lock_is_lost_and_released(self) -> None:
         with self.assertRaisesRegex(LockError, "lost"), hold(self.url, "k", lease=9) as lock:
             self.everlock("revoke", "k")
