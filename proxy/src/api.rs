@@ -20,6 +20,7 @@ use std::ops::RangeInclusive;
 
 use everlock::config::{MAX_PERMITS, MAX_TOGETHER};
 use everlock::{LockStatus, Step};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
@@ -32,7 +33,15 @@ use crate::problem::Problem;
 pub(crate) const MAX_KEY_BYTES: usize = 512;
 
 /// Reads the `step` of a request.
-fn check_step(text: Option<&str>) -> Result<Option<Step>, Problem> {
+/// The step that a request names. A program that knows no steps may send the whole response to its acquire with each
+/// request, which the field `acquired` shows. That step is outdated after the first extension, so it is ignored, unless
+/// the program passes on the responses to its extensions, too.
+fn check_step(
+    text: Option<&str>,
+    acquired: Option<IgnoredAny>,
+    extended: Option<IgnoredAny>,
+) -> Result<Option<Step>, Problem> {
+    let text = text.filter(|_| acquired.is_none() || extended.is_some());
     let invalid =
         || Problem::invalid("step is not valid: it takes the step of an earlier response");
     text.map(|text| Step::parse(text).ok_or_else(invalid)).transpose()

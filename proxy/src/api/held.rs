@@ -7,6 +7,7 @@ use everlock::clock::Moment;
 use everlock::config::{MAX_MIN_HOLD, MIN_LEASE};
 use everlock::protocol::NewLease;
 use everlock::{LockRef, MAX_OWNER_BYTES, OwnerId, Receipt, Resource, Step};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
@@ -65,6 +66,11 @@ pub(crate) struct ExtendRequest {
     /// `step` in the last response to an acquire or an extension. A later acquisition of the uuid is not extended.
     #[schema(pattern = r"^[0-9]{1,16}(\.[0-9]{1,16})*$")]
     step: Option<String>,
+    /// See [`check_step`].
+    #[schema(ignore, value_type = Option<bool>)]
+    acquired: Option<IgnoredAny>,
+    #[schema(ignore, value_type = Option<bool>)]
+    extended: Option<IgnoredAny>,
 }
 
 /// A request to release a lock.
@@ -100,6 +106,11 @@ pub(crate) struct ReleaseRequest {
     /// acquisition of the uuid.
     #[schema(pattern = r"^[0-9]{1,16}(\.[0-9]{1,16})*$")]
     step: Option<String>,
+    /// See [`check_step`].
+    #[schema(ignore, value_type = Option<bool>)]
+    acquired: Option<IgnoredAny>,
+    #[schema(ignore, value_type = Option<bool>)]
+    extended: Option<IgnoredAny>,
 }
 
 /// The lock to extend or release. Its fields are within their bounds.
@@ -144,6 +155,8 @@ impl ExtendRequest {
             shared: self.shared,
             min_hold: self.min_hold.filter(|_| !has_permits),
             step: self.step,
+            acquired: self.acquired,
+            extended: self.extended,
         };
         let valid_for = integer("validFor", self.valid_for, 0..=millis(MAX_MIN_HOLD))?;
         let valid_until = valid_for.map(|left| now + Duration::from_millis(left));
@@ -174,7 +187,7 @@ impl ReleaseRequest {
             min_hold: Duration::from_millis(min_hold),
             valid_until: None,
             receipt: None,
-            step: check_step(self.step.as_deref())?,
+            step: check_step(self.step.as_deref(), self.acquired, self.extended)?,
             key: self.key,
             also,
             permits,

@@ -9,6 +9,7 @@ use everlock::config::{
 };
 use everlock::protocol::SHORTEST_DELAY;
 use everlock::{AcquireOptions, MAX_OWNER_BYTES, OwnerId, Redlock, Step};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 use utoipa::ToSchema;
@@ -105,6 +106,11 @@ pub(crate) struct AcquireRequest {
     /// request can't convert a later acquisition of the uuid.
     #[schema(pattern = r"^[0-9]{1,16}(\.[0-9]{1,16})*$")]
     step: Option<String>,
+    /// See [`check_step`].
+    #[schema(ignore, value_type = Option<bool>)]
+    acquired: Option<IgnoredAny>,
+    #[schema(ignore, value_type = Option<bool>)]
+    extended: Option<IgnoredAny>,
     /// Whether the nodes keep no minimum holds.
     #[serde(skip)]
     #[schema(ignore)]
@@ -154,7 +160,8 @@ impl AcquireRequest {
         let place = check_place(self.fifo, self.keep_place, self.place.as_deref())?;
         let mut config = Config {
             min_hold: None,
-            step: check_step(self.step.as_deref())?.filter(|_| upgrade || downgrade),
+            step: check_step(self.step.as_deref(), self.acquired, self.extended)?
+                .filter(|_| upgrade || downgrade),
             place: place.clone(),
             take: take.and_then(|take| take.try_into().ok()),
             is_reader,

@@ -74,7 +74,7 @@ export class Operations {
     let unclearUntil: number | undefined;
     let granted: Reply<Acquired> | undefined;
     try {
-      granted = await this.#request(options, lock, () => options.step, (until) => {
+      granted = await this.#request(options, lock, () => stepOf(options), (until) => {
         unclearUntil = Math.max(unclearUntil ?? 0, until);
       });
       signal?.throwIfAborted();
@@ -282,8 +282,17 @@ export class Operations {
 }
 
 /** Without the other options, which may contain the `config` of an acquire. */
-function heldLock({ key, uuid, also, permits, shared, minHold, step }: HeldLock): HeldLock {
-  return { key, uuid, also, permits, shared, minHold, step };
+function heldLock(lock: HeldLock): HeldLock {
+  const { key, uuid, also, permits, shared, minHold } = lock;
+  return { key, uuid, also, permits, shared, minHold, step: stepOf(lock) };
+}
+
+/**
+ * The step that a call names. A program that knows no steps may pass the whole response to its acquire. That step is
+ * outdated after the first extension, unless the program passes on those responses, too.
+ */
+function stepOf(options: Pick<HeldLock, "step">): string | undefined {
+  return "acquired" in options && !("extended" in options) ? undefined : options.step;
 }
 
 /** The lock that an acquire asks for. */

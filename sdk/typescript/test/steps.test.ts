@@ -117,3 +117,17 @@ function deferred(): { promise: Promise<void>; resolve: () => void } {
   const promise = new Promise<void>((resolve) => resolvers.push(resolve));
   return { promise, resolve: () => resolvers[0]?.() };
 }
+
+test("a program that passes on the whole response to its acquire names no step", async () => {
+  const client = new Everlock({ endpoint: server.url, onWarning: () => {} });
+  const extended = async (key: string) => {
+    const granted = await client.acquire({ key, lease: LONG });
+    const merged = { ...granted, ...granted.config };
+    await client.extend(merged);
+    return merged;
+  };
+  await client.release(await extended("merged"));
+  assert.ok(await isFree(server.url, "merged"));
+  const reader = await client.acquire({ ...(await extended("merged")), downgrade: true });
+  assert.ok(reader.permit !== undefined);
+});

@@ -202,3 +202,24 @@ async fn a_step_that_no_response_had_is_refused_or_ends_nothing_later() {
         proxies.nodes[0].command(&["TIME"]).split_whitespace().next().unwrap().parse().unwrap();
     assert!(token / 1_000_000 <= seconds + 1, "{token} at {seconds}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_that_passes_on_the_whole_response_to_its_acquire_names_no_step() {
+    let proxies = Proxies::start().await;
+    let downgrade = json!({"downgrade": true});
+    let releases = kinds().map(|kind| (kind, "release", json!({})));
+    let ends = releases.into_iter().chain([(json!({}), "acquire", downgrade)]);
+    for (number, (kind, route, more)) in ends.enumerate() {
+        let key = json!({"key": format!("k{number}")});
+        let granted = proxies.send("acquire", &[&kind, &key]).await.json;
+        proxies.step("extend", &[&granted, &granted["config"]]).await;
+        let ended = proxies.send(route, &[&granted, &granted["config"], &more]).await;
+        assert_eq!(ended.status, 200, "{kind}: {ended:?}");
+    }
+
+    // A program that also passes on the responses to its extensions has the last step.
+    let granted = proxies.send("acquire", &[]).await.json;
+    let extended = proxies.send("extend", &[&granted]).await.json;
+    proxies.step("acquire", &[]).await;
+    assert_eq!(proxies.send("release", &[&granted, &extended]).await.code(), "step_outdated");
+}
