@@ -28,7 +28,7 @@ pub(crate) use self::endings::Endings;
 pub(crate) use self::licences::MAX_LICENCE_KEY_BYTES;
 pub(crate) use self::limits::IdentityLimits;
 pub(crate) use self::prefixes::prefix_in_use;
-pub(crate) use self::restore::{restore, transfer};
+pub(crate) use self::restore::{Transfer, restore};
 pub(crate) use self::revocations::Revocations;
 pub(crate) use self::storage::{Storage, Stored};
 pub(crate) use self::store::Store;

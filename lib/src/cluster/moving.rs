@@ -53,6 +53,7 @@ pub struct Move {
     new: Cluster,
     /// Only its groups and their size are used.
     shape: InitOptions,
+    ends_holders: bool,
     #[debug(skip)]
     progress: Arc<dyn Fn(MoveStep) + Send + Sync>,
 }
@@ -98,7 +99,13 @@ impl Cluster {
     /// they may be on the same servers. Nothing happens before a method of the result is called.
     pub fn move_to(&self, new: &Self) -> Move {
         let (old, new) = (self.clone(), new.clone());
-        Move { old, new, shape: InitOptions::new(), progress: Arc::new(|_| {}) }
+        Move {
+            old,
+            new,
+            shape: InitOptions::new(),
+            ends_holders: false,
+            progress: Arc::new(|_| {}),
+        }
     }
 }
 
@@ -111,6 +118,12 @@ impl Move {
     /// The number of nodes in each group of a new Redis Cluster, as in [`InitOptions::group_size`].
     pub fn group_size(self, size: usize) -> Self {
         Self { shape: self.shape.group_size(size), ..self }
+    }
+
+    /// Whether to move a single node of format 4 although it waits after a loss of data. The new nodes get the rest of
+    /// the wait, and extend no lock meanwhile. By default, such a move is refused.
+    pub fn end_holders(self, ends_holders: bool) -> Self {
+        Self { ends_holders, ..self }
     }
 
     /// Calls this function after each step. It must not block.

@@ -34,7 +34,7 @@ use crate::node::RecoveryClient;
 use crate::observer::Event;
 
 /// The time between the two passes. Attempts that fail, also by a timeout, are undone within it, so their copies can be deleted.
-const SETTLE_TIME: Duration = Duration::from_millis(450);
+pub(super) const SETTLE_TIME: Duration = Duration::from_millis(450);
 /// Locks with several owners are read again this often, after this pause. Then they keep their placeholders.
 const CONFLICT_ROUNDS: u32 = 8;
 const CONFLICT_PAUSE: Duration = Duration::from_millis(100);

@@ -174,7 +174,7 @@ impl Licence {
 
     /// The record that is kept for as long as the licence, whatever its period.
     pub(super) fn lasting_record(&self) -> UsageRecord {
-        UsageRecord { period: TOTAL.to_owned(), ..self.record() }
+        self.record().lasting()
     }
 
     /// The counter for attempts that are made now.
@@ -230,6 +230,11 @@ pub(crate) struct UsageRecord {
 }
 
 impl UsageRecord {
+    /// The record of the same licence that never expires.
+    pub(super) fn lasting(self) -> Self {
+        Self { period: TOTAL.to_owned(), ..self }
+    }
+
     /// The entry of the record in the index of unreported usage.
     pub(super) fn entry(&self) -> String {
         format!("{}:{}:{}", self.licence, self.period, self.identity)

@@ -5,14 +5,17 @@
 //!
 //! Invariant: members are only added, and counts only raised. So a copy may be repeated or dropped at any time.
 
+mod transfer;
+
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use everlock::majority;
+use futures_util::StreamExt as _;
 use futures_util::future::join_all;
-use futures_util::{StreamExt as _, TryStreamExt as _};
 
+pub(crate) use self::transfer::Transfer;
 use super::script::{Script, script};
 use super::store::{Node, Store, Unavailable};
 
@@ -25,12 +28,14 @@ const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 /// The kind of the keys with deleted API keys.
 const REVOKED: &str = "revoked";
+/// The kind of the keys that show that proxies use a secret. They are not copied.
+const ACCEPTING: &str = "accepting";
 
 static FIND: LazyLock<Script> = LazyLock::new(|| script(include_str!("scripts/find.lua")));
 static DUMP: LazyLock<Script> = LazyLock::new(|| script(include_str!("scripts/dump.lua")));
 static RESTORE: LazyLock<Script> = LazyLock::new(|| script(include_str!("scripts/restore.lua")));
 
-/// A key on the nodes, its global prefix, and its kind: `revoked`, `usage` or `unreported`.
+/// A key on the nodes, its global prefix, and its kind: `revoked`, `usage`, `unreported` or `accepting`.
 type Key = [String; 3];
 
 /// The content of a key. Members of sets have the value 0.
@@ -45,31 +50,6 @@ struct Content {
 pub(crate) async fn restore(store: &Store) -> Result<(), Unavailable> {
     let failed = copy(store, |_| true).await;
     failed.is_empty().then_some(()).ok_or(Unavailable)
-}
-
-/// Copies the data of all global prefixes to the nodes of another deployment. Fails unless a quorum of the old nodes
-/// answers, and all new ones do.
-pub(crate) async fn transfer(from: &Store, to: &Store) -> Result<(), Unavailable> {
-    let (mut keys, mut nodes) = (BTreeSet::new(), Vec::new());
-    let found = join_all(from.nodes().iter().map(|node| find(node))).await;
-    for (node, found) in from.nodes().iter().zip(found) {
-        if let Ok(found) = found {
-            keys.extend(found);
-            nodes.push(node);
-        }
-    }
-    let quorum = |count| (count >= majority(from.nodes().len())).then_some(()).ok_or(Unavailable);
-    quorum(nodes.len())?;
-    let copies = futures_util::stream::iter(keys).map(async |key| {
-        let contents = join_all(nodes.iter().map(|node| read(node, &key))).await;
-        quorum(contents.iter().flatten().count())?;
-        let all = merged(&contents);
-        for node in to.nodes() {
-            add_missing(node, &key, &Content::default(), &all).await?;
-        }
-        Ok(())
-    });
-    copies.buffer_unordered(CONCURRENT).try_collect().await
 }
 
 /// Copies the usage of this prefix whenever a node has lost its data. Needs a runtime.
@@ -103,7 +83,7 @@ async fn copy(store: &Store, is_chosen: impl Fn(&Key) -> bool) -> BTreeSet<usize
     let found = join_all(store.nodes().iter().map(|node| find(node))).await;
     for (index, (node, found)) in store.nodes().iter().zip(found).enumerate() {
         if let Ok(found) = found {
-            keys.extend(found.into_iter().filter(&is_chosen));
+            keys.extend(found.into_iter().filter(|key| key[2] != ACCEPTING && is_chosen(key)));
             nodes.push((index, Arc::clone(node)));
         } else {
             failed.insert(index);

@@ -52,6 +52,9 @@ impl Move {
             Next::Elsewhere => return Err(survey.moved_elsewhere()),
             Next::Decide(_) | Next::Activate(_) => return Ok(survey),
         }
+        if !self.ends_holders {
+            survey.check_holders()?;
+        }
         if let Some(groups) = &self.new.slot_groups {
             groups.check_for_move(self.shape, NO_TARGET).await?;
         }
@@ -115,6 +118,22 @@ impl Survey<'_> {
             }
         }
         Ok(plan)
+    }
+
+    /// Fails if holders keep their locks only by reclaims, which the new nodes would refuse. A move that has retired
+    /// the node must go on.
+    fn check_holders(&self) -> Result<(), ConfigError> {
+        let wait = self.sources()?[0].wait;
+        let has_begun = self.members().any(|node| node.stage != Stage::Plain);
+        if wait.is_zero() || has_begun || self.settings()?.format() < 4 {
+            return Ok(());
+        }
+        let problem = format!(
+            "it may have lost data, and waits: repeat the move in {} s, or add `--end-holders`",
+            wait.as_secs() + 1
+        );
+        let need = "nothing was changed, since holders would lose their locks";
+        Err(self.old[0].failure(need, 0, &unsuitable(&problem)))
     }
 
     fn moved_elsewhere(&self) -> ConfigError {

@@ -1,12 +1,14 @@
 //! Retires the old nodes, and gives each new node what a rebuild from them would give it.
 //!
-//! One witness of each lock is enough, since retired nodes grant and extend nothing.
+//! One witness of each lock is enough, since retired nodes grant and extend nothing. But they still store the calls of
+//! clients that have not noticed the retirement. So recent locks are read again when these calls have been undone.
 //!
 //! Invariant: the peers are read only after their retirement, and checked after the last read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
@@ -14,19 +16,24 @@ use parking_lot::Mutex;
 use super::checks::Survey;
 use super::side::{CHANGED, Side, count_locks};
 use super::{INTERRUPTED, MoveStep};
+use crate::cluster::rebuild::SETTLE_TIME;
 use crate::cluster::rebuild::witness::Peers;
 use crate::core::members::groups::group_of;
 use crate::core::members::moving::{Source, Stage};
 use crate::core::names::Resource;
 use crate::core::rebuild::StoredLock;
+use crate::core::stored::codes::Blocker;
 use crate::core::stored::entry::Entry;
 use crate::core::stored::revocation;
+use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind};
 use crate::error::ConfigError;
 
 /// The number of locks in one request.
 const PAGE: usize = 500;
+/// An acquire reaches its nodes within this time, unless a link fails.
+const LONGEST_ROUND: Duration = Duration::from_secs(1);
 
 /// Retires an old group for the new cluster `id`.
 pub(super) async fn retire(side: &mut Side<'_>, id: &str) -> Result<Source, ConfigError> {
@@ -49,25 +56,38 @@ pub(super) async fn copy(
 ) -> Result<u64, ConfigError> {
     let (copied, revocations) = (AtomicU64::new(0), Mutex::new(BTreeMap::new()));
     try_join_all(survey.old.iter().zip(sources).map(async |(side, source)| {
-        let names: Vec<_> = side.names(source, INTERRUPTED).await?.into_iter().collect();
+        let mut names: Vec<_> = side.names(source, INTERRUPTED).await?.into_iter().collect();
         let clients = source.peers.iter().map(|peer| side.client(*peer)).collect();
         let peers = Peers { clients, nodes: source.nodes, target: None };
-        for page in names.chunks(PAGE) {
-            let witnesses = peers.witness(&Arc::from(page)).await;
-            let witnesses = witnesses
-                .map_err(|(peer, fault)| side.failure(INTERRUPTED, source.peers[peer], &fault))?;
-            let locks =
-                page.iter().zip(witnesses).filter_map(|(name, it)| Some((name, it.copy()?)));
-            let (revoked, locks): (Vec<_>, Vec<_>) =
-                locks.partition(|(name, _)| is_revocation(name));
-            for (name, revocation) in revoked {
-                keep_latest(&mut revocations.lock(), name, revocation);
+        let mut retired_at = side.nodes.iter().flatten().map(|node| node.marked.time).min();
+        let clock = side.cluster.clock();
+        while !names.is_empty() {
+            let (mut recent, mut settled) = (Vec::new(), clock.now());
+            for page in names.chunks(PAGE) {
+                let witnesses = peers.witness(&Arc::from(page)).await;
+                let witnesses = witnesses.map_err(|(peer, fault)| {
+                    side.failure(INTERRUPTED, source.peers[peer], &fault)
+                })?;
+                let mut locks = Vec::new();
+                for (name, witness) in page.iter().zip(witnesses) {
+                    let Some(lock) = witness.copy() else { continue };
+                    if is_revocation(name) {
+                        keep_latest(&mut revocations.lock(), name, lock);
+                    } else if retired_at.is_some_and(|at| may_be_undone(&lock, at)) {
+                        recent.push(name.clone());
+                        settled = clock.now() + SETTLE_TIME;
+                    } else {
+                        locks.push((name, lock));
+                    }
+                }
+                store(&survey.new, claim, &locks).await?;
+                let count = count_locks(locks.iter().map(|(name, _)| *name));
+                progress(MoveStep::Copied {
+                    locks: copied.fetch_add(count, Ordering::Relaxed) + count,
+                });
             }
-            store(&survey.new, claim, &locks).await?;
-            let count = count_locks(locks.iter().map(|(name, _)| *name));
-            progress(MoveStep::Copied {
-                locks: copied.fetch_add(count, Ordering::Relaxed) + count,
-            });
+            tokio::time::sleep(settled.saturating_since(clock.now())).await;
+            (names, retired_at) = (recent, None);
         }
         Ok::<_, ConfigError>(())
     }))
@@ -78,6 +98,16 @@ pub(super) async fn copy(
         store(&survey.new, claim, page).await?;
     }
     Ok(copied.into_inner())
+}
+
+/// Whether a lock may be the call of an acquire that has failed because its nodes were retired at this time.
+fn may_be_undone(lock: &StoredLock, retired_at: WallTime) -> bool {
+    let is_recent = |entry: Entry| {
+        Blocker::of(entry.since()) == Blocker::Placeholder
+            || entry.since() >= retired_at.minus(LONGEST_ROUND).as_micros()
+    };
+    let shares = lock.shares.iter().flatten().map(|share| share.entry);
+    shares.chain(Entry::of_value(&lock.value)).any(is_recent)
 }
 
 fn is_revocation(name: &Resource) -> bool {
@@ -152,8 +182,6 @@ fn changed() -> Fault {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

@@ -6,6 +6,7 @@
 //! Invariant: new nodes are activated only after a quorum of the old ones names their cluster, and then no lock is
 //! copied any more.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::clock_monitor::ClockSample;
@@ -28,6 +29,29 @@ const MOVED: &str = "its deployment has moved to other nodes: use those";
 /// Whether clients refuse a node with this problem because it is an old node of a move.
 pub(crate) fn is_retired(problem: &str) -> bool {
     [RETIRED, MOVED].contains(&problem)
+}
+
+/// What a client has seen of the retirement of its nodes. They forget that when they lose their data.
+#[derive(Debug, Default)]
+pub(crate) struct Retirement {
+    nodes: BTreeSet<usize>,
+    is_decided: bool,
+}
+
+impl Retirement {
+    /// Notes why the marker of a node was refused.
+    pub(crate) fn note(&mut self, node: usize, problem: &str) {
+        self.is_decided |= problem == MOVED;
+        self.nodes.extend(is_retired(problem).then_some(node));
+    }
+
+    /// Why a cluster of so many `nodes` must not be used again. A move that has retired only a minority may be given up.
+    pub(crate) fn problem(&self, nodes: usize) -> Option<&'static str> {
+        if self.is_decided {
+            return Some(MOVED);
+        }
+        (self.nodes.len() >= majority(nodes)).then_some(RETIRED)
+    }
 }
 
 /// Scripts take this for the beginning of a marker whose node never votes, so they accept the claim after it.

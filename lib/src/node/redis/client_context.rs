@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use crate::clock::WallTime;
 use crate::core::members::marker::ClusterInfo;
 use crate::core::members::marker::stored::StoredMarker;
+use crate::core::members::moving::Retirement;
 use crate::core::members::settings::ClusterSettings;
 use crate::core::members::succession::Succession;
 use crate::core::token::TokenClock;
@@ -23,6 +24,8 @@ pub(crate) struct ClientContext {
     tokens: Weak<Mutex<TokenClock>>,
     /// It changes only if the nodes are initialised again.
     cluster: Mutex<Option<Arc<Named>>>,
+    /// That of the client's cluster.
+    retirement: Mutex<Retirement>,
     servers: Mutex<Vec<Server>>,
     /// The earlier servers, if the client has a single node.
     pub(super) succession: Mutex<Succession>,
@@ -53,6 +56,7 @@ impl ClientContext {
             environment: Arc::clone(environment),
             tokens: Arc::downgrade(tokens),
             cluster: Mutex::default(),
+            retirement: Mutex::default(),
             servers: Mutex::new(vec![Server::default(); nodes]),
             succession: Mutex::default(),
         })
@@ -101,9 +105,26 @@ impl ClientContext {
         let before = own.as_deref().filter(is_same);
         let named = servers.iter().filter_map(|server| server.named.as_ref()).filter(is_same);
         if before.is_some() || named.clone().count() >= majority(nodes) {
+            if before.is_none() {
+                *self.retirement.lock() = Retirement::default();
+            }
             let settings = named.chain(before).filter_map(|named| named.settings.clone()).max();
             *own = Some(Arc::new(Named { cluster: cluster.clone(), settings }));
         }
+    }
+
+    /// Notes why the marker of a node was refused.
+    pub(super) fn note_refusal(&self, node: usize, problem: &str) {
+        self.retirement.lock().note(node, problem);
+    }
+
+    /// The problem of a server that has lost its retirement: it is empty, or has a marker from before the move. An
+    /// operator's commands may use it.
+    pub(super) fn forgotten_move(&self, stored: Option<&StoredMarker>) -> Option<&'static str> {
+        let (nodes, own) = (self.nodes(), self.cluster());
+        let is_own = |it: &StoredMarker| own.is_some_and(|own| own.cluster == it.marker.cluster);
+        let problem = self.retirement.lock().problem(nodes);
+        problem.filter(|_| !self.is_dropped() && stored.is_none_or(is_own))
     }
 
     /// Notes the server that a node's connection leads to. Returns a problem if another node has it already.

@@ -1,6 +1,6 @@
 //! Hazard: a move to other nodes loses a lock, lets both sets of nodes grant it, or can't be finished.
 
-use everlock::cluster::{Cluster, InitOptions, Moved};
+use everlock::cluster::{Cluster, InitOptions, MoveStep, Moved};
 use everlock_testkit::{Sentinels, poll_at_most};
 
 use crate::support::prelude::*;
@@ -226,4 +226,83 @@ async fn a_lock_with_a_tombstone_stays_released_although_an_old_node_has_it() {
     for name in names {
         client.release(&client.acquire(name, once()).await.unwrap()).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_has_seen_the_move_does_not_use_old_nodes_that_have_forgotten_it() {
+    for (count, has_snapshot) in [(1, false), (1, true), (3, false)] {
+        let (old, new) = (RedisCluster::start(count), RedisCluster::start(1));
+        let (client, _) = with_holder(&old.urls()).await;
+        if has_snapshot {
+            old[0].command(&["SAVE"]);
+        }
+        finish(&old.urls(), &new.urls()).await.unwrap();
+        let refuses_all = async || {
+            let votes = client.readiness().await.nodes;
+            votes.iter().all(|(_, vote)| vote.to_string().contains("has moved to other nodes"))
+        };
+        assert!(eventually(SLOW_STEP, refuses_all).await);
+
+        (0..count).for_each(|node| old.restart(node));
+        let has_looked = async || {
+            client.readiness().await;
+            old.servers().iter().all(|server| calls(server, "time") > 1)
+        };
+        assert!(eventually(SLOW_STEP, has_looked).await);
+        assert!(eventually(SLOW_STEP, refuses_all).await, "{:?}", client.readiness().await);
+        assert_eq!(old[0].get("everlock~marker").is_some(), has_snapshot);
+
+        // An operator may give the servers a new deployment.
+        old[0].command(&["FLUSHALL"]);
+        operator(old.urls()).init(None).await.unwrap();
+        assert!(all_vote(&client, SLOW_STEP).await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fifty_acquires_that_fail_around_the_retirement_do_not_move() {
+    let (old, new) = (RedisCluster::start(1), RedisCluster::start(1));
+    let (_, grant) = with_holder(&old.urls()).await;
+    let link = FaultProxy::in_front_of(&old[0]).await;
+    let client = connected(&[link.url()]).await;
+    full_turn(&client, "first").await;
+    let moving = operator(old.urls()).move_to(&operator(new.urls()));
+    let acquire = async |number: usize| {
+        let kinds = [once().kept_by_nodes(60 * MINUTE), once().permits(1)];
+        assert_unavailable(&client.acquire(format!("r{number}"), kinds[number % 2].clone()).await);
+    };
+    // The client learns of the retirement before it can send its undos.
+    link.replies(Flow::Stall);
+    let retire = async {
+        assert!(eventually(SLOW_STEP, async || locks_left(&old).len() > 1).await);
+        moving.finish_with(async { Err(ConfigError::NoNodes) }).await.unwrap_err();
+        link.reset_connections();
+        sleep(ms(100)).await;
+        link.replies(Flow::Pass);
+    };
+    tokio::join!(join_all((0..50).map(acquire)), retire);
+    let are_undone = eventually(SLOW_STEP, async || locks_left(&old) == ["r"]);
+    assert!(are_undone.await, "{:?}", locks_left(&old));
+    assert_eq!(moving.finish().await.unwrap().locks, Some(1));
+    assert_kept(&new.urls(), &grant).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_acquire_that_is_undone_during_the_copy_does_not_move() {
+    let (old, new) = (Arc::new(RedisServer::start()), RedisCluster::start(1));
+    let (_, grant) = with_holder(&[old.url()]).await;
+    let moving = operator([old.url()]).move_to(&operator(new.urls()));
+    // These are the commands of a client that has not noticed the retirement.
+    let moving = moving.on_progress(move |step| match step {
+        MoveStep::Retired => {
+            let number = SystemClock.wall().as_micros().to_string();
+            let call = format!("{number}:0000000000000001 owner");
+            old.command(&["SET", "late", &call, "PX", "3600000"]);
+            old.command(&["ZADD", "everlock~tokens", &number, "late"]);
+        }
+        _ => drop(old.command(&["DEL", "late"])),
+    });
+    assert_eq!(moving.finish().await.unwrap().locks, Some(1));
+    assert_eq!(locks_left(&new), ["r"]);
+    assert_kept(&new.urls(), &grant).await;
 }

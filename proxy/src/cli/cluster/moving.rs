@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use everlock::ConfigError;
 use everlock::cluster::{Cluster, Move, MovePlan, MoveStep, Moved, Recovery};
+use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
@@ -15,10 +16,12 @@ use super::assessment::counted;
 use super::failure;
 use crate::cli::output::{Failure, JsonArg, Result, print_stderr, show_result};
 use crate::config::NodeAccess;
-use crate::identity::{Store, transfer};
+use crate::identity::{Store, Transfer};
 use crate::millis::{millis, millis_up};
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+const REMEDY: &str = "a quorum of the old nodes must allow SCAN, and they and all new nodes the keys of \
+                      all global prefixes; then repeat the move";
 
 #[derive(Args)]
 pub(in crate::cli) struct MoveArgs {
@@ -46,6 +49,10 @@ pub(in crate::cli) struct MoveArgs {
     /// checks, and the move continues if it exits with 0
     #[arg(long, value_name = "COMMAND")]
     stop_with: Option<String>,
+    /// Move a single server although it is in the pause after a loss of data. Its holders lose their
+    /// locks
+    #[arg(long)]
+    end_holders: bool,
     #[command(flatten)]
     json: JsonArg,
 }
@@ -54,7 +61,7 @@ impl MoveArgs {
     pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
         let (old, new) = self.nodes.checked_with(&self.to, self.to_password_file)?;
         let (old, new) = (old.builder().cluster()?, new.builder().cluster()?);
-        let moving = old.move_to(&new).on_progress(progress());
+        let moving = old.move_to(&new).end_holders(self.end_holders).on_progress(progress());
         let moving = self.groups.into_iter().fold(moving, Move::groups);
         let moving = self.group_size.into_iter().fold(moving, Move::group_size);
         if self.dry_run {
@@ -65,10 +72,9 @@ impl MoveArgs {
             return Ok(show_plan(&plan, true));
         }
         let plan = moving.prepare().await.map_err(failure)?;
-        if plan.locks.is_some() {
-            // A missing permission must show while the old nodes still vote.
-            copy_identities(&old, Some(&new)).await.map_err(failure)?;
-        }
+        // The search may take long, and a permission may be missing. So this runs while the old nodes still vote.
+        let found = OptionFuture::from(plan.locks.map(|_| copy_identities(&old, Some(&new))));
+        let found = found.await.transpose().map_err(failure)?;
         if self.prepare {
             return Ok(show_plan(&plan, false));
         }
@@ -77,30 +83,52 @@ impl MoveArgs {
             stop(command).await?;
         }
         let started = Instant::now();
-        let moved = moving.finish_with(copy_identities(&old, Some(&new))).await.map_err(failure)?;
+        let copy_again = async {
+            match &found {
+                Some((transfer, to)) => transfer.copy(to).await.map_err(|_| not_copied()),
+                None => copy_identities(&old, Some(&new)).await.map(drop),
+            }
+        };
+        let moved = moving.finish_with(copy_again).await.map_err(failure)?;
+        let took = started.elapsed();
         if old.nodes().len() == 1 {
             print_stderr(
                 &"note: replace all URLs with ?init= before the old server is emptied or restarted, or \
                   their clients begin a second deployment there",
             );
         }
-        Ok(show_moved(&moved, started.elapsed()))
+        if copy_identities(&old, Some(&new)).await.is_err() {
+            let problem =
+                format!("the new nodes are active, but may lack the latest usage: {REMEDY}");
+            if moved.locks.is_some() {
+                return Err(Failure::new("unavailable", problem));
+            }
+            // An earlier run may have copied it, and the old nodes may be gone.
+            print_stderr(&format!("warning: {problem}"));
+        }
+        Ok(show_moved(&moved, took))
     }
 }
 
-/// Copies the deleted API keys and the usage. Without `new` nodes, it only reads them.
-async fn copy_identities(old: &Cluster, new: Option<&Cluster>) -> Result<(), ConfigError> {
-    let to = match new {
+/// Searches for deleted API keys and usage, and copies them. Without `new` nodes, it only reads them. The result can
+/// repeat the copy.
+async fn copy_identities(
+    old: &Cluster,
+    new: Option<&Cluster>,
+) -> Result<(Transfer, Store), ConfigError> {
+    let to = Store::new(match new {
         Some(new) => new.data_nodes().await?,
         None => Vec::new(),
-    };
-    let copied = transfer(&Store::new(old.data_nodes().await?), &Store::new(to)).await;
-    copied.map_err(|_| ConfigError::CannotInitialise {
-        problem: "the move is not finished, since deleted API keys and usage can't be copied: a quorum \
-                  of the old nodes must allow SCAN, and they and all new nodes the keys of all global \
-                  prefixes; then repeat the move"
-            .to_owned(),
-    })
+    });
+    let from = Store::new(old.data_nodes().await?);
+    let transfer = Transfer::search(&from).await.map_err(|_| not_copied())?;
+    transfer.copy(&to).await.map_err(|_| not_copied())?;
+    Ok((transfer, to))
+}
+
+fn not_copied() -> ConfigError {
+    let cause = "the move is not finished, since deleted API keys and usage can't be copied";
+    ConfigError::CannotInitialise { problem: format!("{cause}: {REMEDY}") }
 }
 
 /// Runs the operator's command. Its output goes to standard error, since the result may be JSON.

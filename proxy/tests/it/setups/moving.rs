@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{PATIENT, operate};
 use crate::identity::licences::{LICENCE, delete, licence, licensed, made};
-use crate::identity::setup::{Holder, SECRET, guarded, issue, revoke};
+use crate::identity::setup::{Holder, SECRET, SECRETS_ENV, guarded, issue, revoke};
 use crate::support::{Answer, BINARY, Client, Proxy, SOON, cluster, run, timed};
 
 const LEASE: u64 = 280_000;
@@ -264,4 +264,49 @@ async fn a_forgotten_proxy_of_the_old_nodes_confirms_no_lock_and_no_deletion() {
     assert_eq!(holder.post("/lock/extend", &held).await.status, 503);
     assert_eq!(holder.try_acquire("other", "u").await.status, 503);
     assert_eq!(delete(&proxy.client(), LICENCE, &key).await.status, 503);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_server_is_scanned_between_the_stop_of_the_clients_and_the_activation() {
+    let servers = RedisCluster::start(2);
+    let (old, new) = ([servers[0].url()], [servers[1].url()]);
+    operate("init", &old, &[]).await;
+    let (key, deleted) = (issue("acme", SECRET).await, issue("acme", SECRET).await);
+    let proxy = guarded(&old, SECRET, &PATIENT).await.ready().await;
+    let held = request("k", "u", json!({}));
+    expect(&Holder::new(proxy.client(), &key), "acquire", &held, 200).await;
+
+    // The first deletion and the first usage come after the command has searched for such keys.
+    let (unreported, reported) = ("Evermind~usage:a:total", "Evermind~usage:b:total");
+    let (url, cli) = (&old[0], format!("redis-cli -p {}", servers[0].addr().port()));
+    let stop = format!(
+        "{BINARY} keys revoke {deleted} --node {url} && {cli} acl setuser default -scan && \
+         {cli} hset {unreported} c:1 5 && {cli} sadd Evermind~unreported a:total:acme && \
+         {cli} hset {reported} c:1 7 reported 7"
+    );
+    let args = ["cluster", "move", "--node", url, "--to", &new[0], "--stop-with", &stop];
+    let (status, output) = run(&args, &[(SECRETS_ENV, SECRET)]).await;
+    assert!(!status.success() && output.contains("the new nodes are active"), "{output}");
+    let proxy = guarded(&new, SECRET, &PATIENT).await.ready().await;
+    expect(&Holder::new(proxy.client(), &key), "extend", &held, 200).await;
+    expect(&Holder::new(proxy.client(), &deleted), "extend", &held, 401).await;
+    assert_eq!(servers[1].command(&["HGET", unreported, "c:1"]), "5");
+
+    servers[0].command(&["ACL", "SETUSER", "default", "+scan"]);
+    operate("move", &old, &["--to", &new[0]]).await;
+    assert_eq!(servers[1].command(&["HGET", reported, "c:1"]), "7");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_in_the_pause_is_refused_before_it_stops_any_client() {
+    let servers = RedisCluster::start(2);
+    let (old, new) = ([servers[0].url()], servers[1].url());
+    operate("init", &old, &["--unattended", "--format", "4"]).await;
+    for flags in [&["--dry-run"][..], &["--stop-with", "exit 3"]] {
+        let (status, output) = cluster("move", &old, &[&["--to", &new], flags].concat()).await;
+        assert!(!status.success() && output.contains("repeat the move in"), "{output}");
+        assert_eq!(servers[1].get("everlock~marker"), None);
+    }
+    let output = operate("move", &old, &["--to", &new, "--end-holders"]).await;
+    assert!(output.contains("no locks are granted for"), "{output}");
 }

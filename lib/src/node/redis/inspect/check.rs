@@ -118,10 +118,14 @@ impl Checker {
         let found = match found {
             // The node has another format. The connection stays open for an upgrade.
             Err(Fault { kind: FaultKind::Unsuitable, detail, .. }) => {
+                context.note_refusal(self.node, &detail);
                 return Ok(Err(detail.to_string()));
             }
             found => found?,
         };
+        if let Some(problem) = context.forgotten_move(found.marked.stored.as_ref()) {
+            return Ok(Err(problem.to_owned()));
+        }
         let joins_format_2 = context.cluster().is_some_and(|known| known.settings.is_none());
         let problem =
             unfit_by_eviction(facts, &found.marked, joins_format_2, connection.latest().may_evict);

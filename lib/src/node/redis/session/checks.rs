@@ -10,6 +10,7 @@ use super::task::QueuedOp;
 use crate::clock::Moment;
 use crate::core::members::marker::NotVoting;
 use crate::core::members::marker::stored::Marked;
+use crate::core::members::moving::is_retired;
 use crate::core::members::succession::UNFENCED;
 use crate::core::op::Op;
 use crate::core::vote::{Fault, FaultKind};
@@ -122,7 +123,10 @@ impl Session<'_> {
             return Some(Fault::unsent(FaultKind::Timeout, "waited too long to be sent"));
         }
         let takes_lock = request.op.needs_own_cluster();
+        let is_undo = matches!(request.op, Op::Undo { .. } | Op::UndoShare { .. });
         match &self.task.status.borrow().admission {
+            // The move would copy the call. A release must fail, since the lock may be copied already.
+            Some(Admission::Refused(problem)) if is_undo && is_retired(problem) => None,
             Some(Admission::Refused(problem)) => Some(refused(problem)),
             Some(Admission::Admitted(cluster))
                 if takes_lock && own.is_none_or(|own| own.cluster != *cluster) =>
