@@ -35,7 +35,7 @@ pub struct Upgrade {
     pub cluster: ClusterInfo,
     /// The outcome for each node, in the order of the nodes.
     pub nodes: Vec<(NodeId, NodeUpgrade)>,
-    /// The current format for these nodes: see [`FORMAT`].
+    /// The format of these nodes after the upgrade.
     pub format: u32,
 }
 
@@ -79,8 +79,8 @@ struct Found {
 }
 
 impl Cluster {
-    /// Brings all nodes to the current [`FORMAT`], or a single one to format 4, with their settings, held locks, tokens
-    /// and guards. It is safe to call this while clients of any version run, by several processes at once, and again
+    /// Brings all nodes to the current [`FORMAT`], with their settings, held locks, tokens and guards.
+    /// It is safe to call this while clients of any version run, by several processes at once, and again
     /// after a crash. If the future is dropped, the next call continues.
     /// Clients of the earlier format can't use upgraded nodes.
     ///
@@ -88,6 +88,14 @@ impl Cluster {
     /// Otherwise a minority may be left: see [`Upgrade::is_complete`]. The nodes' user needs the permissions
     /// `SCAN` and `ZSCAN`.
     pub async fn upgrade(&self) -> Result<Upgrade, ConfigError> {
+        self.upgrade_to(FORMAT).await
+    }
+
+    /// Like [`Cluster::upgrade`], to this format: 3, or 4 for a single node. A later format stays.
+    ///
+    /// In format 4, holders keep their locks when the server restarts. **Programs of release 0.3.0 can't use it.**
+    pub async fn upgrade_to(&self, format: u32) -> Result<Upgrade, ConfigError> {
+        self.check_target(format)?;
         if let Some(groups) = &self.slot_groups {
             return groups.upgrade().await;
         }
@@ -114,12 +122,13 @@ impl Cluster {
                 _ => {}
             }
         }
-        if matches!(found[..], [Ok(Found { stored: Stored::Marked(..NEWEST_FORMAT, _), .. })])
+        if format == NEWEST_FORMAT
+            && matches!(found[..], [Ok(Found { stored: Stored::Marked(..NEWEST_FORMAT, _), .. })])
             && let Err(fault) = self.upgrade_format_3().await
         {
             found[0] = Err(fault);
         }
-        let mut upgrade = self.outcome(cluster, found);
+        let mut upgrade = self.outcome(cluster, found, format);
         self.add_empty_nodes(&mut upgrade).await;
         Ok(upgrade)
     }
@@ -127,11 +136,25 @@ impl Cluster {
     /// Returns what [`Cluster::upgrade`] would do now, and upgrades nothing. Like each client, this guards nodes
     /// of the current format that may have lost data.
     pub async fn upgrade_dry_run(&self) -> Result<Upgrade, ConfigError> {
+        self.upgrade_to_dry_run(FORMAT).await
+    }
+
+    /// Like [`Cluster::upgrade_dry_run`], for [`Cluster::upgrade_to`].
+    pub async fn upgrade_to_dry_run(&self, format: u32) -> Result<Upgrade, ConfigError> {
+        self.check_target(format)?;
         if let Some(groups) = &self.slot_groups {
             return groups.upgrade().await;
         }
         let (cluster, found) = self.survey().await?;
-        Ok(self.outcome(cluster, found))
+        Ok(self.outcome(cluster, found, format))
+    }
+
+    fn check_target(&self, format: u32) -> Result<(), ConfigError> {
+        if format == FORMAT || format == NEWEST_FORMAT && self.nodes().len() == 1 {
+            return Ok(());
+        }
+        let bounds = "3, or 4 for a single server that is no Redis Cluster";
+        Err(ConfigError::out_of_bounds("format", &format, bounds))
     }
 
     /// Reads all nodes. Those that must not be upgraded have a fault.
@@ -146,8 +169,16 @@ impl Cluster {
         Ok((cluster, found.map(|(found, fault)| fault.map_or(found, Err)).collect()))
     }
 
-    fn outcome(&self, cluster: ClusterInfo, found: Vec<Result<Found, Fault>>) -> Upgrade {
-        let format = if found.len() == 1 { NEWEST_FORMAT } else { FORMAT };
+    fn outcome(
+        &self,
+        cluster: ClusterInfo,
+        found: Vec<Result<Found, Fault>>,
+        target: u32,
+    ) -> Upgrade {
+        let format = match found[..] {
+            [Ok(Found { stored: Stored::Marked(present, _), .. })] => present.max(target),
+            _ => target,
+        };
         let outcomes = found.into_iter().map(|found| match found {
             Err(fault) => NodeUpgrade::Failed(fault),
             Ok(Found { stored: Stored::Empty, .. }) => NodeUpgrade::Empty,

@@ -185,7 +185,8 @@ async fn an_upgrade_keeps_the_old_discovery_time_until_that_is_over() {
     let client = connect(server.url(), 3).await;
     let grant = client.acquire("r", held()).await.unwrap();
     let cluster = operator([server.url()]);
-    let (before, upgrade) = (Instant::now(), cluster.upgrade().await.unwrap());
+    assert_eq!(cluster.upgrade().await.unwrap().format, 3);
+    let (before, upgrade) = (Instant::now(), cluster.upgrade_to(4).await.unwrap());
     assert!(matches!(upgrade.nodes[0].1, NodeUpgrade::Upgraded { from: 3, .. }), "{upgrade:?}");
     assert_eq!(cluster.upgrade().await.unwrap().nodes[0].1, NodeUpgrade::Current);
     assert!(server.get("everlock~marker").unwrap().starts_with("4 "));
@@ -212,7 +213,8 @@ async fn a_move_keeps_format_4_only_for_a_single_server() {
     reclaim(&client, &grant).await;
     drop(client);
 
-    let moved = operator([second.url()]).move_to(&operator(three.urls())).finish().await.unwrap();
+    let moving = operator([second.url()]).move_to(&operator(three.urls()));
+    let moved = moving.end_holders(true).finish().await.unwrap();
     assert!(moved.overview.nodes.iter().all(|node| node.format == Some(3)), "{moved:?}");
     assert_eq!(three.count("r", grant.owner().as_str()), 3);
 }
@@ -222,4 +224,6 @@ async fn several_nodes_have_no_format_4() {
     let cluster = bare().memory_nodes(3).cluster().unwrap();
     let error = cluster.init_with(with_format(4, LEASE)).await.unwrap_err();
     assert!(error.to_string().contains("2 or 3 with several nodes"), "{error}");
+    let error = cluster.upgrade_to(4).await.unwrap_err();
+    assert!(error.to_string().contains("4 for a single server"), "{error}");
 }

@@ -192,8 +192,8 @@ impl Deployment {
                 said.change.push(failover_note(false).to_owned());
             }
         } else if !self.has_old_format {
-            let upgrade = "so that holders keep their locks during the pause, run `everlock cluster upgrade` \
-                           once no program of release 0.3.0 is left";
+            let upgrade = "so that holders keep their locks during the pause, run `everlock cluster upgrade \
+                           --format 4` once no program of release 0.3.0 is left";
             said.change.push(upgrade.to_owned());
         }
         let more =

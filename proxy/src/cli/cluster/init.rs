@@ -87,16 +87,22 @@ impl InitArgs {
                     notes.push(failover_note(nodes.builder().is_fenced()).to_owned());
                 }
                 if format == Some(3) && groups.is_none() {
-                    let remedy = "in format 3, holders lose their locks in that pause: `everlock cluster upgrade` \
-                                  changes that, but release 0.3.0 can't use the node then";
+                    let remedy = "in format 3, holders lose their locks in that pause: `everlock cluster upgrade \
+                                  --format 4` changes that, but release 0.3.0 can't use the node then";
                     notes.push(remedy.to_owned());
+                } else if format == Some(4) && done.is_new {
+                    let limit = "programs of release 0.3.0 can't use format 4: they need `--format 3` on an \
+                                 empty server";
+                    notes.push(limit.to_owned());
                 }
             }
             if self.recovery_wait.is_some_and(|wanted| millis_up(wanted) != millis(wait)) {
                 notes.push("the recovery wait stays: `everlock cluster set` changes it".to_owned());
             }
             if self.format.is_some_and(|wanted| Some(wanted) != format) {
-                notes.push("the format stays: `everlock cluster upgrade` raises it".to_owned());
+                notes.push(
+                    "the format stays: `everlock cluster upgrade --format N` raises it".to_owned(),
+                );
             }
             let differs =
                 |wanted: Option<usize>, is| wanted.is_some_and(|wanted| Some(wanted) != is);

@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use everlock::cluster::{NodeUpgrade, Upgrade};
+use everlock::cluster::{FORMAT, NodeUpgrade, Upgrade};
 use everlock::{Fault, FaultKind, NodeId};
 use serde::Serialize;
 use serde_json::json;
@@ -19,6 +19,11 @@ use crate::millis::millis;
 pub(in crate::cli) struct UpgradeArgs {
     #[command(flatten)]
     nodes: NodeAccess,
+    /// The format to upgrade to. With 4, holders keep their locks when a single server restarts, but
+    /// programs of release 0.3.0 can't use it any more
+    #[arg(long, value_name = "N", default_value_t = FORMAT)]
+    #[arg(value_parser = clap::value_parser!(u32).range(3..=4))]
+    format: u32,
     /// Show what the upgrade would do, and upgrade nothing
     #[arg(long)]
     dry_run: bool,
@@ -30,8 +35,11 @@ impl UpgradeArgs {
     pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
         let nodes = self.nodes.checked()?;
         let cluster = nodes.builder().cluster()?;
-        let upgrade =
-            if self.dry_run { cluster.upgrade_dry_run().await? } else { cluster.upgrade().await? };
+        let upgrade = if self.dry_run {
+            cluster.upgrade_to_dry_run(self.format).await?
+        } else {
+            cluster.upgrade_to(self.format).await?
+        };
         print(&upgrade, self.dry_run, cluster.nodes().is_empty());
         // Release bc491ef can't have used nodes of format 1.
         let has_usage = |outcome: &NodeUpgrade| {
@@ -107,11 +115,26 @@ fn reason(fault: &Fault) -> String {
     }
 }
 
+/// What the operator of a single server must know about format 4.
+fn note(upgrade: &Upgrade) -> Option<&'static str> {
+    match (&upgrade.nodes[..], upgrade.format) {
+        ([_], 3) => Some(
+            "with `--format 4`, holders keep their locks when the server restarts, but programs of \
+             release 0.3.0 can't use it any more",
+        ),
+        ([(_, NodeUpgrade::Upgraded { .. })], _) => {
+            Some("programs of release 0.3.0 can't use format 4")
+        }
+        _ => None,
+    }
+}
+
 fn print(upgrade: &Upgrade, dry_run: bool, is_redis_cluster: bool) {
     let format = upgrade.format;
     let rows = upgrade.nodes.iter().map(|(node, outcome)| Row::of(node, outcome, format, dry_run));
     let rows: Vec<_> = rows.collect();
     let cluster = &upgrade.cluster;
+    let note = note(upgrade).filter(|_| !is_redis_cluster);
     if is_json() {
         let object = json!({
             "cluster": cluster.id,
@@ -120,6 +143,7 @@ fn print(upgrade: &Upgrade, dry_run: bool, is_redis_cluster: bool) {
             "dryRun": dry_run,
             "complete": upgrade.is_complete(),
             "nodes": rows,
+            "notes": note.as_slice(),
         });
         println!("{object}");
         return;
@@ -138,4 +162,7 @@ fn print(upgrade: &Upgrade, dry_run: bool, is_redis_cluster: bool) {
     };
     let (id, count, lease) = (&cluster.id, cluster.nodes, shown(cluster.max_lease));
     println!("cluster {id} of {count} nodes, with leases of up to {lease}: {state}");
+    if let Some(note) = note {
+        println!("note: {note}");
+    }
 }

@@ -171,7 +171,17 @@ async fn only_an_operator_gives_a_single_node_format_4() {
     assert!(output.contains("format 3"), "{output}");
     let (status, output) = cluster("init", &urls, &[]).await;
     assert!(status.success() && output.contains("format 3"), "{output}");
-    let (status, output) = cluster("upgrade", &urls, &[]).await;
+    for flags in [&[][..], &["--format", "4", "--dry-run"]] {
+        let (status, output) = cluster("upgrade", &urls, flags).await;
+        assert!(status.success() && output.contains("0.3.0"), "{output}");
+        assert!(server.get("everlock~marker").unwrap().starts_with("3 "), "{output}");
+    }
+    let (status, output) = cluster("upgrade", &urls, &["--format", "4"]).await;
     assert!(status.success() && output.contains("upgraded from format 3"), "{output}");
-    assert!(output.contains("it has format 4"), "{output}");
+    assert!(output.contains("it has format 4") && output.contains("0.3.0"), "{output}");
+    let (status, output) = cluster("upgrade", &urls, &[]).await;
+    assert!(status.success() && output.contains("has format 4 already"), "{output}");
+    server.command(&["FLUSHALL"]);
+    let (_, output) = cluster("init", &urls, &[]).await;
+    assert!(output.contains("format 4") && output.contains("0.3.0"), "{output}");
 }
