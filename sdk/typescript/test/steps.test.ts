@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
-import { Everlock, EverlockError, NotHeldError, UnavailableError } from "@everlock/client";
+import { type Acquired, Everlock, EverlockError, NotHeldError, UnavailableError } from "@everlock/client";
 import { earlierRelease } from "./earlier.js";
 import { type FaultProxy, faultProxy } from "./faults.js";
 import { type Server, devProxy, eventually, isFree } from "./servers.js";
@@ -120,7 +120,7 @@ function deferred(): { promise: Promise<void>; resolve: () => void } {
 
 test("a program that passes on the whole response to its acquire names no step", async () => {
   const client = new Everlock({ endpoint: server.url, onWarning: () => {} });
-  const extended = async (key: string) => {
+  const extended = async (key: string): Promise<Acquired & Acquired["config"]> => {
     const granted = await client.acquire({ key, lease: LONG });
     const merged = { ...granted, ...granted.config };
     await client.extend(merged);
