@@ -45,7 +45,8 @@ async function refreshed(operations: Operations, options: LockOptions, first: Re
   const isAlone = first.body.permit === undefined;
   const granted = await (isAlone ? operations.acquire(again, uuid) : operations.prolong(first, lease, options.signal));
   if (remaining(validityOf(granted, lease)) === 0) {
-    throw new UnavailableError("unavailable", "the response took longer than the lease");
+    const key = JSON.stringify(String(options.key));
+    throw new UnavailableError("unavailable", `the response took longer than the lease: choose a longer one (key ${key})`);
   }
   return granted;
 }

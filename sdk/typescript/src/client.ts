@@ -318,7 +318,8 @@ function checkHold({ lease, minHold, maxHold }: LockOptions): void {
 /** Returns the response of the server if the error is a result with `softFail`; else throws it. */
 function softened(options: { readonly softFail?: boolean | undefined }, error: unknown): Failure {
   if (options.softFail && error instanceof EverlockError && error.body && SOFT_CODES.has(error.code)) {
-    return { ...error.body, code: error.code, message: error.message };
+    const { message } = error.body;
+    return { ...error.body, code: error.code, message: typeof message === "string" ? message : error.message };
   }
   throw error;
 }

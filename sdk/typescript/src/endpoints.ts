@@ -21,6 +21,11 @@ export class Endpoints {
     return this.#urls[this.#index] ?? "";
   }
 
+  /** The number of URLs. */
+  get count(): number {
+    return this.#urls.length;
+  }
+
   /** Moves on from this URL, unless the failure of another request has done so. */
   avoid(url: string): void {
     if (url === this.current) {

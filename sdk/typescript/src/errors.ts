@@ -161,8 +161,9 @@ export class UnavailableError extends EverlockError {
 export class TimeoutError extends UnavailableError {
   override readonly name = "TimeoutError";
   /** @internal */
-  constructor(timeoutMs: number) {
-    super("timeout", `no response within ${Math.round(timeoutMs)} ms`, { ambiguous: true });
+  constructor(timeoutMs: number, request?: string) {
+    const which = request === undefined ? "" : ` (${request})`;
+    super("timeout", `no response within ${Math.round(timeoutMs)} ms${which}`, { ambiguous: true });
   }
 }
 

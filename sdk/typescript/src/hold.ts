@@ -393,8 +393,9 @@ export class Hold {
   #lose(reason: string, cause: unknown): void {
     this.#end();
     this.#term.renewals.cancel();
+    const key = JSON.stringify(String(this.#term.lock.key));
     // Only the first reason counts.
-    this.#lost.abort(new LockLostError(`the lock was lost: ${reason}`, cause));
+    this.#lost.abort(new LockLostError(`the lock was lost: ${reason}${reason.includes(key) ? "" : ` (key ${key})`}`, cause));
   }
 
   #end(): void {

@@ -191,7 +191,7 @@ export class Operations {
     const kind = { exclusive, take: takeOf(options), upgradable, upgrade, downgrade };
     const waiting = { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place };
     const fields = { ...lock, ...kind, lease, minHold, ...waiting };
-    const { body, ...reply } = await waitFor(options, this.#retry, async (part, waitMs) => {
+    const { body, ...reply } = await waitFor(options, this.#retry, this.#target.endpoints.count, async (part, waitMs) => {
       signal?.throwIfAborted();
       const until = performance.now() + waitMs;
       try {

@@ -55,8 +55,8 @@ const CLASSES = new Map<ErrorCode, typeof EverlockError>([
 
 type Body = Readonly<Record<string, unknown>>;
 
-/** Returns the body of a successful operation, or throws the error that the response stands for. */
-export function read(operation: Operation, uuid: string | undefined, response: Response, text: string): Body {
+/** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
+export function read(operation: Operation, uuid: string | undefined, response: Response, text: string, request: string): Body {
   const { status, headers } = response;
   const json = withoutOwnWarnings(parse(text));
   const outcome = hasOutcome(operation) ? json?.[OUTCOMES[operation]] : outcomeOf(json, RESULTS[operation]);
@@ -69,7 +69,7 @@ export function read(operation: Operation, uuid: string | undefined, response: R
   const kind = CLASSES.get(code) ?? CLASSES.get(fallback) ?? UnexpectedResponseError;
   const message = typeof json?.["message"] === "string" ? json["message"] : notFromApi(response);
   const retryAfter = body?.["retryAfter"];
-  throw new kind(code, message, {
+  throw new kind(code, `${message} (${request})`, {
     status,
     body,
     requestId: headers.get("x-request-id") ?? undefined,

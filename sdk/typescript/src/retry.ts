@@ -21,6 +21,17 @@ export type RetryPolicy = Required<RetryOptions>;
 /** The defaults outlast the restart of a proxy, and report an outage within seconds. */
 const DEFAULTS: RetryPolicy = { attempts: 3, baseDelayMs: 100, maxDelayMs: 2_000, maxRetryAfterMs: 30_000 };
 
+/** Retries may begin this long after a wait has ended, so that a single attempt outlasts a lost response. */
+const GRACE = 1_500;
+
+/** The end of a wait, which also ends its retries. */
+export interface Deadline {
+  /** The milliseconds until then; negative after it. */
+  left(): number;
+  /** The number of proxies. Each gets a request, however late it is. */
+  readonly proxies: number;
+}
+
 /** Adds the defaults. */
 export function retryPolicy(options: RetryOptions | false | undefined): RetryPolicy {
   return options === false ? { ...DEFAULTS, attempts: 0 } : { ...DEFAULTS, ...options };
@@ -33,7 +44,7 @@ export function isTransient(error: unknown): error is EverlockError {
 }
 
 /**
- * Repeats a request until it succeeds, `mayRetry` refuses, or the retries are used up.
+ * Repeats a request until it succeeds, `mayRetry` refuses, or the retries or the time are used up.
  *
  * @param send - Sends the request; gets the number of earlier requests.
  */
@@ -42,15 +53,22 @@ export async function retrying<T>(
   signal: AbortSignal | undefined,
   mayRetry: (error: unknown) => error is EverlockError,
   send: (retry: number) => Promise<T>,
+  deadline?: Deadline,
 ): Promise<T> {
   for (let retry = 0; ; retry += 1) {
     try {
       return await send(retry);
     } catch (error) {
-      if (retry >= policy.attempts || !mayRetry(error) || (error.retryAfterMs ?? 0) > policy.maxRetryAfterMs) {
+      if (retry >= policy.attempts || !mayRetry(error)) {
         throw error;
       }
-      await sleep((error.retryAfterMs ?? 0) + backoff(policy, retry), signal);
+      const { retryAfterMs = 0 } = error;
+      const pause = retryAfterMs + backoff(policy, retry);
+      if (retryAfterMs <= policy.maxRetryAfterMs && pause <= (deadline?.left() ?? Infinity) + GRACE) {
+        await sleep(pause, signal);
+      } else if (error instanceof RateLimitedError || retry + 1 >= (deadline?.proxies ?? 1)) {
+        throw error;
+      }
     }
   }
 }

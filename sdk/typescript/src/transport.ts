@@ -50,6 +50,7 @@ export async function post<T>(
 ): Promise<Reply<T>> {
   signal?.throwIfAborted();
   const endpoint = target.endpoints.current;
+  const request = `${operation}${fields.key === undefined ? "" : ` of ${JSON.stringify(fields.key)}`} at ${endpoint}`;
   const cancelSlow = timer(slowMs, false, () => target.endpoints.avoid(endpoint));
   const controller = new AbortController();
   const abort = (): void => {
@@ -74,7 +75,7 @@ export async function post<T>(
   try {
     // Some implementations of `fetch` ignore the signal.
     const [response, text] = await untilAborted(exchange(), controller.signal);
-    const body = read(operation, fields.uuid, response, text) as T;
+    const body = read(operation, fields.uuid, response, text, request) as T;
     return { body, sentAt, handledMs: handledMs(response.headers) };
   } catch (error) {
     signal?.throwIfAborted();
@@ -83,12 +84,13 @@ export async function post<T>(
       target.endpoints.avoid(endpoint);
     }
     if (controller.signal.aborted) {
-      throw new TimeoutError(timeoutMs);
+      throw new TimeoutError(timeoutMs, request);
     }
     if (error instanceof EverlockError || isControlFlow(error)) {
       throw error;
     }
-    throw new UnavailableError("unavailable", "the connection failed", { ambiguous: true, cause: error });
+    const message = `the connection failed${systemCode(error)}: check the endpoint, and that the proxy runs (${request})`;
+    throw new UnavailableError("unavailable", message, { ambiguous: true, cause: error });
   } finally {
     cancelTimeout();
     cancelSlow();
@@ -116,6 +118,13 @@ export function withoutCache(fetch: Fetch): Fetch {
     }
     return fetch(input, init);
   };
+}
+
+/** A code such as ECONNREFUSED, for a message. The text of the error may contain headers. */
+function systemCode(error: unknown): string {
+  const { code, cause } = (error ?? {}) as { code?: unknown; cause?: { code?: unknown } };
+  const found = cause?.code ?? code;
+  return typeof found === "string" ? ` with ${found}` : "";
 }
 
 /** Whether an error is about the option `cache`, and not about a host with such a name. */

@@ -6,9 +6,9 @@
  */
 
 import { elapsedSince, now, sleep } from "./clock.js";
-import { ContendedError, InvalidRequestError, UnavailableError } from "./errors.js";
+import { ContendedError, InvalidRequestError, RateLimitedError, UnavailableError } from "./errors.js";
 import { isGiven } from "./names.js";
-import { type RetryPolicy, isTransient, retrying } from "./retry.js";
+import { type Deadline, type RetryPolicy, isTransient, retrying } from "./retry.js";
 import type { Reply } from "./transport.js";
 import type { AcquireOptions, Acquired } from "./types.js";
 
@@ -32,11 +32,12 @@ export type Part = Pick<AcquireOptions, "wait" | "keepPlace" | "place">;
 export type Send = (part: Part, waitMs: number) => Promise<Reply<Acquired>>;
 
 /** Sends requests until one is granted, or the wait is over. */
-export function waitFor(options: AcquireOptions, policy: RetryPolicy, send: Send): Promise<Reply<Acquired>> {
+export function waitFor(options: AcquireOptions, policy: RetryPolicy, proxies: number, send: Send): Promise<Reply<Acquired>> {
   const [whole, started] = [longestWaitOf(options), now()];
-  const left = (): number => Math.max(Math.ceil(whole - elapsedSince(started)), 0);
+  const deadline = { left: () => Math.ceil(whole - elapsedSince(started)), proxies };
+  const left = (): number => Math.max(deadline.left(), 0);
   if (Number.isSafeInteger(options.wait) && whole > 0 && !isGiven(options.retryAttempts)) {
-    return new Wait(options, policy, send, left).next();
+    return new Wait(options, policy, send, deadline).next();
   }
   // A repeated request waits only for the rest of the time.
   const repeat = (): Promise<Reply<Acquired>> =>
@@ -47,14 +48,15 @@ export function waitFor(options: AcquireOptions, policy: RetryPolicy, send: Send
       }
       throw error;
     });
-  return retrying(policy, options.signal, isTransient, (retry) => (retry === 0 ? send({}, whole) : repeat()));
+  const limit = isGiven(options.wait) || isGiven(options.retryAttempts) ? deadline : undefined;
+  return retrying(policy, options.signal, isTransient, (retry) => (retry === 0 ? send({}, whole) : repeat()), limit);
 }
 
 class Wait {
   readonly #options: AcquireOptions;
   readonly #policy: RetryPolicy;
   readonly #send: Send;
-  readonly #left: () => number;
+  readonly #deadline: Deadline;
   #place: string | undefined;
   /** The longest wait that the server is not known to refuse. */
   #allowed = Infinity;
@@ -65,11 +67,11 @@ class Wait {
   /** The attempts of the requests that have ended without the lock. */
   #attempts = 0;
 
-  constructor(options: AcquireOptions, policy: RetryPolicy, send: Send, left: () => number) {
+  constructor(options: AcquireOptions, policy: RetryPolicy, send: Send, deadline: Deadline) {
     this.#options = options;
     this.#policy = policy;
     this.#send = send;
-    this.#left = left;
+    this.#deadline = deadline;
     this.#place = options.place;
   }
 
@@ -77,7 +79,7 @@ class Wait {
   async next(): Promise<Reply<Acquired>> {
     const { signal, wait = 0 } = this.#options;
     try {
-      const { body, ...reply } = await retrying(this.#policy, signal, isTransient, () => this.#request());
+      const { body, ...reply } = await retrying(this.#policy, signal, isTransient, () => this.#request(), this.#deadline);
       const lockAcquisitionAttempts = this.#attempts + body.lockAcquisitionAttempts;
       return { ...reply, body: { ...body, lockAcquisitionAttempts, config: { ...body.config, wait } } };
     } catch (error) {
@@ -85,6 +87,10 @@ class Wait {
       await sleep(Math.min(this.#pauseAfter(error), this.#left()), signal);
       return this.next();
     }
+  }
+
+  #left(): number {
+    return Math.max(this.#deadline.left(), 0);
   }
 
   #request(): Promise<Reply<Acquired>> {
@@ -120,6 +126,17 @@ class Wait {
       this.#place = typeof place === "string" ? place : this.#place;
       this.#attempts += Math.max(error.attempts, 1);
       return SHORTEST_PAUSE;
+    }
+    // The queue is full, or the server has ended the wait early.
+    if (error instanceof ContendedError && this.#left() > (error.code === "contended" ? SHORTEST_REQUEST : 0)) {
+      this.#attempts += error.attempts;
+      return OUTAGE_PAUSE;
+    }
+    if (error instanceof RateLimitedError && error.code === "too_many_requests" && this.#policy.attempts > 0) {
+      const pause = Math.max(error.retryAfterMs ?? 0, OUTAGE_PAUSE);
+      if (pause < this.#left() && pause <= this.#policy.maxRetryAfterMs) {
+        return pause;
+      }
     }
     if (error instanceof UnavailableError && this.#policy.attempts > 0 && this.#left() > 0) {
       return OUTAGE_PAUSE;

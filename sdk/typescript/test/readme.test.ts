@@ -3,10 +3,11 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { readdirSync } from "node:fs";
+import { dirname } from "node:path";
 import { afterEach, beforeEach, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { type Server, devProxy } from "./servers.js";
+import { type Server, built, devProxy } from "./servers.js";
 
 const folder = fileURLToPath(new URL("./generated/", import.meta.url));
 const examples = readdirSync(folder).filter((name) => /^example-.*\.js$/.test(name));
@@ -28,7 +29,9 @@ test("each README has examples", () => {
 
 for (const name of examples) {
   test(`${name} of the README runs`, async () => {
-    const env = { ...process.env, EVERLOCK_ENDPOINT: server.url };
+    // One example starts a proxy, and has tests of its own.
+    const PATH = `${dirname(built("everlock"))}:${process.env["PATH"]}`;
+    const env = { ...process.env, PATH, NODE_TEST_CONTEXT: undefined, EVERLOCK_ENDPOINT: server.url };
     const { stdout, stderr } = await promisify(execFile)(process.execPath, [folder + name], { env });
     assert.equal(stderr, "");
     assert.notEqual(stdout, "", "every example prints something");

@@ -5,7 +5,7 @@ import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConfigurationError, ContendedError, Everlock, UnavailableError } from "@everlock/client";
 import { type FaultProxy, PASS, faultProxy, refuse } from "./faults.js";
-import { type Server, devProxy, eventually, isFree } from "./servers.js";
+import { type Server, devProxy, eventually, isFree, singleProxy } from "./servers.js";
 
 const LONG = 120_000;
 const DOWN = { drop: true, response: "reset" } as const;
@@ -106,4 +106,40 @@ test("an error of the lock is no failure of the proxy", async () => {
 
 test("each URL is checked", () => {
   assert.throws(() => new Everlock({ endpoint: `${first.url}/a,http://user@127.0.0.1` }), ConfigurationError);
+});
+
+test("a wait does not last for the pause after a restart", async (context) => {
+  const single = await singleProxy("25s");
+  context.after(() => single.stop());
+  const everlock = new Everlock({ endpoint: single.url });
+  await single.restart();
+  await eventually("the pause begins", async () => Number((await fetch(`${single.url}/readyz`)).headers.get("retry-after")) > 5);
+  const waits = [{ wait: 0 }, { wait: 1_000 }, { retryAttempts: 0 }, { wait: 1_000, retryAttempts: 1 }];
+  await Promise.all(waits.map((wait, index) =>
+    assert.rejects(everlock.withLock({ key: `pause-${index}`, ...wait }, () => {}), UnavailableError)));
+});
+
+test("a single attempt goes to the next proxy instead of waiting for the first", async () => {
+  first.always(() => refuse(503, "unavailable", { "retry-after": "300" }));
+  const everlock = new Everlock({ endpoint: `${first.url},${second.url}` });
+  assert.equal(await everlock.withLock({ key: "next", wait: 0 }, () => "done"), "done");
+});
+
+for (const [status, code] of [[409, "queue_full"], [429, "too_many_requests"], [409, "contended"]] as const) {
+  test(`a wait continues after an early ${code}`, async () => {
+    first.plan(refuse(status, code), refuse(status, code));
+    const everlock = new Everlock({ endpoint: first.url, retry: { ...retry, attempts: 1 } });
+    assert.equal(await everlock.withLock({ key: code, wait: 20_000 }, () => "done"), "done");
+  });
+}
+
+test("errors name the key and the proxy", async () => {
+  const everlock = new Everlock({ endpoint: first.url, retry: false });
+  const isNamed = ({ message }: Error): boolean => message.includes('"named"') && message.includes(first.url);
+  const { config } = await direct.acquire({ key: "named", lease: LONG, wait: 0 });
+  await assert.rejects(everlock.acquire({ key: "named", wait: 0 }), isNamed);
+  first.plan(DOWN, { drop: true, response: "nothing" });
+  await assert.rejects(everlock.release(config), isNamed);
+  await assert.rejects(new Everlock({ endpoint: first.url, retry: false, timeoutMs: 50 }).status({ key: "named" }), isNamed);
+  await assert.rejects(direct.withLock({ key: "ends", lease: 1_000, renew: false }, () => sleep(1_100)), /"ends"/);
 });
