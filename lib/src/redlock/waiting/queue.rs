@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::clock::Clock;
+use crate::clock::{Clock, Moment};
 use crate::core::names::Resource;
 use crate::core::op::Op;
 use crate::core::token::FencingToken;
@@ -38,9 +38,17 @@ pub(in crate::redlock) struct WaitQueue {
     pub(super) state: Mutex<wait_queue::WaitQueue<Waiter, Acquired>>,
     /// Attempts whose first round was sent, and that the task has not taken yet.
     pub(super) sent: Mutex<Vec<Attempt>>,
-    subscriptions: Mutex<Vec<Subscription>>,
+    subscriptions: Mutex<Subscriptions>,
     /// Wakes the queue's task.
     pub(super) changed: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct Subscriptions {
+    /// One for each node, or none while the queue does not listen.
+    present: Vec<Subscription>,
+    /// For each node, whether it has subscriptions at all.
+    are_supported: Vec<bool>,
 }
 
 #[derive(Clone)]
@@ -145,6 +153,20 @@ impl WaitQueue {
         drop(attempt);
     }
 
+    /// Subscribes or unsubscribes, as the waiters need it. Returns when to call it again, at the latest.
+    pub(super) fn listen(self: &Arc<Self>, nodes: &[Arc<dyn Node>]) -> Option<Moment> {
+        let until = self.state.lock().listens_until();
+        if until.is_some_and(|until| until <= self.clock.now()) {
+            let last = std::mem::take(&mut self.subscriptions.lock().present);
+            drop(last);
+            return None;
+        }
+        if self.subscriptions.lock().present.is_empty() {
+            self.subscribe(nodes);
+        }
+        until
+    }
+
     /// Subscribes to the lock's releases.
     pub(super) fn subscribe(self: &Arc<Self>, nodes: &[Arc<dyn Node>]) {
         let subscribe = |(node, source): (usize, &Arc<dyn Node>)| {
@@ -157,15 +179,21 @@ impl WaitQueue {
             };
             source.subscribe(&self.key, Arc::new(on_release))
         };
-        let subscriptions = nodes.iter().enumerate().map(subscribe).collect();
+        let present: Vec<_> = nodes.iter().enumerate().map(subscribe).collect();
+        let are_supported = present.iter().map(Subscription::is_active).collect();
+        let subscriptions = Subscriptions { present, are_supported };
         let last = std::mem::replace(&mut *self.subscriptions.lock(), subscriptions);
         drop(last);
     }
 
     /// Records how many subscribers received a release of this client from a node.
     pub(in crate::redlock) fn published_to(self: &Arc<Self>, node: usize, subscribers: u32) {
-        // Without a subscription, this process is not one of the subscribers. Other processes may have none either.
-        if self.subscriptions.lock().get(node).is_some_and(Subscription::is_active) {
+        let own = self.subscriptions.lock();
+        // If this process can't subscribe, others may wait without a subscription, too.
+        if own.are_supported.get(node) == Some(&true) {
+            // The event counts this process.
+            let subscribers = subscribers.saturating_add(own.present.is_empty().into());
+            drop(own);
             self.handle(Event::PublishedTo { subscribers });
         }
     }

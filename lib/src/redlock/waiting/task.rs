@@ -31,6 +31,7 @@ async fn run(inner: Weak<Inner>, queue: Weak<WaitQueue>) {
             }
             continue;
         };
+        let until = own.listen(&client.nodes).map_or(until, |end| end.min(until));
         attempts.extend(own.sent.lock().drain(..).map(Attempt::run));
         let (time, changed) = (client.remaining(until), Arc::clone(&own.changed));
         // While the task sleeps, it must not keep the client or the queue alive.

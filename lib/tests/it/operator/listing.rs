@@ -142,3 +142,19 @@ async fn a_redis_cluster_lists_and_revokes_the_locks_of_all_groups() {
     client.revoke("r", None).await.unwrap();
     assert!(matches!(client.extend(&grant, MINUTE).await, Err(Error::Revoked { .. })));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_that_has_got_the_lock_no_longer_counts_and_is_woken_in_its_next_wait() {
+    let (_world, one, other) = simulated_pair(3).await;
+    let mut grant = one.acquire("r", once().lease(MINUTE)).await.unwrap();
+    for (holder, waiter) in [(&one, &other), (&other, &one), (&one, &other)] {
+        let options = AcquireOptions::new().lease(MINUTE).wait(MINUTE).delay(30 * SECOND);
+        let waiting = acquiring(waiter, options);
+        sleep(SECOND / 5).await;
+        assert_eq!(listed(holder, "r").await[0].waiters, 1);
+        holder.release(&grant).await.unwrap();
+        grant = timeout(SECOND, waiting).await.unwrap().unwrap().unwrap();
+        sleep(SECOND / 5).await;
+        assert_eq!(listed(holder, "r").await[0].waiters, 0);
+    }
+}

@@ -11,10 +11,17 @@ use crate::core::quorum::vote_count::Failure;
 use crate::core::time::Moment;
 use crate::core::waiting::progress::Progress;
 
-/// A queue without waiters is kept for this long, with its subscriptions, in case a request waits again.
+/// A queue without waiters is kept for this long, in case a request waits again.
 const LINGER: Duration = Duration::from_secs(5);
+/// It keeps its subscriptions only for this long, since lists count each subscriber as a waiter.
+const LISTEN: Duration = Duration::from_millis(100);
 
 impl<W: Clone, L> WaitQueue<W, L> {
+    /// When the subscriptions to releases end; `None` while requests wait.
+    pub(crate) fn listens_until(&self) -> Option<Moment> {
+        (!self.has_waiters()).then(|| self.idle_since + LISTEN)
+    }
+
     pub(super) fn tick(&mut self, now: Moment, out: &mut Actions<W, L>) {
         while let Some((_, position)) = self.waiters.first_granted().filter(|it| it.0 <= now) {
             let phase = self.waiters.set_phase(position, Phase::Dismissed(None));
