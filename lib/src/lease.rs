@@ -40,6 +40,7 @@ mod token;
 
 use std::fmt;
 use std::pin::Pin;
+use std::time::Duration;
 
 pub use backend::{AcquireResult, Backend, Defaults, Won};
 pub use error::LeaseError;
@@ -117,6 +118,48 @@ pub trait Lease: Send + Sync + fmt::Debug {
     /// If the lease was lost before and not acquired, denied or released since, the handler is
     /// called at once. Losses after the end of the runtime in which the lease was created are not reported.
     fn on_lost(&self, handler: LostHandler) -> Subscription;
+
+    /// Waits without a limit until this owner holds the lease, also through outages of the backend. It fails only if
+    /// another attempt can't succeed. To end the wait, drop the future: a release does not end it.
+    ///
+    /// It tries four times within the ttl, and at least once a second.
+    fn wait(&self) -> LeaseFuture<'_, ()> {
+        Box::pin(until_won(self.options(), || async { Ok(self.acquire().await?.then_some(())) }))
+    }
+
+    /// Like [`Lease::wait`], but returns the fencing token of the term.
+    fn wait_with_token(&self) -> LeaseFuture<'_, LeaseToken> {
+        Box::pin(until_won(self.options(), || self.acquire_with_token()))
+    }
+
+    /// Completes when a handler of [`Lease::on_lost`] would be called: at the next loss, or at once if the last term
+    /// was lost. A release is not a loss.
+    fn lost(&self) -> Pin<Box<dyn Future<Output = LossReason> + Send + '_>> {
+        let (sender, mut losses) = tokio::sync::mpsc::channel(1);
+        let subscription = self.on_lost(Box::new(move |reason| _ = sender.try_send(reason)));
+        Box::pin(async move {
+            let _subscription = subscription;
+            match losses.recv().await {
+                Some(reason) => reason,
+                None => std::future::pending().await,
+            }
+        })
+    }
+}
+
+/// Repeats an acquire until it wins, or is refused.
+async fn until_won<T, F>(options: &LeaseOptions, acquire: impl Fn() -> F) -> Result<T, LeaseError>
+where
+    F: Future<Output = Result<Option<T>, LeaseError>>,
+{
+    loop {
+        match acquire().await {
+            Ok(Some(won)) => return Ok(won),
+            Ok(None) | Err(LeaseError::Unavailable { .. } | LeaseError::Superseded) => {}
+            Err(error) => return Err(error),
+        }
+        tokio::time::sleep(Duration::from_secs(1).min(options.ttl() / 4)).await;
+    }
 }
 
 /// Compiles the examples of the manual.

@@ -25,8 +25,9 @@ pub mod tracing;
 #[allow(deprecated, reason = "old names")]
 pub use crate::compat::deprecated::Holding;
 pub use crate::config::{AcquireOptions, AttemptCounter, Credentials, NodeTls};
+pub use crate::core::holding::receipt::Receipt;
 #[doc(hidden)]
-pub use crate::core::holding::{receipt::Receipt, step::Step};
+pub use crate::core::holding::step::Step;
 pub use crate::core::members::marker::Cause;
 pub use crate::core::names::{
     InvalidName, MAX_OWNER_BYTES, MAX_RESOURCE_BYTES, NodeId, OwnerId, Resource,

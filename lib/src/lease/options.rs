@@ -64,6 +64,11 @@ impl LeaseOptions {
         }
     }
 
+    /// Like [`LeaseOptions::builder`], but takes any text, also a `&String`.
+    pub fn named(name: impl AsRef<str>, owner: impl AsRef<str>) -> LeaseOptionsBuilder {
+        Self::builder(name.as_ref(), owner.as_ref())
+    }
+
     /// The name of the lease.
     pub fn name(&self) -> &str {
         &self.0.name

@@ -9,3 +9,4 @@ pub(crate) mod memory;
 pub(crate) mod redis;
 pub(crate) mod redlock;
 pub(crate) mod simulation;
+pub(crate) mod waiting;

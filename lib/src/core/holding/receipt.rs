@@ -17,8 +17,8 @@ pub(crate) struct Acquisition {
     pub(crate) slots: Option<Arc<Slots>>,
 }
 
-/// The acquisitions of one grant. This is for the proxy, and not part of the stable interface.
-#[doc(hidden)]
+/// Lets a process without the [`Grant`](crate::Grant) keep a lock that a single server has forgotten: see
+/// [`LockRef::with_receipt`](crate::LockRef::with_receipt). Pass it on with `to_string` and [`Receipt::parse`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt(pub(crate) Vec<Arc<Acquisition>>);
 
@@ -34,7 +34,8 @@ impl Receipt {
         parts.collect::<Option<_>>().map(Self)
     }
 
-    /// One receipt for two sets of locks.
+    /// One receipt for two sets of locks. This is for the proxy, and not part of the stable interface.
+    #[doc(hidden)]
     #[must_use]
     pub fn join(mut self, second: Self) -> Self {
         self.0.extend(second.0);
@@ -42,6 +43,7 @@ impl Receipt {
     }
 
     /// The receipts that were [joined](Self::join), if each is for `count` locks.
+    #[doc(hidden)]
     pub fn split(&self, count: usize) -> Option<[Self; 2]> {
         let (first, second) = self.0.split_at_checked(count)?;
         (second.len() == count).then(|| [Self(first.to_vec()), Self(second.to_vec())])

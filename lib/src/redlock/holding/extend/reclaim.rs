@@ -17,9 +17,7 @@ use crate::redlock::grant::lock_ref::Part;
 use crate::redlock::{Grant, Inner, LockRef};
 
 impl Grant {
-    /// The receipt of this grant; `None` for a permit of format 2. This is for the proxy, and not part of the stable
-    /// interface.
-    #[doc(hidden)]
+    /// The receipt of this grant; `None` for a permit of format 2.
     pub fn receipt(&self) -> Option<Receipt> {
         if self.permit.is_some() && self.share.is_none() {
             return None;
@@ -33,9 +31,10 @@ impl Grant {
 }
 
 impl LockRef {
-    /// Lets an extension reclaim the lock, if it has [`LockRef::valid_until`]. It must come after [`LockRef::also`]. A
-    /// receipt for another number of locks has no effect. This is for the proxy, and not part of the stable interface.
-    #[doc(hidden)]
+    /// Lets an extension with [`LockRef::valid_until`] store the lock again on a single server that has lost it. It must
+    /// come after [`LockRef::also`]. A receipt for another number of locks has no effect.
+    ///
+    /// The server can't check the receipt: that of another grant can give the lock a second holder.
     #[must_use]
     pub fn with_receipt(self, Receipt(all): &Receipt) -> Self {
         if all.len() != self.parts.len().max(1) {
