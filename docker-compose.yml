@@ -3,10 +3,8 @@
 #
 #   docker compose up --build --detach
 #
-# New nodes grant no locks for five minutes, and the command waits for that. At the first start no lock is
-# held, so end the wait in another terminal:
-#
-#   docker compose exec proxy-1 /usr/local/bin/everlock cluster resume
+# New nodes grant no locks until the longest lease has passed, and the command waits for that. With the 30 s
+# below, it takes less than a minute after the build.
 #
 # There is no authentication. Therefore, the load balancer listens on loopback only, and the Redis nodes have
 # an internal network.
@@ -36,8 +34,8 @@ x-redis: &redis
   restart: unless-stopped
 
 x-everlock: &everlock
+  # Each service gets a tag of its own. They share one build through the cache.
   build: .
-  image: everlock:local
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -58,7 +56,7 @@ x-proxy: &proxy
     interval: 2s
     timeout: 3s
     retries: 3
-    # Longer than the recovery wait, with which new nodes begin.
+    # Longer than the recovery wait, also that of volumes with the default of five minutes.
     start_period: 6m
   depends_on:
     init:
@@ -86,13 +84,17 @@ services:
     volumes: ["redis-5:/data"]
 
   # Initialises new nodes. Nodes that have all lost their data look like new ones, so --unattended lets them
-  # wait until earlier leases have ended. Add --max-lease and --recovery-wait if you use others than 5 minutes.
+  # wait until earlier leases have ended. Existing volumes keep their limits: write those here, also after
+  # `cluster set`, since these apply if all volumes are lost.
   init:
     <<: *everlock
     command:
       - cluster
       - init
       - --unattended
+      - --max-lease
+      - 30s
+      - --keep-limits
       - --node
       - redis://redis-1:6379
       - --node

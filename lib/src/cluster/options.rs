@@ -57,6 +57,8 @@ pub struct InitOptions {
     /// Whether the new cluster begins with the recovery wait. Nodes that have all lost their data look like new
     /// ones, so programs and deployment files that initialise them at each start need this.
     pub(crate) unattended: bool,
+    /// Whether an existing cluster may have another maximum lease, which it keeps. Otherwise that is an error.
+    keep_limits: bool,
     /// The number of groups in a Redis Cluster, up to 256. It can't change later, and the load spreads over at most
     /// as many primaries as all groups have nodes. The default is 2 for three primaries; otherwise two thirds of the primaries, and at least 4.
     groups: Option<usize>,
@@ -77,6 +79,7 @@ impl InitOptions {
             limits: Limits { max_lease, recovery_wait: None },
             format: None,
             unattended: false,
+            keep_limits: false,
             groups: None,
             group_size: None,
         }
@@ -114,8 +117,9 @@ impl InitOptions {
         self.limits.resolve((DEFAULT_MAX_LEASE, DEFAULT_MAX_LEASE)).map(drop)
     }
 
+    /// The maximum lease that an existing cluster must have.
     pub(crate) const fn max_lease(&self) -> Option<Duration> {
-        self.limits.max_lease
+        if self.keep_limits { None } else { self.limits.max_lease }
     }
 
     /// Fails unless a cluster of this format can have these limits.

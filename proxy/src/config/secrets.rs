@@ -32,6 +32,19 @@ pub(super) fn secret(text: &str) -> Result<String, String> {
 /// Parses secrets, one per line or separated by commas. `#` begins a comment line. The first secret of the
 /// result signs API keys, and all verify them.
 pub(crate) fn secrets(list: &str) -> Result<Vec<String>, String> {
+    let joined = parse(list);
+    let mut all = parse(&text::with_line_feeds(list))
+        .or_else(|problem| joined.clone().map_err(|_| problem))?;
+    // Earlier releases took lines with CR between them for one secret, and have signed keys with it.
+    for earlier in joined.unwrap_or_default() {
+        if !all.contains(&earlier) && all.iter().any(|secret| earlier.contains(secret)) {
+            all.push(earlier);
+        }
+    }
+    Ok(all)
+}
+
+fn parse(list: &str) -> Result<Vec<String>, String> {
     let written = written(list);
     for part in &written {
         // A secret that is long enough only with its mark was accepted by earlier releases.
@@ -58,7 +71,8 @@ pub(crate) fn secrets(list: &str) -> Result<Vec<String>, String> {
 
 /// Warnings about a list that [`secrets`] accepts. They contain no part of it.
 pub(crate) fn warnings(list: &str) -> Vec<String> {
-    let written = written(list);
+    let list = text::with_line_feeds(list);
+    let written = written(&list);
     let is_like_comment = |part: &str| {
         ["#", "// ", "; "].iter().any(|start| part.starts_with(start))
             || [" #", "\t#"].iter().any(|start| part.contains(start))
@@ -125,6 +139,13 @@ mod tests {
         assert_eq!(secrets(&spaced), Ok(vec![a, marked(A), spaced]));
         assert_eq!(secrets(&marked(&A[..30])).unwrap()[0], A[..30]);
         assert!(secrets(&marked(&A[..16])).unwrap_err().contains("has 16 bytes"));
+    }
+
+    #[test]
+    fn lines_with_cr_between_them_also_verify_as_one_secret() {
+        assert_eq!(secrets(&format!("{A}\r{B}\r")).unwrap(), [A, B, &format!("{A}\r{B}")]);
+        assert_eq!(secrets(&format!("{A}\rshort")).unwrap(), [format!("{A}\rshort")]);
+        assert!(!secrets(&format!("{A}\r# old, {B}")).unwrap().contains(&B.to_owned()));
     }
 
     #[test]

@@ -61,6 +61,20 @@ impl Sources {
         Self { flags: flags.collect(), env: env.collect() }
     }
 
+    /// Lets the flag `--dev` override the variables for nodes. Returns a warning for each.
+    fn drop_nodes_for_dev(&mut self) -> Vec<String> {
+        let dev = self.flags.get("dev").and_then(|values| values.first());
+        if dev.is_none_or(|value| parse::switch(value) != Ok(true)) {
+            return Vec::new();
+        }
+        let flags = ["node", "node-password-file", "node-ca", "node-cert", "node-key"];
+        let names = super::names().filter(|(flag, _)| flags.contains(flag)).map(|(_, name)| name);
+        let set: Vec<_> = names.filter(|name| self.variable(name).is_some()).collect();
+        self.env.retain(|(name, _)| !set.contains(&name.as_str()));
+        let why = "with --dev, the locks are in memory, and don't exclude those on Redis";
+        set.iter().map(|name| format!("variable {name} is ignored: {why}")).collect()
+    }
+
     /// An empty variable counts as not given.
     fn variable(&self, name: &str) -> Option<&str> {
         let (_, value) = self.env.iter().find(|(other, _)| other == name)?;
@@ -106,14 +120,15 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(sources: Sources, files: ReadFile<'a>) -> Self {
+    pub(super) fn new(mut sources: Sources, files: ReadFile<'a>) -> Self {
+        let warnings = sources.drop_nodes_for_dev();
         Self {
             sources,
             files,
             given: BTreeMap::new(),
             has_broken_file: false,
             problems: Vec::new(),
-            warnings: Vec::new(),
+            warnings,
             shown: Vec::new(),
         }
     }

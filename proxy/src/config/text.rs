@@ -4,9 +4,14 @@
 
 pub(super) use everlock::config::text::MARK;
 
-/// The text of a file, without the byte order mark at its beginning. Line ends are not changed.
+/// The text of a file, without the byte order mark at its beginning. Line ends are not changed, unless all are CR.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
-    decode_with_marks(bytes).map(|text| text.trim_start_matches(MARK).to_owned())
+    decode_with_marks(bytes).map(|text| with_line_feeds(text.trim_start_matches(MARK)))
+}
+
+/// Replaces the line ends of a text that has only CR between its lines.
+pub(super) fn with_line_feeds(text: &str) -> String {
+    if trim(text).contains('\n') { text.to_owned() } else { text.replace('\r', "\n") }
 }
 
 /// Like [`decode`], but keeps the marks of UTF-8.

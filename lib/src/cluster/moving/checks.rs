@@ -140,9 +140,21 @@ impl Survey<'_> {
         if let Some(side) = self.new.iter().find(|side| side.nodes.iter().any(Result::is_err)) {
             return side.failures("the locks have moved, and the new nodes must answer");
         }
-        let problem = "its deployment has moved to other nodes than the given ones. If these are the \
-                       same, and have lost all data, run `everlock cluster init --unattended` for them";
-        self.old[0].failure("nothing was changed", 0, &unsuitable(problem))
+        let is_single = matches!(&self.new[..], [side] if side.nodes.len() == 1);
+        let flags = self.settings().map_or_else(
+            |_| String::new(),
+            |old| {
+                let (lease, wait) = (old.max_lease.as_millis(), old.recovery_wait.as_millis());
+                let format = if is_single { old.format() } else { 3 };
+                format!(" --max-lease {lease}ms --recovery-wait {wait}ms --format {format}")
+            },
+        );
+        let problem = format!(
+            "its deployment has moved to other nodes than the given ones. If these are the same, and have all lost \
+             their data or returned to an earlier state, stop their clients, empty them or give them another \
+             ?prefix=, and run `everlock cluster init --unattended{flags}` for them"
+        );
+        self.old[0].failure("nothing was changed", 0, &unsuitable(&problem))
     }
 
     async fn check(&mut self) -> Result<(), ConfigError> {

@@ -4,6 +4,7 @@ pub(crate) mod connection;
 pub(crate) mod connector;
 pub(crate) mod dialer;
 pub(crate) mod feed;
+mod handshake;
 pub(crate) mod info;
 pub(crate) mod link;
 pub(crate) mod listener;

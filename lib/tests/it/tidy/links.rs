@@ -68,6 +68,13 @@ fn each_link_of_each_page_works() {
 }
 
 #[test]
+fn the_first_page_of_rustdoc_links_to_no_file() {
+    for target in prose(&root().join("lib/README.md")).iter().flat_map(|line| targets(line)) {
+        assert!(target.contains("://") || target.starts_with('#'), "{target}");
+    }
+}
+
+#[test]
 fn each_alert_links_to_its_runbook() {
     let alerts = fs::read_to_string(root().join("deploy/prometheus/alerts.yml")).unwrap();
     let alerts: Vec<_> = alerts.split("- alert: ").skip(1).collect();

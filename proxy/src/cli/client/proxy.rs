@@ -95,6 +95,10 @@ impl Proxy {
         let wait_until = SystemClock.now() + wait;
         let mut lease = Some(options.lease);
         let mut give_up_at = None;
+        // Without --patience, an outage does not prolong a wait beyond the default patience in all.
+        let rest = whole_wait + retry.patience().saturating_sub(options.wait);
+        let latest = retry.patience.is_none().then(|| SystemClock.now() + rest);
+        let patient_until = |now: Moment| latest.into_iter().fold(now + retry.patience(), Ord::min);
         let (is_served, mut failures) = (Cell::new(false), 0);
         let is_alone = self.0.all().len() == 1;
         let may_hang_for = if is_alone { retry.patience() } else { Duration::ZERO };
@@ -133,8 +137,9 @@ impl Proxy {
             }
             match refused.retry_after {
                 _ if self.has_next(&refused, &mut failures) => {}
-                Some(pause) if now < *give_up_at.get_or_insert(now + retry.patience()) => {
-                    tokio::time::sleep(pause).await;
+                Some(pause) if now < *give_up_at.get_or_insert(patient_until(now)) => {
+                    let left = give_up_at.map_or(pause, |end| end.saturating_since(now));
+                    tokio::time::sleep(pause.min(left)).await;
                 }
                 // The proxy may have a lower maximum lease. Without `lease`, it uses its own default.
                 None if is_invalid && options.is_default_lease && lease.is_some() => lease = None,

@@ -49,6 +49,9 @@ pub(in crate::cli) struct InitArgs {
     /// `cluster resume` ends the wait
     #[arg(long, env = "EVERLOCK_CLUSTER_UNATTENDED")]
     unattended: bool,
+    /// Succeed if the nodes are initialised with other limits, which they keep
+    #[arg(long)]
+    keep_limits: bool,
     #[command(flatten)]
     wait: WaitArg,
     #[command(flatten)]
@@ -60,6 +63,7 @@ impl InitArgs {
         let limits = self.max_lease.into_iter().fold(Limits::new(), Limits::max_lease);
         let limits = self.recovery_wait.into_iter().fold(limits, Limits::recovery_wait);
         let options = InitOptions::new().limits(limits).unattended(self.unattended);
+        let options = options.keep_limits(self.keep_limits);
         let options = self.groups.into_iter().fold(options, InitOptions::groups);
         let options = self.group_size.into_iter().fold(options, InitOptions::group_size);
         let nodes = self.nodes.checked()?;
@@ -68,6 +72,14 @@ impl InitArgs {
         let format = self.format.or((cluster.nodes().len() == 1 && !self.unattended).then_some(4));
         let options = format.into_iter().fold(options, InitOptions::format);
         let done = init_within(&cluster, options, self.wait.wait).await;
+        // Deployment files start their proxies after this command, and those wait for the move.
+        if self.unattended
+            && matches!(done, Err(ConfigError::UnfitNodes { .. } | ConfigError::AwaitsMove))
+            && let Err(reason @ ConfigError::AwaitsMove) = nodes.builder().connect().await
+        {
+            let object = json!({"new": false, "awaitsMove": true});
+            return Ok(show_result(&object, &format!("nothing was changed: {reason}")));
+        }
         let done = done.map_err(Failure::internal)?;
         cluster.try_extensions().await.map_err(Failure::internal)?;
         // The nodes are initialised, also if they fail now.
@@ -96,7 +108,17 @@ impl InitArgs {
                     notes.push(limit.to_owned());
                 }
             }
-            if self.recovery_wait.is_some_and(|wanted| millis_up(wanted) != millis(wait)) {
+            if self.max_lease.is_some_and(|wanted| millis_up(wanted) < millis(overview.max_lease)) {
+                notes.push(format!(
+                    "the maximum lease stays: give --max-lease {} to protect its leases if all nodes lose their data",
+                    shown(overview.max_lease)
+                ));
+            }
+            if let Some(wanted) = self.recovery_wait.filter(|it| millis_up(*it) != millis(wait)) {
+                // Deployment files may keep their first limits after `cluster set`.
+                if !(done.is_new || self.unattended || self.keep_limits) {
+                    return Err(other_wait(wait, wanted));
+                }
                 notes.push("the recovery wait stays: `everlock cluster set` changes it".to_owned());
             }
             if self.format.is_some_and(|wanted| Some(wanted) != format) {
@@ -118,6 +140,15 @@ impl InitArgs {
         }
         Ok(show_result(&object, &lines.join("\n")))
     }
+}
+
+fn other_wait(present: Duration, wanted: Duration) -> Failure {
+    Failure::internal(format!(
+        "the nodes are initialised already, with a recovery wait of {}: change it with `everlock cluster set \
+         --recovery-wait {}`, or accept it with --keep-limits",
+        shown(present),
+        shown(wanted).replace(' ', "")
+    ))
 }
 
 /// A single node has no peers that it could be rebuilt from.

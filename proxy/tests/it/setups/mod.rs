@@ -1,12 +1,14 @@
 //! The program on the set-ups of docs/redis.md.
 
 mod certificates;
+mod mistakes;
 mod moving;
 mod node_acl;
 mod passwords;
 mod redis_cluster;
 mod runbooks;
 mod sentinel;
+mod shipped;
 mod statistics;
 mod status;
 mod tls;

@@ -67,6 +67,16 @@ fn the_user_has_exactly_the_needed_permissions() {
     assert_eq!(permitted, needed);
 }
 
+#[tokio::test]
+async fn the_first_refusal_names_all_needed_commands() {
+    let (_, commands) = rules().split_once("-@all ").unwrap();
+    for lacking in ["-@all", "+@all -@scripting", "+@all -time", "+@all -set"] {
+        let server = RedisServer::builder().acl_user("u", "p", &format!("~* {lacking}")).start();
+        let (status, output) = cluster("init", &[server.url_as("u", "p")], &["--wait", "9s"]).await;
+        assert!(!status.success() && output.contains(commands), "{lacking}: {output}");
+    }
+}
+
 /// The commands that the server refused, except the optional ones.
 fn refused(server: &RedisServer) -> Vec<String> {
     let entries = server.command_bytes(&[b"ACL", b"LOG"]).into_array();

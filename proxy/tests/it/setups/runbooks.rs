@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use everlock_testkit::{ProcessUnderTest, RedisCluster, Sentinels, Signal, TempDir, eventually};
+use everlock_testkit::{
+    ClusterMode, ProcessUnderTest, RedisCluster, Sentinels, Signal, TempDir, eventually,
+};
 use serde_json::json;
 
 use super::{PATIENT, operate};
@@ -98,7 +100,6 @@ async fn back_up_and_restore(count: usize) {
 
     for (node, server) in nodes.servers().iter().enumerate() {
         server.kill();
-        let _ = fs::remove_dir_all(server.dir().join("appendonlydir"));
         let dir = server.dir().to_str().unwrap();
         follow(copy, folder, &[("DIR", dir), ("BACKUP", &node.to_string())]).await;
         server.restart();
@@ -125,4 +126,45 @@ async fn back_up_and_restore(count: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn restored_nodes_wait_and_then_grant_higher_tokens() {
     tokio::join!(Box::pin(back_up_and_restore(1)), Box::pin(back_up_and_restore(3)));
+}
+
+#[tokio::test]
+async fn the_advice_for_a_new_node_that_has_returned_to_its_prepared_state_works() {
+    let (old, new) = (RedisCluster::start(1), RedisCluster::start(1));
+    let to = ["--to", &new.urls()[0]];
+    operate("init", &old.urls(), &["--max-lease", "90s"]).await;
+    operate("move", &old.urls(), &[to[0], to[1], "--prepare"]).await;
+    new[0].command(&["SAVE"]);
+    operate("move", &old.urls(), &to).await;
+    new.restart(0);
+    assert!(new[0].get("everlock~marker").unwrap().contains("prepared"));
+
+    let (_, advice) = cluster("move", &old.urls(), &to).await;
+    assert!(advice.contains("another ?prefix="), "{advice}");
+    let command = advice.split('`').find(|it| it.contains("cluster init")).unwrap();
+    let url = format!("{}?prefix=again:", to[1]);
+    let output = follow(command, new[0].dir(), &[("EVERLOCK_NODES", &url)]).await;
+    assert!(
+        output.contains("format 4, recovery wait 1m") && output.contains("votes in"),
+        "{output}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redis_cluster_is_restored_with_its_slots() {
+    let (redis, folder) = (ClusterMode::start(3, 0), TempDir::new("runbook"));
+    let (urls, folder) = ([redis.url()], folder.path());
+    operate("init", &urls, &[]).await;
+    let ([backup], [copy, restored]) = (blocks("Backup"), blocks("Restore"));
+    for server in redis.servers() {
+        server.command(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
+        follow(backup, folder, &[("SERVER", &server.url()), ("BACKUP", "copy")]).await;
+        server.kill();
+        follow(copy, folder, &[("DIR", server.dir().to_str().unwrap()), ("BACKUP", "copy")]).await;
+    }
+    redis.servers().iter().for_each(|server| server.restart());
+    redis.settle();
+    let output = follow(restored, folder, &[("EVERLOCK_NODES", &urls[0])]).await;
+    assert!(output.contains("get locks in 5m"), "{output}");
+    operate("resume", &urls, &[]).await;
 }

@@ -46,7 +46,8 @@ const KINDS: [(&str, FaultKind); 22] = [
 ];
 
 /// Parts of error messages, and what the operator can do.
-const REMEDIES: [(&str, &str); 12] = [
+const REMEDIES: [(&str, &str); 14] = [
+    (NO_TLS, "give its port for TLS, or write redis for rediss if it has none"),
     ("-CROSSSLOT ", "the server has shards: use its address with redis+cluster://"),
     ("No such master with that name", "end the URL with the name that SENTINEL MASTERS shows"),
     ("-NOAUTH ", LOGIN),
@@ -56,7 +57,8 @@ const REMEDIES: [(&str, &str); 12] = [
     ("permissions to access a key", KEYS),
     ("permissions to access the '", KEYS),
     ("can't access at least one of the keys", KEYS),
-    ("permissions to run", "give the user the documented rules"),
+    ("permissions to run", COMMANDS),
+    ("can't run this command", COMMANDS),
     ("certificate not valid for name", "put a host name of the certificate into the URL"),
     (
         "invalid peer certificate",
@@ -64,6 +66,13 @@ const REMEDIES: [(&str, &str); 12] = [
          to accept any",
     ),
 ];
+pub(crate) const NO_TLS: &str = "the server answers without TLS";
+/// A server names only the first command that it refuses, so this has all of them.
+const COMMANDS: &str = "give the user the keys and channels in docs/operations.md, and all of +evalsha \
+    +script|exists +script|load +info +ping +client|id +client|kill +subscribe +unsubscribe +publish \
+    +pubsub|numsub +time +get +set +del +exists +pttl +pexpire +hget +hset +hdel +hgetall +zadd +zcard +zcount \
+    +zrange +zrangebyscore +zrank +zrem +zremrangebyrank +zscore +zscan +scan +sadd +srem +srandmember (also \
+    +select with a database number, and +cluster|slots in a Redis Cluster)";
 pub(crate) const LOGIN: &str = "check the user and the password";
 const KEYS: &str = "permit the keys everlock~* and those of the locks, or give a new cluster a prefix \
                     that the user may access, with ?prefix= in the URL";

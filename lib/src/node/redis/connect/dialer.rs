@@ -14,12 +14,11 @@ use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, ErrorKind, IntoConnectionInfo, ProtocolVersion,
     RedisConnectionInfo, RedisError, RedisResult,
 };
-use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 use super::feed::{Feed, Heard};
+use super::handshake::Handshakes;
 use super::link::Link;
 use super::listener::Listener;
 use super::login::{Login, auth};
@@ -38,7 +37,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 #[derive(Clone)]
 pub(crate) struct Dialer {
-    tls: Option<TlsConnector>,
+    tls: Option<Handshakes>,
     login: Login,
     db: i64,
     /// Whether RESP2 was asked for, or a server has refused RESP3.
@@ -60,7 +59,7 @@ impl Dialer {
         };
         let settings = settings.transpose().map_err(|error| format!("TLS: {error}"))?;
         Ok(Self {
-            tls: settings.map(|settings| Arc::new(settings).into()),
+            tls: settings.map(Handshakes::new),
             login,
             db: access.db,
             is_resp2: Arc::new(AtomicBool::new(access.is_resp2)),
@@ -118,7 +117,7 @@ impl Dialer {
                 self.is_resp2.store(true, Ordering::Relaxed);
                 Ok(None)
             }
-            Err(error) => Err(errors::of_command("HELLO", &error)),
+            Err(error) => Err(self.explained("HELLO", &error, credentials)),
         }
     }
 
@@ -132,7 +131,7 @@ impl Dialer {
         let mut redis = connected.map_err(|error| errors::of_connect(&error))?;
         if let Some(credentials) = credentials {
             let answer = auth(credentials).exec_async(&mut redis).await;
-            answer.map_err(|error| errors::of_command("AUTH", &error))?;
+            answer.map_err(|error| self.explained("AUTH", &error, Some(credentials)))?;
         }
         Ok(redis)
     }
@@ -203,8 +202,28 @@ impl Dialer {
         let (socket, _) = select_ok(attempts).await?;
         socket.set_nodelay(true)?;
         let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        Ok(Box::new(tls.connect(name, socket).await?))
+        Ok(Box::new(Box::pin(tls.connect(host, socket)).await?))
+    }
+
+    /// The fault of a connection's first command, with causes that the server can't name.
+    fn explained(
+        &self,
+        command: &str,
+        error: &RedisError,
+        credentials: Option<&Credentials>,
+    ) -> Fault {
+        let fault = errors::of_command(command, error);
+        let is_padded = credentials.is_some_and(|it| it.password.trim() != it.password);
+        let hint = match fault.kind {
+            FaultKind::NotAuthenticated if is_padded => {
+                "the password begins or ends with white space, which counts as a part of it"
+            }
+            FaultKind::Unreachable if self.tls.is_none() && error.is_connection_dropped() => {
+                "if the server expects TLS, write rediss in the URL"
+            }
+            _ => return fault,
+        };
+        Fault::unsent(fault.kind, format!("{}; {hint}", fault.detail))
     }
 }
 

@@ -61,9 +61,7 @@ impl Connection {
             let Value::ServerError(error) = answer else { return None };
             let Fault { kind, detail, .. } = error.into();
             if kind == FaultKind::NoPermission {
-                return Some(format!(
-                    "no permission for {name}: give the user the documented rules ({detail})"
-                ));
+                return Some(format!("no permission for {name}: {detail}"));
             }
             let ServerFacts { product, version, .. } = facts;
             is_unknown(&detail)

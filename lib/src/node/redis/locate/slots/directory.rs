@@ -103,7 +103,7 @@ fn common(copies: &[String]) -> Result<Layout, Fault> {
     let problem = if copies.iter().any(|copy| *copy != copies[0]) {
         format!(
             "its keys {{…}}{KEY} differ: stop all clients, delete everlock's keys, and run \
-             `everlock cluster init --unattended`"
+             `everlock cluster init --unattended` with the same limits and groups as before"
         )
     } else if let Some(layout) = Layout::parse(&copies[0]) {
         return Ok(layout);
