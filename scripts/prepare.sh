@@ -43,6 +43,19 @@ prepare_from_conda() {
     hash -r
 }
 
+# prepare_from_pypi PACKAGE==VERSION: installs the program that has the name of the package.
+prepare_from_pypi() {
+    local program=${1%==*} venv=$tools/${1/==/-}
+    if [[ ! -x $venv/bin/$program ]]; then
+        python3 -c 'import ensurepip' 2>/dev/null || install python3-venv
+        python3 -m venv --clear "$venv"
+        "$venv/bin/pip" install --quiet --disable-pip-version-check "$1"
+    fi
+    mkdir -p "$tools/bin"
+    ln -sf "$venv/bin/$program" "$tools/bin/$program"
+    hash -r
+}
+
 # prepare_from_crates CRATE@VERSION: builds a program without optimisation, which is quicker.
 prepare_from_crates() {
     echo "==> installing $1"

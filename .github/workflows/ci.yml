@@ -1,0 +1,24 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          # Earlier releases are built from their commits.
+          fetch-depth: 0
+      # The scripts install servers and linters with it.
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .ci/run
