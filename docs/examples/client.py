@@ -20,6 +20,7 @@ Json = dict[str, Any]
 LONGEST_WAIT = 25.0  # of one request, since load balancers end longer ones
 PAUSE = 0.25  # before a request is repeated
 RELEASE_WITHIN = 5.0
+UNDO_WITHIN = 1.0  # for the release after an acquire that has failed
 
 
 class LockError(Exception):
@@ -95,13 +96,16 @@ class Lock:
         return answer, sent + took + answer.get("validity", 0) / 1000
 
     def _acquire(self, wait: float) -> None:
-        deadline = now() + wait
+        deadline, longest = now() + wait, LONGEST_WAIT
         while True:
-            turn = min(max(deadline - now(), 0.0), LONGEST_WAIT)
+            turn = min(max(deadline - now(), 0.0), longest)
             fields = {"lease": millis(self._lease), "wait": millis(turn)}
             try:
                 answer, self._valid_until = self._send("acquire", fields, turn + 10)
             except LockError as error:
+                if str(error).startswith("invalid_request: wait ") and turn > PAUSE:
+                    longest = turn / 2  # The proxy has a lower --max-wait.
+                    continue
                 if now() >= deadline or not (error.is_unclear or error.code == "contended"):
                     raise
                 time.sleep(PAUSE)
@@ -133,7 +137,7 @@ class Lock:
                 pause = self.remaining() / 3
 
     def _release(self) -> None:
-        deadline = now() + RELEASE_WITHIN
+        deadline = now() + (RELEASE_WITHIN if self.token else UNDO_WITHIN)
         while (left := deadline - now()) > 0:
             try:
                 step = self._send("release", {"step": self._step}, left)[0].get("step")

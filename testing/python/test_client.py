@@ -24,7 +24,10 @@ PATIENCE = 60
 
 class ClientTest(unittest.TestCase):
     def setUp(self) -> None:
-        serve = [EVERLOCK, "serve", "--dev", "--listen", "127.0.0.1:0"]
+        self.serve()
+
+    def serve(self, *flags: str) -> None:
+        serve = [EVERLOCK, "serve", "--dev", "--listen", "127.0.0.1:0", *flags]
         self.proxy = subprocess.Popen(serve, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         self.addCleanup(self.proxy.communicate)
         self.addCleanup(self.proxy.kill)
@@ -77,6 +80,20 @@ class ClientTest(unittest.TestCase):
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(work, range(12)))
         self.assertEqual(tokens, sorted(set(tokens)))
+
+    def test_a_wait_can_be_longer_than_the_proxy_allows(self) -> None:
+        self.serve("--max-wait", "1s")
+        self.everlock("acquire", "k", "--lease", "2s", "--wait", "0s")
+        with hold(self.url, "k", wait=PATIENCE) as lock:
+            self.assertGreater(lock.remaining(), 0)
+
+    def test_a_failed_acquire_does_not_wait_for_its_release(self) -> None:
+        self.proxy.kill()
+        self.proxy.wait()
+        with patch("urllib.request.urlopen", wraps=urllib.request.urlopen) as requests:
+            with self.assertRaisesRegex(LockError, "no_response"), hold(self.url, "k", wait=0):
+                pass
+            self.assertLessEqual(requests.call_count, 5)
 
     def test_a_lock_outlasts_its_lease_and_a_lost_renewal(self) -> None:
         lost = self.lose_responses("extend", 1)
