@@ -33,7 +33,7 @@ pub(crate) use self::client_context::ClientContext;
 use self::codec::keys::Keys;
 use self::connect::connection::Connection;
 use self::connect::connector::{Connector, LookUp};
-pub(crate) use self::connect::link::from_function;
+pub(crate) use self::connect::link::{Connect, from_function};
 #[doc(hidden)]
 pub use self::data::DataNode;
 pub(crate) use self::locate::endpoint::{Endpoint, Located};

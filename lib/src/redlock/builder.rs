@@ -31,6 +31,9 @@ pub struct RedlockBuilder {
     node_tls: NodeTls,
     #[setters(skip)]
     credentials: Option<Provider>,
+    /// Opens the connections of all URLs in a simulation.
+    #[setters(skip)]
+    network: Option<crate::node::redis::Connect>,
     /// The timeout for each node's response: [`MIN_NODE_TIMEOUT`](crate::config::MIN_NODE_TIMEOUT) to
     /// [`MAX_NODE_TIMEOUT`](crate::config::MAX_NODE_TIMEOUT).
     node_timeout: Duration,
@@ -79,6 +82,7 @@ impl Default for RedlockBuilder {
             sources: Vec::new(),
             node_tls: NodeTls::default(),
             credentials: None,
+            network: None,
             node_timeout: DEFAULT_NODE_TIMEOUT,
             drift_factor: DEFAULT_DRIFT_FACTOR,
             patience: None,

@@ -24,11 +24,11 @@ type Arrival = Box<dyn FnOnce(bool) + Send>;
 
 /// One direction. It takes messages with the time at which they leave.
 #[derive(Clone)]
-struct Lane(mpsc::UnboundedSender<(u64, Arrival)>);
+pub(crate) struct Lane(mpsc::UnboundedSender<(u64, Arrival)>);
 
 impl Lane {
     /// Messages wait while their `receiver` stalls.
-    fn new(wire: &Arc<Wire>, receiver: Option<Arc<Process>>) -> Self {
+    pub(crate) fn new(wire: &Arc<Wire>, receiver: Option<Arc<Process>>) -> Self {
         let (lane, mut messages) = mpsc::unbounded_channel::<(u64, Arrival)>();
         let wire = Arc::clone(wire);
         tokio::spawn(async move {
@@ -43,7 +43,7 @@ impl Lane {
         Self(lane)
     }
 
-    fn send(&self, leaves: u64, arrival: impl FnOnce(bool) + Send + 'static) {
+    pub(crate) fn send(&self, leaves: u64, arrival: impl FnOnce(bool) + Send + 'static) {
         // This fails only when the run has ended.
         let _ = self.0.send((leaves, Box::new(arrival)));
     }

@@ -4,14 +4,17 @@
 
 use everlock::entropy::Entropy as _;
 use everlock_testkit::Dice;
+use everlock_testkit::workload::single::Incident;
 use everlock_testkit::workload::{Mix, Planner, Turn};
 
 /// The proxies have connected by then. The times of turns and faults count from it.
 pub(crate) const START: u64 = 1_000;
-/// Turns and faults begin within this time.
-pub(crate) const LENGTH: u64 = 4_000;
-const CLIENTS: [&str; 7] = ["p", "q", "r", "s", "t", "v", "w"];
+/// The length of a plan with a quorum.
+const LENGTH: u64 = 4_000;
+pub(crate) const CLIENTS: [&str; 7] = ["p", "q", "r", "s", "t", "v", "w"];
 const MOST_TURNS: usize = 30;
+/// One of this many plans has a burst, since that takes as long as several others.
+const BURST_EVERY: u64 = 50;
 
 /// The link from a client to a proxy, or from a proxy to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +57,12 @@ pub(crate) enum Harm {
     Cut(Link),
     /// The node is down, and then empty. That begins only when all nodes vote.
     Restart { node: usize },
+    /// Something happens to the only node, after the previous incident.
+    Incident(Incident),
+    /// The proxy gets this many acquires of free names at once.
+    Burst { proxy: usize, size: u64 },
+    /// The client sends no more renewals. No plan draws this: it must fail a run.
+    NoRenewals { client: usize },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,9 +88,10 @@ pub(crate) struct Planned {
 }
 
 impl Planned {
-    /// The keys change each second, since a lease of an hour may block one.
+    /// The keys change each second, since a lease of an hour may block one. Those of long turns stay.
     pub(crate) fn keys(&self) -> Vec<String> {
-        self.turn.keys.iter().map(|key| format!("{key}.{}", self.at / 1_000)).collect()
+        let second = if self.turn.home.is_some() { 0 } else { self.at / 1_000 };
+        self.turn.keys.iter().map(|key| format!("{key}.{second}")).collect()
     }
 }
 
@@ -97,6 +107,11 @@ pub(crate) struct Skew {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
+    /// Turns and faults begin within this time.
+    pub(crate) length: u64,
+    pub(crate) max_lease: u64,
+    /// Whether the URL of a single node says that no client can write to an old primary.
+    pub(crate) is_fenced: bool,
     pub(crate) nodes: Vec<Skew>,
     pub(crate) proxies: Vec<Skew>,
     /// The delay of each link, one way.
@@ -143,6 +158,9 @@ impl Plan {
         }
         let mut plan = Self {
             seed,
+            length: LENGTH,
+            max_lease: 3_600_000,
+            is_fenced: false,
             nodes: skews(nodes, pick(dice, &[200, 2_000, 30_000, 300_000]), 200),
             proxies: skews(proxies, 1_000_000, 4_000),
             delays,
@@ -152,6 +170,13 @@ impl Plan {
         };
         if !dice.one_in(5) {
             plan.faults = plan.draw_faults(dice);
+        }
+        if seed % BURST_EVERY == 7 {
+            let harm = Harm::Burst {
+                proxy: dice.index(proxies),
+                size: pick(dice, &[300, 300, 1_500, 5_000]),
+            };
+            plan.faults.push(Fault { at: dice.below(LENGTH / 2), length: 0, harm });
         }
         plan
     }
@@ -164,7 +189,11 @@ impl Plan {
         more.extend((0..4).map(|_| Fault::draw(dice, 2_560, Harm::Cut(self.draw_link(dice)))));
         let restart = || Harm::Restart { node: dice.index(self.nodes.len()) };
         more.extend((0..4).map(|_| Fault::draw(dice, 320, restart())));
-        self.faults.extend(more);
+        self.faults
+            .extend(more.into_iter().map(|it| Fault { at: it.at * self.length / LENGTH, ..it }));
+        if self.nodes.len() == 1 {
+            self.fit_faults_to_one_node();
+        }
         self.faults.sort_by_key(|fault| fault.at);
         self
     }

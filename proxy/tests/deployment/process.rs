@@ -11,7 +11,7 @@ use std::time::Duration;
 use everlock::clock::{Clock, Moment, WallTime};
 use everlock::entropy::Entropy;
 use everlock_testkit::Dice;
-use everlock_testkit::history::Event;
+use everlock_testkit::history::{Event, Stopped};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -82,7 +82,7 @@ impl Process {
         let (stall, length) = stalls.remove(index.filter(|_| from == self.notes.now())?);
         let until = from + length * 1_000;
         self.stalled_until.store(until, Ordering::Relaxed);
-        self.notes.record(Event::Pause { from, until });
+        self.notes.record(Event::Pause { of: Stopped::Proxy(proxy), from, until });
         let at = (from / 1_000).saturating_sub(START + 1);
         self.notes.stalls.lock().push(Fault { at, length, harm: Harm::Stall { proxy, stall } });
         self.notes.say(format_args!("proxy {proxy} stalls for {length} ms"));

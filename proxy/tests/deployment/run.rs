@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use everlock_testkit::history::{Event, Finding, check};
+use everlock_testkit::history::{Event, Excuse, Finding, Review, review};
+use everlock_testkit::workload::single::PAUSE;
 use everlock_testkit::workload::{Client, keys_of, probe};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::plan::{Fault, LENGTH, Plan, Planned, START};
+use crate::plan::{Fault, Plan, Planned, START};
 use crate::world::{View, World};
 
 /// After the last fault, proxies have this time for their clean-ups.
@@ -20,6 +21,7 @@ const CLEAN_UP: Duration = Duration::from_secs(15);
 pub(crate) struct Outcome {
     pub(crate) events: Vec<Event>,
     pub(crate) findings: Vec<Finding>,
+    pub(crate) excused: BTreeMap<Excuse, u64>,
     /// The faults that had an effect.
     pub(crate) faults: BTreeMap<&'static str, u64>,
     /// The stalls that have begun.
@@ -42,11 +44,12 @@ async fn play(plan: &Plan, is_traced: bool) -> Outcome {
     let spread = errors.clone().max().unwrap().abs_diff(errors.min().unwrap());
     world.notes.record(Event::Clocks { spread });
     world.notes.record(Event::Nodes { count: plan.nodes.len() });
+    world.notes.record(Event::Proxies { count: plan.proxies.len(), balanced: Vec::new() });
     let (mut clients, mut weather) = (JoinSet::new(), JoinSet::new());
     for client in plan.turns.iter().map(|planned| planned.client).collect::<BTreeSet<_>>() {
         let turns = plan.turns.iter().cloned().enumerate();
         let turns = turns.filter(|(_, planned)| planned.client == client).collect();
-        clients.spawn(take_turns(View { world: Arc::clone(&world), client }, turns));
+        clients.spawn(take_turns(View { world: Arc::clone(&world), client }, turns, plan.length));
     }
     for &fault in &plan.faults {
         let world = Arc::clone(&world);
@@ -57,25 +60,31 @@ async fn play(plan: &Plan, is_traced: bool) -> Outcome {
     }
     let began = clients.join_all().await.into_iter().flatten().collect();
     weather.join_all().await;
-    world.end_stalls();
+    world.end_faults();
     if plan.looks_for_leftovers {
-        sleep(CLEAN_UP).await;
+        sleep(CLEAN_UP + Duration::from_millis(if plan.loses_data() { PAUSE } else { 0 })).await;
         look_for_leftovers(&world, plan).await;
     }
     let notes = &world.notes;
     let events = std::mem::take(&mut *notes.events.lock());
     let (faults, lines) = (notes.faults.lock().clone(), notes.lines.lock().clone());
     let stalls = notes.stalls.lock().clone();
-    Outcome { findings: check(&events), events, faults, stalls, lines, began }
+    let Review { findings, excused } = review(&events);
+    Outcome { findings, excused, events, faults, stalls, lines, began }
 }
 
-async fn take_turns(view: View, turns: Vec<(usize, Planned)>) -> Vec<(usize, u64)> {
+async fn take_turns(view: View, turns: Vec<(usize, Planned)>, length: u64) -> Vec<(usize, u64)> {
     let (notes, mut client, mut began) = (&view.world.notes, Client::default(), Vec::new());
     for (index, mut planned) in turns {
         notes.wait_until(|| (START + planned.at) * 1_000).await;
         planned.at = notes.now() / 1_000 - START;
-        if planned.at >= LENGTH {
+        if planned.at >= length {
             break;
+        }
+        // A few turns are enough to see that the pause grants nothing, and when it ends.
+        let one_in = if planned.turn.home.is_some() { 3 } else { 12 };
+        if view.world.is_paused() && planned.turn.seed % one_in != 0 {
+            continue;
         }
         began.push((index, planned.at));
         planned.turn.keys = planned.keys();
@@ -88,7 +97,7 @@ async fn look_for_leftovers(world: &Arc<World>, plan: &Plan) {
     let (notes, view) = (&world.notes, View { world: Arc::clone(world), client: 0 });
     let keys = keys_of(&notes.events.lock());
     for key in &keys {
-        if !world.values(key).is_empty() {
+        if world.stores(key) {
             notes.record(Event::KeyLeft { key: key.clone(), at: notes.now() });
         }
     }

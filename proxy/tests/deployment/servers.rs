@@ -42,7 +42,7 @@ impl Servers {
         }
         let all = memory.iter().map(|node| node.clone() as Arc<dyn Node>).collect();
         let cluster = Cluster::of(all, clocks[0].clone(), Arc::new(Dice::new(plan.seed)));
-        let limits = Limits::new().max_lease(Duration::from_hours(1));
+        let limits = Limits::new().max_lease(Duration::from_millis(plan.max_lease));
         let opened = cluster.init_with(InitOptions::new().limits(limits).format(3)).await;
         Arc::new(Self {
             cluster: opened.unwrap().cluster,

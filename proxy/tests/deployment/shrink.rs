@@ -11,6 +11,8 @@ use crate::run::{Outcome, run};
 
 /// The number of turns that all attempts may have together.
 const BUDGET: usize = 15_000;
+/// A run on a single node takes as long as this many turns more.
+const SINGLE_NODE: usize = 60;
 /// Random cuts end after this many in a row have failed.
 const PATIENCE: u32 = 120;
 
@@ -81,7 +83,8 @@ impl Shrinker {
     fn attempt(&mut self, change: impl FnOnce(&mut Plan)) -> bool {
         let mut plan = self.plan.clone();
         change(&mut plan);
-        let Some(budget) = self.budget.checked_sub(plan.turns.len()) else { return false };
+        let cost = plan.turns.len() + if plan.nodes.len() == 1 { SINGLE_NODE } else { 0 };
+        let Some(budget) = self.budget.checked_sub(cost) else { return false };
         self.budget = budget;
         let findings = run(&plan, false).findings;
         let Some(finding) = findings.into_iter().find(|it| it.rule == self.rule) else {
@@ -155,7 +158,8 @@ pub(crate) fn describe(plan: &Plan, is_traced: bool) -> String {
     let mut lines = outcome.lines;
     for event in &outcome.events {
         if let Event::Call { owner, proxy, path, request, response, sent, ended, .. } = event {
-            let (path, request) = (&path["/lock/".len()..], fields(request, &["uuid"], false));
+            let (path, request) =
+                (&path["/lock/".len()..], fields(request, &["uuid", "receipt"], false));
             let (result, ended) = (result(response.as_ref()), ended / 1_000);
             lines.push((
                 *sent,
@@ -167,6 +171,9 @@ pub(crate) fn describe(plan: &Plan, is_traced: bool) -> String {
     lines.sort_by_key(|(at, _)| *at);
     let ahead: Vec<_> = plan.nodes.iter().map(|skew| skew.ahead).collect();
     let mut text = format!("seed {}: the nodes' clocks are {ahead:?} µs ahead\n", plan.seed);
+    if plan.is_fenced {
+        text.push_str("the URL has ?failover=fenced\n");
+    }
     for proxy in 0..plan.proxies.len() {
         let to_nodes = plan
             .delays

@@ -1,7 +1,7 @@
 //! The proxies and the nodes of one run, the links between them, and their faults.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -10,23 +10,30 @@ use everlock::{OwnerId, Redlock, Resource};
 use everlock_proxy::config::{Limits, Settings, Sources};
 use everlock_proxy::{App, Authenticator, Recorders, serve_body};
 
-use everlock_testkit::history::{Event, Response};
-use everlock_testkit::workload::{Proxies, keys_of};
+use everlock_testkit::Dice;
+use everlock_testkit::history::{Event, Response, Stopped};
+use everlock_testkit::workload::{Proxies, burst, keys_of};
+use futures_util::future::join_all;
 use serde_json::Value;
 use tokio::sync::{Mutex, Notify, oneshot};
 use tokio::time::sleep;
 
 use crate::connection::Connection;
 use crate::notes::Notes;
-use crate::plan::{Fault, Harm, Link, Message, Plan};
+use crate::plan::{CLIENTS, Fault, Harm, Link, Message, Plan};
 use crate::process::{Process, REQUEST};
 use crate::servers::Servers;
+use crate::single::Single;
 use crate::wire::Wire;
 
 /// The beginning of the keys on the nodes.
 const PREFIX: &str = "e";
 /// A node must vote again within this time after its restart.
 const RECOVERY: Duration = Duration::from_mins(1);
+/// The Redis client has a new connection this many microseconds after a cut.
+const RECONNECT: u64 = 400_000;
+/// The simulated Redis server publishes no releases, so its waiters try again after this many milliseconds.
+const RETRY_DELAY: u64 = 300;
 
 static LIMITS: LazyLock<Limits> = LazyLock::new(|| {
     let flags = BTreeMap::from([("dev".into(), vec!["true".into()])]);
@@ -36,13 +43,23 @@ static LIMITS: LazyLock<Limits> = LazyLock::new(|| {
 
 struct Proxy {
     process: Arc<Process>,
-    redlock: Redlock,
-    app: Arc<App>,
+    /// Whether it has a single node, and has answered its last acquire with 503.
+    is_unavailable: AtomicBool,
+    /// A move replaces them.
+    running: parking_lot::Mutex<Option<(Redlock, Arc<App>)>>,
+}
+
+enum Nodes {
+    Quorum(Arc<Servers>),
+    Single(Single),
 }
 
 pub(crate) struct World {
     pub(crate) notes: Arc<Notes>,
-    pub(crate) servers: Arc<Servers>,
+    nodes: Nodes,
+    max_lease: u64,
+    /// The clients that have stopped renewing.
+    negligent: parking_lot::Mutex<BTreeSet<usize>>,
     proxies: Vec<Proxy>,
     wires: Vec<(Link, Arc<Wire>)>,
     /// Nodes restart one at a time.
@@ -53,26 +70,53 @@ impl World {
     pub(crate) async fn open(plan: &Plan, is_traced: bool) -> Arc<Self> {
         let notes = Arc::new(Notes::new(is_traced));
         let wires = plan.delays.iter().map(|(link, delay)| (*link, Wire::new(*delay, &notes)));
-        let (wires, servers) = (wires.collect(), Servers::open(plan, &notes).await);
-        let mut world =
-            Self { notes, servers, proxies: Vec::new(), wires, restarting: Mutex::default() };
-        for (proxy, skew) in plan.proxies.iter().enumerate() {
-            let process = Process::new(proxy, *skew, &world.notes);
-            let connect = |node| {
-                let wire = world.wire(Link::Node { proxy, node });
-                Arc::new(Connection::new(&process, &world.servers, node, wire)) as Arc<dyn Node>
-            };
-            let builder = Redlock::builder()
-                .global_prefix("")
-                .nodes((0..plan.nodes.len()).map(connect))
-                .clock(process.clone())
-                .entropy(process.clone());
-            let redlock = builder.connect().await.unwrap();
-            let (limits, open) = (LIMITS.clone(), Authenticator::open());
-            let app = App::new(redlock.clone(), PREFIX, limits, open, Recorders::default());
-            world.proxies.push(Proxy { process, redlock, app });
-        }
+        let wires = wires.collect();
+        let nodes = match plan.nodes.len() {
+            1 => Nodes::Single(Single::open(plan, &notes).await),
+            _ => Nodes::Quorum(Servers::open(plan, &notes).await),
+        };
+        let proxy = |(number, skew)| Proxy {
+            process: Process::new(number, skew, &notes),
+            is_unavailable: false.into(),
+            running: None.into(),
+        };
+        let proxies = plan.proxies.iter().copied().enumerate().map(proxy).collect();
+        let (negligent, restarting) = Default::default();
+        let world =
+            Self { notes, nodes, max_lease: plan.max_lease, negligent, proxies, wires, restarting };
+        world.start_proxies().await;
         Arc::new(world)
+    }
+
+    async fn start_proxies(&self) {
+        join_all(self.proxies.iter().map(|proxy| self.start(proxy))).await;
+    }
+
+    async fn start(&self, Proxy { process, running, .. }: &Proxy) {
+        let wire = |node| self.wire(Link::Node { proxy: process.number, node });
+        let builder = match &self.nodes {
+            Nodes::Single(single) => single.client(process, wire(0)),
+            Nodes::Quorum(servers) => {
+                let connect = |node| {
+                    Arc::new(Connection::new(process, servers, node, wire(node))) as Arc<dyn Node>
+                };
+                let builder = Redlock::builder().nodes((0..servers.memory.len()).map(connect));
+                builder.clock(process.clone()).entropy(process.clone())
+            }
+        };
+        let redlock = builder.global_prefix("").connect().await.unwrap();
+        let (limits, open) = (LIMITS.clone(), Authenticator::open());
+        let app = App::new(redlock.clone(), PREFIX, limits, open, Recorders::default());
+        *running.lock() = Some((redlock, app));
+    }
+
+    /// Whether no proxy grants locks on the single node.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.proxies.iter().all(|proxy| proxy.is_unavailable.load(Ordering::Relaxed))
+    }
+
+    const fn is_single(&self) -> bool {
+        matches!(self.nodes, Nodes::Single(_))
     }
 
     fn wire(&self, link: Link) -> Arc<Wire> {
@@ -80,7 +124,7 @@ impl World {
     }
 
     /// Lets a fault happen now, and waits for its end.
-    pub(crate) async fn suffer(&self, Fault { length, harm, .. }: Fault) {
+    pub(crate) async fn suffer(self: &Arc<Self>, Fault { at, length, harm }: Fault) {
         let (notes, from) = (&self.notes, self.notes.now());
         let until = from + length * 1_000;
         notes.record(Event::Fault { at: from });
@@ -103,29 +147,53 @@ impl World {
                 notes.count("restart");
                 return self.restart(node, length).await;
             }
+            Harm::Incident(incident) => {
+                let Nodes::Single(single) = &self.nodes else {
+                    panic!("{harm:?} needs a single node")
+                };
+                let _alone = self.restarting.lock().await;
+                return Box::pin(single.suffer(
+                    incident,
+                    length,
+                    &Dice::new(at),
+                    self.start_proxies(),
+                ))
+                .await;
+            }
+            Harm::Burst { proxy, size } => {
+                let grants = burst(&View { world: Arc::clone(self), client: 0 }, proxy, size).await;
+                (0..grants).for_each(|_| notes.count("grant in a burst"));
+            }
+            Harm::NoRenewals { client } => _ = self.negligent.lock().insert(client),
             Harm::LateDisconnects { proxy } => {
                 self.proxies[proxy].process.deaf_until.fetch_max(until, Ordering::Relaxed);
             }
             Harm::Delay(link) => {
                 self.wire(link).hold(until);
-                notes.record(Event::Pause { from, until });
+                notes.record(outage(link, from, until, 0));
             }
-            Harm::Cut(link) => self.wire(link).cut(until),
-        }
-        if let Harm::Delay(Link::Node { proxy, node }) | Harm::Cut(Link::Node { proxy, node }) =
-            harm
-        {
-            notes.record(Event::LinkDown { proxy, node, from, until });
+            Harm::Cut(link) => {
+                self.wire(link).cut(until);
+                notes.record(outage(
+                    link,
+                    from,
+                    until,
+                    if self.is_single() { RECONNECT } else { 0 },
+                ));
+            }
         }
         notes.say(format_args!("{harm:?} for {length} ms"));
         notes.wait_until(|| until).await;
-        if let Harm::Cut(Link::Node { proxy, .. }) = harm {
-            self.proxies[proxy].redlock.check_nodes_soon();
+        if let Harm::Cut(Link::Node { proxy, .. }) = harm
+            && !self.is_single()
+        {
+            self.proxies[proxy].check_nodes_soon();
         }
     }
 
-    /// Restarts a node that is down for this many milliseconds, and waits until it votes again.
+    /// Restarts a node of a quorum that is down for this many milliseconds, and waits until it votes again.
     pub(crate) async fn restart(&self, node: usize, length: u64) {
+        let Nodes::Quorum(servers) = &self.nodes else { return };
         let _alone = self.restarting.lock().await;
         let from = self.notes.now();
         let until = from + length * 1_000;
@@ -133,12 +201,12 @@ impl World {
         for proxy in 0..self.proxies.len() {
             self.wire(Link::Node { proxy, node }).cut(until);
         }
-        self.record_values();
-        self.servers.restart(node);
+        self.record_values(servers);
+        servers.restart(node);
         self.notes.wait_until(|| until).await;
-        self.proxies.iter().for_each(|proxy| proxy.redlock.check_nodes_soon());
+        self.proxies.iter().for_each(Proxy::check_nodes_soon);
         let rebuilding = async {
-            while !self.servers.all_vote() {
+            while !servers.all_vote() {
                 sleep(Duration::from_millis(50)).await;
             }
         };
@@ -148,22 +216,19 @@ impl World {
         self.notes.say(format_args!("node {node} votes again"));
     }
 
-    /// The nodes that have a value for this key, each with its owner.
-    pub(crate) fn values(&self, key: &str) -> Vec<(usize, OwnerId)> {
-        let name = Resource::new(format!("{PREFIX}:anonymous:{key}")).unwrap();
-        let owners = self
-            .servers
-            .memory
-            .iter()
-            .map(|node| node.read(|data, now| data.holder(&name, now).cloned()));
-        owners.enumerate().filter_map(|(node, owner)| Some((node, owner?))).collect()
+    /// Whether any node has a value for this key.
+    pub(crate) fn stores(&self, key: &str) -> bool {
+        match &self.nodes {
+            Nodes::Quorum(servers) => !values(servers, key).is_empty(),
+            Nodes::Single(single) => single.has(stored_name(key).as_str()),
+        }
     }
 
     /// Records the writers on each node.
-    fn record_values(&self) {
+    fn record_values(&self, servers: &Servers) {
         let keys = keys_of(&self.notes.events.lock());
         for key in keys {
-            for (node, owner) in self.values(&key) {
+            for (node, owner) in values(servers, &key) {
                 if let Some(owner) = owner.as_str().strip_prefix("u#") {
                     let (key, owner, at) = (key.clone(), owner.to_owned(), self.notes.now());
                     self.notes.record(Event::Stored { key, owner, node, at });
@@ -172,9 +237,38 @@ impl World {
         }
     }
 
-    /// Drops the stalls that have not begun.
-    pub(crate) fn end_stalls(&self) {
+    /// Drops the stalls that have not begun, and ends an old primary.
+    pub(crate) fn end_faults(&self) {
+        if let Nodes::Single(single) = &self.nodes {
+            single.end_old_primary();
+        }
         self.proxies.iter().for_each(|proxy| proxy.process.stalls.lock().clear());
+    }
+}
+
+fn stored_name(key: &str) -> Resource {
+    Resource::new(format!("{PREFIX}:anonymous:{key}")).unwrap()
+}
+
+/// The nodes that have a value for this key, each with its owner.
+fn values(servers: &Servers, key: &str) -> Vec<(usize, OwnerId)> {
+    let name = stored_name(key);
+    let owners =
+        servers.memory.iter().map(|node| node.read(|data, now| data.holder(&name, now).cloned()));
+    owners.enumerate().filter_map(|(node, owner)| Some((node, owner?))).collect()
+}
+
+/// The event for a link that carries nothing. A proxy needs the time to `reconnect`, too.
+fn outage(link: Link, from: u64, until: u64, reconnect: u64) -> Event {
+    match link {
+        Link::Node { proxy, node } => {
+            Event::LinkDown { proxy, node, from, until: until + reconnect }
+        }
+        Link::Client { client, proxy } => Event::Pause {
+            of: Stopped::ClientLink { client: CLIENTS[client].into(), proxy },
+            from,
+            until,
+        },
     }
 }
 
@@ -189,11 +283,26 @@ impl Proxies for View {
         self.world.proxies.len()
     }
 
+    fn max_lease(&self) -> u64 {
+        self.world.max_lease
+    }
+
     fn now(&self) -> u64 {
         self.world.notes.now()
     }
 
     async fn send(&self, proxy: usize, path: &'static str, body: &Value) -> Option<Response> {
+        if path == "/lock/extend" && self.world.negligent.lock().contains(&self.client) {
+            return None;
+        }
+        let mut body = body.clone();
+        let polls = path == "/lock/acquire" && self.world.is_single();
+        if polls && self.world.proxies[proxy].is_unavailable.load(Ordering::Relaxed) {
+            // Waits in the pause would take most of the time of a run.
+            body["wait"] = 0.into();
+        } else if polls {
+            body["retryDelay"] = RETRY_DELAY.into();
+        }
         let wire = self.world.wire(Link::Client { client: self.client, proxy });
         let (world, body, sent) = (Arc::clone(&self.world), body.to_string(), self.now());
         let (mut sender, response) = oneshot::channel();
@@ -202,6 +311,11 @@ impl Proxies for View {
             if wire.carries(sent).await {
                 let response =
                     world.proxies[proxy].serve(path, &body, &wire, sender.closed()).await;
+                if let Some(response) = response.as_ref().filter(|_| polls) {
+                    world.proxies[proxy]
+                        .is_unavailable
+                        .store(!response.is_final(), Ordering::Relaxed);
+                }
                 let _ = sender.send(response);
             }
         }));
@@ -218,6 +332,10 @@ impl Proxies for View {
 }
 
 impl Proxy {
+    fn check_nodes_soon(&self) {
+        self.running.lock().as_ref().unwrap().0.check_nodes_soon();
+    }
+
     /// Serves a request until the proxy learns that the client has `aborted` it. Returns the response when that
     /// reaches the client.
     async fn serve(
@@ -238,10 +356,10 @@ impl Proxy {
             }
             notes.wait_until(|| process.time().max(deaf_until)).await;
         };
-        let started = process.time();
+        let (started, app) = (process.time(), Arc::clone(&self.running.lock().as_ref().unwrap().1));
         let (status, body) = tokio::select! {
             biased;
-            answer = serve_body(&self.app, path, body.as_bytes()) => answer,
+            answer = serve_body(&app, path, body.as_bytes()) => answer,
             () = disconnected => {
                 notes.count("handler dropped");
                 notes.trace(format_args!("  proxy {} drops the handler of {body}", process.number));

@@ -24,7 +24,7 @@ export type Event =
   | (Owned & { event: "denied"; at: number; validUntil: number })
   | (Owned & { event: "minimum"; from: number; until: number })
   | (Owned & { event: "unanswered"; at: number; downgrade: boolean })
-  | { event: "mayStay"; key: string; until: number }
+  | (Owned & { event: "mayStay"; until: number; isAttempt: boolean })
   | {
       event: "call";
       owner: string;

@@ -69,7 +69,9 @@ export class Hold {
     if (code === "not_held" || code === "held_by_another") {
       history.record({ event: "denied", key, owner, at, validUntil: this.#promised });
     } else if (renews && code !== "revoked") {
-      history.record({ event: "lost", key, owner, since: Math.max(this.#from, this.#renewed()), at });
+      // A renewal is due after a third of the validity.
+      const start = Math.max(this.#from, this.#renewed());
+      history.record({ event: "lost", key, owner, since: start + Math.floor((at - start) / 3), at });
     }
   }
 

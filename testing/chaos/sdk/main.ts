@@ -19,6 +19,7 @@ interface Settings {
   readonly history: string;
   readonly seed: string;
   readonly workers: number;
+  readonly maxLease: number;
   readonly clockOffset: number;
   readonly mayIgnoreSteps: boolean;
   /** The sets of keys, each until its time. A turn uses one set. */
@@ -33,7 +34,7 @@ async function work(name: string): Promise<void> {
   const dice = new Dice(`${settings.seed} ${name}`);
   const requests = new Requests(history, settings.mayIgnoreSteps);
   const client = new sdk.Everlock({ endpoint: settings.endpoint, fetch: requests.fetch });
-  const worker = new Worker(name, { sdk, client, history, requests, dice });
+  const worker = new Worker(name, { sdk, client, history, requests, dice, maxLease: settings.maxLease });
   for (const { until, keys } of settings.periods) {
     while (history.now() < until) {
       await worker.turn(dice.pick(keys));

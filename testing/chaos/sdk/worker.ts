@@ -14,7 +14,8 @@ const KINDS = ["write", "write", "several", "read", "read", "upgradable", "upgra
 /** The longest wait, work and minimum hold, in milliseconds. */
 const LONGEST = 3_000;
 /** Failures that faults and rivals can cause. Any other ends the process, and so fails the run. */
-const EXPECTED = /^(aborted|contended|queue_full|not_held|held_by_another|revoked|unavailable|draining|lost|timeout)$/;
+const EXPECTED =
+  /^(aborted|contended|queue_full|not_held|held_by_another|revoked|unavailable|draining|lost|timeout|too_many_requests)$/;
 
 export interface Surroundings {
   readonly sdk: Sdk;
@@ -22,6 +23,7 @@ export interface Surroundings {
   readonly history: History;
   readonly requests: Requests;
   readonly dice: Dice;
+  readonly maxLease: number;
 }
 
 export class Worker {
@@ -60,7 +62,7 @@ export class Worker {
     history.count(wasGranted ? "lock: ok" : `lock: ${outcome}`);
     // The SDK undoes an aborted acquire only if it has generated the uuid.
     if (!/^(ok|contended|queue_full)$/.test(outcome) && (outcome !== "aborted" || options.uuid !== undefined)) {
-      this.#mayStay(options);
+      this.#mayStay(options, !wasGranted);
     }
     await sleep(dice.mostlyLow(1, 300));
   }
@@ -72,7 +74,7 @@ export class Worker {
       key,
       uuid: reusesUuid ? this.#name : undefined,
       note: reusesUuid ? this.#name : `${this.#name}-${++this.#turns}`,
-      lease: dice.pick(LEASES),
+      lease: Math.min(dice.pick(LEASES), this.#in.maxLease),
       wait: dice.oneIn(4) ? 0 : dice.mostlyLow(100, LONGEST),
       retryDelay: dice.mostlyLow(20, 500),
       renew: !dice.oneIn(8),
@@ -160,12 +162,12 @@ export class Worker {
     }
   }
 
-  #mayStay({ key, also = [], lease = 0 }: LockOptions): void {
+  #mayStay({ key, also = [], lease = 0, note: owner = "" }: LockOptions, isAttempt = false): void {
     const { history } = this.#in;
     // A stalled proxy may begin the lease late, and an extension may have made it longer.
     const until = history.now() + 1_000 * (lease + 20_000);
     for (const each of [key, ...also]) {
-      history.record({ event: "mayStay", key: each, until });
+      history.record({ event: "mayStay", key: each, owner, until, isAttempt });
     }
   }
 }

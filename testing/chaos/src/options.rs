@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use everlock::cluster::{InitOptions, Limits};
+use everlock_testkit::workload::single;
 
 use crate::programs::{Programs, built_sdk};
 use crate::{LONG_LEASE, LONGEST_LEASE};
@@ -67,6 +68,9 @@ pub(crate) struct RunOptions {
     /// Runs three proxies behind HAProxy, with the whole API, the SDK and `everlock lock` as clients
     #[arg(long, conflicts_with_all = ["majority", "format", "rolling", "on", "handover", "short_rivals", "light"])]
     pub(crate) balanced: bool,
+    /// With --balanced: the number of nodes, 1 or 3. A single node has format 4, and faults of its own
+    #[arg(long, value_name = "N", default_value_t = 3, requires = "balanced")]
+    pub(crate) nodes: usize,
     /// With --balanced: the directory of another version of the SDK, which must be built
     #[arg(long, value_name = "DIRECTORY", requires = "balanced", value_parser = built_sdk)]
     pub(crate) sdk: Option<PathBuf>,
@@ -93,6 +97,9 @@ impl RunOptions {
 
     /// Checks the combinations that clap can't express.
     pub(crate) fn check(&self) -> Result<(), &'static str> {
+        if ![1, 3].contains(&self.nodes) {
+            return Err("--nodes takes 1 or 3");
+        }
         if self.add_primary.is_some() && self.on != Some(Deployment::Cluster) {
             return Err("--add-primary needs --on cluster");
         }
@@ -120,7 +127,20 @@ impl RunOptions {
         self.programs.has_other_version() || self.sdk.is_some()
     }
 
+    /// Whether the proxies may get `?failover=fenced`, which earlier releases refuse.
+    pub(crate) const fn may_fence(&self) -> bool {
+        self.nodes == 1 && !self.programs.has_other_version()
+    }
+
+    /// The longest lease of the clients behind the load balancer, in milliseconds.
+    pub(crate) const fn max_lease(&self) -> u64 {
+        if self.nodes == 1 { single::MAX_LEASE } else { LONGEST_LEASE.as_secs() * 1_000 }
+    }
+
     pub(crate) fn init_options(&self) -> InitOptions {
+        if self.nodes == 1 {
+            return single::init_options(single::MAX_LEASE);
+        }
         // Only a rebuild can end such a long wait in time.
         let needs_rebuilds = self.expects_availability() && !self.allows_outages();
         let max_lease = if self.balanced || self.handover.is_some() {
@@ -145,6 +165,7 @@ impl fmt::Display for RunOptions {
         match self.on {
             Some(Deployment::Sentinel) => f.write_str(" on Sentinel"),
             Some(Deployment::Cluster) => f.write_str(" on Redis Cluster"),
+            None if self.nodes == 1 => f.write_str(" behind HAProxy, on one node"),
             None if self.balanced => f.write_str(" behind HAProxy"),
             None => write!(f, ", format {}", self.format()),
         }

@@ -24,6 +24,7 @@ pub(crate) enum Target {
     All,
     Client(usize),
     Proxy(usize),
+    Server(usize),
     /// A server that restarts. That delays its rebuild, but must delay no client.
     Restart,
 }
@@ -58,7 +59,9 @@ impl Pause {
         match self.target {
             Target::Client(id) if client != Some(id) => Vec::new(),
             Target::Restart if client.is_some() => Vec::new(),
-            Target::All | Target::Client(_) | Target::Restart => vec![self.clone()],
+            Target::All | Target::Server(_) | Target::Client(_) | Target::Restart => {
+                vec![self.clone()]
+            }
             Target::Proxy(proxy) => {
                 let waits = waits.iter().filter(|wait| wait.proxy == proxy);
                 waits.map(|wait| Self { time: common(&self.time, &wait.time), ..*self }).collect()

@@ -80,7 +80,7 @@ impl Probes {
     }
 
     /// Called at the end of something that was due at `from`.
-    fn late(&self, cause: Cause, target: Target, from: u64) {
+    pub(crate) fn late(&self, cause: Cause, target: Target, from: u64) {
         let until = now();
         if until > from + SLOW {
             self.pauses.lock().unwrap().push(Pause { cause, target, time: from..until });
@@ -138,7 +138,7 @@ fn probe(probes: &Weak<Probes>, servers: &Weak<Servers>, index: usize) -> Option
     // The product's own commands may have kept the server busy.
     let computed = ran().saturating_sub(before);
     if !is_faulty()? {
-        probes.upgrade()?.late(Cause::SlowServer, Target::All, due + computed);
+        probes.upgrade()?.late(Cause::SlowServer, Target::Server(index), due + computed);
     }
     Some(())
 }

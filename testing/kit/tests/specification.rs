@@ -1,6 +1,6 @@
 //! The specification accepts a correct history, and finds each mutation of it.
 
-use everlock_testkit::history::{Event, Held, Kind, Rule, check};
+use everlock_testkit::history::{Event, Held, Kind, Rule, Stopped, check};
 
 fn held(owner: &str, kind: Kind, from: u64, until: u64) -> Held {
     let (key, owner, token) = ("k".to_owned(), owner.to_owned(), Some(from));
@@ -161,15 +161,19 @@ fn a_request_for_several_keys_is_denied_with_any_that_an_unanswered_release_has_
 
 #[test]
 fn only_a_pause_during_its_renewals_excuses_a_loss() {
-    assert_eq!(with(&[lost(), Event::Pause { from: 105, until: 115 }]), []);
-    assert_eq!(with(&[lost(), Event::Pause { from: 105, until: 110 }]), [Rule::LostHolder]);
+    assert_eq!(with(&[lost(), Event::Pause { of: Stopped::All, from: 105, until: 115 }]), []);
+    assert_eq!(
+        with(&[lost(), Event::Pause { of: Stopped::All, from: 105, until: 110 }]),
+        [Rule::LostHolder]
+    );
     assert_eq!(with(&[lost(), Event::Fault { at: 115 }]), [Rule::LostHolder]);
 }
 
 #[test]
 fn a_released_lock_must_be_free() {
     let probed = |free, restarted| Event::Probed { key: "k".into(), at: 300, free, restarted };
-    let stays = |until| Event::MayStay { key: "k".into(), until };
+    let stays =
+        |until| Event::MayStay { key: "k".into(), owner: "job".into(), is_attempt: false, until };
     let (fault, left) = (|| Event::Fault { at: 1 }, || Event::KeyLeft { key: "k".into(), at: 300 });
     assert_eq!(with(&[fault(), probed(true, true)]), []);
     assert_eq!(with(&[fault(), probed(false, false)]), [Rule::Blocked]);
@@ -209,7 +213,7 @@ fn a_lock_may_stay_only_after_three_faults_at_once() {
     let (key, job) = (|| "k".to_owned(), || "job".to_owned());
     let all = [
         Event::KeyLeft { key: key(), at: 300 },
-        Event::Listed { key: key(), owner: job() },
+        Event::Listed { key: key(), acquisition: None, until: u64::MAX, owner: job() },
         failed("job", 0, 115),
         Event::Releasing { key: key(), owner: job(), proxy: Some(1), from: 120, until: 125 },
         link_down(1, 0, 118, 140),
@@ -218,7 +222,7 @@ fn a_lock_may_stay_only_after_three_faults_at_once() {
     ];
     let others = vec![
         (6, Event::Stored { key: key(), owner: job(), node: 1, at: 130 }),
-        (1, Event::Listed { key: key(), owner: "one".into() }),
+        (1, Event::Listed { key: key(), acquisition: None, until: u64::MAX, owner: "one".into() }),
         (2, failed("one", 0, 115)),
         (2, failed("job", 0, 50)),
         (2, failed("job", 0, 141)),
@@ -237,7 +241,7 @@ fn a_lock_may_stay_if_its_late_release_meets_two_losses() {
     let (key, job) = (|| "k".to_owned(), || "job".to_owned());
     let all = [
         Event::KeyLeft { key: key(), at: 900_000 },
-        Event::Listed { key: key(), owner: job() },
+        Event::Listed { key: key(), acquisition: None, until: u64::MAX, owner: job() },
         Event::Releasing { key: key(), owner: job(), proxy: Some(1), from: 120, until: 125 },
         link_down(1, 0, 118, 124),
         Event::NodeLost { node: 1, from: 100, until: 130 },
@@ -309,7 +313,13 @@ fn a_holder_may_lose_its_lock_if_a_node_fails_before_it_can_delete_a_stale_key()
     let all = [
         lost(),
         Event::Nodes { count: 3 },
-        Event::Succeeded { key: "k".into(), owner: "job".into(), proxy: Some(0), at: 100 },
+        Event::Succeeded {
+            key: "k".into(),
+            owner: "job".into(),
+            proxy: Some(0),
+            sent: 95,
+            at: 100,
+        },
         link_down(0, 1, 95, 108),
         stored("two", 1),
         Event::NodeLost { node: 0, from: 105, until: 109 },
@@ -362,7 +372,7 @@ fn without_faults_a_waiter_gets_a_lock_that_is_free() {
     assert_eq!(rules(|holds| holds[7].until = 100_000, &[waited()]), []);
     for reason in [
         Event::Fault { at: 1 },
-        Event::MayStay { key: "k".into(), until: 100_000 },
+        Event::MayStay { key: "k".into(), owner: "job".into(), is_attempt: false, until: 100_000 },
         Event::Gathering { key: "k".into(), from: 200_000, until: 210_000 },
     ] {
         assert_eq!(with(&[waited(), reason]), []);

@@ -174,7 +174,9 @@ impl RedlockBuilder {
             clock: Arc::clone(&self.clock),
             entropy: Arc::clone(&self.entropy),
             observer: self.observer.clone().map(with_old_events),
-            background: Background::new(self.sources.iter().all(Source::survives)),
+            background: Background::new(
+                self.network.is_none() && self.sources.iter().all(Source::survives),
+            ),
             maintenance_due: Arc::default(),
         };
         let has_own_nodes = self.sources.iter().any(|source| matches!(source, Source::Ready(_)));

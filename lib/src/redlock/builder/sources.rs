@@ -181,6 +181,18 @@ impl RedlockBuilder {
         self
     }
 
+    /// Opens the connections of each URL of one server with `connect`. This is for the simulation, and not part of the
+    /// stable interface.
+    #[cfg(feature = "test-util")]
+    #[doc(hidden)]
+    pub fn simulated_network<F>(mut self, connect: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = redis::RedisResult<MultiplexedConnection>> + Send + 'static,
+    {
+        self.network = Some(from_function(connect));
+        self
+    }
+
     /// Checks the nodes' URLs, certificates and password file without connecting, and returns all problems. Nodes are
     /// counted from 1. The errors contain no part of a URL.
     pub fn node_problems(&self) -> Vec<ConfigError> {
@@ -236,7 +248,10 @@ impl RedlockBuilder {
         index: usize,
     ) -> Result<Located, ConfigError> {
         let locate = |target: Target| target.locate(&self.node_tls, self.credentials.as_ref());
-        let located = target.clone().and_then(locate);
+        let mut located = target.clone().and_then(locate);
+        if let (Ok(Located::Node(endpoint)), Some(connect)) = (&mut located, &self.network) {
+            (endpoint.connect, endpoint.can_subscribe) = (Arc::clone(connect), false);
+        }
         located.map_err(|problem| ConfigError::BadUrl { index: index + 1, problem })
     }
 }

@@ -1,11 +1,12 @@
 //! The data of a simulated server, and the Redis commands that the client and its scripts use.
 //!
-//! It knows nothing about locks. `commands.rs` compares it with a real server.
+//! It knows nothing about locks. `commands.rs` compares it with a real server. The proxy's simulation uses it, too.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::ops::Bound;
 
-use super::prelude::*;
+use everlock::clock::WallTime;
 
 /// The reply of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,7 +117,12 @@ impl Data {
     /// Executes a command. Panics if it is unknown.
     pub(crate) fn execute(&mut self, words: &[&str], time: WallTime) -> Answer {
         let now = millis(time);
-        self.0.retain(|_, stored| stored.exists(now));
+        // Any word may be a key.
+        for word in &words[1..] {
+            if self.0.get(*word).is_some_and(|stored| !stored.exists(now)) {
+                self.0.remove(*word);
+            }
+        }
         match words {
             ["TIME"] => {
                 let micros = time.as_micros();
@@ -143,6 +149,7 @@ impl Data {
             ["PEXPIRE", key, life] => self.expire(key, now + integer(life), now),
             ["PEXPIREAT", key, until] => self.expire(key, integer(until), now),
             ["SCAN", "0", options @ ..] => {
+                self.0.retain(|_, stored| stored.exists(now));
                 let found = self.0.iter().filter(|(key, stored)| {
                     is_found(key, options)
                         && after("TYPE", options).is_none_or(|it| it[0] == stored.value.kind())
@@ -346,4 +353,28 @@ fn integer(text: &str) -> i64 {
 
 fn millis(time: WallTime) -> i64 {
     (time.as_micros() / 1_000).try_into().unwrap()
+}
+
+/// The first request in these bytes, and its length. Requests are arrays of strings.
+pub(crate) fn parse(read: &[u8]) -> Option<(Vec<String>, usize)> {
+    let mut at = 0;
+    let count = header(read, &mut at, b'*')?;
+    let mut words = Vec::new();
+    for _ in 0..count {
+        let length = header(read, &mut at, b'$')?;
+        let word = read.get(at..at + length)?;
+        read.get(at + length + 1)?;
+        words.push(String::from_utf8(word.to_vec()).unwrap());
+        at += length + 2;
+    }
+    Some((words, at))
+}
+
+/// The number on a line that begins with this sign.
+fn header(read: &[u8], at: &mut usize, sign: u8) -> Option<usize> {
+    let line = read.get(*at..)?;
+    let end = line.iter().position(|byte| *byte == b'\n')?;
+    assert_eq!(line[0], sign, "{:?}", String::from_utf8_lossy(line));
+    *at += end + 1;
+    std::str::from_utf8(&line[1..end]).unwrap().trim_end().parse().ok()
 }

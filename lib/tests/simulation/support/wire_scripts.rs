@@ -1,8 +1,10 @@
 //! Runs the scripts that the client loads, in Lua 5.1 as Redis does.
 
+use std::collections::BTreeMap;
+
+use everlock::clock::WallTime;
 use mlua::{Function, Lua, RegistryKey, Value, Variadic};
 
-use super::prelude::*;
 use super::wire_data::{Answer, Data};
 
 /// The part of Redis's API that needs no data.

@@ -8,7 +8,7 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use super::prelude::*;
 use super::wire_clock::WireClock;
-use super::wire_data::{Answer, Data};
+use super::wire_data::{Answer, Data, parse};
 use super::wire_scripts::Scripts;
 
 pub(crate) const PORT: u16 = 6379;
@@ -197,28 +197,4 @@ impl Server {
             self.name, state.run
         )
     }
-}
-
-/// The first request in these bytes, and its length. Requests are arrays of strings.
-fn parse(read: &[u8]) -> Option<(Vec<String>, usize)> {
-    let mut at = 0;
-    let count = header(read, &mut at, b'*')?;
-    let mut words = Vec::new();
-    for _ in 0..count {
-        let length = header(read, &mut at, b'$')?;
-        let word = read.get(at..at + length)?;
-        read.get(at + length + 1)?;
-        words.push(String::from_utf8(word.to_vec()).unwrap());
-        at += length + 2;
-    }
-    Some((words, at))
-}
-
-/// The number on a line that begins with this sign.
-fn header(read: &[u8], at: &mut usize, sign: u8) -> Option<usize> {
-    let line = read.get(*at..)?;
-    let end = line.iter().position(|byte| *byte == b'\n')?;
-    assert_eq!(line[0], sign, "{:?}", String::from_utf8_lossy(line));
-    *at += end + 1;
-    std::str::from_utf8(&line[1..end]).unwrap().trim_end().parse().ok()
 }

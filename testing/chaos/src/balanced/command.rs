@@ -5,15 +5,17 @@
 
 use std::collections::BTreeMap;
 use std::process::{ExitCode, ExitStatus};
+use std::sync::Mutex;
 use std::time::Duration;
 
-use everlock_testkit::history::{Event, Held, Kind};
+use everlock_testkit::history::{Event, Held, Kind, Stopped};
 use everlock_testkit::{Dice, ProcessUnderTest, Signal};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
 use super::deployment::PROXIES;
+use super::recorder::Exchange;
 use super::relay::relay;
 use super::{Run, key_sets_at};
 use crate::pauses::{Cause, Shares, Target};
@@ -26,6 +28,9 @@ pub(super) const COMMAND: &str = "runs of `everlock lock`";
 /// In milliseconds.
 const LEASES: [u64; 5] = [1_000, 1_000, 2_000, 15_000, 3_600_000];
 const LONGEST: u64 = 3_000;
+/// The first process has a key of its own and the default lease, and works for up to this time.
+const LONG_JOB: u64 = 40_000;
+const DEFAULT_LEASE: Duration = Duration::from_secs(15);
 
 const PRINT_EVERY: Duration = Duration::from_millis(5);
 const END_WITHIN: Duration = Duration::from_mins(3);
@@ -46,7 +51,10 @@ struct Job {
     kind: Kind,
     lease: Duration,
     min_hold: Option<Duration>,
+    work: Duration,
     asked: u64,
+    /// Its requests that have succeeded.
+    successes: Mutex<Vec<Exchange>>,
 }
 
 /// The command under the lock.
@@ -70,7 +78,7 @@ pub(crate) fn be_command(millis: u64) -> ExitCode {
 }
 
 impl Job {
-    fn draw(owner: String, dice: &Dice) -> Self {
+    fn draw(owner: String, max_lease: u64, dice: &Dice) -> Self {
         let mut keys = key_sets_at(now())[dice.index(2)].clone();
         let first = dice.index(keys.len());
         keys.rotate_left(first);
@@ -79,8 +87,28 @@ impl Job {
         keys.truncate(if kind == Kind::Write && dice.one_in(4) { 2 } else { 1 });
         let min_hold =
             (kind == Kind::Write && dice.one_in(6)).then(|| dice.mostly_short(100, LONGEST));
-        let lease = Duration::from_millis(LEASES[dice.index(LEASES.len())]);
-        Self { owner, keys, kind, lease, min_hold, asked: now() }
+        let lease = Duration::from_millis(LEASES[dice.index(LEASES.len())].min(max_lease));
+        Self {
+            owner,
+            keys,
+            kind,
+            lease,
+            min_hold,
+            work: dice.mostly_short(20, LONGEST),
+            asked: now(),
+            successes: Mutex::default(),
+        }
+    }
+
+    /// From when and until when it has tried to renew, if its command ran between these times. The last third of the
+    /// lease is for the end of the command, and a renewal is due after a fifth of the rest.
+    fn renewals(&self, from: u64, last: u64) -> (u64, u64) {
+        let successes = self.successes.lock().unwrap();
+        let success = successes.iter().rfind(|it| it.ended <= last).expect("it had the lock");
+        let kill_after = self.lease.min(DEFAULT_LEASE) / 3;
+        let (start, usable) = (success.granted.unwrap(), micros(self.lease) - micros(kill_after));
+        let given_up = (start + usable).clamp(from.max(success.ended), last);
+        (given_up.min(start + usable / 5), given_up)
     }
 
     /// The arguments after the URL. None has a space, except for the path of the command.
@@ -97,7 +125,7 @@ impl Job {
         words.push(format!("{} --", self.keys[0]));
         words.extend(dice.one_in(2).then(|| "env --ignore-signal=TERM".to_owned()));
         let mut arguments: Vec<_> = words.join(" ").split(' ').map(str::to_owned).collect();
-        let work = dice.mostly_short(20, LONGEST).as_millis().to_string();
+        let work = self.work.as_millis().to_string();
         arguments.extend([this_program().to_str().unwrap().to_owned(), "work".to_owned(), work]);
         arguments
     }
@@ -108,7 +136,12 @@ impl Run {
     pub(super) async fn run_commands(&self, number: u64) {
         let dice = self.dice(500 + number);
         for turn in (0_u64..).take_while(|_| now() < self.until) {
-            let job = Job::draw(format!("command{number}-{turn}"), &dice);
+            let mut job =
+                Job::draw(format!("command{number}-{turn}"), self.options.max_lease(), &dice);
+            if number == 0 {
+                (job.keys, job.lease) = (vec!["job".to_owned()], DEFAULT_LEASE);
+                job.work = dice.millis(0, LONG_JOB.min(self.until.saturating_sub(now()) / 1_000));
+            }
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let url = format!("http://{}", listener.local_addr().unwrap());
             let arguments = job.arguments(&dice);
@@ -117,8 +150,12 @@ impl Run {
             let arguments: Vec<_> = ["lock", "--url", &url].into_iter().chain(arguments).collect();
             let program = &self.deployment.proxies[dice.index(PROXIES)].program;
             let mut process = start_bound(program, &arguments);
-            let on_failure = |proxy, from| {
-                self.recorder.add_failure(&job.keys, &job.owner, (proxy, from, now()));
+            self.deployment
+                .probes
+                .watch(process.pid(), Target::Client(1 + usize::try_from(number).unwrap()));
+            let note = |exchange: Exchange| {
+                job.successes.lock().unwrap().extend(exchange.granted.map(|_| exchange));
+                self.recorder.add_exchange(&job.keys, &job.owner, exchange);
             };
             let running = async {
                 let signal = self.may_signal(&mut process, &job, &dice).await;
@@ -126,7 +163,7 @@ impl Run {
             };
             let (signal, status) = tokio::select! {
                 ended = running => ended,
-                () = relay(listener, self.deployment.balancer.addr(), &on_failure) => unreachable!(),
+                () = relay(listener, self.deployment.balancer.addr(), &note) => unreachable!(),
             };
             self.record_job(&job, &process, status, signal);
             sleep(dice.millis(0, 300)).await;
@@ -154,7 +191,11 @@ impl Run {
         if signal == Signal::STOP {
             sleep(dice.millis(0, LONGEST)).await;
             process.signal(Signal::CONT);
-            self.deployment.probes.injected(Target::Client(1), from);
+            self.recorder.add(Event::Pause {
+                of: Stopped::Client(job.owner.clone()),
+                from,
+                until: now(),
+            });
         }
         Some(name)
     }
@@ -181,8 +222,12 @@ impl Run {
             .note_on(&job.keys, &format!("{} ended, {outcome}: {}", job.owner, stderr.trim()));
         if !matches!(outcome, "ok" | "contended") || stderr.contains("release") {
             for key in job.keys.iter().cloned() {
-                self.recorder
-                    .add(Event::MayStay { key, until: now() + micros(job.lease + LATEST) });
+                self.recorder.add(Event::MayStay {
+                    key,
+                    owner: job.owner.clone(),
+                    is_attempt: false,
+                    until: now() + micros(job.lease + LATEST),
+                });
             }
         }
         let mut lines = stdout.lines();
@@ -199,13 +244,12 @@ impl Run {
         for (key, token) in grant.tokens {
             let (owner, asked) = (job.owner.clone(), job.asked);
             if outcome == "lost" {
-                // The first lease begins before the command does.
-                let since = asked.max(last.saturating_sub(micros(job.lease)));
+                let (since, at) = job.renewals(from, last);
                 self.recorder.add(Event::Lost {
                     key: key.clone(),
                     owner: owner.clone(),
                     since,
-                    at: last,
+                    at,
                 });
             }
             if let Some(time) = job.min_hold.filter(|_| outcome == "ok") {

@@ -1,21 +1,21 @@
-//! Delays and cuts single links, stalls and kills proxies, and restarts nodes empty, one at a time.
+//! Delays and cuts single links, stalls and kills proxies, and restarts nodes empty, one at a time. A single node has
+//! the faults of `single.rs` instead.
 //!
 //! Rough periods take turns with periods of only short delays and stalls. In these, clients take many more turns, and
 //! requests often overtake each other. Each function undoes its fault before it returns.
 
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use everlock_testkit::history::Event;
 use everlock_testkit::{Dice, Door, FaultProxy, Flow, Signal};
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join_all, join4};
 use tokio::time::{sleep, timeout};
 
 use super::Run;
 use super::deployment::PROXIES;
 use crate::now;
 use crate::pauses::Target;
-use crate::servers::FEW_NODES;
 
 /// The longest stall of a proxy and the longest cut of a link, in milliseconds. It outlasts the short leases.
 const LONGEST: u64 = 3_000;
@@ -25,29 +25,35 @@ const SHORT: u64 = 100;
 const PERIOD: u64 = 7_000_000;
 /// The run fails if a restarted node does not vote within this time.
 const BACK_WITHIN: Duration = Duration::from_mins(2);
-
-fn is_rough() -> bool {
-    (now() / PERIOD).is_multiple_of(2)
-}
+/// In microseconds: a proxy has a new connection this long after a cut, and gives up a silent one after the second time.
+const RECONNECT: u64 = 300_000;
+const SILENCE: u64 = 2_000_000;
 
 impl Run {
+    fn is_rough(&self) -> bool {
+        (now() / PERIOD).is_multiple_of(2) && !self.is_calm.load(Ordering::Relaxed)
+    }
+
     /// Injects faults until the run is over. Afterwards, all have healed, and the links have no delay.
     pub(super) async fn inject_faults(&self) {
-        self.recorder.add(Event::Nodes { count: FEW_NODES });
-        let links = (0..PROXIES * FEW_NODES).map(|link| self.disturb_link(link));
+        self.recorder.add(Event::Nodes { count: self.options.nodes });
+        let links = (0..PROXIES * self.options.nodes).map(|link| self.disturb_link(link));
         let proxies = (0..PROXIES).map(|proxy| self.disturb_proxy(proxy));
-        join3(join_all(links), join_all(proxies), self.restart_nodes()).await;
+        join4(join_all(links), join_all(proxies), self.disturb_nodes(), self.send_bursts()).await;
     }
 
     /// Sleeps, but not beyond the end of the run. Returns whether it goes on.
-    async fn rest(&self, time: Duration) -> bool {
+    pub(super) async fn rest(&self, time: Duration) -> bool {
         sleep(time.min(Duration::from_micros(self.until.saturating_sub(now())))).await;
         now() + 1_000 < self.until
     }
 
     async fn disturb_link(&self, number: usize) {
-        let (dice, proxy, node) =
-            (self.dice(200 + number as u64), number / FEW_NODES, number % FEW_NODES);
+        let (dice, proxy, node) = (
+            self.dice(200 + number as u64),
+            number / self.options.nodes,
+            number % self.options.nodes,
+        );
         let link = &self.deployment.proxies[proxy].links[node];
         let name = format!("proxy {proxy} to node {node}");
         loop {
@@ -60,7 +66,7 @@ impl Run {
             if !self.rest(dice.millis(1_000, 9_000)).await {
                 return link.heal().await;
             }
-            if is_rough() && !dice.one_in(3) {
+            if self.is_rough() && !dice.one_in(3) {
                 self.cut(link, (proxy, node), &name, &dice).await;
             }
         }
@@ -91,25 +97,40 @@ impl Run {
         }
         sleep(dice.mostly_short(50, LONGEST)).await;
         link.heal().await;
-        self.recorder.add(Event::LinkDown { proxy, node, from, until: now() });
         // These connections deliver nothing more. The proxy notices that after its timeout, or after a reset.
-        if matches!(choice, 3 | 4) && dice.one_in(2) {
-            link.reset_connections();
-        }
+        let recovery = match choice {
+            3 | 4 if dice.one_in(2) => {
+                link.reset_connections();
+                RECONNECT
+            }
+            3 | 4 => SILENCE + RECONNECT,
+            5 => RECONNECT,
+            _ => 0,
+        };
+        self.recorder.add(Event::LinkDown { proxy, node, from, until: now() + recovery });
     }
 
     async fn disturb_proxy(&self, number: usize) {
         let (dice, name) = (self.dice(300 + number as u64), format!("proxy {number}"));
-        while self.rest(dice.millis(0, if is_rough() { LONGEST } else { 3 * SHORT })).await {
+        while self.rest(dice.millis(0, if self.is_rough() { LONGEST } else { 3 * SHORT })).await {
             let from = now();
-            if is_rough() && dice.one_in(10) {
+            if self.is_rough() && dice.one_in(10) {
                 self.recorder.fault("proxy: SIGKILL", &name);
                 self.deployment.replace(number, &self.recorder).await;
+                if self.options.nodes == 1 {
+                    // The server may refuse the connection of the new process.
+                    self.recorder.add(Event::LinkDown {
+                        proxy: number,
+                        node: 0,
+                        from,
+                        until: now(),
+                    });
+                }
             } else {
                 let mut process = self.deployment.proxies[number].process.lock().await;
                 self.recorder.fault("proxy: SIGSTOP", &name);
                 process.signal(Signal::STOP);
-                sleep(dice.mostly_short(5, if is_rough() { LONGEST } else { SHORT })).await;
+                sleep(dice.mostly_short(5, if self.is_rough() { LONGEST } else { SHORT })).await;
                 process.signal(Signal::CONT);
             }
             self.recorder.note(&format!("{name}: runs again"));
@@ -117,24 +138,26 @@ impl Run {
         }
     }
 
-    async fn restart_nodes(&self) {
+    async fn disturb_nodes(&self) {
+        if self.options.nodes == 1 {
+            return Box::pin(self.disturb_single_node()).await;
+        }
         let dice = self.dice(400);
         while self.rest(dice.millis(2_000, 12_000)).await
-            && self.restart_node(dice.index(FEW_NODES)).await
+            && self.restart_node(dice.index(self.options.nodes)).await
         {}
     }
 
     /// Restarts a node, and waits until the proxies have rebuilt it. Returns whether they have.
     pub(super) async fn restart_node(&self, node: usize) -> bool {
         let (deployment, name) = (&self.deployment, format!("node {node}"));
+        let operator = deployment.operator.as_ref().expect("only a quorum rebuilds nodes");
         let from = now();
         self.recorder.fault("node: kill -9, and an empty start", &name);
-        deployment.probes.faulty.lock().unwrap()[node] = true;
-        let nodes = Arc::clone(&deployment.nodes);
-        tokio::task::spawn_blocking(move || nodes.restart(node)).await.unwrap();
-        deployment.probes.faulty.lock().unwrap()[node] = false;
+        deployment.kill_server(node).await;
+        deployment.start_server(node).await;
         let rebuilt = async {
-            while !deployment.operator.overview().await.is_ok_and(|it| it.is_complete()) {
+            while !operator.overview().await.is_ok_and(|it| it.is_complete()) {
                 sleep(Duration::from_millis(100)).await;
             }
         };
@@ -143,7 +166,7 @@ impl Run {
         if is_back {
             self.recorder.note(&format!("{name}: votes again"));
         } else {
-            let overview = deployment.operator.overview().await;
+            let overview = operator.overview().await;
             self.recorder.fail(format!("{name} does not vote after its restart: {overview:?}"));
         }
         is_back

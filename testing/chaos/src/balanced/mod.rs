@@ -1,4 +1,4 @@
-//! A run with three nodes and three proxies behind HAProxy, in which each request may reach any proxy.
+//! A run with one or three nodes and three proxies behind HAProxy, in which each request may reach any proxy.
 //!
 //! The clients are the workload of the test kit, the TypeScript SDK and `everlock lock`. They share their keys and one
 //! clock, and the specification of the test kit checks their history. When the faults have healed, each released name
@@ -6,21 +6,24 @@
 
 mod command;
 mod deployment;
+mod direct;
 mod faults;
 mod recorder;
 mod relay;
 mod report;
 mod sdk;
+mod single;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::ExitCode;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use everlock_testkit::Dice;
 use everlock_testkit::history::Event;
 use everlock_testkit::workload::{self, Client, Mix, Planner, Proxies as _};
-use futures_util::future::{join_all, join4};
+use futures_util::future::{join_all, join5};
 use tokio::time::sleep;
 
 pub(crate) use self::command::be_command;
@@ -28,11 +31,12 @@ use self::deployment::Deployment;
 use self::recorder::Recorder;
 use self::report::Verdict;
 use crate::options::RunOptions;
+use crate::pauses::{Cause, Target};
 use crate::{micros, now};
 
 /// The numbers of clients of the workload, of `everlock lock` processes at a time, and of users of the SDK.
 const CLIENTS: u64 = 6;
-const COMMANDS: u64 = 2;
+const COMMANDS: u64 = 3;
 const SDK_WORKERS: u64 = 6;
 
 /// Further clients of the workload, in groups with keys of their own.
@@ -54,6 +58,8 @@ struct Run {
     until: u64,
     deployment: Deployment,
     recorder: Recorder,
+    /// Whether the next rough periods are left out.
+    is_calm: AtomicBool,
 }
 
 /// Starts the processes, injects faults and checks the history.
@@ -63,15 +69,26 @@ pub(crate) async fn run(options: RunOptions) -> ExitCode {
     options.programs.announce();
     let folder = std::env::temp_dir().join(format!("everlock-chaos-{}", std::process::id()));
     fs::create_dir(&folder).unwrap();
-    let deployment = Deployment::start(&options).await;
-    let recorder = Recorder::new(&folder, deployment.balancer.addr(), options.may_ignore_steps());
+    let deployment = Deployment::start(&options, seed).await;
+    let recorder = Recorder::new(&folder, deployment.balancer.addr(), &options);
     let from = now();
     let until = from + micros(Duration::from_secs(options.seconds));
-    let run = Run { options, seed, until, deployment, recorder };
+    let run = Run { options, seed, until, deployment, recorder, is_calm: false.into() };
 
     let clients = (0..CLIENTS + GROUPS * GROUP_SIZE).map(|number| run.run_workload(number));
     let commands = (0..COMMANDS).map(|number| run.run_commands(number));
-    join4(run.inject_faults(), join_all(clients), join_all(commands), run.run_sdk(&folder)).await;
+    let holders = (0..direct::HOLDERS).map(|number| run.run_long_holder(number));
+    let all = join5(
+        run.inject_faults(),
+        join_all(clients),
+        join_all(commands),
+        join_all(holders),
+        run.run_sdk(&folder),
+    );
+    tokio::select! {
+        _ = Box::pin(all) => {}
+        () = run.measure_own_pauses() => {}
+    }
     run.probe_released_names().await;
 
     let log = run.deployment.end(&run.recorder).await;
@@ -120,6 +137,16 @@ impl Run {
         }
     }
 
+    /// The clients of the workload, the relays and the links are in this process. If it is late, so are they.
+    async fn measure_own_pauses(&self) {
+        let (probes, rest) = (&self.deployment.probes, Duration::from_millis(20));
+        loop {
+            let due = now() + micros(rest);
+            sleep(rest).await;
+            probes.late(Cause::BusyMachine, Target::All, due);
+        }
+    }
+
     async fn until_ready(&self) {
         if !self.deployment.becomes_ready().await {
             self.recorder.fail("a proxy reaches no quorum after the faults have healed".to_owned());
@@ -141,8 +168,10 @@ impl Run {
             self.recorder.record(Event::KeyLeft { key, at: now() });
         }
         probe(false).await;
-        self.restart_node(self.dice(0).index(self.deployment.nodes.len())).await;
-        self.until_ready().await;
+        if self.options.nodes > 1 {
+            self.restart_node(self.dice(0).index(self.options.nodes)).await;
+            self.until_ready().await;
+        }
         probe(true).await;
     }
 }

@@ -15,11 +15,24 @@ use serde_json::{Value, json};
 
 use crate::http::Client;
 use crate::now;
+use crate::options::RunOptions;
+
+/// An acquire or an extension of the SDK or of `everlock lock`.
+#[derive(Clone, Copy)]
+pub(super) struct Exchange {
+    /// Only a response names it.
+    pub(super) proxy: Option<usize>,
+    pub(super) sent: u64,
+    pub(super) ended: u64,
+    /// After a success, the time from which its lease counts.
+    pub(super) granted: Option<u64>,
+}
 
 pub(super) struct Recorder {
     client: Client,
     balancer: String,
     may_ignore_steps: bool,
+    max_lease: u64,
     path: PathBuf,
     state: Mutex<State>,
 }
@@ -39,12 +52,13 @@ pub(super) const WORKLOAD: &str = "requests of the workload";
 pub(super) const RESPONSES: &str = "responses to the workload";
 
 impl Recorder {
-    pub(super) fn new(folder: &Path, balancer: SocketAddr, may_ignore_steps: bool) -> Self {
+    pub(super) fn new(folder: &Path, balancer: SocketAddr, options: &RunOptions) -> Self {
         let path = folder.join("history");
         let file = BufWriter::new(File::create(&path).unwrap());
         let state = State { file, events: Vec::new(), counts: Counts::new(), failures: Vec::new() };
         let (client, balancer) = (Client::new(), balancer.to_string());
-        Self { client, balancer, may_ignore_steps, path, state: Mutex::new(state) }
+        let (may_ignore_steps, max_lease) = (options.may_ignore_steps(), options.max_lease());
+        Self { client, balancer, may_ignore_steps, max_lease, path, state: Mutex::new(state) }
     }
 
     /// Adds an event of any client to the history.
@@ -57,16 +71,31 @@ impl Recorder {
         }
     }
 
-    /// Adds an extension that has failed: its proxy if that is known, its start and its end.
-    pub(super) fn add_failure(
-        &self,
-        keys: &[String],
-        owner: &str,
-        (proxy, from, until): (Option<usize>, u64, u64),
-    ) {
-        for key in keys.iter().cloned() {
-            self.add(Event::Failed { key, owner: owner.into(), proxy, from, until });
+    /// Adds the success or the failure of a request for these keys.
+    pub(super) fn add_exchange(&self, keys: &[String], owner: &str, exchange: Exchange) {
+        let Exchange { proxy, sent, ended, granted } = exchange;
+        for (key, owner) in keys.iter().map(|key| (key.clone(), owner.to_owned())) {
+            self.add(match granted {
+                Some(_) => Event::Succeeded { key, owner, proxy, sent, at: ended },
+                None => Event::Failed { key, owner, proxy, from: sent, until: ended },
+            });
         }
+    }
+
+    /// Sends a request of the workload to the load balancer or to a proxy.
+    pub(super) async fn post(&self, address: &str, path: &str, body: &Value) -> Option<Response> {
+        let mut response = self.client.post(address, path, body).await?;
+        if let Some(proxy) = response.proxy {
+            self.count(RESPONSES, &format!("proxy {proxy}"), "sent", 1);
+            response.body["proxy"] = proxy.into();
+        }
+        if !matches!(
+            (response.status, path),
+            (200 | 404 | 409 | 502..=504, _) | (429, "/lock/acquire")
+        ) {
+            self.fail(format!("an unexpected response to {path} {body}: {response:?}"));
+        }
+        Some(Response { status: response.status, body: response.body, dur: response.dur })
     }
 
     /// Adds a line for people.
@@ -143,20 +172,16 @@ impl Proxies for Recorder {
         1
     }
 
+    fn max_lease(&self) -> u64 {
+        self.max_lease
+    }
+
     fn now(&self) -> u64 {
         now()
     }
 
     async fn send(&self, _: usize, path: &'static str, body: &Value) -> Option<Response> {
-        let mut response = self.client.post(&self.balancer, path, body).await?;
-        if let Some(proxy) = response.proxy {
-            self.count(RESPONSES, &format!("proxy {proxy}"), "sent", 1);
-            response.body["proxy"] = proxy.into();
-        }
-        if !matches!(response.status, 200 | 404 | 409 | 502..=504) {
-            self.fail(format!("an unexpected response to {path} {body}: {response:?}"));
-        }
-        Some(Response { status: response.status, body: response.body, dur: response.dur })
+        self.post(&self.balancer, path, body).await
     }
 
     fn served_by(&self, _: usize, response: Option<&Response>) -> Option<usize> {

@@ -1,4 +1,4 @@
-//! Passes the connections of `everlock lock` on to the load balancer, and notes its extensions that fail.
+//! Passes the connections of `everlock lock` on to the load balancer, and notes its acquires and extensions.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,21 +9,32 @@ use futures_util::stream::FuturesUnordered;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::recorder::Exchange;
 use crate::now;
 
-/// Gets the proxy of a failed extension if its response names one, and the time at which it was sent.
-type OnFailure<'a> = &'a (dyn Fn(Option<usize>, u64) + Sync);
+type OnExchange<'a> = &'a (dyn Fn(Exchange) + Sync);
+
+/// Notes a request that has no response when its connection or the relay ends.
+struct Open<'a> {
+    sent: Option<u64>,
+    note: OnExchange<'a>,
+}
+
+impl Drop for Open<'_> {
+    fn drop(&mut self) {
+        if let Some(sent) = self.sent {
+            (self.note)(Exchange { proxy: None, sent, ended: now(), granted: None });
+        }
+    }
+}
 
 /// Relays all connections until it is dropped.
-pub(super) async fn relay(listener: TcpListener, balancer: SocketAddr, on_failure: OnFailure<'_>) {
+pub(super) async fn relay(listener: TcpListener, balancer: SocketAddr, note: OnExchange<'_>) {
     let mut connections = FuturesUnordered::new();
     let serve = async |client: TcpStream| {
-        let mut extension = None;
+        let mut open = Open { sent: None, note };
         // Either side may break the connection.
-        let _ = pass(client, balancer, &mut extension, on_failure).await;
-        if let Some(sent) = extension {
-            on_failure(None, sent);
-        }
+        let _ = pass(client, balancer, &mut open.sent, note).await;
     };
     loop {
         tokio::select! {
@@ -33,12 +44,12 @@ pub(super) async fn relay(listener: TcpListener, balancer: SocketAddr, on_failur
     }
 }
 
-/// Passes one connection on. `extension` has the time of an extension that awaits its response.
+/// Passes one connection on. `open` has the time of a request that awaits its response.
 async fn pass(
     mut client: TcpStream,
     balancer: SocketAddr,
-    extension: &mut Option<u64>,
-    on_failure: OnFailure<'_>,
+    open: &mut Option<u64>,
+    note: OnExchange<'_>,
 ) -> io::Result<()> {
     let mut server = TcpStream::connect(balancer).await?;
     client.set_nodelay(true)?;
@@ -54,13 +65,12 @@ async fn pass(
         if length == 0 {
             return Ok(());
         }
-        if request.starts_with(b"POST /lock/extend ") {
-            *extension = Some(now());
-        }
-        if let Some(sent) = extension.take_if(|_| !response.is_empty())
-            && !response.starts_with(b"HTTP/1.1 200 ")
+        if request.starts_with(b"POST /lock/extend ") || request.starts_with(b"POST /lock/acquire ")
         {
-            on_failure(proxy_of(&String::from_utf8_lossy(&response)), sent);
+            *open = Some(now());
+        }
+        if let Some(sent) = open.take_if(|_| !response.is_empty()) {
+            note(exchange(&String::from_utf8_lossy(&response), sent));
         }
         server.write_all(&request).await?;
         client.write_all(&response).await?;
@@ -73,7 +83,13 @@ fn reserved(buffer: &mut Vec<u8>) -> &mut Vec<u8> {
     buffer
 }
 
-fn proxy_of(response: &str) -> Option<usize> {
-    let mut headers = response.lines().filter_map(|line| line.split_once(": "));
-    headers.find(|(name, _)| name.eq_ignore_ascii_case(HaProxy::PROXY_HEADER))?.1.parse().ok()
+fn exchange(response: &str, sent: u64) -> Exchange {
+    let header = |wanted| {
+        let mut headers = response.lines().filter_map(|line| line.split_once(": "));
+        Some(headers.find(|(name, _)| name.eq_ignore_ascii_case(wanted))?.1)
+    };
+    let proxy = header(HaProxy::PROXY_HEADER).and_then(|text| text.parse().ok());
+    let dur = header("server-timing").and_then(|text| text.split_once("dur=")?.1.parse().ok());
+    let granted = response.starts_with("HTTP/1.1 200 ").then(|| sent + dur.unwrap_or(0) * 1_000);
+    Exchange { proxy, sent, ended: now(), granted }
 }

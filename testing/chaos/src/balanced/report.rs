@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use everlock_testkit::history::{Event, Finding, Rule, check};
+use everlock_testkit::history::{Event, Finding, Review, Rule, Stopped, review};
 use serde_json::Value;
 
 use super::Run;
@@ -10,7 +10,7 @@ use super::command::COMMAND;
 use super::deployment::PROXIES;
 use super::recorder::{Counts, FAULTS, RESPONSES, WORKLOAD};
 use super::sdk::SDK;
-use crate::pauses::{Cause, Pause, Shares};
+use crate::pauses::{Cause, Pause, Shares, Target};
 
 /// The number of findings of each rule that are printed, and of breaches whose events are.
 const EXAMPLES: usize = 3;
@@ -30,10 +30,23 @@ pub(super) enum Verdict {
 
 pub(super) fn judge(run: &Run, from: u64) -> Verdict {
     let (recorder, mut pauses) = (&run.recorder, run.deployment.probes.pauses());
-    for Pause { time, .. } in &pauses {
-        recorder.add(Event::Pause { from: time.start, until: time.end });
+    for Pause { time, target, cause } in &pauses {
+        if *cause == Cause::BusyMachine {
+            recorder.add(Event::Busy { from: time.start, until: time.end });
+        }
+        let of = match *target {
+            Target::All => Stopped::All,
+            Target::Client(0) => Stopped::Client("sdk".to_owned()),
+            Target::Client(number) => Stopped::Client(format!("command{}-", number - 1)),
+            Target::Proxy(proxy) => Stopped::Proxy(proxy),
+            Target::Server(server) => Stopped::Node(server % run.options.nodes),
+            Target::Restart => continue,
+        };
+        recorder.add(Event::Pause { of, from: time.start, until: time.end });
     }
-    let (findings, counts) = (recorder.with_events(check), recorder.counts());
+    let balanced = ["http", "sdk", "command"].map(str::to_owned).into();
+    recorder.add(Event::Proxies { count: PROXIES, balanced });
+    let (Review { findings, excused }, counts) = (recorder.with_events(review), recorder.counts());
     print_counts(&counts);
     recorder.with_events(print_history);
     pauses.retain(|pause| pause.cause != Cause::Injected);
@@ -41,6 +54,10 @@ pub(super) fn judge(run: &Run, from: u64) -> Verdict {
         "  measured in the whole run: some process was {}",
         Shares::of(&(from..run.until), &pauses)
     );
+    println!("\nexcused holds: {}", excused.values().sum::<u64>());
+    for (excuse, holds) in excused {
+        println!("  {excuse}: {holds}");
+    }
     print_findings(&findings);
 
     let breaches: Vec<_> = findings.iter().filter(|finding| finding.rule.fails()).collect();
@@ -101,7 +118,7 @@ fn print_history(events: &[Event]) {
     let count = |is: fn(&Event) -> bool| events.iter().filter(|event| is(event)).count();
     println!("\nhistory:\n  {} holds", count(|it| matches!(it, Event::Held(_))));
     println!(
-        "  {} locks lost by holders that renew, with or without a pause",
+        "  {} locks lost by holders that renew, with or without an excuse",
         count(|it| matches!(it, Event::Lost { .. }))
     );
     println!(

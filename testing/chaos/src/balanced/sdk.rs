@@ -10,6 +10,7 @@ use everlock_testkit::history::{Event, Response};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 
+use super::recorder::Exchange;
 use super::{Run, SDK_WORKERS, key_sets_at};
 use crate::pauses::Target;
 use crate::processes::start_bound;
@@ -34,6 +35,7 @@ impl Run {
             "endpoint": format!("http://{}", self.deployment.balancer.addr()),
             "history": history,
             "seed": self.seed.to_string(),
+            "maxLease": self.options.max_lease(),
             "workers": SDK_WORKERS,
             "clockOffset": clock_offset(),
             "mayIgnoreSteps": self.options.may_ignore_steps(),
@@ -49,7 +51,7 @@ impl Run {
         for line in BufReader::new(File::open(&history).unwrap()).lines().map(Result::unwrap) {
             let event =
                 serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"));
-            self.note_failed_extension(&event);
+            self.note_exchange(&event);
             self.recorder.add(event);
         }
         fs::remove_file(history).unwrap();
@@ -65,15 +67,19 @@ impl Run {
         }
     }
 
-    fn note_failed_extension(&self, event: &Event) {
+    fn note_exchange(&self, event: &Event) {
         if let Event::Call { owner, proxy, path, request, response, sent, ended, .. } = event
-            && path == "/lock/extend"
-            && !response.as_ref().is_some_and(Response::is_success)
+            && ["/lock/extend", "/lock/acquire"].contains(&path.as_str())
         {
             let keys = request["also"].as_array().into_iter().flatten().chain([&request["key"]]);
             let keys: Vec<_> = keys.filter_map(Value::as_str).map(str::to_owned).collect();
             let proxy = response.as_ref().map(|_| *proxy);
-            self.recorder.add_failure(&keys, owner, (proxy, *sent, *ended));
+            let granted = response.as_ref().is_some_and(Response::is_success).then_some(*sent);
+            self.recorder.add_exchange(
+                &keys,
+                owner,
+                Exchange { proxy, sent: *sent, ended: *ended, granted },
+            );
         }
     }
 

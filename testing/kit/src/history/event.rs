@@ -77,6 +77,19 @@ impl Response {
     }
 }
 
+/// The thing that a pause has stopped. A client's name is the beginning of those of its owners.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[allow(missing_docs, reason = "the names say all")]
+pub enum Stopped {
+    All,
+    Client(String),
+    ClientLink { client: String, proxy: usize },
+    Proxy(usize),
+    NodeLink { proxy: usize, node: usize },
+    Node(usize),
+}
+
 /// One entry of a history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "camelCase", rename_all_fields = "camelCase")]
@@ -100,19 +113,22 @@ pub enum Event {
     Revoked { key: String, owner: String, asked: u64, at: u64 },
     /// A release or a downgrade without `step` was sent, and its result is unknown.
     Unanswered { key: String, owner: String, at: u64, downgrade: bool },
-    /// The lock may exist until this time, since it was not released for certain.
-    MayStay { key: String, until: u64 },
+    /// This owner's value may exist until this time, since it was not released for certain. If an unanswered acquire
+    /// is the reason, it `is_attempt`.
+    MayStay { key: String, owner: String, until: u64, is_attempt: bool },
+    /// The holder of the grant at this time does not send its receipt.
+    NoReceipt { key: String, owner: String, at: u64 },
     /// Whether a lock was free after all faults had healed, or after one more restart.
     Probed { key: String, at: u64, free: bool, restarted: bool },
     /// A node had the key of a lock after all faults had healed.
     KeyLeft { key: String, at: u64 },
-    /// The list has shown this holder after all faults had healed.
-    Listed { key: String, owner: String },
+    /// The list has shown this value after all faults had healed. It lasts `until` then.
+    Listed { key: String, owner: String, acquisition: Option<u64>, until: u64 },
     /// An acquire, a conversion or an extension through this proxy has failed, or got no response. Behind a load
     /// balancer, only a response names the proxy.
     Failed { key: String, owner: String, proxy: Option<usize>, from: u64, until: u64 },
     /// Such a request has succeeded.
-    Succeeded { key: String, owner: String, proxy: Option<usize>, at: u64 },
+    Succeeded { key: String, owner: String, proxy: Option<usize>, sent: u64, at: u64 },
     /// A holder or a waiter got an error with this code.
     Refused { key: String, owner: String, code: String, from: u64, until: u64 },
     /// An acquire of several keys was under way. It may keep some while it waits for the others.
@@ -127,10 +143,23 @@ pub enum Event {
     LinkDown { proxy: usize, node: usize, from: u64, until: u64 },
     /// A node has lost its data, and did not vote until it was rebuilt.
     NodeLost { node: usize, from: u64, until: u64 },
+    /// The only node has lost data. From `back` on, all proxies were led to one primary, whose pause lasted about
+    /// `until` then.
+    DataLost { from: u64, back: u64, until: u64, has_reclaims: bool },
+    /// The only node has moved, while its old proxies ran.
+    Moved { from: u64, until: u64 },
+    /// The only node has refused new connections.
+    Refusing { from: u64, until: u64 },
+    /// The kernel has reported that a process waited for a CPU nearly all of this time. All processes share the CPUs.
+    Busy { from: u64, until: u64 },
+    /// Many acquires of free names were under way.
+    Burst { from: u64, until: u64 },
+    /// The number of proxies, and the clients for which a load balancer chooses one.
+    Proxies { count: usize, balanced: Vec<String> },
     /// The number of nodes.
     Nodes { count: usize },
     /// A pause that was injected, or measured outside the product.
-    Pause { from: u64, until: u64 },
+    Pause { of: Stopped, from: u64, until: u64 },
     /// The nodes' clocks differ by up to this time.
     Clocks { spread: u64 },
     /// A fault was injected.
@@ -162,6 +191,7 @@ impl Event {
             | Self::Revoked { key, .. }
             | Self::Unanswered { key, .. }
             | Self::MayStay { key, .. }
+            | Self::NoReceipt { key, .. }
             | Self::Probed { key, .. }
             | Self::Listed { key, .. }
             | Self::Failed { key, .. }
@@ -175,6 +205,12 @@ impl Event {
             Self::Pause { .. }
             | Self::LinkDown { .. }
             | Self::NodeLost { .. }
+            | Self::DataLost { .. }
+            | Self::Refusing { .. }
+            | Self::Moved { .. }
+            | Self::Burst { .. }
+            | Self::Busy { .. }
+            | Self::Proxies { .. }
             | Self::Nodes { .. }
             | Self::Clocks { .. }
             | Self::Fault { .. }

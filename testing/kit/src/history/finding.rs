@@ -1,8 +1,18 @@
 //! The results of the [specification](super::check).
 
+use std::collections::BTreeMap;
 use std::fmt;
 
-use super::Held;
+use super::{Excuse, Held};
+
+/// The result for a whole history.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Review {
+    /// The breaches, by their time.
+    pub findings: Vec<Finding>,
+    /// The number of holds that each excuse has covered.
+    pub excused: BTreeMap<Excuse, u64>,
+}
 
 /// The kinds of findings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,7 +31,7 @@ pub enum Rule {
     WrongError,
     /// Without faults, a waiter did not get a lock that was free.
     Starved,
-    /// A holder that renews lost its lock without a pause.
+    /// A holder that renews lost its lock without an excuse.
     LostHolder,
     /// The same after three faults at once, which is a stated limit.
     LostByThreeFaults,

@@ -70,29 +70,23 @@ fn node_count(faults: &[&Event]) -> Option<usize> {
     })
 }
 
-/// Whether each owner that still has a released lock has met one of the two cases in which it may stay.
+/// Whether an owner that still has a released lock has met one of the two cases in which it may stay.
 pub(super) fn is_left_by_three_faults(
+    of: &str,
     holds: &[&Held],
     events: &[&Event],
     faults: &[&Event],
 ) -> bool {
-    let listed = events.iter().filter_map(|event| match event {
-        Event::Listed { owner, .. } => Some(owner),
-        _ => None,
-    });
-    let has_met_one = |of: &String| {
-        events.iter().any(|event| {
-            let Event::Releasing { owner, proxy, from, until, .. } = event else { return false };
-            let grants = holds.iter().filter(|held| held.owner == *of && held.asked <= *from);
-            let Some(granted) = grants.map(|held| held.asked).max().filter(|_| owner == of) else {
-                return false;
-            };
-            let release = (*proxy, *from, *until);
-            hides_a_number((of, granted), release, events, faults)
-                || meets_two_losses(of, release, events, faults)
-        })
-    };
-    listed.clone().next().is_some() && listed.clone().all(has_met_one)
+    events.iter().any(|event| {
+        let Event::Releasing { owner, proxy, from, until, .. } = event else { return false };
+        let grants = holds.iter().filter(|held| held.owner == *of && held.asked <= *from);
+        let Some(granted) = grants.map(|held| held.asked).max().filter(|_| owner == of) else {
+            return false;
+        };
+        let release = (*proxy, *from, *until);
+        hides_a_number((of, granted), release, events, faults)
+            || meets_two_losses(of, release, events, faults)
+    })
 }
 
 /// The links that were down for a request. If its proxy is not known, those of all proxies.
@@ -127,7 +121,7 @@ fn meets_two_losses(
     faults: &[&Event],
 ) -> bool {
     let losses = || outages(faults).filter(|it| it.proxy.is_none());
-    let is_paused = |it: &&Event| matches!(it, Event::Pause { from: began, until: ended } if *began <= until && from <= *ended);
+    let is_paused = |it: &&Event| matches!(it, Event::Pause { from: began, until: ended, .. } if *began <= until && from <= *ended);
     // The simulation shows whether the release has taken effect on a quorum.
     let is_on_minority = |time: u64| {
         let kept = stored(owner, events).filter(|(at, _)| *at == time).count();
@@ -149,7 +143,7 @@ pub(super) fn is_lost_by_three_faults(
     events: &[&Event],
     faults: &[&Event],
 ) -> bool {
-    let Some(nodes) = node_count(faults) else { return false };
+    let Some(nodes) = node_count(faults).filter(|nodes| *nodes > 1) else { return false };
     let blocked = blocked_nodes(owner, since, events, faults);
     // The end of the validity has cut the last one short.
     let renewals: Vec<_> =

@@ -6,19 +6,24 @@
 
 mod checker;
 mod event;
+mod excuse;
 mod finding;
+mod forgotten;
+mod leftovers;
 mod limits;
 mod refusals;
 mod specification;
 mod turns;
+mod ways;
 
 use std::collections::HashMap;
 use std::fmt;
 
 pub use checker::{Violation, judge};
-pub use event::{Event, Held, Kind, Response};
-pub use finding::{Finding, Rule};
-pub use specification::check;
+pub use event::{Event, Held, Kind, Response, Stopped};
+pub use excuse::Excuse;
+pub use finding::{Finding, Review, Rule};
+pub use specification::{check, review};
 pub use turns::{Order, Overtaking, Stood, Turn, Waiter, judge_order};
 
 /// The time for which one acquire or extension lets a client rely on a lock. An extension is another hold

@@ -25,6 +25,7 @@ const MINIMUM_MARGIN: u64 = 100_000;
 pub(super) fn breach(
     event: &Event,
     (holds, events): (&[&Held], &[&Event]),
+    faults: &[&Event],
     has_faults: bool,
 ) -> Option<(Rule, u64, String)> {
     let Event::Refused { owner, code, from, until, .. } = event else { return None };
@@ -39,8 +40,10 @@ pub(super) fn breach(
         }
         _ => false,
     };
+    let is_burst = |it: &&Event| matches!(it, Event::Burst { from: began, until: ended } if began <= until && from <= ended);
     let is_wrong = match code.as_str() {
         "unavailable" => !has_faults && !events.iter().any(may_split),
+        "too_many_requests" => !faults.iter().any(is_burst),
         code => !EXPECTED.contains(&code),
     };
     if is_wrong {

@@ -6,13 +6,19 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::limits::{is_left_by_three_faults, is_lost_by_three_faults};
-use super::{Event, Finding, Held, Kind, Rule, refusals};
+use super::ways::Ways;
+use super::{Event, Excuse, Finding, Held, Kind, Review, Rule, forgotten, leftovers, refusals};
 
 /// A minimum hold may be short by this many microseconds, plus the spread of the nodes' clocks.
 const MINIMUM_TOLERANCE: u64 = 250_000;
 
 /// All breaches in a history, by their time. The order of the events does not matter.
 pub fn check(events: &[Event]) -> Vec<Finding> {
+    review(events).findings
+}
+
+/// Like [`check`], with the counts of the excuses.
+pub fn review(events: &[Event]) -> Review {
     let mut locks: BTreeMap<&str, Lock<'_>> = BTreeMap::new();
     let (mut faults, mut tolerance) = (Vec::new(), MINIMUM_TOLERANCE);
     for event in events {
@@ -36,43 +42,66 @@ pub fn check(events: &[Event]) -> Vec<Finding> {
             }
         }
     }
-    // A request for several keys is denied if one of them is not held.
-    let (mut exposed, mut limited) = (HashSet::new(), HashSet::new());
-    for lock in locks.values() {
-        let losses = lock.events.iter().filter_map(|event| loss(event));
-        exposed.extend(losses.filter(|(owner, at)| lock.is_exposed_at_all(owner, *at)));
-        for event in &lock.events {
-            let Event::Lost { owner, since, at, .. } = event else { continue };
-            if lock.was_revoked(owner, *at) {
-                exposed.insert((owner, *at));
-            } else if is_lost_by_three_faults((owner, *since, *at), &lock.events, &faults) {
-                limited.insert((owner.as_str(), *at));
-            }
-        }
-    }
+    locks.values_mut().for_each(|lock| lock.holds.sort_by_key(|held| held.from));
+    let (verdicts, mut review) = (judge_losses(&locks, &faults), Review::default());
     let has_faults =
         faults.iter().any(|it| matches!(it, Event::Fault { .. } | Event::Pause { .. }));
-    let mut findings = Vec::new();
-    for (key, mut lock) in locks {
-        lock.events.retain(|event| loss(event).is_none_or(|it| !exposed.contains(&it)));
+    for (key, lock) in &locks {
         let mut report =
-            |rule, at, text| findings.push(Finding { rule, key: key.into(), at, text });
-        lock.holds.sort_by_key(|held| held.from);
+            |rule, at, text| review.findings.push(Finding { rule, key: (*key).into(), at, text });
         lock.exclusion(&mut report);
         lock.token_order(&mut report);
+        // Each with the owner and the grant of its hold.
+        let mut excused = HashSet::new();
+        for held in lock.holds.iter().filter(|it| it.from < it.until) {
+            if lock.promised(held) != Some(held.kind) {
+                excused.insert((Excuse::UnansweredRelease, held.owner.as_str(), held.from));
+            }
+        }
         for event in &lock.events {
-            let of_error = || refusals::breach(event, (&lock.holds, &lock.events), has_faults);
-            if let Some((rule, at, text)) =
-                lock.breach(event, &faults, &together, tolerance).or_else(of_error)
-            {
-                let is_limit =
-                    rule == Rule::LostHolder && loss(event).is_some_and(|it| limited.contains(&it));
-                report(if is_limit { Rule::LostByThreeFaults } else { rule }, at, text);
+            let of_error =
+                || refusals::breach(event, (&lock.holds, &lock.events), &faults, has_faults);
+            let Some((rule, at, text)) = lock.breach(event, &together, tolerance).or_else(of_error)
+            else {
+                continue;
+            };
+            let verdicts = match loss(event) {
+                Some(loss) => vec![(loss.0, verdicts.get(&loss).copied().unwrap_or(Err(rule)))],
+                None => lock.judge(event, (rule, at), &faults),
+            };
+            if let Some(rule) = verdicts.iter().filter_map(|(_, verdict)| verdict.err()).min() {
+                report(rule, at, text);
+            }
+            excused.extend(verdicts.into_iter().filter_map(|(owner, verdict)| {
+                Some((verdict.ok()?, owner, lock.hold_at(owner, at).map_or(0, |held| held.from)))
+            }));
+        }
+        for (excuse, ..) in excused {
+            *review.excused.entry(excuse).or_default() += 1;
+        }
+    }
+    review.findings.sort_by_key(|finding| finding.at);
+    review
+}
+
+/// An excuse, or the rule under which a breach is reported.
+type Verdict = Result<Excuse, Rule>;
+
+/// The losses that have an excuse or are a limit, by owner and time. A request for several keys fails with any of them.
+fn judge_losses<'a>(
+    locks: &BTreeMap<&str, Lock<'a>>,
+    faults: &[&Event],
+) -> HashMap<(&'a str, u64), Verdict> {
+    let (ways, mut verdicts) = (Ways::new(faults), HashMap::new());
+    for lock in locks.values() {
+        for &event in &lock.events {
+            if let Some((loss, verdict)) = loss(event).zip(lock.judge_loss(event, &ways, faults)) {
+                let best = verdicts.entry(loss).or_insert(verdict);
+                *best = verdict.min(*best);
             }
         }
     }
-    findings.sort_by_key(|finding| finding.at);
-    findings
+    verdicts
 }
 
 /// The owner and the time of an event that says that a lock is lost.
@@ -102,7 +131,57 @@ const fn permits(kind: Kind) -> (u32, u32) {
     }
 }
 
-impl Lock<'_> {
+impl<'a> Lock<'a> {
+    /// The last hold that this owner has begun by this time.
+    fn hold_at(&self, owner: &str, time: u64) -> Option<&Held> {
+        self.holds.iter().copied().rfind(|held| held.owner == owner && held.from <= time)
+    }
+
+    /// `None` for a loss without an excuse, and for other events.
+    fn judge_loss(&self, event: &Event, ways: &Ways<'_>, faults: &[&Event]) -> Option<Verdict> {
+        let ((owner, at), events) = (loss(event)?, &self.events);
+        if self.is_exposed_at_all(owner, at) {
+            return Some(Ok(Excuse::UnansweredRelease));
+        }
+        let forgotten = |is_denied| {
+            forgotten::excuse((self.hold_at(owner, at)?, at), is_denied, events, faults)
+        };
+        let Event::Lost { since, .. } = *event else { return forgotten(true).map(Ok) };
+        let revoked = self.was_revoked(owner, at).then_some(Excuse::Revoked);
+        let excuse = revoked.or_else(|| forgotten(false));
+        if excuse.is_none() && is_lost_by_three_faults((owner, since, at), events, faults) {
+            return Some(Err(Rule::LostByThreeFaults));
+        }
+        excuse.or_else(|| ways.excuse(owner, since..at, events)).map(Ok)
+    }
+
+    /// The verdict on each owner that takes part in a breach other than a loss.
+    fn judge(
+        &self,
+        event: &'a Event,
+        (rule, at): (Rule, u64),
+        faults: &[&Event],
+    ) -> Vec<(&'a str, Verdict)> {
+        let (holds, events) = (&self.holds[..], &self.events[..]);
+        match event {
+            Event::Revoked { owner, asked, .. } if forgotten::may_forget(*asked, at, faults) => {
+                vec![(owner, Ok(Excuse::Forgotten))]
+            }
+            Event::Probed { .. } | Event::KeyLeft { .. } => {
+                let rule = |owner| {
+                    if is_left_by_three_faults(owner, holds, events, faults) {
+                        Rule::LeftByThreeFaults
+                    } else {
+                        rule
+                    }
+                };
+                let values = leftovers::values(at, (holds, events), faults).into_iter();
+                values.map(|(owner, excuse)| (owner, excuse.ok_or_else(|| rule(owner)))).collect()
+            }
+            _ => vec![("", Err(rule))],
+        }
+    }
+
     /// The one limit: whether such a request of this owner was sent before this time.
     fn is_exposed(&self, of: &str, time: u64, to_downgrade: bool) -> bool {
         self.events.iter().any(|event| {
@@ -197,7 +276,6 @@ impl Lock<'_> {
     fn breach(
         &self,
         event: &Event,
-        faults: &[&Event],
         together: &HashMap<(&str, u64), Vec<&Event>>,
         tolerance: u64,
     ) -> Option<(Rule, u64, String)> {
@@ -209,17 +287,7 @@ impl Lock<'_> {
                 _ => false,
             })
         };
-        let left = |rule, at: u64, text: &str| {
-            let stays = |it: &&Event| matches!(it, Event::MayStay { until, .. } if *until > at);
-            let rule = || {
-                if is_left_by_three_faults(&self.holds, &self.events, faults) {
-                    Rule::LeftByThreeFaults
-                } else {
-                    rule
-                }
-            };
-            (!self.events.iter().any(stays)).then(|| (rule(), at, text.to_owned()))
-        };
+        let left = |rule, at: u64, text: &str| Some((rule, at, text.to_owned()));
         match event {
             Event::Minimum { owner, from, until, .. } if !is_exposed(owner, *from) => {
                 let ends = self.events.iter().filter_map(|event| match event {
@@ -254,9 +322,8 @@ impl Lock<'_> {
                 Some((Rule::FalseNotHeld, *at, text))
             }
             Event::Lost { owner, since, at, .. } => {
-                let pauses = |it: &&Event| matches!(it, Event::Pause { from, until } if from < at && until > since);
                 let text = format!("{owner} has tried to renew it since {since}");
-                (!faults.iter().any(pauses)).then_some((Rule::LostHolder, *at, text))
+                Some((Rule::LostHolder, *at, text))
             }
             Event::Probed { at, free: false, restarted: false, .. } => {
                 left(Rule::Blocked, *at, "it is not free")

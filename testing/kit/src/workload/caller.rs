@@ -27,6 +27,7 @@ pub(super) async fn sleep(micros: u64) {
 /// A response that says what became of its request.
 pub(super) struct Answer {
     pub(super) sent: u64,
+    pub(super) ended: u64,
     pub(super) response: Response,
 }
 
@@ -35,12 +36,6 @@ impl Answer {
     pub(super) fn valid_until(&self) -> u64 {
         let validity = self.response.body["validity"].as_u64().expect("a success has a validity");
         self.sent + (self.response.dur + validity) * 1_000
-    }
-
-    /// When its request was sent, if less than half of the stated validity is left `now`.
-    pub(super) fn delayed_since(&self, now: u64) -> Option<u64> {
-        let start = self.sent + self.response.dur * 1_000;
-        (now > start.midpoint(self.valid_until())).then_some(self.sent)
     }
 
     pub(super) fn step(&self) -> Option<String> {
@@ -70,10 +65,24 @@ impl<P: Proxies> Caller<'_, P> {
         }
     }
 
-    /// Records that the lock may exist for this many milliseconds.
+    /// Records that the owner's value may exist for this many milliseconds.
     pub(super) fn may_stay(&self, millis: u64) {
+        self.record_stay(millis, false);
+    }
+
+    fn record_stay(&self, millis: u64, is_attempt: bool) {
         let until = self.now() + (millis + millis / 50) * 1_000;
-        self.record(|key, _| Event::MayStay { key, until });
+        self.record(|key, owner| Event::MayStay { key, owner, until, is_attempt });
+    }
+
+    /// This lease, or the longest that the deployment allows.
+    pub(super) fn lease(&self, millis: u64) -> Value {
+        millis.min(self.proxies.max_lease()).into()
+    }
+
+    /// The proxy for the next request.
+    pub(super) fn choose(&self, dice: &Dice) -> usize {
+        self.turn.home.unwrap_or_else(|| dice.index(self.proxies.count()))
     }
 
     /// The fields that name the lock and its owner.
@@ -100,22 +109,28 @@ impl<P: Proxies> Caller<'_, P> {
         let early = dice.mostly_short(1, 50 + wait);
         let aborts = dice.below(100) < self.turn.aborts;
         let limit = if aborts { early } else { Duration::from_millis(wait + TIMEOUT) };
-        self.call_within(limit, dice, (what, path), body).await
+        self.call_within(limit, self.choose(dice), (what, path), body).await
     }
 
     /// Sends a request, and aborts it after this time.
     pub(super) async fn call_within(
         &self,
         limit: Duration,
-        dice: &Dice,
+        proxy: usize,
         (what, path): (&str, &'static str),
         body: &Value,
     ) -> Option<Answer> {
-        let (proxy, sent) = (dice.index(self.proxies.count()), self.now());
-        let mut call = Call { caller: self, what, path, proxy, body, sent, response: None };
+        let sent = self.now();
+        let mut call =
+            Call { caller: self, what, path, proxy, body, sent, ended: None, response: None };
         let response = tokio::time::timeout(limit, self.proxies.send(proxy, path, body)).await;
-        call.response = response.ok().flatten();
-        call.response.clone().filter(Response::is_final).map(|response| Answer { sent, response })
+        let ended = self.now();
+        (call.response, call.ended) = (response.ok().flatten(), Some(ended));
+        call.response.clone().filter(Response::is_final).map(|response| Answer {
+            sent,
+            ended,
+            response,
+        })
     }
 }
 
@@ -127,6 +142,7 @@ struct Call<'a, P: Proxies> {
     proxy: usize,
     body: &'a Value,
     sent: u64,
+    ended: Option<u64>,
     response: Option<Response>,
 }
 
@@ -139,7 +155,9 @@ impl<P: Proxies> Drop for Call<'_, P> {
                 caller.record(|key, owner| Event::Unanswered { key, owner, at: sent, downgrade });
             }
             if path == ACQUIRE {
-                caller.may_stay(LATEST + body["lease"].as_u64().unwrap_or(0));
+                // Repetitions and conversions change the value of a grant.
+                let is_attempt = self.what.starts_with("acquire");
+                caller.record_stay(LATEST + body["lease"].as_u64().unwrap_or(0), is_attempt);
             }
         }
         if path == RELEASE && ["shared", "permits"].iter().all(|it| body[it].is_null()) {
@@ -149,14 +167,14 @@ impl<P: Proxies> Drop for Call<'_, P> {
         if body["downgrade"] == true {
             caller.record(|key, owner| Event::MinimumEnded { key, owner, at: sent, keeps: 0 });
         }
-        let (from, until) = (sent, caller.now());
+        let (from, until) = (sent, self.ended.unwrap_or_else(|| caller.now()));
         let proxy = caller.proxies.served_by(chosen, self.response.as_ref());
         match (path, self.response.as_ref().is_some_and(Response::is_success)) {
             (RELEASE, _) => {
                 caller.record(|key, owner| Event::Releasing { key, owner, proxy, from, until });
             }
             (ACQUIRE | EXTEND, true) => {
-                caller.record(|key, owner| Event::Succeeded { key, owner, proxy, at: until });
+                caller.record(|key, owner| Event::Succeeded { key, owner, proxy, sent, at: until });
             }
             (ACQUIRE | EXTEND, false) => {
                 caller.record(|key, owner| Event::Failed { key, owner, proxy, from, until });
@@ -187,7 +205,7 @@ impl<P: Proxies> Drop for Call<'_, P> {
             request: body.clone(),
             response: self.response.take(),
             sent,
-            ended: caller.now(),
+            ended: until,
             what: self.what.to_owned(),
         });
     }

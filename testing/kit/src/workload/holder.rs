@@ -11,8 +11,6 @@ use crate::history::{Event, Held, Kind};
 /// How often a request is sent at most. A release is sent more often.
 const TRIES: u64 = 6;
 const RELEASE_TRIES: u64 = 12;
-/// In milliseconds.
-const MAX_LEASE: u64 = 3_600_000;
 
 struct Holder<'a, P> {
     caller: Caller<'a, P>,
@@ -51,7 +49,7 @@ pub(super) async fn hold(caller: Caller<'_, impl Proxies>, wish: &Wish, first_us
     if releases {
         holder.release_all(&mut holding, keeps_minimum, &dice).await;
     } else {
-        caller.may_stay(MAX_LEASE);
+        caller.may_stay(2 * caller.proxies.max_lease());
     }
 }
 
@@ -72,7 +70,7 @@ impl<P: Proxies> Holder<'_, P> {
 
     fn acquire_body(&self, wait: u64, dice: &Dice) -> Value {
         let (mut body, wish) = (self.caller.body(dice), self.wish);
-        (body["lease"], body["wait"]) = (wish.lease.into(), wait.into());
+        (body["lease"], body["wait"]) = (self.caller.lease(wish.lease), wait.into());
         match wish.kind {
             Kind::Upgradable => body["upgradable"] = true.into(),
             Kind::Permits { of, take } => {
@@ -127,7 +125,7 @@ impl<P: Proxies> Holder<'_, P> {
             Verb::Work(millis) => {
                 holding.keep(caller, wish, dice, caller.now() + millis * 1_000).await;
             }
-            Verb::Extend => holding.extend(caller, wish, dice, None).await,
+            Verb::Extend => holding.extend(caller, wish, dice).await,
             Verb::Repeat if holding.kind == wish.kind && self.may_have.is_none() => {
                 self.repeat(holding, dice).await;
             }
@@ -160,7 +158,7 @@ impl<P: Proxies> Holder<'_, P> {
         let (caller, renewals) = (&self.caller, Dice::new(dice.below(u64::MAX)));
         for _ in 0..=dice.below(TRIES) {
             let mut body = holding.body(caller, dice);
-            (body["upgrade"], body["lease"]) = (true.into(), plan::lease(dice).into());
+            (body["upgrade"], body["lease"]) = (true.into(), caller.lease(plan::lease(dice)));
             body["wait"] = self.wish.wait.into();
             let answer = tokio::select! {
                 biased;
@@ -188,7 +186,7 @@ impl<P: Proxies> Holder<'_, P> {
         holding.end(caller);
         for _ in 0..TRIES {
             let mut body = holding.body(caller, dice);
-            (body["downgrade"], body["lease"]) = (true.into(), plan::lease(dice).into());
+            (body["downgrade"], body["lease"]) = (true.into(), caller.lease(plan::lease(dice)));
             body["wait"] = 0.into();
             let Some(answer) = caller.call(dice, ("downgrade", ACQUIRE), &body).await else {
                 self.may_have = Some(Kind::Read);
@@ -200,7 +198,7 @@ impl<P: Proxies> Holder<'_, P> {
             }
             if !answer.response.is_success() {
                 if answer.denies() {
-                    let (at, valid_until) = (caller.now(), holding.valid_until);
+                    let (at, valid_until) = (answer.ended, holding.valid_until);
                     caller.record(|key, owner| Event::DowngradeDenied {
                         key,
                         owner,
@@ -266,7 +264,7 @@ impl<P: Proxies> Holder<'_, P> {
                 return first;
             }
         }
-        caller.may_stay(MAX_LEASE);
+        caller.may_stay(2 * caller.proxies.max_lease());
         first
     }
 }

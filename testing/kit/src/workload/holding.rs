@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use serde_json::{Value, json};
 
 use super::caller::{Answer, Caller, EXTEND, sleep};
@@ -25,8 +27,6 @@ pub(super) struct Holding {
     from: u64,
     /// When the next renewal is due.
     due: u64,
-    /// When the last successful request was sent, if its response took more than half of the validity.
-    delayed_since: Option<u64>,
 }
 
 /// Adds the fields with which extensions and releases name this kind.
@@ -47,18 +47,10 @@ impl Holding {
         let (from, valid_until) = (caller.now(), grant.valid_until());
         let (step, due) =
             (grant.step().filter(|_| caller.turn.names_steps), due(from, valid_until));
-        let delayed_since = grant.delayed_since(from);
-        Self {
-            kind,
-            step,
-            valid_until,
-            renewed: 0,
-            must_end: false,
-            grant,
-            from,
-            due,
-            delayed_since,
+        if !caller.turn.names_steps && grant.response.body["receipt"].is_string() {
+            caller.record(|key, owner| Event::NoReceipt { key, owner, at: from });
         }
+        Self { kind, step, valid_until, renewed: 0, must_end: false, grant, from, due }
     }
 
     /// Records that the owner has relied on this grant until now, or until its validity ended.
@@ -101,43 +93,86 @@ impl Holding {
     /// Takes note of an error.
     pub(super) fn refused(&mut self, caller: &Caller<'_, impl Proxies>, answer: &Answer) {
         if answer.denies() {
-            let (at, valid_until) = (caller.now(), self.valid_until);
+            let (at, valid_until) = (answer.ended, self.valid_until);
             caller.record(|key, owner| Event::Denied { key, owner, at, valid_until });
         }
         self.must_end |= answer.denies() || answer.response.code() == Some("revoked");
     }
 
-    /// Sends one extension. A renewal has a time limit; other extensions may be aborted.
+    /// The body of an extension, with the lease in this field.
+    fn extension(
+        &self,
+        caller: &Caller<'_, impl Proxies>,
+        wish: &Wish,
+        dice: &Dice,
+        field: &str,
+    ) -> Value {
+        let mut body = self.body(caller, dice);
+        name_kind(&mut body, self.kind);
+        body[field] = caller.lease(wish.lease);
+        if wish.min_hold > 0 {
+            body["minHold"] = wish.min_hold.into();
+        }
+        if caller.turn.names_steps {
+            body["validFor"] =
+                (self.valid_until.saturating_sub(caller.now()) / 1_000).max(1).into();
+            if let Some(receipt) = self.grant.response.body.get("receipt") {
+                body["receipt"] = receipt.clone();
+            }
+        }
+        body
+    }
+
+    /// Sends one extension, and may abort it.
     pub(super) async fn extend(
         &mut self,
         caller: &Caller<'_, impl Proxies>,
         wish: &Wish,
         dice: &Dice,
-        limit: Option<Duration>,
     ) {
-        let mut body = self.body(caller, dice);
-        name_kind(&mut body, self.kind);
-        let adds = !caller.turn.names_steps && limit.is_none() && dice.one_in(2);
-        body[if adds { "extendBy" } else { "lease" }] = wish.lease.into();
-        if wish.min_hold > 0 {
-            body["minHold"] = wish.min_hold.into();
-        }
-        if caller.turn.names_steps {
-            body["validFor"] = (self.valid_until.saturating_sub(caller.now()) / 1_000).into();
-        }
-        let answer = match limit {
-            Some(limit) => caller.call_within(limit, dice, ("renew", EXTEND), &body).await,
-            None => caller.call(dice, ("extend", EXTEND), &body).await,
-        };
+        let adds = !caller.turn.names_steps && dice.one_in(2);
+        let body = self.extension(caller, wish, dice, if adds { "extendBy" } else { "lease" });
+        self.extended(caller, caller.call(dice, ("extend", EXTEND), &body).await);
+    }
+
+    fn extended(&mut self, caller: &Caller<'_, impl Proxies>, answer: Option<Answer>) {
         let Some(answer) = answer else { return };
         if !answer.response.is_success() {
             return self.refused(caller, &answer);
         }
         self.step = answer.step().filter(|_| caller.turn.names_steps).or(self.step.take());
         if caller.now() < self.valid_until {
-            self.valid_until = self.valid_until.max(answer.valid_until());
-            self.delayed_since = answer.delayed_since(caller.now());
+            let longest = answer.sent + caller.proxies.max_lease() * 1_000;
+            self.valid_until = self.valid_until.max(answer.valid_until().min(longest));
             (self.renewed, self.due) = (answer.sent, due(caller.now(), self.valid_until));
+        }
+    }
+
+    /// Tries the proxies in turn, until one renews or denies the lock, or the validity ends. A slow request is joined
+    /// by the next one. So a holder finds each way that is open.
+    async fn renew(&mut self, caller: &Caller<'_, impl Proxies>, wish: &Wish, dice: &Dice) {
+        let (due, end) = (self.due, self.valid_until);
+        let (mut proxy, mut next) = (caller.choose(dice), 0);
+        let mut requests = FuturesUnordered::new();
+        while self.due == due && !self.must_end && caller.now() < end {
+            let left = end.saturating_sub(caller.now());
+            if next <= caller.now() {
+                let (body, limit) =
+                    (self.extension(caller, wish, dice, "lease"), Duration::from_micros(left));
+                requests.push(async move {
+                    caller.call_within(limit, proxy, ("renew", EXTEND), &body).await
+                });
+                proxy = (proxy + 1) % caller.proxies.count();
+                next = caller.now() + (left / 5).max(2 * RETRY);
+            }
+            tokio::select! {
+                biased;
+                Some(answer) = requests.next() => {
+                    self.extended(caller, answer);
+                    next = next.min(caller.now() + (left / 12).max(RETRY));
+                }
+                () = sleep(next.min(end).saturating_sub(caller.now())) => {}
+            }
         }
     }
 
@@ -150,24 +185,18 @@ impl Holding {
         until: u64,
     ) {
         while !self.must_end && caller.now() < until {
-            sleep(self.due.min(until).saturating_sub(caller.now())).await;
-            let (since, due) = (caller.now(), self.due);
             // A holder that was busy with other requests for too long has not lost its lock by a failed renewal.
-            let is_in_time = since < due + self.valid_until.saturating_sub(due) / 2;
-            while self.due == due && due <= caller.now() && !self.must_end {
-                let (at, left) = (caller.now(), self.valid_until.saturating_sub(caller.now()));
-                if left == 0 {
-                    self.must_end = true;
-                    if is_in_time {
-                        let since = self.delayed_since.unwrap_or(since);
-                        caller.record(|key, owner| Event::Lost { key, owner, since, at });
-                    }
-                    return;
-                }
-                let limit = Duration::from_micros((left / 2).max(10 * RETRY).min(left));
-                self.extend(caller, wish, dice, Some(limit)).await;
-                if self.due == due {
-                    sleep(RETRY).await;
+            let (since, due, at) = (caller.now().max(self.due), self.due, self.valid_until);
+            let is_in_time = since < due.midpoint(at);
+            sleep(due.min(until).saturating_sub(caller.now())).await;
+            if caller.now() < due {
+                continue;
+            }
+            self.renew(caller, wish, dice).await;
+            if self.due == due && !self.must_end {
+                self.must_end = true;
+                if is_in_time {
+                    caller.record(|key, owner| Event::Lost { key, owner, since, at });
                 }
             }
         }

@@ -5,16 +5,19 @@
 //!
 //! Invariant: a client does only what `docs/api.md` allows, and relies on all that it promises.
 
+mod burst;
 mod caller;
 mod holder;
 mod holding;
 mod operator;
 mod plan;
+pub mod single;
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+pub use burst::burst;
 pub use plan::{Action, Mix, Planner, Turn, Verb, Wish};
 
 use crate::Dice;
@@ -25,10 +28,13 @@ use caller::{Caller, sleep};
 /// The contended keys change after this many microseconds, since a lease of an hour may block one.
 const PERIOD: u64 = 10_000_000;
 
-/// A deployment whose maximum lease is at least an hour.
+/// A deployment.
 pub trait Proxies: Sync {
     /// The number of proxies.
     fn count(&self) -> usize;
+
+    /// The longest lease that clients ask for and rely on, in milliseconds. The nodes allow up to twice as much.
+    fn max_lease(&self) -> u64;
 
     /// The true time in microseconds. It passes like tokio's time.
     fn now(&self) -> u64;
@@ -97,29 +103,41 @@ pub fn keys_of(events: &[Event]) -> BTreeSet<String> {
 pub async fn probe(proxies: &impl Proxies, keys: &BTreeSet<String>, restarted: bool) {
     for (index, key) in keys.iter().enumerate() {
         let proxy = index % proxies.count();
+        let (at, mut has_leftovers) = (proxies.now(), false);
         let free = if restarted {
             let body = json!({"key": key, "uuid": "probe", "lease": 1_000, "wait": 100});
             let response = proxies.send(proxy, caller::ACQUIRE, &body).await;
             response.is_some_and(|response| response.is_success())
         } else {
             let response = proxies.send(proxy, "/lock/status", &json!({"key": key})).await;
+            has_leftovers = response.as_ref().is_some_and(|it| it.body["leftovers"][0].is_object());
             response.is_some_and(|it| it.body["locked"] == false && it.body["permitsHeld"] == 0)
         };
-        proxies.record(Event::Probed { key: key.clone(), at: proxies.now(), free, restarted });
-        if !(free || restarted) {
-            record_holders(proxies, proxy, key).await;
+        proxies.record(Event::Probed { key: key.clone(), at, free, restarted });
+        if !free || has_leftovers {
+            record_values(proxies, proxy, key).await;
         }
     }
 }
 
-async fn record_holders(proxies: &impl Proxies, proxy: usize, key: &str) {
-    let Some(list) = proxies.send(proxy, "/lock/list", &json!({"prefix": key})).await else {
-        return;
-    };
-    let locks =
-        list.body["locks"].as_array().into_iter().flatten().filter(|lock| lock["key"] == key);
-    for holder in locks.filter_map(|lock| lock["holders"].as_array()).flatten() {
-        let owner = holder["note"].as_str().unwrap_or_default().to_owned();
-        proxies.record(Event::Listed { key: key.to_owned(), owner });
+/// Records the holders and the leftovers of a lock.
+async fn record_values(proxies: &impl Proxies, proxy: usize, key: &str) {
+    let (mut body, asked) = (json!({"prefix": key, "leftovers": true}), proxies.now());
+    while let Some(list) = proxies.send(proxy, "/lock/list", &body).await {
+        let locks = list.body["locks"].as_array().into_iter().flatten();
+        let values =
+            locks.filter(|it| it["key"] == key).flat_map(|it| [&it["holders"], &it["leftovers"]]);
+        for value in values.filter_map(Value::as_array).flatten() {
+            proxies.record(Event::Listed {
+                key: key.to_owned(),
+                owner: value["note"].as_str().unwrap_or_default().to_owned(),
+                acquisition: value["acquisition"].as_str().and_then(|it| it.parse().ok()),
+                until: value["remaining"].as_u64().map_or(u64::MAX, |left| asked + left * 1_000),
+            });
+        }
+        body["cursor"] = list.body["cursor"].clone();
+        if body["cursor"].is_null() {
+            return;
+        }
     }
 }

@@ -10,6 +10,8 @@ use crate::history::Kind;
 
 /// The leases, in milliseconds.
 const LEASES: [u64; 6] = [1_000, 2_000, 10_000, 60_000, 3_600_000, 3_600_000];
+/// The longest work of a long turn, in milliseconds.
+const LONGEST_WORK: u64 = 50_000;
 
 /// One acquisition from its first request to its release, or one visit of an operator.
 #[derive(Clone, Debug)]
@@ -20,6 +22,8 @@ pub struct Turn {
     pub is_single_use: bool,
     /// Whether it sends `step` and `validFor`. Otherwise it is a client of Evermind.
     pub names_steps: bool,
+    /// The proxy that it asks first. `None` if each request goes to any.
+    pub home: Option<usize>,
     /// Its keys. A holder locks all of them.
     pub keys: Vec<String>,
     /// The lock that it asks for. `None` for an operator.
@@ -150,6 +154,27 @@ impl Planner {
         Self { name: name.to_owned(), dice: Dice::new(seed), turns: 0, reused: None }
     }
 
+    /// The turn of a client that has a proxy of its own, and works for long enough to meet a failover.
+    pub fn long_turn(&mut self, key: &str, home: usize) -> Turn {
+        use Role::{Permits, Reader, Writer};
+
+        let dice = &self.dice;
+        self.turns += 1;
+        let role = pick(dice, &[Writer, Writer, Writer, Reader, Permits]);
+        let lease = pick(dice, &[2_000, 10_000, 10_000, 10_000, 15_000]);
+        Turn {
+            owner: format!("{}{}", self.name, self.turns),
+            is_single_use: true,
+            names_steps: true,
+            home: Some(home),
+            keys: vec![key.to_owned()],
+            wish: Some(Wish { lease, wait: 3_000, ..wish(role, dice) }),
+            actions: vec![Action { verb: Verb::Work(dice.below(LONGEST_WORK)), seed: dice.bits() }],
+            aborts: 0,
+            seed: dice.bits(),
+        }
+    }
+
     /// The next turn, on some of the `contended` keys.
     pub fn turn(&mut self, mix: &Mix, contended: &[String; 3]) -> Turn {
         let dice = &self.dice;
@@ -168,6 +193,7 @@ impl Planner {
             owner,
             is_single_use: is_first && self.reused.is_none(),
             names_steps: !dice.one_in(3),
+            home: None,
             keys: if is_alone {
                 vec![format!("of-{fresh}")]
             } else {

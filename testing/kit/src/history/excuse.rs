@@ -1,0 +1,44 @@
+//! The reasons for which the [specification](super::review) accepts a lock that is lost or left.
+
+use std::fmt;
+
+/// Why a promise was not checked for one hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[allow(missing_docs, reason = "`Display` describes each")]
+pub enum Excuse {
+    Stopped,
+    NoWay,
+    Balancer,
+    LateResponse,
+    BusyMachine,
+    Revoked,
+    Promotion,
+    NoReceipt,
+    Forgotten,
+    UnansweredRelease,
+    UnansweredAcquire,
+    NotReleased,
+    Move,
+    UnknownOwner,
+}
+
+impl fmt::Display for Excuse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Stopped => "lost, since the holder was stopped",
+            Self::NoWay => "lost, since all ways to a quorum were closed",
+            Self::Balancer => "lost, since the load balancer chose closed ways",
+            Self::LateResponse => "lost, since a pause held back the last response",
+            Self::BusyMachine => "lost, since the machine had no CPU for the run",
+            Self::Revoked => "lost after a revocation",
+            Self::Promotion => "lost in a promotion, with a plain URL",
+            Self::NoReceipt => "lost with the only node's data, by a client without a receipt",
+            Self::Forgotten => "released, converted or revoked while the only node lost its data",
+            Self::UnansweredRelease => "held after an unanswered release without a step",
+            Self::UnansweredAcquire => "left by an unanswered acquire",
+            Self::NotReleased => "left, since it was not released for certain",
+            Self::Move => "left, since an old proxy released it during a move",
+            Self::UnknownOwner => "left without a known owner, beside a value that may stay",
+        })
+    }
+}
