@@ -67,7 +67,8 @@ fn check_type(headers: &HeaderMap) -> Result<(), Problem> {
 async fn read(body: &mut Incoming, limits: &Limits) -> Result<Vec<u8>, Problem> {
     let too_large = || {
         let most = limits.max_body;
-        let message = format!("the body is too large: it takes up to {most} bytes");
+        let message =
+            format!("the body is too large: it takes up to {most} bytes, which is --max-body");
         Problem::new(Code::BodyTooLarge, message)
     };
     // A body whose declared length is too large is not read.

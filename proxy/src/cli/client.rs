@@ -44,8 +44,6 @@ const MAX_PATIENCE: Duration = Duration::from_hours(1);
 const EXPLAIN_WITHIN: Duration = Duration::from_secs(2);
 /// How long a command within its minimum hold waits to learn of a revocation.
 const ASK_WITHIN: Duration = Duration::from_secs(2);
-/// A page of a list may have a thousand long keys, each with many holders.
-const MAX_PAGE_BYTES: usize = 64 << 20;
 /// How often a release is repeated with the step of its response.
 const MAX_LATER_STEPS: usize = 4;
 

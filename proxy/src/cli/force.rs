@@ -39,7 +39,7 @@ pub(super) struct ForceArgs {
 }
 
 impl ForceArgs {
-    pub(super) async fn release(self, mut client: LockClient) -> Result<ExitCode> {
+    pub(super) async fn release(self, client: LockClient) -> Result<ExitCode> {
         let file = self.admin_token_file.as_ref();
         let token = config::command_secret("admin-token-file", file, ADMIN_TOKEN_ENV)?;
         let token = token.as_deref().map(config::text::trim);

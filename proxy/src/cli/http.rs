@@ -15,11 +15,15 @@ use super::output::{Failure, Result, print_stderr};
 use crate::config::{self, is_blank};
 use crate::http_client::{HttpClient, HttpError, HttpResponse};
 
+/// A lock may have 10,000 holders with notes, and a page of a list a thousand locks.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+
 /// A client for the URL that was given with `flag`. TLS trusts the authorities in the PEM, or the public
 /// ones.
 pub(super) fn client(flag: &str, url: &str, ca: Option<&[u8]>) -> Result<HttpClient> {
-    let client = HttpClient::new(url, ca);
-    Ok(client.map_err(|problem| format!("--{flag}: {problem}"))?)
+    let mut client = HttpClient::new(url, ca).map_err(|problem| format!("--{flag}: {problem}"))?;
+    client.max_body = MAX_RESPONSE_BYTES;
+    Ok(client)
 }
 
 /// Adds a token to all requests, and warns if that is not safe.

@@ -11,9 +11,7 @@ use everlock::config::MAX_PERMITS;
 use everlock::{ConfigError, MAX_OWNER_BYTES, Redlock};
 use tokio::time::Instant;
 
-use super::{
-    Failure, ListClient, Lock, LockClient, MAX_PAGE_BYTES, Options, Owner, Proxy, Result, Server,
-};
+use super::{Failure, ListClient, Lock, LockClient, Options, Owner, Proxy, Result, Server};
 use crate::api::MAX_KEY_BYTES;
 use crate::cli::endpoints::Endpoints;
 use crate::cli::http::{read_file, set_token};
@@ -191,12 +189,7 @@ impl ClientArgs {
             )
             .into());
         }
-        let mut server = self.server(matches, patience, &mut Duration::default()).await?;
-        if let Server::Proxy(Proxy(endpoints)) = &mut server {
-            for proxy in endpoints.all_mut() {
-                proxy.max_body = MAX_PAGE_BYTES;
-            }
-        }
+        let server = self.server(matches, patience, &mut Duration::default()).await?;
         Ok(ListClient { server, start, prefix: prefix.len(), with_leftovers: false })
     }
 

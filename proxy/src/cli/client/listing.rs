@@ -3,7 +3,7 @@
 use everlock::{Acquisition, Error};
 use serde_json::json;
 
-use super::{Failure, LockClient, MAX_PAGE_BYTES, Result, Server, nodes};
+use super::{Failure, LockClient, Result, Server, nodes};
 use crate::api::{ForceReleaseResponse, ListResponse, RevokeResponse};
 use crate::cli::http::warn_about_plain;
 use crate::handlers::force::{HAS_CHANGED, IS_FREE};
@@ -69,16 +69,10 @@ impl LockClient {
         }
     }
 
-    /// Prepares for releases by force, whose responses may have thousands of readers.
-    pub(in crate::cli) fn prepare_force(&mut self, has_admin_token: bool) {
-        if let Server::Proxy(proxy) = &mut self.server {
-            let all = proxy.0.all_mut();
-            for proxy in &mut *all {
-                proxy.max_body = MAX_PAGE_BYTES;
-            }
-            if has_admin_token {
-                warn_about_plain(all, "the admin token");
-            }
+    /// Warns if a release by force would send the admin token without TLS.
+    pub(in crate::cli) fn prepare_force(&self, has_admin_token: bool) {
+        if let (Server::Proxy(proxy), true) = (&self.server, has_admin_token) {
+            warn_about_plain(proxy.0.all(), "the admin token");
         }
     }
 
