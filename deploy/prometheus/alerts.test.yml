@@ -157,6 +157,44 @@ tests:
               summary: 10% of acquires at b fail without a quorum
               description: Acquires that fail because of contention are not counted.
 
+  - name: overload is no missing quorum, and an identity fills its room
+    interval: 1m
+    input_series:
+      - series: everlock_lock_overloaded_total{instance="a"}
+        values: 0x10 100+100x20
+      - series: everlock_lock_acquires_total{instance="a",outcome="unavailable"}
+        values: 0x10 100+100x20
+      - series: everlock_identity_stored_bytes{instance="a"}
+        values: 100x10 900x20
+      - series: everlock_identity_stored_limit_bytes{instance="a"}
+        values: 1000x30
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: EverlockOverloaded
+        exp_alerts: []
+      - eval_time: 9m
+        alertname: EverlockIdentityNearlyFull
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: EverlockAcquiresFail
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: EverlockOverloaded
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              runbook_url: docs/operations.md#everlockoverloaded
+              summary: a is overloaded
+              description: Acquires fail with status 429. Extensions and releases are served.
+      - eval_time: 20m
+        alertname: EverlockIdentityNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              runbook_url: docs/operations.md#everlockidentitynearlyfull
+              summary: an identity uses 90% of --identity-max-stored at a
+              description: When the limit is reached, its acquires of new keys fail with status 429 for up to an hour.
+
   - name: limits, expired locks and undos
     interval: 1m
     input_series:

@@ -102,6 +102,7 @@ groups:
         expr: >-
           sum by (instance) (rate(everlock_lock_acquires_total{outcome="unavailable"}[5m]))
           / sum by (instance) (rate(everlock_lock_acquires_total[5m])) > 0.01
+          unless on (instance) rate(everlock_lock_overloaded_total[5m]) > 0
         for: 5m
         labels:
           severity: warning
@@ -138,6 +139,25 @@ groups:
           runbook_url: docs/operations.md#everlocknearlyfull
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of --max-waiters"
           description: When the limit is reached, further acquires fail with status 429.
+
+      - alert: EverlockOverloaded
+        expr: rate(everlock_lock_overloaded_total[2m]) > 0
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: docs/operations.md#everlockoverloaded
+          summary: "{{ $labels.instance }} is overloaded"
+          description: Acquires fail with status 429. Extensions and releases are served.
+
+      - alert: EverlockIdentityNearlyFull
+        expr: everlock_identity_stored_bytes / (everlock_identity_stored_limit_bytes > 0) > 0.8
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: docs/operations.md#everlockidentitynearlyfull
+          summary: "an identity uses {{ $value | humanizePercentage }} of --identity-max-stored at {{ $labels.instance }}"
+          description: When the limit is reached, its acquires of new keys fail with status 429 for up to an hour.
 
       - alert: EverlockNodeSlow
         expr: >-

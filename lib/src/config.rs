@@ -72,6 +72,7 @@ pub const DEFAULT_PATIENCE: Duration = Duration::from_secs(1);
 /// the bounds.
 #[derive(Clone, Debug, Setters)]
 #[setters(strip_option)]
+#[allow(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct AcquireOptions {
     /// How long the lock is held unless it is extended or released: [`MIN_LEASE`] to the cluster's
     /// maximum lease. By default [`DEFAULT_LEASE`], or the maximum if that is shorter.
@@ -170,6 +171,9 @@ pub struct AcquireOptions {
     /// The id of an earlier request whose lock this one replaces, unless another request has adopted it.
     #[setters(skip)]
     pub(crate) renews: Option<u64>,
+    /// Whether the request has another of its locks already.
+    #[setters(skip)]
+    pub(crate) holds_part: bool,
     /// When it adopts the values of other requests of its owner.
     #[setters(skip)]
     pub(crate) adoption: Adoption,
@@ -212,6 +216,7 @@ impl Default for AcquireOptions {
             conversion: None,
             follows: None,
             renews: None,
+            holds_part: false,
             adoption: Adoption::IfNeeded,
             access: None,
             counter: None,
@@ -242,7 +247,7 @@ impl AcquireOptions {
 
     /// The default options for another lock of the same request.
     pub(crate) fn of_part(&self) -> Self {
-        Self { has_waited: self.has_waited.clone(), ..Self::default() }
+        Self { has_waited: self.has_waited.clone(), holds_part: true, ..Self::default() }
     }
 
     /// Waits for the lock for this time, with any number of retries.

@@ -49,7 +49,9 @@ pub enum Error {
     },
     /// No quorum of nodes responded in time and may vote. After a failed acquire, locks that single
     /// nodes may have granted are released in the background.
-    #[error("no quorum of nodes can grant locks: {report}{}", waiting(report))]
+    ///
+    /// The nodes may be healthy if the client [is overloaded](Self::is_overloaded).
+    #[error("{}", unavailable(report))]
     Unavailable {
         /// Attempts made; zero unless this is the answer to an acquire.
         attempts: u32,
@@ -92,6 +94,22 @@ pub enum Error {
     /// An option is out of its bounds, or the nodes don't support it.
     #[error(transparent)]
     Config(#[from] ConfigError),
+}
+
+fn unavailable(report: &Report) -> String {
+    if is_backlog(report) {
+        return "overloaded: this client has more requests than it can send to the nodes in time. \
+                Make fewer at once, or let them wait longer"
+            .to_owned();
+    }
+    format!("no quorum of nodes can grant locks: {report}{}", waiting(report))
+}
+
+/// Whether no node was asked, since too many commands wait for each.
+fn is_backlog(report: &Report) -> bool {
+    let mut votes = report.nodes.iter().map(|(_, vote)| vote);
+    !report.nodes.is_empty()
+        && votes.all(|vote| matches!(vote, Some(Vote::Failed(it)) if it.kind == FaultKind::Backlog))
 }
 
 fn waiting(report: &Report) -> String {
@@ -162,6 +180,13 @@ impl Error {
             | Self::HeldByAnother { report, .. } => Some(report),
             Self::Lost | Self::StepOutdated { .. } | Self::Config(_) => None,
         }
+    }
+
+    /// Whether the request has got no turn on the nodes within its wait, since this client has too many others.
+    ///
+    /// The error is then [`Error::Unavailable`], with [`FaultKind::Backlog`] for each node.
+    pub fn is_overloaded(&self) -> bool {
+        matches!(self, Self::Unavailable { report, .. } if is_backlog(report))
     }
 
     /// Whether a node has answered that readers or permits hold the lock.

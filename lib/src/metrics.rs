@@ -66,6 +66,7 @@ pub struct MetricsObserver {
     acquire_duration: Histogram,
     attempts_per_acquire: Histogram,
     waiters: Gauge,
+    overloaded: Counter,
     hold_duration: Histogram,
     expired: Counter,
     releases: Counters<HoldOutcome>,
@@ -100,6 +101,7 @@ impl MetricsObserver {
             acquire_duration: source.histogram(names::ACQUIRE_DURATION),
             attempts_per_acquire: source.histogram(names::ATTEMPTS_PER_ACQUIRE),
             waiters: source.gauge(names::WAITERS),
+            overloaded: source.counter(names::OVERLOADED),
             hold_duration: source.histogram(names::HOLD_DURATION),
             expired: source.counter(names::EXPIRED),
             releases: source.counters(names::RELEASES, "outcome"),
@@ -130,6 +132,7 @@ impl Observer for MetricsObserver {
         match *event {
             Event::Attempted { outcome, .. } => self.attempts.increment(outcome),
             Event::Waiting => self.waiters.increment(1),
+            Event::Overloaded => self.overloaded.increment(1),
             Event::Acquired { outcome, attempts, waited, took } => {
                 self.acquires.increment(outcome);
                 self.acquire_duration.record(took);

@@ -203,6 +203,8 @@ pub enum Event<'a> {
     #[doc(hidden)]
     #[allow(deprecated, reason = "an old event has an old type")]
     GuardEnded { end: GuardEnd, held: Duration },
+    /// An acquire is refused, since the client [is overloaded](crate::Error::is_overloaded).
+    Overloaded,
 }
 
 impl Event<'_> {

@@ -6,6 +6,7 @@ mod background;
 mod builder;
 mod compat;
 mod format;
+mod gate;
 mod grant;
 mod holding;
 mod operator;
@@ -41,6 +42,7 @@ use self::background::cleanup::Cleanup;
 use self::background::copies::Copies;
 use self::background::leftovers::Leftovers;
 use self::background::overdue::Overdue;
+use self::gate::Gate;
 use self::quorum::first_quorum::FirstQuorum;
 use self::shared::freed_slots::FreedSlots;
 use self::shared::pace::Pace;
@@ -94,6 +96,10 @@ pub(crate) struct Inner {
     first_quorum: FirstQuorum,
     freed_slots: FreedSlots,
     pace: Pace,
+    /// Bounds the attempts to acquire locks.
+    attempts: Arc<Gate>,
+    /// Bounds the renewals of tickets and marks. They would expire in the line of the attempts.
+    reminders: Arc<Gate>,
     /// Whether a reply has shown an upgrade that the upkeep may not know yet.
     has_seen_format_3: AtomicBool,
 }
@@ -247,6 +253,13 @@ impl Redlock {
         self.groups.iter().map(|group| group.cleanup.pending()).sum()
     }
 
+    /// The number of attempts that wait for their turn on the nodes. This is for the proxy, and not part of the stable
+    /// interface.
+    #[doc(hidden)]
+    pub fn queued_attempts(&self) -> usize {
+        self.groups.iter().map(|group| group.attempts.waiting()).sum()
+    }
+
     /// Waits until the nodes have executed all commands of this client, for `within` at most. That includes
     /// locks and releases on nodes beyond the quorum, and clean-up in the background. Call it before the process exits.
     ///
@@ -365,10 +378,15 @@ impl Inner {
     }
 
     /// Aligns the token clock with the nodes' clocks before the first token is proposed, since the clock of
-    /// this machine may be wrong.
+    /// this machine may be wrong. The replies also show how far away the nodes are.
     async fn learn_time(&self) {
         let started = self.clock.now();
         let replies = self.ask(&Op::Ping).await;
+        if !replies.iter().any(|reply| reply.vote.is_timeout()) {
+            let distance = self.clock.now().saturating_since(started);
+            self.attempts.start_at(distance);
+            self.reminders.start_at(distance);
+        }
         let times = replies.into_iter().filter_map(|reply| Some(reply.clock?.time));
         if let Some(median) = median(times.collect()) {
             self.align(started, median);

@@ -89,6 +89,7 @@ fn write_operation(event: &Event<'_>) {
             trace!(target: TARGET, outcome = name(outcome), ?took, "round ended");
         }
         Event::Waiting => debug!(target: TARGET, "waiting for the lock"),
+        Event::Overloaded => debug!(target: TARGET, "the client is overloaded"),
         Event::Acquired { outcome, attempts, took, .. } => {
             debug!(target: TARGET, outcome = name(outcome), attempts, ?took, "acquire ended");
         }

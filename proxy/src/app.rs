@@ -19,7 +19,7 @@ use crate::identity::{Authenticator, Identity, IdentityLimits, Storage};
 use crate::insights::Insights;
 use crate::metrics::Metrics;
 use crate::problem::{Code, Problem};
-use crate::telemetry::Events;
+use crate::telemetry::{Events, log_overload};
 
 /// Nodes in memory for development. A small cluster in production has as many.
 const DEV_NODES: usize = 5;
@@ -100,6 +100,21 @@ impl App {
                 limits.max_waiters,
                 "Acquires that may be in progress; further ones get status 429.",
             ),
+            (
+                "everlock_acquires_queued",
+                self.redlock.queued_attempts(),
+                "Acquires that wait for their turn on the nodes.",
+            ),
+            (
+                "everlock_identity_stored_bytes",
+                self.storage.most_bytes(self.redlock.now()),
+                "The most that one identity has stored on each node through this proxy.",
+            ),
+            (
+                "everlock_identity_stored_limit_bytes",
+                self.authenticator.max_stored.unwrap_or(0),
+                "What one identity may store; 0 without a limit.",
+            ),
             ("everlock_connections", self.connections.len(), "Open connections to the API."),
             (
                 "everlock_connections_limit",
@@ -128,10 +143,19 @@ impl App {
         self.waiters.try_acquire_many(u32::try_from(count).unwrap_or(u32::MAX)).map_err(|_| {
             let most = self.limits.max_waiters;
             let message = format!(
-                "{most} acquires are in progress, which is the limit of this proxy: --max-waiters"
+                "overloaded: {most} acquires are in progress, which is the limit of this proxy: --max-waiters"
             );
+self.note_overload(&message);
             Problem::new(Code::TooManyRequests, message)
         })
+    }
+
+    /// Counts and logs an acquire that a limit of this proxy has refused.
+    pub(crate) fn note_overload(&self, reason: &str) {
+        log_overload(reason);
+        if let Some(metrics) = self.metrics.locks() {
+            metrics.event(&Event::Overloaded);
+        }
     }
 
     /// The longest lease that clients can request. The cluster's own maximum is not known until the first

@@ -250,6 +250,14 @@ fn check_acquire(
 }
 
 fn refused(app: &App, config: Config, error: &Error) -> Handled {
+    // A downgrade may have changed the lock before, which status 429 would deny.
+    if error.is_overloaded() && !config.is_downgrade {
+        let message = "overloaded: this proxy has more acquires than it can send to the nodes within their wait";
+        telemetry::log_overload(message);
+        let problem =
+            Problem { soft_fail: config.soft_fail, ..Problem::new(Code::TooManyRequests, message) };
+        return Ok(failed(config, error.attempts(), &problem, None));
+    }
     let problem = failure(app, "acquire", error, config.soft_fail);
     if matches!(problem.code, Code::InvalidRequest | Code::Internal) {
         return Err(problem);

@@ -11,6 +11,7 @@
 //! functions with large ones return their future instead, and all handlers but that of acquires are boxed.
 
 pub(crate) mod headers;
+mod overload;
 mod unknown_fields;
 
 use std::panic::{AssertUnwindSafe, PanicHookInfo};
@@ -83,7 +84,10 @@ impl Service for App {
             // the network. It is rounded down.
             let valid_from = answer.valid_from;
             let timing = valid_from.map(|from| millis(from.saturating_since(log.started)));
-            let close = answer.close || self.leaving.is_cancelled();
+            // The next request of a holder must not meet the end of a connection that is beyond the limit.
+            let is_extra =
+                route.is_some_and(|it| it.operation.is_of_holder()) && !permit.is_within_limit();
+            let close = answer.close || is_extra || self.leaving.is_cancelled();
             let mut response = answer.into_response();
             let added = response.headers_mut();
             added.insert(headers::REQUEST_ID, log.id.clone());
@@ -114,8 +118,12 @@ async fn respond(
         .route
         .filter(|route| !route.operation.needs_licences() || app.authenticator.has_licences());
     let route = route.ok_or_else(Problem::no_such_path)?;
-    if !route.operation.is_probe() && !permit.is_within_limit() {
-        let message = "too many connections to this proxy are open";
+    let is_of_holder = route.operation.is_of_holder();
+    if !is_of_holder && !route.operation.is_probe() && !permit.is_within_limit() {
+        let message = "overloaded: too many connections to this proxy are open: --max-connections";
+        if matches!(route.operation, Operation::Acquire) {
+            app.note_overload(message);
+        }
         return Err(Problem::new(Code::TooManyRequests, message));
     }
     let origins = &app.limits.allow_origin;
@@ -129,7 +137,7 @@ async fn respond(
     let caller = async || {
         let caller = app.authenticator.authenticate(headers::bearer(headers)).await?;
         // Their handlers count these, since a lock that is held passes each limit.
-        if !matches!(route.operation, Operation::Extend | Operation::Release) {
+        if !is_of_holder {
             app.identity_limits.request(&caller, false)?;
         }
         Ok::<_, Problem>(caller)
@@ -145,17 +153,23 @@ async fn respond(
             let request = body::parse(&lock_body().await?)?;
             // The header keeps the buffer into which it was read, and hyper allocates another one meanwhile.
             (parts.headers, parts.uri) = Default::default();
-            let _permits = (app.identity_limits.acquire(&caller)?, app.begin_acquire()?);
+            let of_identity = app.identity_limits.acquire(&caller);
+            let _permits = match of_identity.and_then(|own| Ok((own, app.begin_acquire()?))) {
+                Ok(permits) => permits,
+                Err(problem) => return Ok(Box::pin(overload::refuse(app, permit, problem)).await),
+            };
             handlers::acquire(app, &caller, request, &log.attempts).await
         }
         Operation::Extend => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
+            let _open = permit.keep_open();
             Box::pin(handlers::extend(app, &caller, request)).await
         }
         Operation::Release => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
+            let _open = permit.keep_open();
             Box::pin(handlers::release(app, &caller, request)).await
         }
         Operation::Status => {

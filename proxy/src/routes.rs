@@ -95,6 +95,11 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
+    /// Whether a lock that is held depends on it.
+    pub(crate) const fn is_of_holder(self) -> bool {
+        matches!(self, Self::Extend | Self::Release)
+    }
+
     /// The field of a response that says whether a lock operation succeeded.
     pub(crate) const fn outcome_field(self) -> Option<&'static str> {
         match self {

@@ -52,6 +52,8 @@ const CLOSE_TIME: Duration = Duration::from_secs(1);
 /// The part of the drain timeout that is reserved for closing, or half of the timeout if that is less. One
 /// half of it is for the connections, the other for pending releases.
 const LAST_STEPS: Duration = Duration::from_secs(2);
+/// Connections that are accepted before other tasks run. With fewer, a busy proxy would let new ones wait for seconds.
+const ACCEPT_AT_ONCE: usize = 32;
 /// The pause after an accept that failed, for example because there are no more file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -170,11 +172,11 @@ impl<S: Service> Server<S> {
     }
 
     async fn accept_on(self: &Arc<Self>, listener: &Listener) {
-        loop {
+        for in_a_row in (1..=ACCEPT_AT_ONCE).cycle() {
             match listener.accept().await {
                 Ok(accepted) => {
                     let permit = self.limit.permit();
-                    let open = Arc::downgrade(&permit);
+                    let (open, are_scarce) = (Arc::downgrade(&permit), permit.are_scarce());
                     let server = Arc::clone(self);
                     let task = self.connections.spawn(async move {
                         tokio::select! {
@@ -184,8 +186,10 @@ impl<S: Service> Server<S> {
                         }
                     });
                     self.limit.served_by(open, task).await;
-                    // A busy listener must not delay the others.
-                    tokio::task::yield_now().await;
+                    // A busy listener must not delay the others, nor close connections that were never read.
+                    if are_scarce || in_a_row == ACCEPT_AT_ONCE {
+                        tokio::task::yield_now().await;
+                    }
                 }
                 // The client has already disconnected.
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}

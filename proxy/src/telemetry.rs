@@ -148,6 +148,14 @@ pub(crate) fn log_outage(operation: &'static str, report: &Report) {
     }
 }
 
+/// Logs that acquires are refused, unless that was logged shortly before.
+pub(crate) fn log_overload(reason: &str) {
+    static LAST: Mutex<Option<Moment>> = Mutex::new(None);
+    if is_due(&LAST) {
+        tracing::warn!(reason, "acquires are refused");
+    }
+}
+
 /// Whether an event of this kind may be logged again.
 fn is_due(last: &Mutex<Option<Moment>>) -> bool {
     let now = SystemClock.now();

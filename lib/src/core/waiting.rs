@@ -6,3 +6,4 @@ pub(crate) mod release_quorum;
 pub(crate) mod schedule;
 pub(crate) mod token_range;
 pub(crate) mod wait_queue;
+pub(crate) mod window;

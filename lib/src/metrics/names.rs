@@ -30,6 +30,7 @@ metrics! {
     ATTEMPTS_PER_ACQUIRE = Histogram "everlock_lock_attempts_per_acquire"
         "Attempts of each acquire.";
     WAITERS = Gauge "everlock_lock_waiters" "Acquires that wait for a lock.";
+    OVERLOADED = Counter "everlock_lock_overloaded_total" "Acquires that were refused for overload.";
     HOLD_DURATION = Histogram "everlock_lock_hold_duration_seconds"
         "Time from acquire to release or loss.";
     EXPIRED = Counter "everlock_lock_expired_before_release_total"

@@ -58,7 +58,9 @@ use crate::core::vote::{Fault, FaultKind};
 use crate::node::Sealed;
 
 /// The most commands that wait for one node. Further ones fail with [`FaultKind::Backlog`].
-const MAX_WAITING: usize = 4_096;
+const MAX_WAITING: usize = 8_192;
+/// Acquires leave this much of that room to other commands. They can pile up for a node that no quorum waits for.
+const RESERVED: usize = 4_096;
 
 /// A node on a Redis server.
 #[derive(derive_more::Debug)]
@@ -146,6 +148,9 @@ impl Node for RedisNode {
     }
 
     fn submit_op(&self, Sealed(op): Sealed, not_after: Moment, sender: ReplySender) {
+        if op.acquires() && self.requests.capacity() <= RESERVED {
+            return sender.fail(Fault::unsent(FaultKind::Backlog, ""));
+        }
         let request = QueuedOp { op, not_after, sender, is_repeated: false };
         if let Err(error) = self.requests.try_send(request) {
             let fault = match error {

@@ -3,6 +3,7 @@
 //! The first attempt is made in the caller's future, unless other requests of this client wait for the lock
 //! already. If it fails, the request joins the lock's queue, which makes the attempts from then on (see
 //! `waiting.rs`). With FIFO, it joins the queue only once a quorum of nodes has accepted its ticket.
+//! Each attempt needs a pass of the client's gate (`gate.rs`).
 //!
 //! Invariant: if the future is dropped, each part cleans up after itself. `Round` undoes a round that has no
 //! result, `Place` leaves the queue, `Acquired` undoes a lock that was not taken, and `Ticket` leaves the
@@ -34,7 +35,8 @@ impl Redlock {
     /// a higher token, and the lease is extended if it is shorter than requested.
     ///
     /// The error is [`Error::Contended`] if another owner still holds the lock after all retries, and
-    /// [`Error::Unavailable`] if no quorum of nodes responds. After an error, or if the future is dropped,
+    /// [`Error::Unavailable`] if no quorum of nodes responds, or if the client is
+    /// [overloaded](Error::is_overloaded). After an error, or if the future is dropped,
     /// the attempts are undone in the background. On nodes that don't respond, the lock may stay until its
     /// lease ends.
     pub async fn acquire<R>(&self, resource: R, options: AcquireOptions) -> Result<Grant, Error>
@@ -94,8 +96,7 @@ impl Redlock {
     async fn run_request(&self, request: Arc<Request>) -> Result<Acquired, Error> {
         let group = &request.inner;
         let (options, waiting) = (&request.options, &group.waiting);
-        let new_ticket = || options.fifo.then(|| Ticket::new(&request));
-        let mut ticket = new_ticket();
+        let mut ticket = None;
         let pause = waiting.pause(&request);
         if options.most_retries() > 0 && !pause.is_zero() {
             request.report_waiting();
@@ -108,10 +109,25 @@ impl Redlock {
         loop {
             if must_try {
                 let turn = group.pace.turn(options.access).await;
+                let pass = match request.enter() {
+                    Ok(pass) => pass,
+                    Err(place) => match Box::pin(request.await_pass(place)).await {
+                        None => return Err(request.give_up()),
+                        Some(_) if may_join && waiting.has_waiters(&request.key) => {
+                            must_try = false;
+                            continue;
+                        }
+                        Some(pass) => pass,
+                    },
+                };
+                if options.fifo && ticket.is_none() {
+                    ticket = Some(Ticket::new(&request));
+                }
                 let started = group.clock.now();
                 // A request that waits does not need the memory of an attempt.
-                let attempt =
-                    Box::pin(request.run_attempt(Round::send(&request, None, ticket.as_ref())));
+                let attempt = Box::pin(
+                    request.run_attempt(Round::send(&request, None, ticket.as_ref()), pass),
+                );
                 let acquired = attempt.await;
                 if let Some(turn) = turn {
                     group.pace.end(turn, group.clock.now().saturating_since(started));
@@ -132,10 +148,9 @@ impl Redlock {
                         return Err(request.give_up());
                     };
                     // Meanwhile, the refused tickets must not delay others.
-                    drop(ticket);
+                    ticket = None;
                     request.report_waiting();
                     tokio::time::sleep(self.inner.remaining(next)).await;
-                    ticket = new_ticket();
                     continue;
                 }
             }
@@ -185,7 +200,12 @@ impl<'a> Reported<'a> {
                 AcquireOutcome::Contended
             }
             Err(Error::NotALock { .. }) => AcquireOutcome::NotALock,
-            Err(_) => AcquireOutcome::Unavailable,
+            Err(ref error) => {
+                if error.is_overloaded() {
+                    self.inner.event(&Event::Overloaded);
+                }
+                AcquireOutcome::Unavailable
+            }
         };
         result
     }

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use self::round::{Round, Undo};
+use super::gate::Pass;
 use super::grant::shared_validity::Validity;
 use super::request::{MAX_ROUNDS, Request};
 use super::{Grant, Inner, LockRef};
@@ -23,7 +24,11 @@ use crate::entropy::roll;
 
 impl Request {
     /// Makes one attempt, which begins with this `round`. Returns `None` if it failed.
-    pub(super) async fn run_attempt(self: &Arc<Self>, mut round: Round) -> Option<Acquired> {
+    pub(super) async fn run_attempt(
+        self: &Arc<Self>,
+        mut round: Round,
+        mut pass: Pass,
+    ) -> Option<Acquired> {
         let mut keep = {
             let mut progress = self.progress.lock();
             progress.schedule.begin(self.inner.clock.now());
@@ -37,6 +42,7 @@ impl Request {
         let mut kept: Vec<Round> = Vec::new();
         let reason = loop {
             let result = round.decide(keep).await;
+            pass.took = round.took.or(pass.took);
             let has_ended = |round: &Round| round.votes.valid_until() <= self.inner.clock.now();
             let reason = match result {
                 Ok(won) if self.is_too_short(won) || kept.first().is_some_and(has_ended) => {
@@ -87,6 +93,10 @@ impl Request {
             };
         };
         self.record_failure(reason, &round);
+        if reason == Failure::Unavailable && self.options.conversion.is_none() {
+            let failure = self.progress.lock().last_failure.clone();
+            pass.end_in_outage(failure);
+        }
         None
     }
 

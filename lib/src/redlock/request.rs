@@ -3,6 +3,7 @@
 //! Invariant: a request knows the last attempt that failed, also if another waiter of this process made it. So its
 //! error is up to date.
 
+mod passes;
 mod sharing;
 
 use std::iter::repeat;
@@ -20,7 +21,7 @@ use crate::core::names::{OwnerId, Resource};
 use crate::core::quorum::vote_count::{Failure, VoteCount};
 use crate::core::shared::Access;
 use crate::core::stored::minimum::whole_millis;
-use crate::core::vote::Vote;
+use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::core::waiting::progress::{FailedAttempt, Progress};
 use crate::core::waiting::schedule::{Plan, Schedule};
 use crate::core::waiting::wait_queue::Demand;
@@ -52,6 +53,8 @@ pub(super) struct Request {
     pub(super) progress: Mutex<Progress>,
     /// Whether the nodes have refused its last own attempt, since the owner holds the lock and is revoked.
     pub(super) is_revoked: AtomicBool,
+    /// Whether an attempt has got no turn on the nodes in time.
+    pub(super) has_missed_turn: AtomicBool,
     /// Notified when the request may have the lock, or has left the queue.
     pub(super) changed: Notify,
     /// Its place among the waiters, unless it has a ticket.
@@ -104,6 +107,7 @@ impl Request {
                 patience: inner.settings.patience,
             }),
             is_revoked: AtomicBool::new(false),
+            has_missed_turn: AtomicBool::new(false),
             changed: Notify::new(),
             priority: OnceLock::new(),
             limit_for_others: OnceLock::new(),
@@ -167,7 +171,16 @@ impl Request {
     /// Ends a request that has failed, with the error of its last attempt. Its place in the queue may stay from now on.
     pub(super) fn give_up(&self) -> Error {
         let (attempts, inner) = (self.attempts(), &self.inner);
-        let FailedAttempt { reason, votes, at, .. } = self.progress.lock().last_failure.clone();
+        let last = if self.has_missed_turn.load(Ordering::Relaxed) {
+            inner.attempts.outage()
+        } else {
+            Some(self.progress.lock().last_failure.clone())
+        };
+        let Some(FailedAttempt { reason, votes, at, .. }) = last else {
+            let vote = Vote::Failed(Fault::unsent(FaultKind::Backlog, ""));
+            let report = quorum::report(&inner.nodes, repeat(Some(&vote)));
+            return Error::Unavailable { attempts, report };
+        };
         let replies = votes.iter().flat_map(|votes| votes.replies().counted());
         let report = quorum::report(&inner.nodes, replies.chain(repeat(None)));
         let may_have_converted = self.conversions.load(Ordering::Relaxed) > 0;

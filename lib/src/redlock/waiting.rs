@@ -150,12 +150,16 @@ pub(super) async fn wait(
         }
         mark = mark.or_else(|| Mark::of(request, place.position.0));
         if let Some(mark) = &mut mark {
-            mark.keep();
-            time = time.min(inner.remaining(mark.due));
+            mark.keep().await;
+            let due = if left.is_zero() { mark.due } else { mark.due.min(request.end()) };
+            time = time.min(inner.remaining(due));
         }
         let changed = tokio::time::timeout(time, request.changed.notified()).await;
-        if let (Err(_), Some(ticket), false) = (changed, ticket, is_ending()) {
-            ticket.renew();
+        if let (Err(_), Some(ticket), false) = (changed, ticket, is_ending())
+            && let Some(pass) = request.pass_to_remind().await
+            && !is_ending()
+        {
+            ticket.renew(pass);
             place.queue.handle(Event::TicketRenewed);
         }
     }
@@ -163,7 +167,8 @@ pub(super) async fn wait(
 
 /// The result of [`wait`].
 fn result_of(exit: Exit<Acquired>, request: &Request) -> Option<Result<Acquired, Error>> {
-    let is_refused = matches!(exit, Exit::Refused(_));
+    let is_refused =
+        matches!(exit, Exit::Refused(_)) || request.has_missed_turn.load(Ordering::Relaxed);
     match exit {
         Exit::Acquired(acquired) => Some(acquired).filter(Acquired::is_valid).map(Ok),
         Exit::Refused(progress) | Exit::Dismissed(progress) => {

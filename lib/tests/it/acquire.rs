@@ -4,4 +4,5 @@ pub(crate) mod cancellation;
 pub(crate) mod min_validity;
 pub(crate) mod names;
 pub(crate) mod other_clients;
+pub(crate) mod overload;
 pub(crate) mod several;

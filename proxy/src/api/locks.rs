@@ -165,6 +165,7 @@ impl AcquireRequest {
             place: place.clone(),
             take: take.and_then(|take| take.try_into().ok()),
             is_reader,
+            is_downgrade: downgrade,
             also: check_also(self.also)?,
             permits: check_permits(self.permits, Some(is_reader))?,
             exclusive: self.exclusive.unwrap_or(false),
@@ -274,6 +275,9 @@ pub(crate) struct Config {
     #[serde(skip)]
     #[schema(ignore)]
     pub(crate) is_reader: bool,
+    #[serde(skip)]
+    #[schema(ignore)]
+    pub(crate) is_downgrade: bool,
     /// Only if it is true.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]

@@ -33,9 +33,10 @@ pub struct Limits {
     /// given several times
     #[arg(long, value_name = "ORIGIN", value_parser = origin)]
     pub allow_origin: Vec<String>,
-    /// Most connections open at once. Requests on further ones get status 429, except /healthz and
-    /// /readyz
-    #[arg(long, value_name = "N", default_value = "10000", value_parser = number(1, MAX_COUNT))]
+    // The default leaves room for holders while `--max-waiters` connections wait.
+    /// Most connections open at once. Requests on further ones get status 429, except extensions,
+    /// releases, /healthz and /readyz
+    #[arg(long, value_name = "N", default_value = "12000", value_parser = number(1, MAX_COUNT))]
     pub max_connections: usize,
     /// Most acquires in progress at once. Further ones get status 429
     #[arg(long, value_name = "N", default_value = "10000", value_parser = number(1, MAX_COUNT))]

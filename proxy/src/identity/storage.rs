@@ -11,6 +11,7 @@ use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::time::Duration;
 
 use everlock::clock::Moment;
+use hyper::header::RETRY_AFTER;
 use parking_lot::Mutex;
 
 use super::{Caller, Identity};
@@ -25,6 +26,9 @@ const PERMIT_BYTES: usize = 100;
 const MAX_MISSED_BYTES: usize = 1 << 20;
 /// Expired records are forgotten this often.
 const SWEEP_EVERY: Duration = Duration::from_secs(2);
+/// An identity that has used this many percent of the limit is logged, and again after this time.
+const WARN_AT: usize = 80;
+const WARN_EVERY: Duration = Duration::from_mins(10);
 
 /// Something that nodes keep.
 #[derive(Clone, Copy, Hash)]
@@ -60,8 +64,23 @@ struct Account {
     records: HashMap<u64, (usize, Moment)>,
     bytes: usize,
     swept: Moment,
+    /// No record expires before this.
+    first_expiry: Option<Moment>,
+    next_warning: Moment,
     /// The bytes of the releases that have found nothing, and when their hour ends.
     missed: (usize, Moment),
+}
+
+impl Account {
+    /// Forgets the records that have expired, if that is due.
+    fn sweep(&mut self, now: Moment) {
+        if now >= self.swept + SWEEP_EVERY {
+            self.records.retain(|_, (_, expires)| *expires > now);
+            self.bytes = self.records.values().map(|(bytes, _)| bytes).sum();
+            self.first_expiry = self.records.values().map(|(_, expires)| *expires).min();
+            self.swept = now;
+        }
+    }
 }
 
 pub(crate) struct Storage {
@@ -79,6 +98,15 @@ impl Storage {
         self.limit.is_some()
     }
 
+    /// The bytes of the identity that has the most.
+    pub(crate) fn most_bytes(&self, now: Moment) -> usize {
+        let bytes = |account: &mut Account| {
+            account.sweep(now);
+            account.bytes
+        };
+        self.accounts.lock().values_mut().map(bytes).max().unwrap_or(0)
+    }
+
     fn id(&self, stored: Stored<'_>) -> u64 {
         // Extensions and releases don't name the number of permits.
         self.hasher.hash_one(match stored {
@@ -88,18 +116,34 @@ impl Storage {
     }
 
     fn with<T>(&self, caller: &Caller, now: Moment, work: impl FnOnce(&mut Account) -> T) -> T {
-        let new = || Account { records: HashMap::new(), bytes: 0, swept: now, missed: (0, now) };
+        let new = || Account {
+            records: HashMap::new(),
+            bytes: 0,
+            swept: now,
+            first_expiry: None,
+            next_warning: now,
+            missed: (0, now),
+        };
         let mut accounts = self.accounts.lock();
         let account = accounts.entry(caller.account().clone()).or_insert_with(new);
-        if now >= account.swept + SWEEP_EVERY {
-            account.records.retain(|_, (_, expires)| *expires > now);
-            account.bytes = account.records.values().map(|(bytes, _)| bytes).sum();
-            account.swept = now;
-        }
+        account.sweep(now);
         if now >= account.missed.1 {
             account.missed = (0, now + KEPT);
         }
-        work(account)
+        let result = work(account);
+        if let Some(limit) = self.limit
+            && account.bytes > limit / 100 * WARN_AT
+            && now >= account.next_warning
+        {
+            account.next_warning = now + WARN_EVERY;
+            tracing::warn!(
+                identity = caller.account().as_str(),
+                bytes = account.bytes,
+                limit,
+                "an identity is close to --identity-max-stored: raise it, or use fewer new keys"
+            );
+        }
+        result
     }
 
     fn insert(&self, account: &mut Account, all: &[Stored<'_>], now: Moment, held: Duration) {
@@ -108,6 +152,7 @@ impl Storage {
             account.bytes += stored.bytes().saturating_sub(*bytes);
             (*bytes, *expires) =
                 (stored.bytes().max(*bytes), (now + stored.life(held)).max(*expires));
+            account.first_expiry = account.first_expiry.into_iter().chain([*expires]).min();
         }
     }
 
@@ -124,7 +169,9 @@ impl Storage {
             let new = all.iter().filter(|it| !account.records.contains_key(&self.id(**it)));
             let added: usize = new.map(|it| it.bytes()).sum();
             if added > 0 && account.bytes + added > limit {
-                return Err(full(limit));
+                let wait = account.first_expiry.unwrap_or(now).saturating_since(now) + SWEEP_EVERY;
+                let header = Some(Box::new((RETRY_AFTER, wait.as_secs().into())));
+                return Err(Problem { header, ..full(limit) });
             }
             self.insert(account, all, now, held);
             Ok(())

@@ -20,8 +20,9 @@ use tokio_util::either::Either;
 use super::certificates::{Certificates, watch_files};
 use crate::config::{Listen, ServerTls};
 
-/// Connections that the kernel queues until they are accepted.
-const BACKLOG: u32 = 1_024;
+/// Connections that the kernel queues until they are accepted, if its own limit allows that. A client beyond them tries
+/// again only after a second.
+const BACKLOG: u32 = 16_384;
 
 /// All listeners of a proxy.
 pub struct Listeners {
@@ -47,6 +48,7 @@ impl Listeners {
     /// # Errors
     ///
     /// The first address that can't be used, with the reason.
+    #[allow(clippy::unused_async, reason = "it needs a runtime, and callers await it")]
     pub async fn bind(
         listen: &[Listen],
         socket_mode: u32,
@@ -59,7 +61,7 @@ impl Listeners {
         for one in listen {
             let bound = match one {
                 Listen::Tcp(address) => {
-                    let listener = bind_tcp(*address, listen).await;
+                    let listener = bind_tcp(*address, listen);
                     listener.map(|listener| Listener::Tcp(listener, certificates.clone()))
                 }
                 Listen::Unix(path) => bind_unix(path, socket_mode),
@@ -97,15 +99,14 @@ impl Listener {
 }
 
 /// Linux lets `[::]` accept IPv4, too. That stays so unless another address takes the port for IPv4.
-async fn bind_tcp(address: SocketAddr, all: &[Listen]) -> io::Result<TcpListener> {
+fn bind_tcp(address: SocketAddr, all: &[Listen]) -> io::Result<TcpListener> {
     let has_ipv4 = all.iter().any(|other| {
         matches!(other, Listen::Tcp(SocketAddr::V4(other)) if other.port() == address.port())
     });
-    if address.ip() != Ipv6Addr::UNSPECIFIED || address.port() == 0 || !has_ipv4 {
-        return TcpListener::bind(address).await;
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if address.ip() == Ipv6Addr::UNSPECIFIED && address.port() != 0 && has_ipv4 {
+        socket2::SockRef::from(&socket).set_only_v6(true)?;
     }
-    let socket = TcpSocket::new_v6()?;
-    socket2::SockRef::from(&socket).set_only_v6(true)?;
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)

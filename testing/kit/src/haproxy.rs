@@ -68,7 +68,8 @@ fn configuration(listen: SocketAddr, proxies: &[SocketAddr]) -> String {
             Some("server") => continue,
             Some("default-server") => line.replace(" resolvers docker", "") + &servers,
             Some("bind") => format!("    bind {listen}"),
-            Some("maxconn") => "    maxconn 400\n    nbthread 1".to_owned(),
+            Some("maxconn") => "    maxconn 450\n    nbthread 1".to_owned(),
+            Some("acl") => line.replace("fe_conn gt 8000", "fe_conn gt 400"),
             _ => line.to_owned(),
         };
         let _ = writeln!(text, "{line}");
@@ -89,7 +90,7 @@ mod tests {
             |line: &&str| ["127.", "${", "resolvers"].iter().any(|word| line.contains(word));
         let addresses: Vec<_> = lines.filter(is_about_addresses).collect();
         let servers = ["server 0 127.0.0.1:2", "server 1 127.0.0.1:3"];
-        assert_eq!(addresses, [&["bind 127.0.0.1:1"][..], &servers, &servers].concat());
+        assert_eq!(addresses, [&["bind 127.0.0.1:1"][..], &servers, &servers, &servers].concat());
         assert!(text.contains("option abortonclose") && text.contains("uri /readyz"), "{text}");
     }
 }

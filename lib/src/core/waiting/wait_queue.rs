@@ -133,6 +133,11 @@ impl<W: Clone, L> WaitQueue<W, L> {
         self.waiters.len() > 0
     }
 
+    /// Whether the waiter at this position has not left.
+    pub(crate) fn has_waiter(&self, position: Position) -> bool {
+        self.waiters.get(position).is_some()
+    }
+
     /// Whether an attempt is under way for a waiter that has left.
     pub(crate) fn is_cancelling(&self) -> bool {
         self.attempts.keys().any(|position| self.waiters.get(*position).is_none())

@@ -185,7 +185,8 @@ impl Redlock {
         options: &AcquireOptions,
     ) -> Result<(), (usize, Error)> {
         for adoption in [Adoption::Deferred, Adoption::AtOnce] {
-            let once = AcquireOptions { adoption, ..options.clone().retries(0) };
+            let holds_part = held.iter().any(Option::is_some);
+            let once = AcquireOptions { holds_part, adoption, ..options.clone().retries(0) };
             let tries = locks.iter().zip(&mut *held).map(async |(names, lock)| {
                 lock.take_if(|lock| adoption == Adoption::AtOnce && lock.is_adoptable());
                 if lock.is_none() {
@@ -209,8 +210,9 @@ impl Redlock {
         let mut held: Vec<_> = locks.iter().map(|_| None).collect();
         let mut order: Vec<_> = locks.iter().zip(&mut held).collect();
         order.sort_by(|((_, one), _), ((_, other), _)| one.cmp(other));
-        for (names, lock) in order {
-            let waiting = options.clone().only_wait(self.inner.remaining(deadline));
+        for (index, (names, lock)) in order.into_iter().enumerate() {
+            let mut waiting = options.clone().only_wait(self.inner.remaining(deadline));
+            waiting.holds_part = index > 0;
             *lock = Some(self.acquire_key(names.clone(), waiting, false).await.ok()?);
             deadline =
                 deadline.min(self.inner.clock.now() + LONGEST_KEEP.min(options.lease_time() / 2));
@@ -219,7 +221,8 @@ impl Redlock {
         let again = locks.iter().zip(&held).map(async |(names, lock)| {
             let renews = lock.as_ref()?.request();
             let adoption = Adoption::IfNeeded;
-            let options = AcquireOptions { renews, adoption, ..options.clone().retries(0) };
+            let options =
+                AcquireOptions { renews, adoption, holds_part: true, ..options.clone().retries(0) };
             self.acquire_key(names.clone(), options, false).await.ok()
         });
         join(join_all(again).await)

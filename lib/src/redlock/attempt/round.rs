@@ -48,6 +48,8 @@ pub(crate) struct Round {
     pub(crate) ticket: Option<Arc<Ticket>>,
     pub(crate) votes: VoteCount,
     started: Moment,
+    /// The time until a quorum had replied, or the node timeout was over. `None` if it was decided sooner.
+    pub(crate) took: Option<Duration>,
     token: FencingToken,
     /// Undoes the round if the caller does not take the lock.
     pub(crate) undo: Arc<Undo>,
@@ -188,6 +190,7 @@ impl Round {
         let sent = Self {
             proposed,
             ticket: ticket.cloned(),
+            took: None,
             started,
             token,
             undo,
@@ -250,6 +253,12 @@ impl Round {
     /// Waits until the replies decide the result, or the time for replies is over.
     pub(crate) async fn decide(&mut self, keep: Keep) -> Result<Won, Failure> {
         let mut decided = self.count(VoteCount::has_quorum_of_voters).await;
+        let inner = &self.undo.request.inner;
+        let took = inner.clock.now().saturating_since(self.started);
+        let is_complete = matches!(decided, None | Some(Ok(_)))
+            || took >= inner.settings.node_timeout
+            || self.votes.has_quorum_of_voters();
+        self.took = is_complete.then_some(took);
         if decided.is_none() {
             decided = Box::pin(self.await_stragglers(keep)).await;
         }

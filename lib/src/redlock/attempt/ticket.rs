@@ -20,6 +20,7 @@ use crate::core::vote::{Vote, majority};
 use crate::error::Error;
 use crate::observer::Event;
 use crate::redlock::background::cleanup::RETRY_FOR;
+use crate::redlock::gate::Pass;
 use crate::redlock::request::Request;
 use crate::redlock::{Redlock, quorum};
 
@@ -83,11 +84,9 @@ impl Ticket {
     }
 
     /// Renews the ticket on all nodes.
-    pub(crate) fn renew(&self) {
+    pub(crate) fn renew(&self, pass: Pass) {
         let (Some(turn), request) = (self.accepted(), &self.request) else { return };
-        let op = Op::RenewTicket { lock: request.key.clone(), turn };
-        let inner = &request.inner;
-        inner.driver().traced(request.trace.as_ref()).send(&inner.nodes, &op);
+        request.remind(&Op::RenewTicket { lock: request.key.clone(), turn }, pass);
     }
 }
 

@@ -29,6 +29,7 @@ use crate::redlock::background::copies::Copies;
 use crate::redlock::background::leftovers::Leftovers;
 use crate::redlock::background::overdue::Overdue;
 use crate::redlock::background::upkeep;
+use crate::redlock::gate::Gate;
 use crate::redlock::quorum::first_quorum::FirstQuorum;
 use crate::redlock::shared::freed_slots::FreedSlots;
 use crate::redlock::shared::pace::Pace;
@@ -116,6 +117,8 @@ impl RedlockBuilder {
         let inner = Arc::new_cyclic(|client| Inner {
             cleanup: Cleanup::new(&nodes, &environment, client),
             maintenance: Arc::new(maintenance),
+            attempts: Gate::new(&environment),
+            reminders: Gate::new(&environment),
             environment,
             nodes,
             namespace: Arc::clone(namespace),

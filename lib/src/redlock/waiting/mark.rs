@@ -35,14 +35,13 @@ impl Mark {
     }
 
     /// Sets or renews the mark if that is due.
-    pub(super) fn keep(&mut self) {
-        let (inner, turn, limit) = (&self.request.inner, self.turn, self.limit);
-        let now = inner.clock.now();
-        if self.due <= now {
-            self.due = now + RENEW_EVERY;
-            inner
-                .driver()
-                .send(&inner.nodes, &Op::SetMark { lock: self.request.key.clone(), turn, limit });
+    pub(super) async fn keep(&mut self) {
+        let (request, turn, limit) = (&self.request, self.turn, self.limit);
+        if self.due <= request.inner.clock.now() {
+            if let Some(pass) = request.pass_to_remind().await {
+                request.remind(&Op::SetMark { lock: request.key.clone(), turn, limit }, pass);
+            }
+            self.due = request.inner.clock.now() + RENEW_EVERY;
         }
     }
 }

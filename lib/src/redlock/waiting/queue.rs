@@ -21,6 +21,7 @@ use crate::redlock::attempt::Acquired;
 use crate::redlock::attempt::round::Round;
 use crate::redlock::attempt::round::next_sequence_number;
 use crate::redlock::attempt::ticket::{Ticket, requests_ahead};
+use crate::redlock::gate::{Gate, InLine, Pass};
 use crate::redlock::request::Request;
 use crate::redlock::{Grant, Inner};
 
@@ -35,8 +36,9 @@ pub(in crate::redlock) type AfterRelease = Box<dyn FnOnce() + Send>;
 pub(in crate::redlock) struct WaitQueue {
     pub(super) key: Resource,
     clock: Arc<dyn Clock>,
+    gate: Arc<Gate>,
     pub(super) state: Mutex<wait_queue::WaitQueue<Waiter, Acquired>>,
-    /// Attempts whose first round was sent, and that the task has not taken yet.
+    /// Attempts that have begun, and that the task has not taken yet.
     pub(super) sent: Mutex<Vec<Attempt>>,
     subscriptions: Mutex<Subscriptions>,
     /// Wakes the queue's task.
@@ -58,6 +60,10 @@ pub(super) struct Waiter {
 }
 
 impl Waiter {
+    fn send(&self, above: Option<FencingToken>) -> Round {
+        Round::send(&self.request, above, self.ticket.as_ref())
+    }
+
     /// The number of requests with earlier tickets, by the last attempt.
     fn ahead(&self, progress: &Progress) -> u32 {
         let votes = progress.last_failure.votes.as_deref().filter(|_| self.ticket.is_some());
@@ -70,6 +76,7 @@ impl WaitQueue {
         Self {
             key: key.clone(),
             clock: Arc::clone(&inner.clock),
+            gate: Arc::clone(&inner.attempts),
             state: Mutex::new(wait_queue::WaitQueue::new(inner.quorum(), inner.clock.now())),
             sent: Mutex::default(),
             subscriptions: Mutex::default(),
@@ -96,13 +103,16 @@ impl WaitQueue {
             match action {
                 Action::Attempt { position, waiter, progress } => {
                     *waiter.request.progress.lock() = progress;
-                    let round = if is_alone {
-                        Round::without_rival(&waiter.request, above)
-                    } else {
-                        Round::send(&waiter.request, above, waiter.ticket.as_ref())
-                    };
+                    let start = waiter.request.enter().map(|pass| {
+                        let round = if is_alone {
+                            Round::without_rival(&waiter.request, above)
+                        } else {
+                            waiter.send(above)
+                        };
+                        (round, pass)
+                    });
                     let report = Report { queue: Arc::downgrade(self), position, waiter };
-                    self.sent.lock().push(Attempt { round, report });
+                    self.sent.lock().push(Attempt { start, above, report });
                     self.changed.notify_one();
                 }
                 Action::Wake(waiter) => waiter.request.changed.notify_one(),
@@ -212,7 +222,9 @@ impl WaitQueue {
         if actions.is_empty() {
             return (true, Box::new(|| ()));
         }
-        let is_published = !actions.iter().any(|action| matches!(action, Action::Withhold));
+        // While the next attempt waits for its turn, other processes can use the lock.
+        let is_published = !actions.iter().any(|action| matches!(action, Action::Withhold))
+            || !self.gate.is_open();
         // Nodes that did not have the lock accept only higher tokens after the release.
         let above = Some(FencingToken::new(up_to));
         (
@@ -243,7 +255,9 @@ impl WaitQueue {
 
 /// An attempt for a waiter. If it is dropped, its round is undone first, and then the queue learns of it.
 pub(super) struct Attempt {
-    round: Round,
+    /// The first round if it was sent, or else the place at the gate.
+    start: Result<(Round, Pass), InLine>,
+    above: Option<FencingToken>,
     report: Report,
 }
 
@@ -258,8 +272,15 @@ struct Report {
 impl Attempt {
     /// Waits for the end of the attempt.
     pub(super) async fn run(self) {
-        let Self { round, mut report } = self;
-        let acquired = report.waiter.request.run_attempt(round).await;
+        let Self { start, above, mut report } = self;
+        let (round, pass) = match start {
+            Ok(sent) => sent,
+            Err(place) => match Box::pin(report.await_pass(place)).await {
+                Some(pass) => (report.waiter.send(above), pass),
+                None => return,
+            },
+        };
+        let acquired = report.waiter.request.run_attempt(round, pass).await;
         let Some(queue) = std::mem::take(&mut report.queue).upgrade() else { return };
         let (position, request) = (report.position, &report.waiter.request);
         let inner = &request.inner;
@@ -272,6 +293,21 @@ impl Attempt {
         if let Some(Action::Publish(release)) = queue.handle(event) {
             inner.driver().send(&inner.nodes, &release);
         }
+    }
+}
+
+impl Report {
+    /// Waits for the attempt's turn. `None` if the waiter has left, or must leave now.
+    async fn await_pass(&self, place: InLine) -> Option<Pass> {
+        let request = &self.waiter.request;
+        let pass = request.await_pass(place).await;
+        let queue = self.queue.upgrade()?;
+        if pass.is_none() {
+            queue.handle(Event::Left { position: self.position });
+            request.changed.notify_one();
+        }
+        let is_wanted = queue.state.lock().has_waiter(self.position);
+        pass.filter(|_| is_wanted)
     }
 }
 

@@ -10,6 +10,7 @@ mod kinds;
 mod limits;
 mod openapi;
 mod outage;
+mod overload;
 mod release;
 mod requests;
 mod status;

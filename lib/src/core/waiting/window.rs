@@ -1,0 +1,118 @@
+//! How many requests a client may have on a group of nodes at once.
+//!
+//! The time for a quorum's replies has two parts: the distance, and the time in queues of the client and the nodes. The
+//! window is as large as it can be while the second part stays short. So it is larger for nodes that are far away, and
+//! smaller for requests that cost more.
+
+use std::time::Duration;
+
+/// So few requests cause no long queue, and are enough to fill the writes to nodes that are near.
+const SMALLEST: u32 = 64;
+/// A node's queue has room for this many.
+const LARGEST: u32 = 4_000;
+/// Without load, the window has this size, and [`PER_MILLISECOND`] more for each millisecond of distance.
+const AT_REST: u32 = 256;
+const PER_MILLISECOND: u32 = 20;
+/// Requests may spend this time in queues, or half of the distance if that is more.
+const QUEUE_TIME: Duration = Duration::from_millis(10);
+
+#[derive(Debug)]
+pub(crate) struct Window {
+    size: u32,
+    /// The time for a quorum's replies without queues.
+    distance: Duration,
+    node_timeout: Duration,
+}
+
+impl Window {
+    pub(crate) const fn new(node_timeout: Duration) -> Self {
+        Self { size: AT_REST, distance: Duration::ZERO, node_timeout }
+    }
+
+    pub(crate) const fn size(&self) -> u32 {
+        self.size
+    }
+
+    /// Begins with the distance that was measured before the first request.
+    pub(crate) fn start_at(&mut self, distance: Duration) {
+        self.distance = distance;
+        self.size = self.size_at_rest();
+    }
+
+    /// Records how long a request `took` that was sent as one of `active` ones. There were `at_end` when it ended.
+    pub(crate) fn record(&mut self, active: u32, at_end: u32, took: Duration) {
+        let most = active.max(at_end);
+        let may_shrink = most.min(self.size) > SMALLEST;
+        if took >= self.node_timeout {
+            self.size -= u32::from(may_shrink);
+            return;
+        }
+        if most <= SMALLEST {
+            // A quorum may be further away after a failure. But the delay may also be the queue of other clients, and all
+            // of them together must stay within the timeout.
+            self.distance = self.distance.max(self.node_timeout / 2);
+        }
+        self.distance = self.distance.min(took);
+        let spare = self.node_timeout.saturating_sub(self.distance);
+        let target = self.distance + QUEUE_TIME.max(self.distance / 2).min(spare / 3);
+        // By Little's law, `active * target / took` requests would take the target time.
+        let has_room = || target.saturating_mul(active) > took.saturating_mul(self.size);
+        if took > target {
+            self.size -= u32::from(may_shrink && !has_room());
+        } else if most > self.size / 2 {
+            self.size += u32::from(self.size < LARGEST && has_room());
+        } else {
+            self.size += u32::from(self.size < self.size_at_rest());
+        }
+    }
+
+    fn size_at_rest(&self) -> u32 {
+        let millis = u32::try_from(self.distance.as_millis()).unwrap_or(u32::MAX);
+        millis.saturating_mul(PER_MILLISECOND).saturating_add(AT_REST).min(LARGEST)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_millis(300);
+
+    /// Keeps all windows full for 20 round trips, on nodes that need `cost` for a request. Returns the share of the
+    /// nodes' capacity that is used in the end, and the time of a request.
+    fn saturate(windows: &mut [Window], distance: Duration, cost: Duration) -> (f64, Duration) {
+        let work = |windows: &[Window]| cost * windows.iter().map(Window::size).sum::<u32>();
+        for _ in 0..20 {
+            let took = work(windows).max(distance).min(TIMEOUT);
+            for window in &mut *windows {
+                let active = window.size();
+                (0..active).for_each(|_| window.record(active, active, took));
+            }
+        }
+        let took = work(windows).max(distance);
+        (work(windows).div_duration_f64(took), took)
+    }
+
+    #[test]
+    fn nodes_are_kept_busy_with_a_short_queue_while_distance_and_cost_change() {
+        let mut windows = [Window::new(TIMEOUT)];
+        for (millis, micros) in [(1, 25), (80, 25), (80, 500), (140, 50), (0, 200), (1, 25)] {
+            let (distance, cost) = (Duration::from_millis(millis), Duration::from_micros(micros));
+            // A quiet moment shows that the nodes have come closer.
+            windows[0].record(1, 1, distance);
+            let (used, took) = saturate(&mut windows, distance, cost);
+            let longest = distance * 3 / 2 + 3 * QUEUE_TIME;
+            assert!(used > 0.99 && took < longest, "{millis} ms, {micros} µs: {used}, {took:?}");
+        }
+    }
+
+    #[test]
+    fn many_clients_together_stay_within_the_timeout() {
+        let mut windows = Vec::new();
+        for _ in 0..5 {
+            windows.extend((0..10).map(|_| Window::new(TIMEOUT)));
+            let (_, took) = saturate(&mut windows, Duration::ZERO, Duration::from_micros(25));
+            assert!(took < TIMEOUT * 3 / 4, "{}: {took:?}", windows.len());
+        }
+    }
+}

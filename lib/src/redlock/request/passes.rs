@@ -1,0 +1,77 @@
+//! How a request passes the client's [gates](crate::redlock::gate).
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use super::{MAX_ROUNDS, Request};
+use crate::core::op::Op;
+use crate::core::vote::Vote;
+use crate::redlock::gate::{InLine, Pass, Rank};
+use crate::redlock::quorum::Driver;
+
+/// Each attempt may wait this long for its turn, or as long as its rounds could take. So a short burst refuses nobody,
+/// and callers that repeat a refused request at once can't keep the process busy.
+const SHORTEST_WAIT: Duration = Duration::from_secs(1);
+
+impl Request {
+    /// The pass for an attempt, or else a place in the line.
+    pub(in crate::redlock) fn enter(&self) -> Result<Pass, InLine> {
+        let (gate, options) = (&self.inner.attempts, &self.options);
+        if self.is_downgrade() {
+            // Its holder would lose the lock by a refusal.
+            return Ok(gate.force());
+        }
+        let is_urgent = options.holds_part
+            || options.conversion.is_some()
+            || options.place.as_ref().is_some_and(|it| it.turn().is_some() && self.attempts() == 0);
+        gate.enter(if is_urgent { Rank::Urgent } else { Rank::Ordinary })
+    }
+
+    /// Waits for the pass of an attempt. `None` if the request must [give up](Self::give_up).
+    pub(in crate::redlock) async fn await_pass(&self, place: InLine) -> Option<Pass> {
+        let inner = &self.inner;
+        let shortest = SHORTEST_WAIT.max(inner.settings.node_timeout * MAX_ROUNDS);
+        let pass = timeout(inner.remaining(self.end()).max(shortest), place.pass()).await;
+        let pass = pass.ok().flatten();
+        self.has_missed_turn.store(pass.is_none(), Ordering::Relaxed);
+        pass
+    }
+
+    /// Waits until the waiter may renew its ticket or its mark. `None` if it has something else to do first.
+    pub(in crate::redlock) async fn pass_to_remind(&self) -> Option<Pass> {
+        let place = match self.inner.reminders.enter(Rank::Ordinary) {
+            Ok(pass) => return Some(pass),
+            Err(place) => place,
+        };
+        // The box keeps the future of each waiter small.
+        Box::pin(async {
+            tokio::select! {
+                biased;
+                pass = timeout(self.inner.remaining(self.end()), place.pass()) => pass.ok().flatten(),
+                () = self.changed.notified() => {
+                    self.changed.notify_one();
+                    None
+                }
+            }
+        })
+        .await
+    }
+
+    /// Sends the renewal of a ticket or a mark to all nodes. Its pass ends with the replies of a quorum.
+    pub(in crate::redlock) fn remind(&self, op: &Op, pass: Pass) {
+        let inner = &self.inner;
+        let (clock, sent) = (inner.clock.clone(), inner.clock.now());
+        let open = Mutex::new((inner.quorum(), Some(pass)));
+        let driver = Driver::with_late(sent + inner.settings.node_timeout, move |_, reply| {
+            let (missing, pass) = &mut *open.lock();
+            *missing = missing.saturating_sub(usize::from(!matches!(reply.vote, Vote::Failed(_))));
+            if let Some(mut pass) = pass.take_if(|_| *missing == 0) {
+                pass.took = Some(clock.now().saturating_since(sent));
+            }
+        });
+        driver.traced(self.trace.as_ref()).send(&inner.nodes, op);
+    }
+}
