@@ -1,9 +1,9 @@
-//! Draws the locks per second: as bars, and in the course of a failover.
+//! Draws the locks per second: as bars, by the number of clients, and in the course of a failover.
 
 use std::fmt::Write as _;
 
-use crate::failover;
-use crate::table::{Row, Table, number};
+use crate::table::{Row, Table, count, number, whole};
+use crate::{failover, overload};
 
 const WIDTH: f64 = 860.0;
 const LEFT: f64 = 220.0;
@@ -97,6 +97,49 @@ pub(crate) fn timelines(table: &Table) -> Option<String> {
     Some(svg("Locks per second through a failover", &body, y))
 }
 
+/// One panel for the library and one for HTTP: the locks per second, by the logarithm of the number of clients.
+pub(crate) fn curves(table: &Table) -> String {
+    const TOP: f64 = 70.0;
+    const BOTTOM: f64 = 250.0;
+    const PANEL: f64 = 320.0;
+    let mut body = String::new();
+    for ((unit, sizes), left) in overload::SIZES.into_iter().zip([70.0, 500.0]) {
+        let rate = |name, size| {
+            let row =
+                table.rows.iter().find(|it| it.locker == name && it.load == count(size, unit));
+            Some((size, row?.of_column("locks/s")?.1))
+        };
+        let curves = [("everlock", "us", 0.0), ("rslock", "peer", 90.0)]
+            .map(|(name, class, at)| (name, class, left + at, sizes.map(|size| rate(name, size))));
+        let rates = curves.iter().flat_map(|curve| curve.3).flatten();
+        let highest = rates.map(|(_, rate)| rate).fold(1.0, f64::max);
+        let span = |size: usize| (size as f64 / sizes[0] as f64).ln();
+        let x = |size| left + span(size) / span(sizes[3]) * PANEL;
+        let (label, most) = (left - 10.0, number(highest));
+        let _ = writeln!(
+            body,
+            r#"<text class="h" x="{left}" y="24">Locks per second, by the number of {unit}s</text><path class="peer" d="M{left} {TOP}V{BOTTOM}h{PANEL}v1h-{PANEL}h-1V{TOP}Z"/><text class="n" x="{label}" y="{TOP}" dy="4">{most}</text><text class="n" x="{label}" y="{BOTTOM}">0</text>"#
+        );
+        for size in sizes {
+            let (at, size) = (x(size), whole(size));
+            let _ = writeln!(body, r#"<text class="m" x="{at:.1}" y="270">{size}</text>"#);
+        }
+        for (name, class, key, rates) in curves {
+            let mut points = String::new();
+            for (size, rate) in rates.into_iter().flatten() {
+                let (x, y) = (x(size), BOTTOM - rate / highest * (BOTTOM - TOP));
+                let _ = write!(points, "{x:.1},{y:.1} ");
+                let _ = write!(body, r#"<circle class="{class}" cx="{x:.1}" cy="{y:.1}" r="4"/>"#);
+            }
+            let _ = writeln!(
+                body,
+                r#"<polyline class="{class}-line" fill="none" stroke-width="2" points="{points}"/><circle class="{class}" cx="{key}" cy="44" r="4"/><text x="{key}" dx="10" y="48">{name}</text>"#
+            );
+        }
+    }
+    svg("Locks per second by the number of clients", &body, 285.0)
+}
+
 fn svg(label: &str, body: &str, height: f64) -> String {
     format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" role="img" aria-label="{label}">
@@ -108,6 +151,8 @@ fn svg(label: &str, body: &str, height: f64) -> String {
   .kill {{ stroke: #cf222e; stroke-width: 2; stroke-dasharray: 4 3 }}
   .us {{ fill: #0b7a75 }}
   .peer {{ fill: #b6bec8 }}
+  .us-line {{ stroke: #1f9991 }}
+  .peer-line {{ stroke: #8c959f }}
   @media (prefers-color-scheme: dark) {{
     text {{ fill: #9ba5b0 }} .h {{ fill: #e6edf3 }} .us {{ fill: #3fb8af }} .peer {{ fill: #4b5563 }}
   }}

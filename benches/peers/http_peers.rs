@@ -99,7 +99,7 @@ async fn everlock_with_keys(nodes: &RedisCluster) -> (Server, String) {
 }
 
 /// Starts this program again, as a server that uses rslock with these nodes, or no locks.
-async fn own(urls: Option<Vec<String>>) -> Server {
+pub(crate) async fn own(urls: Option<Vec<String>>) -> Server {
     let addr = ReservedPort::take().addr();
     let program = std::env::current_exe().expect("this program has a path");
     let order = serde_json::to_string(&(addr, urls)).expect("settings are JSON");

@@ -20,6 +20,7 @@ mod long_holds;
 mod memory;
 mod network;
 mod one_key;
+mod overload;
 mod own_keys;
 mod profile;
 mod ratios;
@@ -75,7 +76,7 @@ impl Plan {
 type Part = (&'static str, fn(Plan) -> Vec<Table>);
 
 /// In the order of the report.
-const PARTS: [Part; 17] = [
+const PARTS: [Part; 18] = [
     ("own-keys", own_keys::run),
     ("network", network::run),
     ("long-holds", long_holds::run),
@@ -93,9 +94,11 @@ const PARTS: [Part; 17] = [
     ("rebuild", rebuild::run),
     ("http", http::run),
     ("start", start::run),
+    ("overload", overload::run),
 ];
 
 fn main() {
+    overload::work_if_asked();
     if two_processes::work_if_asked()
         || rebuild::work_if_asked()
         || memory::wait_if_asked()
@@ -132,7 +135,12 @@ fn main() {
     }
     let ratios = ratios::of(&tables).inspect(print);
     if let Some(file) = file {
-        report::write(&file, plan, ratios.as_ref(), &tables);
+        if let Some(table) = tables.pop_if(|table| table.title == overload::TITLE) {
+            report::write_overload(&file, &table);
+        }
+        if !tables.is_empty() {
+            report::write(&file, plan, ratios.as_ref(), &tables);
+        }
     }
 }
 

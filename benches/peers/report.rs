@@ -1,5 +1,6 @@
 //! Turns the results of a run into a report.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -17,7 +18,12 @@ pub(crate) fn write(file: &Path, plan: Plan, ratios: Option<&Table>, tables: &[T
         chart("failover.svg", "Locks per second through a failover", timelines),
     ];
     let report = Report {
-        machine: machine(plan),
+        machine: format!(
+            "{} Medians of {} rounds of {} s each, with the lowest and highest in brackets.\n",
+            machine(),
+            plan.rounds,
+            plan.time.as_secs()
+        ),
         ratios: ratios.map(text).unwrap_or_default(),
         charts: charts.into_iter().flatten().collect(),
         tables: tables.iter().map(|table| (table.title, text(table))).collect(),
@@ -25,7 +31,21 @@ pub(crate) fn write(file: &Path, plan: Plan, ratios: Option<&Table>, tables: &[T
     report.write(file);
 }
 
-fn machine(plan: Plan) -> String {
+/// Replaces the section of the page that has this table and its chart.
+pub(crate) fn write_overload(file: &Path, table: &Table) {
+    const BEGIN: &str = "<!-- overload: begin -->\n";
+    const END: &str = "<!-- overload: end -->\n";
+    let old = fs::read_to_string(file).expect("the page can be read");
+    let (before, rest) = old.split_once(BEGIN).expect("the first mark exists");
+    let (_, after) = rest.split_once(END).expect("the last mark exists");
+    let chart = "![Locks per second by the number of clients](overload.svg)";
+    let section = format!("{chart}\n\n{}\n\n{table}\n{}\n", table.about, machine());
+    fs::write(file, format!("{before}{BEGIN}{section}{END}{after}")).expect("it can be written");
+    fs::write(file.with_file_name("overload.svg"), drawing::curves(table))
+        .expect("it can be written");
+}
+
+fn machine() -> String {
     let first_line = |program: &str, args: &[&str]| {
         let output = Command::new(program).args(args).output().ok();
         let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
@@ -41,14 +61,11 @@ fn machine(plan: Plan) -> String {
     let release = [parts.next(), parts.next()].map(Option::unwrap_or_default);
     let release = release.join(".");
     format!(
-        "{cores} cores ({model}), Linux {release}, {}, {}, {}, rslock 0.10; {} on {}. Medians of {} \
-         rounds of {} s each, with the lowest and highest in brackets.\n",
+        "{cores} cores ({model}), Linux {release}, {}, {}, {}, rslock 0.10; {} on {}.",
         first_line("redis-server", &["--version"]).split(" sha").next().unwrap_or_default(),
         first_line("etcd", &["--version"]),
         first_line("rustc", &["--version"]),
         first_line("git", &["log", "-1", "--format=commit %h"]),
         first_line("date", &["-u", "+%Y-%m-%d"]),
-        plan.rounds,
-        plan.time.as_secs(),
     )
 }

@@ -97,7 +97,7 @@ impl fmt::Display for Table {
 }
 
 fn cell(figure: Option<(f64, f64, f64)>) -> String {
-    let Some((low, median, high)) = figure else {
+    let Some((low, median, high)) = figure.filter(|(_, median, _)| !median.is_nan()) else {
         return String::new();
     };
     if (low - high).abs() < f64::EPSILON {

@@ -41,9 +41,14 @@ impl Connection {
         self.try_post(path, body).await.unwrap_or_else(|response| panic!("{response}"))
     }
 
-    /// The same, but a status other than 200 is an error. The connection can't be used after that.
+    /// The same, but a status other than 200 is an error. The server may close the connection after that.
     pub async fn try_post(&mut self, path: &str, body: &str) -> Result<Value, String> {
         self.exchange(path, body).await
+    }
+
+    /// Sends an acquire or a release. Returns whether it has succeeded.
+    pub async fn succeeds(&mut self, path: &str, body: &str) -> bool {
+        self.exchange(path, body).await.is_ok_and(|it: Outcome| it.acquired || it.released)
     }
 
     async fn exchange<T: DeserializeOwned>(&mut self, path: &str, body: &str) -> Result<T, String> {
