@@ -33,6 +33,8 @@ const LONG_JOB: u64 = 40_000;
 const DEFAULT_LEASE: Duration = Duration::from_secs(15);
 
 const PRINT_EVERY: Duration = Duration::from_millis(5);
+/// `everlock lock` reads a response within this many microseconds.
+const READ_WITHIN: u64 = 20_000;
 const END_WITHIN: Duration = Duration::from_mins(3);
 /// A stalled proxy may begin a lease this much later than its client has ended.
 const LATEST: Duration = Duration::from_secs(20);
@@ -103,10 +105,20 @@ impl Job {
     /// From when and until when it has tried to renew, if its command ran between these times. The last third of the
     /// lease is for the end of the command, and a renewal is due after a fifth of the rest.
     fn renewals(&self, from: u64, last: u64) -> (u64, u64) {
-        let successes = self.successes.lock().unwrap();
-        let success = successes.iter().rfind(|it| it.ended <= last).expect("it had the lock");
-        let kill_after = self.lease.min(DEFAULT_LEASE) / 3;
-        let (start, usable) = (success.granted.unwrap(), micros(self.lease) - micros(kill_after));
+        let mut successes = self.successes.lock().unwrap().clone();
+        successes.retain(|it| it.ended <= last);
+        let usable = micros(self.lease) - micros(self.lease.min(DEFAULT_LEASE) / 3);
+        let is_late = |before: Exchange, next: Exchange| {
+            next.ended > from.max(before.ended)
+                && next.ended + READ_WITHIN > before.granted.unwrap() + usable
+        };
+        // The command may still run when a response arrives that it has given up on.
+        let (success, last) = match successes[..] {
+            [.., before, next] if is_late(before, next) => (before, next.ended - 1),
+            [.., success] => (success, last),
+            [] => panic!("a command has run without a grant"),
+        };
+        let start = success.granted.unwrap();
         let given_up = (start + usable).clamp(from.max(success.ended), last);
         (given_up.min(start + usable / 5), given_up)
     }
