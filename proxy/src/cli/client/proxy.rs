@@ -284,6 +284,7 @@ impl Proxy {
     ) -> Result<Done> {
         let left = || until.saturating_since(SystemClock.now());
         let (share, mut failures) = (self.0.share_of(left()), 0);
+        let mut outage = None;
         loop {
             let (proxy, within) = (self.0.current(), share.min(left()));
             let refused = match self.send(proxy, operation, &body(), within).await {
@@ -293,9 +294,14 @@ impl Proxy {
             match refused.retry_after {
                 _ if self.has_next(&refused, &mut failures) && !left().is_zero() => {}
                 Some(pause) if pause < left() => tokio::time::sleep(pause).await,
+                // The last try may have had only a moment, and must not hide the cause.
+                _ if refused.failure.code() == "timeout" => {
+                    return Err(outage.unwrap_or(refused.failure));
+                }
                 _ => return Err(refused.failure),
             }
             *was_unclear |= refused.is_unclear;
+            outage = Some(refused.failure).filter(|failure| failure.code() == "unavailable");
         }
     }
 
