@@ -61,6 +61,8 @@ pub struct Cluster {
     refuses_eviction: bool,
     /// The parameter `init` of a single node's URL.
     url_init: Option<Init>,
+    /// The time for a node's first connection and its check.
+    connect_time: Duration,
 }
 
 impl Cluster {
@@ -83,6 +85,7 @@ impl Cluster {
             default_format,
             refuses_eviction: false,
             url_init: None,
+            connect_time: STEP_TIMEOUT,
         }
     }
 
@@ -118,6 +121,11 @@ impl Cluster {
 
     fn clock(&self) -> &dyn Clock {
         &*self.maintenance.clock
+    }
+
+    /// See [`Admissions::check`].
+    pub(crate) async fn check(&self, extra: Duration) -> Admissions {
+        Admissions::check(self.nodes(), self.clock(), self.connect_time, extra).await
     }
 
     /// Reads the markers of all nodes that can be used.

@@ -20,8 +20,10 @@ use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;
 use crate::node::{Admission, Node};
 
-/// How long a check waits for a quorum.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a check waits for a quorum. A new connection and its check take about a dozen round trips.
+pub(super) fn connect_time(node_timeout: Duration) -> Duration {
+    (6 * node_timeout).clamp(Duration::from_secs(2), Duration::from_secs(6))
+}
 
 /// The results of the nodes' checks.
 #[derive(Default)]
@@ -76,14 +78,19 @@ impl Admissions {
 
     /// Checks all nodes. Once a quorum can be used, it waits for the others for as long as the quorum took, and
     /// for the `extra` time.
-    pub(crate) async fn check(nodes: &[Arc<dyn Node>], clock: &dyn Clock, extra: Duration) -> Self {
+    pub(super) async fn check(
+        nodes: &[Arc<dyn Node>],
+        clock: &dyn Clock,
+        within: Duration,
+        extra: Duration,
+    ) -> Self {
         let mut admissions = vec![None; nodes.len()];
         let mut seen = Self::of(nodes, &admissions);
         let checks = nodes.iter().enumerate();
         let mut checks: FuturesUnordered<_> =
             checks.map(async |(index, node)| (index, node.check().await)).collect();
         let started = clock.now();
-        let mut end = started + CONNECT_TIMEOUT;
+        let mut end = started + within;
         loop {
             let left = end.saturating_since(clock.now());
             let Ok(Some((index, admission))) = tokio::time::timeout(left, checks.next()).await

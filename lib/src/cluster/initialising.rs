@@ -91,7 +91,7 @@ impl Cluster {
         let (mut activations, mut is_new) = (Vec::new(), false);
         loop {
             // This also guards active nodes that may have lost data.
-            let seen = Admissions::check(self.nodes(), self.clock(), STEP_TIMEOUT).await;
+            let seen = self.check(STEP_TIMEOUT).await;
             let mut markers = self.sample(&seen).await;
             let now = self.clock().now();
             begun = begun.or(seen.largest.as_ref().map(|_| now));
@@ -154,7 +154,7 @@ impl Cluster {
                     self.prepare(&lowest, &mut markers).await?;
                 }
             }
-            if waited >= 2 * TIMEOUT {
+            if waited >= (2 * TIMEOUT).max(3 * self.connect_time) {
                 let problem = "the nodes' markers keep changing: is another init running with \
                                other nodes?";
                 return Err(ConfigError::CannotInitialise { problem: problem.to_owned() });

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::Cluster;
+use super::admissions::connect_time;
 use crate::core::names::NodeId;
 use crate::core::token::TokenClock;
 use crate::core::vote::majority;
@@ -52,6 +53,7 @@ impl Opener {
         // An application's own nodes decide that themselves.
         cluster.refuses_eviction = !environment.settings.allow_eviction && self.format > 2;
         cluster.url_init = environment.settings.init;
+        cluster.connect_time = connect_time(environment.settings.node_timeout);
         Ok(Group { environment, tokens, cluster })
     }
 

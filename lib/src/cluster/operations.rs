@@ -24,7 +24,7 @@ const MAX_FAILURES: u32 = 3;
 impl Cluster {
     /// Checks all nodes, and lets empty ones return.
     pub(super) async fn members(&self) -> Admissions {
-        let check = || Admissions::check(self.nodes(), self.clock(), STEP_TIMEOUT);
+        let check = || self.check(STEP_TIMEOUT);
         let seen = check().await;
         if self.rejoin(&seen).await { check().await } else { seen }
     }

@@ -129,8 +129,7 @@ impl SlotGroups {
     pub(crate) async fn protect(&self, groups: &[Cluster], options: InitOptions) -> InitOptions {
         let deadline = self.clock().now() + PATIENCE;
         loop {
-            let check =
-                |group: usize| Admissions::check(groups[group].nodes(), self.clock(), PAUSE);
+            let check = |group: usize| groups[group].check(PAUSE);
             let seen = join_all((0..groups.len()).map(check)).await;
             let has_data = seen.iter().any(|group| !group.members.is_empty());
             let is_empty = |group: &Admissions| group.members.is_empty() && !group.new.is_empty();
@@ -191,7 +190,7 @@ impl SlotGroups {
     /// A Redis Cluster never had an earlier format.
     pub(super) async fn upgrade(&self) -> Result<Upgrade, ConfigError> {
         let groups = self.clusters(None).await?;
-        let seen = Admissions::check(groups[0].nodes(), self.clock(), PAUSE).await;
+        let seen = groups[0].check(PAUSE).await;
         if seen.cluster().is_none() {
             seen.require_all("a quorum of the first group is needed")?;
         }

@@ -104,7 +104,7 @@ impl Cluster {
     }
 
     async fn status_within_group(&self, time: Duration) -> Vec<NodeStatus> {
-        self.status_after(&Admissions::check(self.nodes(), self.clock(), time).await, time).await
+        self.status_after(&self.check(time).await, time).await
     }
 
     /// One entry for a Redis Cluster whose nodes are not known.

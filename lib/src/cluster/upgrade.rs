@@ -8,6 +8,8 @@
 
 mod plan;
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 
 use super::{Cluster, STEP_TIMEOUT, within};
@@ -159,7 +161,8 @@ impl Cluster {
 
     /// Reads all nodes. Those that must not be upgraded have a fault.
     async fn survey(&self) -> Result<(ClusterInfo, Vec<Result<Found, Fault>>), ConfigError> {
-        let found = join_all(self.nodes().iter().map(|node| read(&**node))).await;
+        let found =
+            join_all(self.nodes().iter().map(|node| read(&**node, self.connect_time))).await;
         let seen = self.nodes().iter().zip(&found).map(|(node, found)| {
             let found = found.as_ref().map(|found| (found.run_id.as_str(), &found.stored));
             (node.id(), found)
@@ -210,8 +213,8 @@ impl Cluster {
 }
 
 /// Reads all data that the upgrade needs. So a missing permission shows while the node still votes.
-async fn read(node: &dyn Node) -> Result<Found, Fault> {
-    let mut server = within(STEP_TIMEOUT, node.server()).await?;
+async fn read(node: &dyn Node, connect_time: Duration) -> Result<Found, Fault> {
+    let mut server = within(connect_time, node.server()).await?;
     let facts = within(STEP_TIMEOUT, node.facts()).await?;
     // A node that may evict keys can be upgraded. Each client decides whether it uses the node.
     if let Some(problem) = unfit(&facts, true) {

@@ -90,9 +90,9 @@ impl RedisNode {
         let (status_sender, status) = watch::channel(Status::default());
         let (change_sender, changed) = mpsc::unbounded_channel();
         let fails_over = watcher.is_some() || route.is_some();
-        let data = DataNode::new(Arc::clone(&connect), keys.clone(), fails_over);
-        let connector =
-            Connector::new(connect, context.environment.settings.node_timeout).through(route);
+        let node_timeout = context.environment.settings.node_timeout;
+        let data = DataNode::new(Arc::clone(&connect), keys.clone(), fails_over, node_timeout);
+        let connector = Connector::new(connect, node_timeout).through(route);
         let connector = connector.looking_up_with(look_up);
         let (look_up, hints) = (connector.look_up(), Arc::default());
         let task = NodeTask {

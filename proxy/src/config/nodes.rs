@@ -11,6 +11,9 @@ use everlock::{NodeTls, Redlock, RedlockBuilder};
 use super::sources::{ReadFile, Wrong, read_file};
 use super::{lists, parse, time};
 
+/// The node timeout of the `cluster` commands. It is enough for any distance on Earth.
+const OPERATOR_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The nodes and their certificates.
 #[derive(Args, Clone)]
 #[allow(rustdoc::broken_intra_doc_links, reason = "the brackets in the help are no links")]
@@ -63,6 +66,11 @@ impl NodeAccess {
             .node_tls(self.tls.clone())
             .allow_eviction(self.allow_eviction);
         self.node_password_file.iter().fold(builder, RedlockBuilder::node_password_file)
+    }
+
+    /// The same for the `cluster` commands, which have no `--node-timeout`.
+    pub(crate) fn for_operator(&self) -> RedlockBuilder {
+        self.builder().node_timeout(OPERATOR_TIMEOUT)
     }
 
     /// Like [`NodeAccess::load`] for a command. The error contains all problems.

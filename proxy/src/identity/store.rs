@@ -3,7 +3,7 @@
 //! A node's server may change. So a connection is replaced after each error, and whenever the lock client has
 //! connected anew: a replaced primary may still answer.
 //!
-//! Invariant: each call to a node ends within [`CALL_TIME`]. While a node does not respond, one caller
+//! Invariant: each call to a node ends within a few seconds. While a node does not respond, one caller
 //! at a time tries to connect, and all others get an error at once. So calls to a node that hangs don't
 //! pile up.
 
@@ -22,8 +22,8 @@ use tokio::time::timeout;
 
 use super::script::Call;
 
-/// The time to connect to a node and to get its response.
-const CALL_TIME: Duration = Duration::from_secs(1);
+/// The time to connect to a node and to get its response: three node timeouts, within these bounds.
+const CALL_TIME: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
 /// How long to wait for the other nodes after a majority has responded.
 const GRACE: Duration = Duration::from_millis(250);
 
@@ -178,7 +178,8 @@ impl Node {
             // Another caller tries to connect.
             return Err(Unavailable);
         }
-        let called = timeout(CALL_TIME, async {
+        let time = (3 * self.data.node_timeout()).clamp(CALL_TIME.0, CALL_TIME.1);
+        let called = timeout(time, async {
             let (connection, is_new) = self.connect().await?;
             match work(connection).await {
                 Err(_) if !is_new => self.disconnect(),

@@ -9,7 +9,7 @@ use futures_util::future::{join_all, try_join_all};
 use super::side::{Side, count_locks};
 use super::{Move, MovePlan};
 use crate::cluster::status::extension_problem;
-use crate::cluster::{Cluster, STEP_TIMEOUT, within};
+use crate::cluster::{Cluster, within};
 use crate::core::members::admission::mismatch;
 use crate::core::members::marker::ClusterInfo;
 use crate::core::members::moving::{AWAITS_MOVE, Next, Source, Stage, Staged};
@@ -192,7 +192,7 @@ impl Survey<'_> {
 /// Fails unless clients could use a new node, and its user may use the keys of these locks.
 async fn try_node(side: &Side<'_>, node: usize, names: &Arc<[Resource]>) -> Result<(), Fault> {
     let checked = async { Ok(side.cluster.nodes()[node].check().await) };
-    let is_empty = match within(STEP_TIMEOUT, checked).await? {
+    let is_empty = match within(side.cluster.connect_time, checked).await? {
         Admission::Uninitialised => true,
         Admission::Refused(problem) if problem == AWAITS_MOVE => false,
         Admission::Refused(problem) => return Err(unsuitable(&problem)),

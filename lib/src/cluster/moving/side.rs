@@ -24,10 +24,9 @@ pub(super) struct Side<'a> {
 
 impl<'a> Side<'a> {
     pub(super) async fn read(cluster: &'a Cluster) -> Self {
-        let read = cluster
-            .nodes()
-            .iter()
-            .map(|node| within(STEP_TIMEOUT, async move { server(&**node).await?.staged().await }));
+        let read = cluster.nodes().iter().map(|node| {
+            within(cluster.connect_time, async move { server(&**node).await?.staged().await })
+        });
         Self { cluster, nodes: join_all(read).await }
     }
 

@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
@@ -18,18 +19,36 @@ pub struct DataNode {
     connect: Connect,
     keys: Keys,
     fails_over: bool,
+    node_timeout: Duration,
     sessions: Arc<AtomicU64>,
     epoch: Arc<AtomicU64>,
 }
 
 impl DataNode {
-    pub(super) fn new(connect: Connect, keys: Keys, fails_over: bool) -> Self {
-        Self { connect, keys, fails_over, sessions: Arc::default(), epoch: Arc::default() }
+    pub(super) fn new(
+        connect: Connect,
+        keys: Keys,
+        fails_over: bool,
+        node_timeout: Duration,
+    ) -> Self {
+        Self {
+            connect,
+            keys,
+            fails_over,
+            node_timeout,
+            sessions: Arc::default(),
+            epoch: Arc::default(),
+        }
     }
 
     /// Whether Sentinel or a Redis Cluster may put a replica in the place of its server.
     pub const fn fails_over(&self) -> bool {
         self.fails_over
+    }
+
+    /// The client's timeout for each response.
+    pub const fn node_timeout(&self) -> Duration {
+        self.node_timeout
     }
 
     pub(super) fn count_session(&self) {

@@ -10,7 +10,7 @@ use super::sources::{Source, not_alone};
 use crate::background::Background;
 use crate::clock::RuntimeClock;
 use crate::cluster::{
-    Admissions, Cluster, Group, InitOptions, Maintenance, Opener, SlotGroups, agree_on_lease,
+    Cluster, Group, InitOptions, Maintenance, Opener, SlotGroups, agree_on_lease,
 };
 use crate::compat::deprecated::events::with_old_events;
 use crate::config::{
@@ -94,7 +94,7 @@ impl RedlockBuilder {
         namespace: &Arc<Namespace>,
     ) -> Result<Arc<Inner>, ConfigError> {
         let nodes = cluster.nodes().to_vec();
-        let mut seen = Admissions::check(&nodes, &*self.clock, EXTRA_TIME).await;
+        let mut seen = cluster.check(EXTRA_TIME).await;
         let is_changed = match (options, seen.cluster()) {
             (None, Some(_)) => false,
             (None, None) => cluster.rejoin(&seen).await,
@@ -106,7 +106,7 @@ impl RedlockBuilder {
             (Some(options), _) => cluster.init_group(options).await.map(|_| true)?,
         };
         if is_changed {
-            seen = Admissions::check(&nodes, &*self.clock, EXTRA_TIME).await;
+            seen = cluster.check(EXTRA_TIME).await;
         }
         seen.require_quorum()?;
         // No lock waits for these responses, so their timeout can be longer than the node timeout.

@@ -62,3 +62,21 @@ async fn an_idle_client_notices_a_jump_that_the_stored_baseline_would_hide() {
     cluster.set_clock_offset(0, 400);
     assert!(eventually(SLOW_STEP, async || marker().contains("jumped")).await, "{}", marker());
 }
+
+#[tokio::test]
+async fn distant_nodes_grant_a_lock_at_the_first_try_after_a_rest() {
+    let check = async |nodes| {
+        let cluster = RedisCluster::start(nodes);
+        let links = join_all(cluster.servers().iter().map(FaultProxy::in_front_of)).await;
+        for link in &links {
+            link.both(Flow::Delay(ms(160)));
+        }
+        let far = bare().node_urls(links.iter().map(FaultProxy::url)).node_timeout(ms(900));
+        let options = with_format(if nodes == 1 { 4 } else { 3 }, MAX_LEASE);
+        let client = far.patience(Duration::ZERO).initialise_with(options).connect().await.unwrap();
+        sleep(WATCHED + 2 * SECOND).await;
+        let grant = client.acquire("r", once()).await.unwrap();
+        client.extend(&grant, MINUTE).await.unwrap();
+    };
+    tokio::join!(check(1), check(3));
+}

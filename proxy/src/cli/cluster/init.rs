@@ -67,7 +67,7 @@ impl InitArgs {
         let options = self.groups.into_iter().fold(options, InitOptions::groups);
         let options = self.group_size.into_iter().fold(options, InitOptions::group_size);
         let nodes = self.nodes.checked()?;
-        let cluster = nodes.builder().cluster()?;
+        let cluster = nodes.for_operator().cluster()?;
         // An unattended run may find a node empty that programs of release 0.3.0 still use.
         let format = self.format.or((cluster.nodes().len() == 1 && !self.unattended).then_some(4));
         let options = format.into_iter().fold(options, InitOptions::format);

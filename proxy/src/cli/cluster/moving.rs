@@ -60,7 +60,7 @@ pub(in crate::cli) struct MoveArgs {
 impl MoveArgs {
     pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
         let (old, new) = self.nodes.checked_with(&self.to, self.to_password_file)?;
-        let (old, new) = (old.builder().cluster()?, new.builder().cluster()?);
+        let (old, new) = (old.for_operator().cluster()?, new.for_operator().cluster()?);
         let moving = old.move_to(&new).end_holders(self.end_holders).on_progress(progress());
         let moving = self.groups.into_iter().fold(moving, Move::groups);
         let moving = self.group_size.into_iter().fold(moving, Move::group_size);

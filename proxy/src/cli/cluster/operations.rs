@@ -113,7 +113,7 @@ impl RepairArgs {
 
 impl RestoredArgs {
     pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
-        let cluster = self.nodes.checked()?.builder().cluster()?;
+        let cluster = self.nodes.checked()?.for_operator().cluster()?;
         let overview = cluster.restored().await.map_err(failure)?;
         let notes = [
             format!("clients may start now, and get locks in {}", shown(overview.pause())),
@@ -143,7 +143,7 @@ impl SetArgs {
         if limits == Limits::new() {
             return Err("give --max-lease, --recovery-wait or both".to_owned().into());
         }
-        let cluster = self.nodes.checked()?.builder().cluster()?;
+        let cluster = self.nodes.checked()?.for_operator().cluster()?;
         let overview = cluster.set(limits).await.map_err(failure)?;
         let mut notes = notes(overview.max_lease, overview.recovery_wait);
         notes.extend(shortened(overview.extra_wait).map(|longer| format!("nodes wait {longer}")));
@@ -159,7 +159,7 @@ impl SetArgs {
 
 /// A cluster that reports its own rebuilds on standard error.
 fn observed(nodes: &NodeAccess) -> Result<Cluster> {
-    Ok(nodes.builder().observer(Arc::new(Rebuilds::default())).cluster()?)
+    Ok(nodes.for_operator().observer(Arc::new(Rebuilds::default())).cluster()?)
 }
 
 #[derive(Default)]

@@ -28,7 +28,7 @@ pub(in crate::cli) struct StatusArgs {
 impl StatusArgs {
     pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
         let nodes = self.nodes.checked()?;
-        let cluster = nodes.builder().cluster()?;
+        let cluster = nodes.for_operator().cluster()?;
         // Without an overview, the status of each node has the reason.
         let mut state = State::read(&cluster, cluster.overview().await.ok()).await;
         let assessment = state.deployment(&nodes.node).map(|deployment| deployment.assess());

@@ -34,7 +34,7 @@ pub(in crate::cli) struct UpgradeArgs {
 impl UpgradeArgs {
     pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
         let nodes = self.nodes.checked()?;
-        let cluster = nodes.builder().cluster()?;
+        let cluster = nodes.for_operator().cluster()?;
         let upgrade = if self.dry_run {
             cluster.upgrade_to_dry_run(self.format).await?
         } else {
