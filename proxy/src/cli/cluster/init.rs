@@ -66,8 +66,8 @@ impl InitArgs {
         let options = options.keep_limits(self.keep_limits);
         let options = self.groups.into_iter().fold(options, InitOptions::groups);
         let options = self.group_size.into_iter().fold(options, InitOptions::group_size);
-        let nodes = self.nodes.checked()?;
-        let cluster = nodes.for_operator().cluster()?;
+        let access = self.nodes.checked()?;
+        let cluster = access.for_operator().cluster()?;
         // An unattended run may find a node empty that programs of release 0.3.0 still use.
         let format = self.format.or((cluster.nodes().len() == 1 && !self.unattended).then_some(4));
         let options = format.into_iter().fold(options, InitOptions::format);
@@ -75,7 +75,7 @@ impl InitArgs {
         // Deployment files start their proxies after this command, and those wait for the move.
         if self.unattended
             && matches!(done, Err(ConfigError::UnfitNodes { .. } | ConfigError::AwaitsMove))
-            && let Err(reason @ ConfigError::AwaitsMove) = nodes.builder().connect().await
+            && let Err(reason @ ConfigError::AwaitsMove) = access.builder().connect().await
         {
             let object = json!({"new": false, "awaitsMove": true});
             return Ok(show_result(&object, &format!("nothing was changed: {reason}")));
@@ -96,7 +96,7 @@ impl InitArgs {
             if done.cluster.nodes == 1 && format > Some(2) {
                 notes.push(pause_of_one_node(&overview));
                 if format == Some(4) {
-                    notes.push(failover_note(nodes.builder().is_fenced()).to_owned());
+                    notes.push(failover_note(access.builder().is_fenced()).to_owned());
                 }
                 if format == Some(3) && groups.is_none() {
                     let remedy = "in format 3, holders lose their locks in that pause: `everlock cluster upgrade \

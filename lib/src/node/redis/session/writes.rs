@@ -165,6 +165,28 @@ impl Session<'_> {
         }
     }
 
+    /// Restricts a vote to what is safe beside another primary. Returns whether it must wait for a look-up.
+    fn restrict(&self, op: &Op, vote: &mut Vote, is_late: bool, now: Moment) -> bool {
+        if self.is_forbidden(op) {
+            *vote = Vote::Failed(Fault { maybe_done: true, ..unfenced() });
+        }
+        if is_late && self.discovery.covers(op, now) {
+            self.discovery.limit(vote, now);
+            return false;
+        }
+        is_late && op.can_grant() && vote.is_confirmation()
+    }
+
+    fn load_scripts(&mut self) {
+        let mut connection = self.connection.clone();
+        let loaded = async move {
+            let loaded = connection.load_scripts().await;
+            Answered::without_requests(loaded.map(|()| Vec::new()))
+        };
+        // The repeated commands follow in the next write.
+        self.writes.push_back(loaded.boxed());
+    }
+
     pub(super) fn receive(&mut self, answered: Answered) -> Result<(), Fault> {
         let Answered { sent_at, requests, batch, answers, highest_time, sections } = answered;
         if sent_at == self.last_sent_at {
@@ -238,18 +260,11 @@ impl Session<'_> {
                 if is_restored {
                     reply.vote = to_ask_again(&request.op, reply.vote);
                 }
-                if self.is_forbidden(&request.op) {
-                    reply.vote = Vote::Failed(Fault { maybe_done: true, ..unfenced() });
-                }
-                let is_covered = is_late && self.discovery.covers(&request.op, now);
-                if is_covered {
-                    self.discovery.limit(&mut reply.vote, now);
-                }
+                let must_wait = self.restrict(&request.op, &mut reply.vote, is_late, now);
                 self.activity.answered(&request.op, &reply.vote, now);
                 let (sender, details) =
                     (request.sender, details(&request.op, own, reading.as_ref()));
-                if is_late && !is_covered && request.op.can_grant() && reply.vote.is_confirmation()
-                {
+                if must_wait {
                     self.late.push(LateReply { arrived: now, sender, reply, details });
                 } else {
                     sender.reply_with(reply, details);
@@ -272,13 +287,7 @@ impl Session<'_> {
             self.begin_check();
         }
         if lacks_script {
-            let mut connection = self.connection.clone();
-            let loaded = async move {
-                let loaded = connection.load_scripts().await;
-                Answered::without_requests(loaded.map(|()| Vec::new()))
-            };
-            // The repeated commands follow in the next write.
-            self.writes.push_back(loaded.boxed());
+            self.load_scripts();
         }
         moved.map_or(Ok(()), Err)
     }
