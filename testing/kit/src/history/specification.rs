@@ -42,7 +42,9 @@ pub fn review(events: &[Event]) -> Review {
             }
         }
     }
-    locks.values_mut().for_each(|lock| lock.holds.sort_by_key(|held| held.from));
+    for lock in locks.values_mut() {
+        lock.holds.sort_by_key(|held| held.from);
+    }
     let (verdicts, mut review) = (judge_losses(&locks, &faults), Review::default());
     let has_faults =
         faults.iter().any(|it| matches!(it, Event::Fault { .. } | Event::Pause { .. }));
