@@ -70,7 +70,7 @@ async fn play(plan: &Plan, is_traced: bool) -> Outcome {
     let (faults, lines) = (notes.faults.lock().clone(), notes.lines.lock().clone());
     let stalls = notes.stalls.lock().clone();
     let Review { findings, excused } = review(&events);
-    Outcome { findings, excused, events, faults, stalls, lines, began }
+    Outcome { events, findings, excused, faults, stalls, lines, began }
 }
 
 async fn take_turns(view: View, turns: Vec<(usize, Planned)>, length: u64) -> Vec<(usize, u64)> {

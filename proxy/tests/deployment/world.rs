@@ -71,7 +71,7 @@ impl World {
         let notes = Arc::new(Notes::new(is_traced));
         let wires = plan.delays.iter().map(|(link, delay)| (*link, Wire::new(*delay, &notes)));
         let wires = wires.collect();
-        let nodes = match plan.nodes.len() {
+        let servers = match plan.nodes.len() {
             1 => Nodes::Single(Single::open(plan, &notes).await),
             _ => Nodes::Quorum(Servers::open(plan, &notes).await),
         };
@@ -82,8 +82,15 @@ impl World {
         };
         let proxies = plan.proxies.iter().copied().enumerate().map(proxy).collect();
         let (negligent, restarting) = Default::default();
-        let world =
-            Self { notes, nodes, max_lease: plan.max_lease, negligent, proxies, wires, restarting };
+        let world = Self {
+            notes,
+            nodes: servers,
+            max_lease: plan.max_lease,
+            negligent,
+            proxies,
+            wires,
+            restarting,
+        };
         world.start_proxies().await;
         Arc::new(world)
     }

@@ -80,7 +80,7 @@ impl Plan {
         for fault in &mut self.faults {
             match &mut fault.harm {
                 Harm::Cut(Link::Node { node, .. }) | Harm::Delay(Link::Node { node, .. }) => {
-                    *node = 0
+                    *node = 0;
                 }
                 // The Redis client sends all commands from its own task.
                 Harm::Stall { stall, .. } if stall.after != Message::Response => {
