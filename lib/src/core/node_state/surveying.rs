@@ -60,7 +60,9 @@ impl NodeState {
     ) -> bool {
         if self.open(name, now) == Key::Shared {
             let (id, expires) = ((owner.into(), false), now.plus(most));
-            let reader = self.entry_of(name, &id).filter(|reader| reader.expires > expires);
+            // A server has whole milliseconds.
+            let millis = |time: WallTime| time.as_micros() / 1_000;
+            let reader = self.entry_of(name, &id).filter(|it| millis(it.expires) > millis(expires));
             let Some(reader) = reader.cloned() else { return true };
             let is_revoked = self.if_revoked(name, owner, reader.entry, now).is_some();
             if is_revoked {

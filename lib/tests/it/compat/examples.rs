@@ -139,11 +139,11 @@ mod v5d5406dc {
 
 /// Those that 5d5406dc lacks.
 mod v599c39fc {
-    use super::{servers, simulated};
+    use super::{bare, servers};
 
     examples! { "599c39fc";
         docs_rust,
-        docs_rust_2 => refresh(&super::simulated(3).await.1).await.unwrap(),
+        docs_rust_2 => refresh(&super::bare().memory_nodes(3).connect().await.unwrap()).await.unwrap(),
         docs_rust_3,
         cluster_moving => example().await.unwrap(),
         redlock_force,
