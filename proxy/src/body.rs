@@ -67,8 +67,7 @@ fn check_type(headers: &HeaderMap) -> Result<(), Problem> {
 async fn read(body: &mut Incoming, limits: &Limits) -> Result<Vec<u8>, Problem> {
     let too_large = || {
         let most = limits.max_body;
-        let message =
-            format!("the body is too large: it takes up to {most} bytes, which is --max-body");
+        let message = format!("the body is too large: it takes up to {most} bytes");
         Problem::new(Code::BodyTooLarge, message)
     };
     // A body whose declared length is too large is not read.
