@@ -66,7 +66,7 @@ struct Server {
     is_promoted: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Request {
     is_renewal: bool,
     /// The validity that it gives.
@@ -75,7 +75,7 @@ struct Request {
     is_reclaim: bool,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Client {
     is_on_old_server: bool,
     /// The rest of the discovery time and the recovery wait since the last look-up.
@@ -155,6 +155,29 @@ impl Config {
         let wait = if left > 0 && !self.rules.waits_again { left } else { whole };
         let closed = wait.saturating_sub(self.recovery_wait());
         Server { key: None, wait, closed, is_promoted: self.is_unfenced }
+    }
+
+    /// Clears what no later step depends on, and sorts the clients, so that the search has fewer states.
+    fn merge_equal(self, state: &mut State) {
+        for client in &mut state.clients {
+            let may_renew = client.validity > 0 || client.request.is_some_and(|it| it.is_renewal);
+            if !may_renew && !self.is_confirmed(*client) {
+                client.trust = 0;
+            }
+            // Such a reply gives no validity.
+            client.request.take_if(|it| it.is_confirmed && it.validity == 0);
+            client.is_on_old_server &= client.trust > 0 || client.request.is_some();
+        }
+        let is_used = self.has_one_proxy || state.clients.iter().any(|it| it.is_on_old_server);
+        if !state.old_writes.map_or(is_used, |left| left > 0) {
+            state.servers[1] = Server::default();
+        }
+        if !self.is_upgraded && state.clients[0] > state.clients[1] {
+            state.clients.swap(0, 1);
+            for server in &mut state.servers {
+                server.key = server.key.map(|(owner, left)| (1 - owner, left));
+            }
+        }
     }
 
     fn evict(self, state: &mut State) {
@@ -277,6 +300,7 @@ impl Model for Config {
             Action::Execute(client) => self.execute(&mut state, client)?,
             Action::End(client) => self.end(&mut state, client)?,
         }
+        self.merge_equal(&mut state);
         (state != *last).then_some(state)
     }
 
