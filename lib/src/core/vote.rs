@@ -132,6 +132,11 @@ impl Vote {
         matches!(self, Self::Failed(fault) if fault.kind == FaultKind::Timeout)
     }
 
+    /// Whether the connection has broken after the command was sent.
+    pub(crate) fn is_cut_short(&self) -> bool {
+        matches!(self, Self::Failed(it) if it.kind == FaultKind::Disconnected && it.maybe_done)
+    }
+
     /// Whether the call may hold the lock on the node, now or later.
     pub const fn may_be_taken(&self) -> bool {
         match self {

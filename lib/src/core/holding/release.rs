@@ -92,7 +92,7 @@ const fn is_of_connection(kind: FaultKind) -> bool {
 
 /// The outcome of a release whose `replies` say that the lock is not held, without the nodes that don't vote by the
 /// `pings` that followed it. `None` if that is not known yet. `found` says for each node whether it has deleted the lock
-/// by now, and whether its late reply has shown a later value.
+/// by now, and whether its reply leaves that open, such as a late one that has shown a later value.
 pub(crate) fn on_voters(
     (replies, up_to): (&Replies, u64),
     found: impl Iterator<Item = (bool, bool)>,

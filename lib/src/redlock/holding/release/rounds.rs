@@ -371,7 +371,10 @@ impl Inner {
         replies: &Replies,
         up_to: u64,
     ) -> Option<HoldOutcome> {
-        let found = || release.freed().zip(release.later.iter().map(is_set));
+        // If the reply to a deletion was lost, the next holder may have deleted the lock on the slow nodes.
+        let is_reply_lost = replies.votes().flatten().any(Vote::is_cut_short);
+        let is_open = |(later, slow)| is_set(later) || is_reply_lost && is_set(slow);
+        let found = || release.freed().zip(release.later.iter().zip(&release.slow).map(is_open));
         let counts = release.counts(replies);
         if counts.done + counts.unknown + counts.pending == 0 {
             // No other owner gets a lock that these nodes have forgotten, so it may have been valid until now.
