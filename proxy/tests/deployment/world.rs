@@ -60,6 +60,8 @@ pub(crate) struct World {
     max_lease: u64,
     /// The clients that have stopped renewing.
     negligent: parking_lot::Mutex<BTreeSet<usize>>,
+    /// By client and proxy: when the last request was sent, if a fault has closed its connection.
+    closed: parking_lot::Mutex<BTreeMap<(usize, usize), u64>>,
     proxies: Vec<Proxy>,
     wires: Vec<(Link, Arc<Wire>)>,
     /// Nodes restart one at a time.
@@ -81,12 +83,13 @@ impl World {
             running: None.into(),
         };
         let proxies = plan.proxies.iter().copied().enumerate().map(proxy).collect();
-        let (negligent, restarting) = Default::default();
+        let (negligent, closed, restarting) = Default::default();
         let world = Self {
             notes,
             nodes: servers,
             max_lease: plan.max_lease,
             negligent,
+            closed,
             proxies,
             wires,
             restarting,
@@ -314,6 +317,7 @@ impl Proxies for View {
         let (world, body, sent) = (Arc::clone(&self.world), body.to_string(), self.now());
         let (mut sender, response) = oneshot::channel();
         let closed = Arc::new(Notify::new());
+        let closed_since = self.world.closed.lock().remove(&(self.client, proxy));
         tokio::spawn(REQUEST.scope((path, Arc::clone(&closed)), async move {
             if wire.carries(sent).await {
                 let response =
@@ -329,7 +333,15 @@ impl Proxies for View {
         tokio::select! {
             biased;
             response = response => response.ok().flatten(),
-            () = closed.notified() => None,
+            () = closed.notified() => {
+                self.world.closed.lock().insert((self.client, proxy), sent);
+                // After two in a row, the link has carried no response since the first.
+                if let Some(from) = closed_since {
+                    let link = Link::Client { client: self.client, proxy };
+                    self.record(outage(link, from, self.now(), 0));
+                }
+                None
+            }
         }
     }
 
