@@ -1,7 +1,9 @@
-//! Decisions about a lock that is held: its steps, its copies and its release.
+//! Decisions about a lock that is held: its steps, its copies, its extension and its release.
 
 pub(crate) mod copies;
+pub(crate) mod extend;
 pub(crate) mod leftover;
+pub(crate) mod machine;
 pub(crate) mod receipt;
 pub(crate) mod refill;
 pub(crate) mod release;

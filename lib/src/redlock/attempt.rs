@@ -229,7 +229,7 @@ impl Drop for Acquired {
         match self.source.take() {
             Some(Source::Round(round)) => round.send_all(true),
             Some(Source::Section(inner)) => {
-                inner.release_in_background(LockRef::from(&self.grant));
+                inner.release_in_background(&LockRef::from(&self.grant));
             }
             Some(Source::Adoptable) | None => {}
         }

@@ -74,7 +74,7 @@ impl Inner {
         let slots = grant.share.iter().flat_map(|it| &it.numbers);
         let old = slots.filter(|slot| **slot <= MOST_OLD_PERMITS);
         for permit in old.filter_map(|slot| grant.key.old_permit(Some(*slot)).ok()) {
-            self.release_in_background(LockRef::by_key(permit, grant.owner.clone()));
+            self.release_in_background(&LockRef::by_key(permit, grant.owner.clone()));
         }
     }
 }

@@ -175,7 +175,7 @@ impl Inner {
 
     /// Releases the exclusive lock of an owner up to this number, also if that is an upgrade.
     pub(super) fn release_exclusive(&self, whole: &LockRef, up_to: Option<u64>) {
-        self.release_in_background(whole.clone().following(up_to));
-        self.release_in_background(whole.entry(Access::Upgrade).following(up_to));
+        self.release_in_background(&whole.clone().following(up_to));
+        self.release_in_background(&whole.entry(Access::Upgrade).following(up_to));
     }
 }

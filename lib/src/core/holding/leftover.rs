@@ -79,6 +79,11 @@ impl Leftover {
         Self { lock: hold.lock.clone(), owner: hold.owner.clone(), entry }
     }
 
+    /// The same owner's entry of an upgrade.
+    pub(crate) fn upgrade(self) -> Self {
+        Self { entry: Some(true), ..self }
+    }
+
     /// What a release or an undo is for.
     pub(crate) fn of_end(op: &Op) -> Option<Self> {
         let (lock, owner, entry) = match op {

@@ -16,7 +16,7 @@ use crate::core::vote::{Vote, majority};
 const PAUSES_MS: [u64; 6] = [1, 2, 4, 8, 16, 32];
 
 /// The further tries of one extension, after its first round has failed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Refill {
     /// Whether each node has timed out in the first round.
     silent: Vec<bool>,

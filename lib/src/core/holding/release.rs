@@ -1,191 +1,422 @@
-//! Decides up to which number a release deletes its owner's values, and whether it may answer that there were none.
+//! The release of one lock or entry, as a [state machine](super::machine). The steps have the numbers of "Release" in
+//! `docs/internals/protocol.md`.
 //!
-//! Invariant: a release never goes beyond the step or the grant that it names. One by the owner id alone goes only as
-//! far as its own clock and the numbers that nodes have shown it.
+//! ```text
+//! Deleting ─▶ (Lingering) ─┬─▶ Ended
+//!    ▲── a higher number ──┤
+//!                          ├─ the same, beyond the step ─▶ Inspecting ─▶ (FindingEmptied) ─▶ (RecordingStep) ─▶ Ended
+//!                          └─ no lock ─▶ CheckingVoters or CheckingPause ─▶ Ended
+//! ```
+//!
+//! Invariant: when a release returns, a quorum has recorded the highest number that it has sent to any node. So its
+//! commands that are still under way can't delete a later acquisition.
 
+mod bounds;
+mod denial;
+mod found;
+mod later;
+
+use std::mem::{replace, take};
 use std::time::Duration;
 
-use super::copies::FIRST_PAUSE;
-use super::step::UNKNOWN;
-use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
+pub(crate) use self::bounds::Bounds;
+use self::denial::{may_have_had_it, on_voters};
+pub(crate) use self::denial::{slow_after, wait_for_release};
+use self::found::{Found, deleted_since, newer};
+use self::later::{Later, Verdict};
+use super::leftover::{Leftover, Undone, for_all_nodes, may_be_raised};
+use super::machine::{Client, Effect, Late, Machine, Request, Wait};
+use super::step::{UNKNOWN, is_recorded};
+use crate::core::op::Op;
+use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::quorum::replies::Replies;
+use crate::core::quorum::stragglers::Keep;
 use crate::core::stored::codes::Blocker;
-use crate::core::vote::{FaultKind, Vote};
+use crate::core::stored::minimum::whole_millis;
+use crate::core::time::Moment;
+use crate::core::vote::{Vote, majority};
 
-/// The number of a step may be this many microseconds ahead of the clock. A higher one is used only if a node has it,
-/// since callers could make it up.
-const MOST_AHEAD: u64 = 100_000;
+/// The most rounds of step 2, if nodes report a higher number each time.
+const MAX_ROUNDS: u32 = 3;
 
-/// The clocks of two clients differ by less than this many microseconds.
-const MOST_APART: u64 = 1_000_000;
-
-/// A reply to a release is slow after this time. With the default timeout, that is when the next holder may begin to
-/// delete values.
-pub(crate) fn slow_after(node_timeout: Duration) -> Duration {
-    FIRST_PAUSE.max(node_timeout / 60)
+#[derive(Clone)]
+enum State {
+    /// Step 2: the nodes delete the owner's values.
+    Deleting,
+    /// Step 2 is decided, but the last nodes may show a higher number. While a node is rebuilt, only the caller can end
+    /// such a value.
+    Lingering,
+    /// Step 4: finds out whether the values that are left belong to the acquisition of the caller's step.
+    Inspecting,
+    /// Step 4: asks which of the nodes without them have lost data.
+    FindingEmptied(Box<Later>),
+    /// Step 4: a quorum records their number, before the caller learns it.
+    RecordingStep {
+        step: u64,
+        is_held: bool,
+    },
+    /// Step 5: asks which nodes vote, before it answers with this denial.
+    CheckingVoters(HoldOutcome),
+    /// Step 5, if no node has anything: asks whether a quorum waits after a loss of data.
+    CheckingPause(HoldOutcome),
+    /// The caller has gone away during step 2, so no further round follows.
+    Abandoned,
+    Ended,
 }
 
-/// Whether a node with this slow reply may have had the lock when its release was sent, and the next holder has deleted
-/// it. That is ruled out if the node has a lock from well before the `present` number.
-pub(crate) fn may_have_had_it(vote: &Vote, present: u64) -> bool {
-    match vote.blocker() {
-        Some(Blocker::Holder(since)) => since.saturating_add(MOST_APART) > present,
-        Some(_) => true,
-        None => *vote == Vote::Absent,
-    }
+#[derive(Clone, Debug)]
+pub(crate) enum Outcome {
+    Released {
+        /// When the lock was first taken.
+        since: Option<u64>,
+        /// The step of the values that a minority of nodes has kept.
+        rest: Option<u64>,
+        /// Whether it has deleted a whole lock on a minority only, and another node has entries.
+        has_met_shares: bool,
+    },
+    /// With the replies to the last round of step 2.
+    Failed { why: HoldOutcome, since: Option<u64>, replies: Box<Replies> },
+    /// The lock may still be held, with this later step.
+    Outdated(u64),
+    /// Too few nodes have answered a round of step 4.
+    Unanswered(Box<Replies>),
 }
 
-/// How long a client waits before it deletes a lock whose release by another client is under way. That release would
-/// otherwise answer that the lock was not held.
-pub(crate) fn wait_for_release(node_timeout: Duration) -> Duration {
-    node_timeout / 5
+#[derive(Clone)]
+pub(crate) struct Release {
+    state: State,
+    bounds: Bounds,
+    /// The time and the token clock when it began.
+    started: Moment,
+    present: u64,
+    /// Whether nodes publish the release. They don't if a waiter of this process is next.
+    pub(crate) publish: bool,
+    /// The rounds of step 2 so far, and the number, the start and the replies of the last one.
+    rounds: u32,
+    up_to: u64,
+    sent: Moment,
+    deletion: Replies,
+    /// Whether that round waits for all nodes.
+    awaits_all: bool,
+    /// The number of missing replies to these rounds.
+    unanswered: usize,
+    /// Whether one of them was missing after the node timeout.
+    is_overdue: bool,
+    found: Found,
+    /// The earliest `since` in the replies to the rounds, and the last one in any reply.
+    first_since: Option<u64>,
+    last_since: Option<u64>,
+    /// For an upgrade: the number up to which its read lock was released.
+    reader_up_to: u64,
+    effects: Vec<Effect>,
 }
 
-/// The numbers of one release.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Bounds {
-    /// The number of its first round.
-    pub(crate) first: u64,
-    /// Its number if nobody reads the replies.
-    pub(crate) at_once: u64,
-    /// The highest number of a later round.
-    last: u64,
-}
-
-impl Bounds {
-    /// For a release by the owner id alone, when the token clock reads `present`.
-    pub(crate) const fn by_owner(present: u64) -> Self {
-        Self { first: present, at_once: present, last: u64::MAX }
-    }
-
-    /// For a release that names a step.
-    pub(crate) fn of_step(step: u64, present: u64) -> Self {
-        let first = step.min(present.saturating_add(MOST_AHEAD));
-        Self { first, at_once: first, last: step }
-    }
-
-    /// For a grant with this number whose validity has ended. The owner may have acquired the lock again since.
-    pub(crate) const fn of_expired_grant(number: u64) -> Self {
-        Self { first: number, at_once: number, last: number }
-    }
-
-    /// For a valid grant with this number. Another process may have extended it by name. The exact number comes
-    /// first, since nodes need not record that one.
-    pub(crate) fn of_grant(number: u64, present: u64) -> Self {
-        let last = number.max(present);
-        Self { first: number, at_once: last, last }
-    }
-
-    /// The number of the round after one with `up_to`, if a node has kept a `newer` value.
-    pub(crate) fn next(self, up_to: u64, newer: Option<u64>) -> Option<u64> {
-        let newer = newer.filter(|newer| *newer > up_to && *newer <= self.last)?;
-        Some(newer.max(self.at_once))
-    }
-}
-
-const fn is_of_connection(kind: FaultKind) -> bool {
-    matches!(
-        kind,
-        FaultKind::Timeout | FaultKind::Refused | FaultKind::Unreachable | FaultKind::Disconnected
-    )
-}
-
-/// The outcome of a release whose `replies` say that the lock is not held, without the nodes that don't vote by the
-/// `pings` that followed it. `None` if that is not known yet. `found` says for each node whether it has deleted the lock
-/// by now, and whether its reply leaves that open, such as a late one that has shown a later value.
-pub(crate) fn on_voters(
-    (replies, up_to): (&Replies, u64),
-    found: impl Iterator<Item = (bool, bool)>,
-    pings: &Replies,
-) -> Option<HoldOutcome> {
-    let (mut counts, mut is_any_silent) = (Counts::default(), false);
-    // A node whose rebuild has seen the number of the release may have answered that before it voted again.
-    let is_rebuilt = |node| {
-        up_to != UNKNOWN && pings.number_of(node).is_some_and(|floor_base| floor_base >= up_to)
-    };
-    let voting = pings.voting().enumerate().map(|(node, votes)| votes && !is_rebuilt(node));
-    for (((vote, (has_deleted, has_later)), ping), votes) in
-        replies.votes().zip(found).zip(pings.votes()).zip(voting)
-    {
-        let has_failed = |vote| matches!(vote, Some(&Vote::Failed(_)));
-        let is_hidden = vote.and_then(Vote::blocker) == Some(Blocker::Placeholder);
-        let is_silent =
-            has_later || is_hidden || has_failed(vote) || vote.is_none() && has_failed(ping);
-        // A ping is a write, which a full server refuses. A failure of the connection shows nothing.
-        let has_refused =
-            matches!(ping, Some(Vote::Failed(fault)) if !is_of_connection(fault.kind));
-        is_any_silent |= is_silent;
-        *if has_deleted {
-            &mut counts.done
-        } else if ping.is_none() && !is_silent {
-            &mut counts.pending
-        } else if is_silent || !votes && !has_refused {
-            &mut counts.unknown
-        } else {
-            &mut counts.absent
-        } += 1;
-    }
-    match counts.release()? {
-        // No node has the lock any more, unless one is silent.
-        HoldOutcome::Unavailable if !is_any_silent && counts.pending > 0 => None,
-        HoldOutcome::Unavailable if !is_any_silent && counts.done > 0 => Some(HoldOutcome::Done),
-        HoldOutcome::Unavailable if !is_any_silent => Some(HoldOutcome::NotHeld),
-        outcome => Some(outcome),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::core::quorum::replies::Details;
-    use crate::core::time::Moment;
-    use crate::core::vote::Reply;
-
-    /// The outcome if one node has deleted the lock, one is free, and the last one has this vote and this floor base.
-    fn outcome(last: Vote, floor_base: u64) -> Option<HoldOutcome> {
-        let now = Moment::default();
-        let (mut replies, mut pings) = (Replies::new(3, now), Replies::new(3, now));
-        for (node, vote) in
-            [Vote::Released { since: None }, Vote::Absent, last].into_iter().enumerate()
-        {
-            replies.record(node, Reply::without_clock(vote), now);
-            let details =
-                Details { number: (node == 2).then_some(floor_base), ..Details::default() };
-            pings.record_with(node, Reply::without_clock(Vote::Pong), details, now);
+impl Release {
+    /// Step 1: the `bounds` have the number of the first round.
+    pub(crate) fn new(nodes: usize, bounds: Bounds, now: Moment, present: u64) -> Self {
+        Self {
+            state: State::Deleting,
+            bounds,
+            started: now,
+            present,
+            publish: bounds.first != UNKNOWN,
+            rounds: 0,
+            up_to: bounds.first,
+            sent: now,
+            deletion: Replies::new(0, now),
+            awaits_all: false,
+            unanswered: 0,
+            is_overdue: false,
+            found: Found::nothing(nodes),
+            first_since: None,
+            last_since: None,
+            reader_up_to: 0,
+            effects: Vec::new(),
         }
-        let found = [(true, false), (false, false), (false, false)];
-        on_voters((&replies, 10), found.into_iter(), &pings)
     }
 
-    #[test]
-    fn neither_a_placeholder_nor_a_node_that_was_just_rebuilt_denies_a_release() {
-        let placeholder = Vote::blocked_by(Blocker::Placeholder, Duration::ZERO);
-        assert_eq!(outcome(Vote::Absent, 9), Some(HoldOutcome::NotHeld));
-        assert_eq!(outcome(Vote::Absent, 10), Some(HoldOutcome::Done));
-        assert_eq!(outcome(placeholder, 9), Some(HoldOutcome::Done));
+    /// The operation of step 2 with this number.
+    pub(crate) fn op(&self, client: &impl Client, up_to: u64) -> Op {
+        let mut hold = client.hold();
+        if !hold.min_hold.is_zero() && !client.has_grant() {
+            // The nodes take the number for the present time when they compute the rest of the minimum.
+            let age = Duration::from_micros(self.present.saturating_sub(up_to));
+            hold.min_hold = whole_millis(hold.min_hold.saturating_sub(age));
+        }
+        hold.release(up_to, self.publish, true)
     }
 
-    #[test]
-    fn only_an_older_holder_shows_that_a_slow_node_lacked_the_lock() {
-        let held = |since| Vote::Held { remaining: None, since: Some(since) };
-        assert!(may_have_had_it(&Vote::Absent, 9_000_000));
-        assert!(may_have_had_it(&held(8_500_000), 9_000_000));
-        assert!(!may_have_had_it(&held(7_000_000), 9_000_000));
+    /// Step 2: counts a reply. Returns whether the round is decided.
+    fn count(&mut self, client: &impl Client, replies: &Replies, node: usize, now: Moment) -> bool {
+        let Some(reply) = replies.of(node) else { return false };
+        self.unanswered -= 1;
+        if let Some(count @ 1..) = reply.subscribers {
+            self.effects.push(Effect::NoteSubscribers { node, count });
+        }
+        let is_slow = || now > self.sent + slow_after(client.node_timeout());
+        match reply.vote {
+            Vote::Released { since } => self.note_deleted(client, node, since, self.up_to),
+            ref vote if may_have_had_it(vote, self.present) && is_slow() => {
+                self.found.note_slow(node);
+            }
+            Vote::Failed(_) => self.repeat_on(client, node, self.up_to),
+            Vote::Newer { number } if self.bounds.next(self.up_to, Some(number)).is_some() => {
+                return true;
+            }
+            _ => {}
+        }
+        let may_be_missing = if self.awaits_all { 0 } else { client.nodes() / 2 };
+        replies.pending() <= may_be_missing && self.found.outcome(replies).is_some()
     }
 
-    #[test]
-    fn only_a_release_by_owner_follows_any_newer_value() {
-        assert_eq!(Bounds::by_owner(10).next(10, Some(50)), Some(50));
-        assert_eq!(Bounds::of_step(7, 10).next(7, Some(8)), None);
-        assert_eq!(Bounds::of_expired_grant(7).next(7, Some(8)), None);
-        assert_eq!(Bounds::of_grant(7, 10).next(7, Some(8)), Some(10));
-        assert_eq!(Bounds::of_grant(7, 10).next(7, Some(11)), None);
+    /// A node has deleted the lock, which was first taken there at `since`.
+    fn note_deleted(&mut self, client: &impl Client, node: usize, since: Option<u64>, up_to: u64) {
+        self.found.note_deleted(node);
+        // A node that had an earlier call of the owner has left no tombstone, although a copy may be under way to it.
+        if since.is_some_and(|new| self.last_since.replace(new).is_some_and(|last| last != new)) {
+            self.effects.push(Effect::Bury(self.op(client, up_to)));
+        }
+        // The request may be dropped before it has its outcome. With a step, one node shows that the upgrade was granted.
+        if client.hold().share.is_some()
+            && (client.step().is_some() || self.found.deletions() >= majority(client.nodes()))
+        {
+            self.release_reader(client, up_to);
+        }
     }
 
-    #[test]
-    fn a_step_far_ahead_is_used_only_as_far_as_a_node_has_it() {
-        let bounds = Bounds::of_step(9_000_000, 10);
-        assert_eq!(bounds.first, 10 + MOST_AHEAD);
-        assert_eq!(bounds.next(bounds.first, Some(2_000_000)), Some(2_000_000));
+    /// Ends the read lock before an upgrade. Nodes that have missed the upgrade still have it.
+    fn release_reader(&mut self, client: &impl Client, up_to: u64) {
+        if client.hold().share.is_some_and(|it| it.is_exclusive()) && self.reader_up_to < up_to {
+            self.reader_up_to = up_to;
+            self.effects.push(Effect::ReleaseReader(up_to));
+        }
+    }
+
+    /// Chooses between steps 3, 4 and 5, and the end.
+    fn after_deletion(&mut self, client: &impl Client, replies: Replies) -> Option<Outcome> {
+        self.first_since = deleted_since(&replies).flatten().chain(self.first_since).min();
+        let newer = newer(&replies);
+        self.deletion = replies;
+        if let Some(number) = self.bounds.next(self.up_to, newer)
+            && self.rounds < MAX_ROUNDS
+        {
+            return self.catch_up(number);
+        }
+        if let Some(number) = newer {
+            let leftover = Leftover::of(client.hold());
+            self.effects.push(Effect::FindLeftover(leftover, Vote::Newer { number }));
+        } else if !client.hold().min_hold.is_zero() && may_be_raised(self.deletion.votes()) {
+            self.effects.push(Effect::FindRaised);
+        }
+        if self.unanswered > 0 {
+            self.effects.push(Effect::CheckAt(self.started + client.node_timeout()));
+        }
+        let outcome = self.found.outcome(&self.deletion);
+        match (newer, client.step()) {
+            (Some(_), Some(_)) => self.go_to(State::Inspecting),
+            (Some(_), None) => Some(self.end(client, outcome.unwrap_or(HoldOutcome::Unavailable))),
+            // If a late deletion has opened a denial again, step 5 decides.
+            (None, _) => self.check_denial(client, outcome.unwrap_or(HoldOutcome::NotHeld)),
+        }
+    }
+
+    /// Step 3: all nodes get the higher number. Those that had no key may get a late acquire or copy.
+    fn catch_up(&mut self, number: u64) -> Option<Outcome> {
+        self.effects.push(Effect::PassNumber(number));
+        self.up_to = number;
+        self.go_to(State::Deleting)
+    }
+
+    /// Step 4.
+    fn after_inspection(&mut self, client: &impl Client, inspection: Replies) -> Option<Outcome> {
+        let (owner, step) = (client.hold().owner, client.step().unwrap_or_default());
+        match Later::of([&self.deletion, &inspection], owner, step, self.found.deletions()) {
+            None => Some(Outcome::Unanswered(inspection.into())),
+            Some(later) if later.needs_pings() => self.go_to(State::FindingEmptied(later.into())),
+            Some(later) => self.follow(client, &later.verdict(None)),
+        }
+    }
+
+    fn follow(&mut self, client: &impl Client, verdict: &Verdict) -> Option<Outcome> {
+        let has_failed = self.found.counts(&self.deletion).unknown >= majority(client.nodes());
+        match *verdict {
+            Verdict::Rest { step, is_held } => self.go_to(State::RecordingStep { step, is_held }),
+            // The repetitions of the release may have deleted the lock before the inspection.
+            Verdict::Ended(HoldOutcome::NotHeld) if has_failed => {
+                Some(self.end(client, HoldOutcome::Unavailable))
+            }
+            Verdict::Ended(outcome) => Some(self.end(client, outcome)),
+        }
+    }
+
+    /// Step 5: a node without the lock may have just lost its data, and the reply to a release does not show that.
+    fn check_denial(&mut self, client: &impl Client, outcome: HoldOutcome) -> Option<Outcome> {
+        if matches!(outcome, HoldOutcome::NotHeld | HoldOutcome::HeldByAnother) {
+            let counts = self.found.counts(&self.deletion);
+            if counts.done + counts.unknown + counts.pending > 0 {
+                return self.go_to(State::CheckingVoters(outcome));
+            }
+            if !self.deletion.votes().any(|vote| vote == Some(&Vote::NotALock)) {
+                return self.go_to(State::CheckingPause(outcome));
+            }
+        }
+        Some(self.end(client, outcome))
+    }
+
+    fn on_voters(&self, pings: &Replies) -> Option<HoldOutcome> {
+        on_voters((&self.deletion, self.up_to), self.found.for_denial(&self.deletion), pings)
+    }
+
+    /// Step 6: a node has failed.
+    fn repeat_on(&mut self, client: &impl Client, node: usize, up_to: u64) {
+        self.effects.push(Effect::Repeat { node, op: self.op(client, up_to) });
+    }
+
+    fn go_to(&mut self, state: State) -> Option<Outcome> {
+        self.state = state;
+        None
+    }
+
+    fn end(&mut self, client: &impl Client, why: HoldOutcome) -> Outcome {
+        if why == HoldOutcome::Done {
+            return self.succeed(client, None);
+        }
+        Outcome::Failed { why, since: self.first_since, replies: self.deletion.clone().into() }
+    }
+
+    fn succeed(&mut self, client: &impl Client, rest: Option<u64>) -> Outcome {
+        self.release_reader(client, self.up_to);
+        let has_met_shares = client.hold().share.is_none()
+            && deleted_since(&self.deletion).count() < majority(client.nodes())
+            && self.deletion.votes().flatten().any(|it| it.blocker() == Some(Blocker::Shares));
+        Outcome::Released { since: self.first_since, rest, has_met_shares }
+    }
+}
+
+impl Machine for Release {
+    type Outcome = Outcome;
+
+    fn begin_round(&mut self, client: &impl Client, now: Moment) -> (Request, Replies) {
+        let request = match self.state {
+            State::Deleting => {
+                self.rounds += 1;
+                self.unanswered += client.nodes();
+                self.sent = now;
+                self.awaits_all = client.step().is_some() && client.awaits_rebuild();
+                Request::Change { op: self.op(client, self.up_to), round: self.up_to }
+            }
+            State::Inspecting => Request::Question(client.hold().inspect()),
+            State::RecordingStep { step: number, .. } => {
+                Request::Question(Op::RecordStep { lock: client.hold().lock.clone(), number })
+            }
+            State::CheckingPause(_) => Request::Markers,
+            // A node answers the release before the ping.
+            _ => Request::Question(Op::Ping),
+        };
+        (request, Replies::new(client.nodes(), now))
+    }
+
+    fn reply(&mut self, client: &impl Client, replies: &Replies, node: usize, now: Moment) -> Wait {
+        let is_decided = match self.state {
+            State::Deleting => self.count(client, replies, node, now),
+            State::Lingering => {
+                self.count(client, replies, node, now);
+                false
+            }
+            State::Inspecting => {
+                Later::is_shown(replies, client.hold().owner, client.step().unwrap_or_default())
+            }
+            State::RecordingStep { .. } => is_recorded(replies),
+            State::CheckingVoters(_) => self.on_voters(replies).is_some(),
+            _ => false,
+        };
+        let is_complete = replies.pending() == 0;
+        let may_linger = matches!(self.state, State::Deleting) && client.step().is_some();
+        if is_decided && may_linger && !is_complete && newer(replies).is_none() {
+            self.state = State::Lingering;
+            let time = Keep::Briefly.time(now.saturating_since(self.sent));
+            return Wait::Until(now + time.unwrap_or_default());
+        }
+        Wait::unless(is_decided || is_complete)
+    }
+
+    fn time_out(&self, replies: &mut Replies) {
+        if !matches!(self.state, State::Lingering) {
+            replies.time_out();
+        }
+    }
+
+    fn end_round(&mut self, client: &impl Client, replies: Replies, _: Moment) -> Option<Outcome> {
+        match replace(&mut self.state, State::Ended) {
+            State::Deleting | State::Lingering => self.after_deletion(client, replies),
+            State::Inspecting => self.after_inspection(client, replies),
+            State::FindingEmptied(later) => self.follow(client, &later.verdict(Some(&replies))),
+            State::RecordingStep { step, is_held } if is_recorded(&replies) => Some(if is_held {
+                Outcome::Outdated(step)
+            } else {
+                self.succeed(client, Some(step))
+            }),
+            State::CheckingVoters(denial) => {
+                let outcome = self.on_voters(&replies).filter(|it| *it != HoldOutcome::NotHeld);
+                Some(self.end(client, outcome.unwrap_or(denial)))
+            }
+            State::CheckingPause(denial) => {
+                // No other owner gets a lock that these nodes have forgotten, so it may have been valid until now.
+                let waiting = replies.votes().filter(|it| matches!(it, Some(Vote::Guarded { .. })));
+                let is_paused = waiting.count() >= majority(client.nodes());
+                Some(self.end(client, if is_paused { HoldOutcome::Done } else { denial }))
+            }
+            State::RecordingStep { .. } | State::Abandoned | State::Ended => {
+                Some(Outcome::Unanswered(replies.into()))
+            }
+        }
+    }
+
+    /// Steps 6 and 7.
+    fn late_reply(&mut self, client: &impl Client, late: Late<'_>, _: impl FnOnce() -> Moment) {
+        let Late { round: up_to, node, vote, .. } = late;
+        self.unanswered -= 1;
+        let is_last = matches!(self.state, State::Abandoned) && up_to == self.up_to;
+        let highest = if is_last { up_to.max(self.bounds.at_once) } else { up_to };
+        let doubt = |leftover| Effect::FindLeftover(leftover, vote.clone());
+        match *vote {
+            Vote::Released { since } => {
+                self.note_deleted(client, node, since, up_to);
+                if self.is_overdue {
+                    let again = for_all_nodes(&self.op(client, up_to), Undone::default());
+                    self.effects.extend(again.map(Effect::SendToAll));
+                    self.effects.push(doubt(Leftover::of(client.hold())));
+                }
+            }
+            Vote::Failed(_) => self.repeat_on(client, node, highest),
+            Vote::Newer { number } if number <= highest => {
+                self.effects.push(Effect::Send { node, op: self.op(client, highest) });
+            }
+            Vote::Newer { .. } => {
+                self.found.note_later(node);
+                self.effects.push(doubt(Leftover::of(client.hold())));
+            }
+            // The owner may have upgraded there, which the caller would have found out from this reply.
+            _ if vote.blocker() == Some(Blocker::Shares) => {
+                self.found.note_later(node);
+                self.effects.push(doubt(Leftover::of(client.hold()).upgrade()));
+            }
+            _ => {}
+        }
+    }
+
+    /// Step 6: a node has not replied within the node timeout. A rebuild would copy its value.
+    fn overdue(&mut self, client: &impl Client) {
+        self.is_overdue = true;
+        self.effects.push(Effect::Bury(self.op(client, self.up_to)));
+    }
+
+    fn abandon(&mut self) {
+        let is_deleting = matches!(self.state, State::Deleting | State::Lingering);
+        self.state = if is_deleting { State::Abandoned } else { State::Ended };
+    }
+
+    fn take_effects(&mut self) -> Vec<Effect> {
+        take(&mut self.effects)
     }
 }

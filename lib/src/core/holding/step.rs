@@ -11,6 +11,7 @@ use std::fmt;
 use smallvec::SmallVec;
 
 use crate::core::names::OwnerId;
+use crate::core::quorum::hold_outcome::Counts;
 use crate::core::quorum::replies::Replies;
 use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::vote::{Vote, majority};
@@ -100,6 +101,12 @@ impl fmt::Display for Step {
 /// Whether a value that was first taken at `since` belongs to an acquisition after this step.
 pub(crate) fn began_after(since: Option<u64>, step: u64) -> bool {
     step != UNKNOWN && since.is_some_and(|since| since > step)
+}
+
+/// Whether a quorum has recorded a number, by the replies to [`Op::RecordStep`](crate::core::op::Op::RecordStep).
+pub(crate) fn is_recorded(replies: &Replies) -> bool {
+    let counts = Counts::of(replies.votes());
+    counts.absent + counts.other >= majority(replies.votes().count())
 }
 
 /// What the replies to an inspection show of the acquisition that a step belongs to.

@@ -299,8 +299,11 @@ impl Round {
         }
         // A node that has a cutoff for the round names its own token as the floor.
         let cut_off = Vote::Unfenced { floor: Some(self.token) };
-        if result.is_err() && replies.votes().any(|vote| vote == Some(&cut_off)) {
-            inner.pass_cutoffs(replies, self.started);
+        if result.is_err()
+            && replies.votes().any(|vote| vote == Some(&cut_off))
+            && let Some(median) = replies.median_time()
+        {
+            inner.pass_cutoffs(median, self.started);
         }
         if result.is_err() {
             replies.votes().flatten().for_each(|vote| inner.maintenance.note(vote));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::cleanup::RETRY_FOR;
-use crate::core::holding::leftover::{Leftover, may_be_raised};
+use crate::core::holding::leftover::Leftover;
 use crate::core::holding::release::{slow_after, wait_for_release};
 use crate::core::op::Hold;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
@@ -58,14 +58,12 @@ impl Inner {
         self.search(leftover, Search { newer, ..Search::default() }, delay);
     }
 
-    /// The same if the request with these `replies` [may have raised](may_be_raised) a value. No tombstone covers that,
+    /// The same if a request may have raised the number of a value. No tombstone covers that,
     /// and the former holder is about to end.
-    pub(crate) fn delete_if_raised(self: &Arc<Self>, hold: Hold<'_>, replies: &Replies) {
-        if may_be_raised(replies.votes()) {
-            // After this time, a release that is under way does not answer that the lock was not held.
-            let delay = slow_after(self.settings.node_timeout);
-            self.search(Leftover::of(hold), Search { is_urgent: true, ..Search::default() }, delay);
-        }
+    pub(crate) fn delete_raised(self: &Arc<Self>, hold: Hold<'_>) {
+        // After this time, a release that is under way does not answer that the lock was not held.
+        let delay = slow_after(self.settings.node_timeout);
+        self.search(Leftover::of(hold), Search { is_urgent: true, ..Search::default() }, delay);
     }
 
     fn search(self: &Arc<Self>, leftover: Leftover, new: Search, delay: Duration) {

@@ -1,6 +1,5 @@
-//! Stores the [tombstone](crate::core::rebuild::tombstone) of a release that a node has not answered in time.
-//!
-//! Such a node may not have failed, so the release is not repeated. But a rebuild would copy its value meanwhile.
+//! One timer for all releases that a node has not answered. They store a [tombstone](crate::core::rebuild::tombstone)
+//! when it is due.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -8,13 +7,11 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use crate::clock::Moment;
-use crate::core::op::Op;
 use crate::redlock::Inner;
 
 /// A release that exists for as long as a node has not answered it.
 pub(crate) trait Unanswered: Send + Sync {
-    /// Notes that it is overdue. Returns its operation with this number.
-    fn overdue(&self, up_to: u64) -> Op;
+    fn overdue(self: Arc<Self>);
 }
 
 /// The releases of one client that have returned before all nodes have answered.
@@ -23,42 +20,37 @@ pub(crate) struct Overdue(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Each with the end of its time, and its number.
-    releases: VecDeque<(Moment, Weak<dyn Unanswered>, u64)>,
+    /// Each with the end of its time.
+    releases: VecDeque<(Moment, Weak<dyn Unanswered>)>,
     has_task: bool,
     /// The last one that was not answered by its time. While it exists, a node is silent.
     last: Option<Weak<dyn Unanswered>>,
 }
 
 impl Inner {
-    /// Stores the tombstone of a release, unless all nodes have answered it at the time `due`. Beside a node that
+    /// Tells a release that it is overdue, unless all nodes have answered it at the time `due`. Beside a node that
     /// is silent already, it does so at once: the process may end before that time.
-    pub(crate) fn bury_if_overdue(
-        self: &Arc<Self>,
-        due: Moment,
-        release: Weak<dyn Unanswered>,
-        up_to: u64,
-    ) {
+    pub(crate) fn check_at(self: &Arc<Self>, due: Moment, release: Weak<dyn Unanswered>) {
         let mut state = self.overdue.0.lock();
         if state.last.as_ref().is_some_and(|last| last.strong_count() > 0) {
             drop(state);
-            return self.bury_overdue(&release, up_to);
+            return report(&release);
         }
-        while state.releases.front().is_some_and(|(_, first, _)| first.strong_count() == 0) {
+        while state.releases.front().is_some_and(|(_, first)| first.strong_count() == 0) {
             state.releases.pop_front();
         }
-        state.releases.push_back((due, release, up_to));
+        state.releases.push_back((due, release));
         if !std::mem::replace(&mut state.has_task, true) {
             drop(state);
             let client = Arc::downgrade(self);
             self.background.spawn(move || run(Weak::clone(&client)));
         }
     }
+}
 
-    fn bury_overdue(&self, release: &Weak<dyn Unanswered>, up_to: u64) {
-        if let Some(unanswered) = release.upgrade() {
-            self.cleanup.bury(&unanswered.overdue(up_to));
-        }
+fn report(release: &Weak<dyn Unanswered>) {
+    if let Some(unanswered) = release.upgrade() {
+        unanswered.overdue();
     }
 }
 
@@ -74,8 +66,8 @@ async fn run(client: Weak<Inner>) {
             state.has_task = next.is_some();
             (first, next)
         };
-        if let Some((_, release, up_to)) = first {
-            inner.bury_overdue(&release, up_to);
+        if let Some((_, release)) = first {
+            report(&release);
             if release.strong_count() > 0 {
                 inner.overdue.0.lock().last = Some(release);
             }

@@ -1,31 +1,22 @@
-//! Extends a lease. A quorum of the configured nodes must confirm it.
+//! Extends locks: finds their keys, and joins the outcomes of several. `core/holding/extend.rs` decides for each.
 
-mod reclaim;
-mod round;
-
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
-use self::round::{Copier, ExtendRound};
+use super::driver::Operation;
 use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
-use crate::core::holding::refill::{Refill, to_fill};
-use crate::core::holding::step::{RELEASED, Step};
-use crate::core::op::{NewLease, Op};
-use crate::core::quorum::hold_outcome::{Counts, HoldOutcome, confirmed_for, unless_not_a_lock};
-use crate::core::quorum::replies::{Confirmed, Replies};
+use crate::core::holding::extend::{Extend, Outcome};
+use crate::core::holding::step::Step;
+use crate::core::op::NewLease;
+use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::token::FencingToken;
 use crate::error::{ConfigError, Error};
-use crate::observer::{Event, Trace};
+use crate::observer::Event;
 use crate::redlock::grant::shared_validity::Validity;
-use crate::redlock::quorum::Driver;
 use crate::redlock::{Inner, LockRef, Redlock};
-
-/// How often a round that has met a cutoff is repeated. The repetition for a value with a higher number does not count,
-/// since safety depends on it.
-const MAX_CUTOFFS: u32 = 3;
 
 /// A lease that was extended.
 #[derive(Clone, Debug)]
@@ -147,191 +138,32 @@ impl Inner {
     async fn extend_key(
         self: &Arc<Self>,
         held: &LockRef,
-        mut lease: NewLease,
+        lease: NewLease,
     ) -> Result<Extension, Error> {
-        let (started, trace) = (self.clock.now(), self.follow());
-        let mut floor = held.validity.as_ref().map_or(0, Validity::number);
-        if let Some(step) = held.follows {
-            floor = floor.max(Box::pin(self.check_step(held, step, started)).await?);
-        }
-        let mut round = self.ask_to_extend(held, (lease, floor), None, trace.as_ref()).await;
-        if let Some((acquisition, time)) = self.to_reclaim(held, lease, &round) {
-            lease = NewLease::AtLeast(time);
-            round = Box::pin(self.reclaim(held, acquisition, (time, floor), trace.as_ref())).await;
-        }
-        self.pass_cutoffs_of(&round);
-        if let Some(lease) = self.restore(held, &round) {
-            let refill =
-                Refill::after(&round.replies, self.clock.now(), self.settings.node_timeout);
-            let asked = (lease, round.highest_number());
-            round = Box::pin(self.ask_again(held, asked, refill, trace.as_ref())).await;
-            self.pass_cutoffs_of(&round);
-        }
-        let (mut again, mut cutoffs, mut has_caught_up) = (lease, 0, false);
-        loop {
-            let next = if round.was_cut_off() {
-                cutoffs += 1;
-                round.after_cutoff(again).filter(|_| cutoffs <= MAX_CUTOFFS)
-            } else {
-                round.if_behind(again).filter(|_| !std::mem::replace(&mut has_caught_up, true))
-            };
-            let Some(next) = next else { break };
-            let floor = round.highest_number();
-            again = next;
-            round = Box::pin(self.ask_to_extend(held, (again, floor), None, trace.as_ref())).await;
-            self.pass_cutoffs_of(&round);
-            if let Some((acquisition, time)) = self.to_reclaim(held, again, &round) {
-                round =
-                    Box::pin(self.reclaim(held, acquisition, (time, floor), trace.as_ref())).await;
+        let (started, floor) =
+            (self.clock.now(), held.validity.as_ref().map_or(0, Validity::number));
+        let operation = Operation::new(
+            self,
+            held.clone(),
+            Extend::new(held.follows, lease, floor, self.settings.drift),
+        );
+        let (outcome, now) = operation.run(started, || ()).await;
+        let report =
+            |outcome| self.event(&Event::Extended { outcome, took: now.saturating_since(started) });
+        match outcome {
+            Outcome::Extended { valid_until, step } => {
+                report(HoldOutcome::Done);
+                self.extended(held, valid_until, Step::one(step))
+            }
+            Outcome::Failed { why, replies } => {
+                report(why);
+                Err(self.hold_error("extend", why, &replies))
+            }
+            Outcome::Expired => {
+                report(HoldOutcome::Unavailable);
+                Err(Error::Lost)
             }
         }
-        if held.follows.is_some_and(|step| round.began_after(step) >= self.quorum()) {
-            round.outcome = HoldOutcome::NotHeld;
-        }
-        let ExtendRound { outcome, replies, copier, .. } = &round;
-        let (outcome, took) = (*outcome, self.clock.now().saturating_since(started));
-        self.event(&Event::Extended { outcome, took });
-        if round.ended_early {
-            // The validity has ended before the next try.
-            return Err(Error::Lost);
-        }
-        if outcome != HoldOutcome::Done {
-            self.delete_if_raised(held.hold(), replies);
-            return Err(self.hold_error("extend", outcome, replies));
-        }
-        let mut confirmed = confirmed_for(replies.counted(), self.nodes.len()).unwrap_or_default();
-        if let (NewLease::AtLeast(lease), false) = (lease, held.min_hold.is_zero()) {
-            // The key lasts for the minimum. An outage must end the validity as soon as without one.
-            confirmed = confirmed.min(lease);
-        }
-        let valid_until = self.settings.drift.valid_until(round.started, confirmed);
-        let extension = self.extended(held, valid_until, Step::one(copier.number))?;
-        if let Some(lock) = round.lock(held, valid_until) {
-            let _ = copier.lock.set((lock, Confirmed::by(replies)));
-            for (node, vote) in replies.votes_by_slots().enumerate() {
-                if let Some(vote) = vote {
-                    copier.replied(node, vote, replies.slots_of(node));
-                }
-            }
-        }
-        Ok(extension)
-    }
-
-    fn pass_cutoffs_of(&self, round: &ExtendRound) {
-        if round.was_cut_off() {
-            self.pass_cutoffs(&round.replies, round.started);
-        }
-    }
-
-    /// Asks again after the free nodes were sent copies. If rivals' attempts have kept these away, it repeats both.
-    async fn ask_again(
-        self: &Arc<Self>,
-        held: &LockRef,
-        (mut lease, floor): (NewLease, u64),
-        mut refill: Refill,
-        trace: Option<&Arc<dyn Trace>>,
-    ) -> ExtendRound {
-        loop {
-            let round = self.ask_to_extend(held, (lease, floor), Some(&mut refill), trace).await;
-            if !round.ended_early || held.has_expired(self.clock.now()) {
-                return round;
-            }
-            lease = self.restore(held, &round).unwrap_or(lease);
-        }
-    }
-
-    /// One round, whose number is not below `floor`.
-    fn ask_to_extend<'a>(
-        self: &'a Arc<Self>,
-        held: &'a LockRef,
-        (lease, floor): (NewLease, u64),
-        refill: Option<&'a mut Refill>,
-        trace: Option<&'a Arc<dyn Trace>>,
-    ) -> impl Future<Output = ExtendRound> {
-        self.ask_to_confirm(
-            held,
-            move |number| held.hold().extend(number, lease),
-            floor,
-            refill,
-            trace,
-        )
-    }
-
-    /// The same with the operation that `op` returns for the number.
-    async fn ask_to_confirm(
-        self: &Arc<Self>,
-        held: &LockRef,
-        op: impl FnOnce(u64) -> Op,
-        floor: u64,
-        refill: Option<&mut Refill>,
-        trace: Option<&Arc<dyn Trace>>,
-    ) -> ExtendRound {
-        let (started, number) = (self.clock.now(), self.number().max(floor));
-        held.record_extension(number);
-        let copier =
-            Arc::new(Copier { inner: Arc::clone(self), number, started, lock: OnceLock::new() });
-        let late = Arc::clone(&copier);
-        let not_after = started + self.settings.node_timeout;
-        let driver = Driver::with_late_details(not_after, move |node, vote, details| {
-            if let Some((_, confirmed)) = late.lock.get() {
-                late.replied(node, confirmed.judge(vote, details), details.slots.as_deref());
-            }
-        });
-        let mut driver = driver.traced(trace);
-        driver.send(&self.nodes, &op(number));
-        let granted = held.share.as_deref().filter(|_| held.validity.is_some());
-        let mut replies = Replies::of_extension(self.nodes.len(), started, granted);
-        let verdict = |replies: &Replies| {
-            let outcome = Counts::of(replies.counted()).extend()?;
-            // The missing replies may show which slots are stray.
-            let is_open = replies.pending() > 0
-                && replies.has_other_slots()
-                && !(outcome == HoldOutcome::Done && replies.rules_out_other_slots());
-            unless_not_a_lock(outcome, replies).filter(|_| !is_open)
-        };
-        let clock = &*self.clock;
-        let is_due =
-            |replies: &Replies| refill.as_ref().is_some_and(|it| it.is_due(replies, clock.now()));
-        let ends = |replies: &Replies| match verdict(replies) {
-            None if is_due(replies) => Some(None),
-            outcome => outcome.map(Some),
-        };
-        let (mut outcome, mut ended_early) =
-            (driver.outcome(clock, &mut replies, ends).await, false);
-        if let (Some(None), Some(refill)) = (outcome, refill) {
-            driver.shorten(refill.next_try(clock.now()));
-            outcome = Some(driver.outcome(clock, &mut replies, verdict).await);
-            ended_early = outcome == Some(Some(HoldOutcome::Unavailable));
-        }
-        replies.votes().flatten().for_each(|vote| self.maintenance.note(vote));
-        if replies.needs_check() {
-            self.maintenance_due.notify_one();
-        }
-        let outcome = outcome.flatten().unwrap_or(HoldOutcome::Unavailable);
-        ExtendRound { started, outcome, ended_early, replies, copier, _driver: driver }
-    }
-
-    /// Copies a valid lock to free nodes if too few of the nodes that have it answer. Returns the lease for
-    /// another round, unless that can't succeed.
-    ///
-    /// Only the holder knows that the lock was held without a gap. The nodes don't show whether it has expired.
-    fn restore(self: &Arc<Self>, held: &LockRef, round: &ExtendRound) -> Option<NewLease> {
-        let end = held.end_of_validity().filter(|_| round.outcome == HoldOutcome::Unavailable)?;
-        let replies = &round.replies;
-        let lacking = to_fill(replies)?;
-        // Without a grant, the slots come from the nodes.
-        let is_by_name = held.validity.is_none() && held.share.is_some();
-        if is_by_name && !replies.rules_out_other_slots() {
-            return None;
-        }
-        let lock = round.lock(held, end)?;
-        // The owner may have released the lock by this step, and given up the extension.
-        let step = held.follows.filter(|step| *step > RELEASED);
-        for node in lacking {
-            self.send_copy(&lock, node, step.unwrap_or(lock.number).min(lock.number));
-        }
-        let longest = round.extensions().map(|(remaining, _)| remaining).max()?;
-        Some(NewLease::AtLeast(longest))
     }
 
     /// Extends the validity, unless the lock was lost, released or passed on meanwhile.

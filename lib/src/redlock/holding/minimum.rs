@@ -45,7 +45,7 @@ impl Redlock {
     fn finish_all_in_background(&self, locks: &[LockRef]) {
         let finish = || {
             for held in locks {
-                self.group(&held.resource).release_in_background(held.clone());
+                self.group(&held.resource).release_in_background(held);
             }
         };
         match locks {

@@ -1,18 +1,22 @@
-//! Releases locks: finds their keys, and joins the outcomes of several. `rounds.rs` releases one of them.
+//! Releases locks: finds their keys, and joins the outcomes of several. `core/holding/release.rs` decides for each.
 
-mod rounds;
-
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::driver::{Caller, Operation};
+use crate::core::holding::release::{Outcome, Release};
 use crate::core::holding::step::{RELEASED, Step};
 use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::quorum::replies::Replies;
 use crate::core::shared::Access;
 use crate::core::stored::revocation::is_holder_refused;
-use crate::core::vote::Vote;
+use crate::core::vote::{Report, Vote};
 use crate::error::Error;
+use crate::observer::Event;
+use crate::redlock::background::cleanup::RETRY_FOR;
+use crate::redlock::waiting::AfterRelease;
 use crate::redlock::{Grant, Inner, LockRef, Redlock, quorum};
 
 impl Redlock {
@@ -40,7 +44,7 @@ impl Redlock {
     /// Releases a lock in the background.
     pub(crate) fn release_in_background(&self, grant: &Grant) {
         for held in LockRef::from(grant).take_apart() {
-            self.group(&held.resource).release_in_background(held);
+            self.group(&held.resource).release_in_background(&held);
         }
     }
 
@@ -165,6 +169,76 @@ pub struct Released {
 }
 
 impl Inner {
+    /// Releases a lock on all nodes in the background.
+    pub(in crate::redlock) fn release_in_background(&self, held: &LockRef) {
+        let (present, now) = (self.number(), self.clock.now());
+        let bounds = held.bounds(now, present);
+        let mut release = Release::new(self.nodes.len(), bounds, now, present);
+        if let Some(after_release) = self.prepare(held, &mut release, bounds.at_once) {
+            let op = release.op(&Caller { inner: self, held }, bounds.at_once);
+            for node in 0..self.nodes.len() {
+                self.cleanup.send(node, op.clone(), RETRY_FOR, None);
+            }
+            after_release();
+        }
+    }
+
+    /// Ends the validity, and looks for the next waiter of this process. `None` if another section of the process
+    /// has the lock, with the same owner id on the nodes.
+    fn prepare(&self, held: &LockRef, release: &mut Release, up_to: u64) -> Option<AfterRelease> {
+        // Another client may acquire the lock as soon as the release is sent.
+        if !held.end(up_to) {
+            return None;
+        }
+        self.freed_slots.record(held.hold());
+        self.copies.cancel(held.hold(), held.follows);
+        let mut after_release: AfterRelease = Box::new(|| ());
+        if let Some(queue) = self.waiting.queue(&held.resource).filter(|_| release.publish) {
+            let op = release.op(&Caller { inner: self, held }, up_to);
+            (release.publish, after_release) = queue.before_release(up_to, op);
+        }
+        Some(after_release)
+    }
+
+    async fn release_key(
+        self: &Arc<Self>,
+        held: LockRef,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        let started = self.clock.now();
+        let (operation, mut after_release) = {
+            let present = self.tokens.lock().number(started);
+            let bounds = held.bounds(started, present);
+            let mut release = Release::new(self.nodes.len(), bounds, started, present);
+            let Some(after_release) = self.prepare(&held, &mut release, bounds.first) else {
+                return Err(Error::NotHeld { report: Report::default() });
+            };
+            (Operation::new(self, held, release), Some(after_release))
+        };
+        let sent = move || after_release.take().map_or((), |then| then());
+        let (outcome, now) = operation.run(started, sent).await;
+        let report = |outcome, since: Option<u64>| {
+            let held = since.map(|since| age.unwrap_or_else(|| self.age(since)));
+            let took = now.saturating_since(started);
+            self.event(&Event::Released { outcome: Some(outcome), held, took });
+            held
+        };
+        match outcome {
+            Outcome::Released { since, rest, has_met_shares } => {
+                let held_for = report(HoldOutcome::Done, since);
+                Ok(Ended { held_for, rest: rest.map(Step::one), has_met_shares })
+            }
+            Outcome::Failed { why, since, replies } => {
+                report(why, since);
+                Err(self.hold_error("release", why, &replies))
+            }
+            Outcome::Outdated(step) => Err(Error::StepOutdated { step: Step::one(step) }),
+            Outcome::Unanswered(replies) => {
+                Err(Error::unavailable(quorum::report(&self.nodes, replies.votes())))
+            }
+        }
+    }
+
     /// The error of an extension or a release with this outcome.
     pub(crate) fn hold_error(
         &self,

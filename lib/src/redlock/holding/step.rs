@@ -2,16 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::clock::Moment;
-use crate::core::holding::step::{Sighting, Step};
+use crate::core::holding::step::{Sighting, Step, is_recorded};
 use crate::core::names::Resource;
 use crate::core::op::{Hold, Op};
-use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
 use crate::core::quorum::replies::Replies;
 use crate::core::shared::Access;
 use crate::core::vote::Vote;
 use crate::error::Error;
-use crate::observer::Event;
 use crate::redlock::grant::lock_ref::Part;
 use crate::redlock::{Grant, Inner, LockRef, quorum};
 
@@ -76,37 +73,11 @@ impl Inner {
         (Sighting::of(&replies, hold.owner, step), replies)
     }
 
-    /// Fails if the owner has acquired the lock again after this step, so that an extension must leave it as it is.
-    /// Otherwise returns the highest number that the nodes have shown for it.
-    pub(crate) async fn check_step(
-        &self,
-        held: &LockRef,
-        step: u64,
-        started: Moment,
-    ) -> Result<u64, Error> {
-        let enough = |seen: &Sighting| seen.is_replaced().is_some();
-        let (seen, replies) = self.look(held.hold(), step, enough).await;
-        let failed = replies.votes().filter(|vote| matches!(vote, Some(Vote::Failed(_))));
-        let outcome = if failed.count() >= self.quorum() {
-            HoldOutcome::Unavailable
-        } else if seen.is_replaced() == Some(true) {
-            HoldOutcome::NotHeld
-        } else {
-            return Ok(seen.highest);
-        };
-        self.event(&Event::Extended { outcome, took: self.clock.now().saturating_since(started) });
-        Err(self.hold_error("extend", outcome, &replies))
-    }
-
     /// The step for a number that nodes have shown. Only one of them may know it, so a quorum records it first.
     pub(crate) async fn record_step(&self, key: &Resource, number: u64) -> Result<Step, Error> {
         let (mut replies, mut driver) =
             (Replies::new(self.nodes.len(), self.clock.now()), self.driver());
         driver.send(&self.nodes, &Op::RecordStep { lock: key.clone(), number });
-        let is_recorded = |replies: &Replies| {
-            let counts = Counts::of(replies.votes());
-            counts.absent + counts.other >= self.quorum()
-        };
         let is_done =
             |replies: &Replies| (is_recorded(replies) || replies.pending() == 0).then_some(());
         driver.outcome(&*self.clock, &mut replies, is_done).await;

@@ -14,7 +14,8 @@ use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::Marked;
 use crate::core::names::{Resource, note};
 use crate::core::operator::survey::{Acquisition, Owner, Seen, leftovers, owners};
-use crate::core::vote::{Fault, FaultKind, Vote};
+use crate::core::quorum::replies::Replies;
+use crate::core::vote::{Fault, FaultKind, Reply, Vote};
 use crate::error::{ConfigError, Error};
 use crate::node::{RecoveryClient, serves};
 use crate::redlock::{Inner, quorum};
@@ -134,11 +135,13 @@ impl Inner {
         Ok(all.into_iter().enumerate().filter_map(|(node, it)| Some((node, it.ok()?))).collect())
     }
 
-    /// Whether a quorum of nodes waits after a loss of data.
-    pub(crate) async fn is_paused(&self) -> bool {
+    /// Adds the vote that each node's marker allows to the `replies`.
+    pub(crate) async fn ask_markers(&self, replies: &mut Replies) {
         let all = (0..self.nodes.len()).map(|node| self.voter(node, self.settings.node_timeout));
-        let all = join_all(all).await;
-        all.iter().filter(|it| matches!(it, Err(Vote::Guarded { .. }))).count() >= self.quorum()
+        for (node, voter) in join_all(all).await.into_iter().enumerate() {
+            let vote = voter.err().unwrap_or(Vote::Pong);
+            replies.record(node, Reply::without_clock(vote), self.clock.now());
+        }
     }
 
     /// The owners of a lock that are revoked, as far as the nodes that answer show it.

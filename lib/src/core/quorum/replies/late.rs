@@ -10,6 +10,7 @@ use crate::core::shared::Slots;
 use crate::core::vote::Vote;
 
 /// The slots and generations that the quorum has shown.
+#[derive(Clone)]
 pub(crate) struct Confirmed {
     /// Those of the first 64 nodes that belong to it, a bit each.
     pub(crate) nodes: u64,

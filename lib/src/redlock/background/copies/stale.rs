@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 
 use super::HeldLock;
-use crate::clock::Moment;
+use crate::clock::{Moment, WallTime};
 use crate::core::holding::stale_writer::Blocked;
 use crate::core::op::Op;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
@@ -32,13 +32,11 @@ impl Inner {
 
     /// Makes the next numbers higher than the cutoffs that a request may meet. The token clock is behind the nodes by
     /// up to a round trip, so a distant client would otherwise be cut off again. The last round began at `started`.
-    pub(in crate::redlock) fn pass_cutoffs(&self, replies: &Replies, started: Moment) {
-        if let Some(median) = replies.median_time() {
-            self.align(started, median);
-            let now = self.clock.now();
-            let lead = now.saturating_since(started).max(LEAST_LEAD);
-            self.tokens.lock().pass(now, median.plus(lead).as_micros());
-        }
+    pub(in crate::redlock) fn pass_cutoffs(&self, median: WallTime, started: Moment) {
+        self.align(started, median);
+        let now = self.clock.now();
+        let lead = now.saturating_since(started).max(LEAST_LEAD);
+        self.tokens.lock().pass(now, median.plus(lead).as_micros());
     }
 
     /// Deletes the keys of attempts whose tokens are not above that of the grant.

@@ -222,7 +222,7 @@ impl Hold {
                 let whole = term.grant.whole();
                 let group = self.redlock.group(&whole.resource);
                 group.release_exclusive(&whole, None);
-                group.release_in_background(whole.entry(Access::Read));
+                group.release_in_background(&whole.entry(Access::Read));
             }
             State::Converting(term) => self.finish_in_background(&term),
             State::Ended => {}

@@ -42,7 +42,7 @@ impl<'a> RevocationCheck<'a> {
                 if is_refusal(&reply.vote) {
                     let locks = std::mem::take(&mut *unreleased.lock());
                     for held in locks {
-                        client.group(&held.resource).release_in_background(held);
+                        client.group(&held.resource).release_in_background(&held);
                     }
                 }
             };

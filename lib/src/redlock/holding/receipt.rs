@@ -1,20 +1,11 @@
-//! Reclaims a lock on a single node that waits, since it may have lost data.
-//!
-//! Invariant: like any extension, a reclaim counts only if its reply arrives within the validity. So the lock was never
-//! free.
+//! The receipt of a grant, with which a holder reclaims its lock on a single node that has lost it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use super::round::ExtendRound;
 use crate::core::holding::receipt::{Acquisition, Receipt};
-use crate::core::op::{NewLease, Op};
-use crate::core::stored::minimum::rest;
 use crate::core::token::{FencingToken, TOKENS_PER_GRANT};
-use crate::core::vote::Vote;
-use crate::observer::Trace;
 use crate::redlock::grant::lock_ref::Part;
-use crate::redlock::{Grant, Inner, LockRef};
+use crate::redlock::{Grant, LockRef};
 
 impl Grant {
     /// The receipt of this grant; `None` for a permit of format 2.
@@ -53,7 +44,7 @@ impl LockRef {
     }
 
     /// The token and the slots, by the grant or by the caller.
-    fn acquisition(&self) -> Option<Arc<Acquisition>> {
+    pub(super) fn acquisition(&self) -> Option<Arc<Acquisition>> {
         if self.validity.is_none() {
             // The writer of an upgrade is named like that of a whole lock.
             let is_shared =
@@ -64,44 +55,5 @@ impl LockRef {
         // The nodes don't know the tokens of sections that got the lock from another one.
         let passed = if slots.is_none() { token % u64::from(TOKENS_PER_GRANT) } else { 0 };
         Some(Arc::new(Acquisition { token: FencingToken::new(token - passed), slots }))
-    }
-}
-
-impl Inner {
-    /// The acquisition and the lease for a reclaim, if this round has found that the node waits.
-    pub(super) fn to_reclaim(
-        &self,
-        held: &LockRef,
-        lease: NewLease,
-        round: &ExtendRound,
-    ) -> Option<(Arc<Acquisition>, Duration)> {
-        let is_guarded = |vote| matches!(vote, Some(&Vote::Guarded { remaining: Some(_), .. }));
-        if !round.replies.votes().all(is_guarded) || !self.maintenance.has_format_4() {
-            return None;
-        }
-        let left = Some(self.remaining(held.end_of_validity()?)).filter(|left| !left.is_zero())?;
-        let most = self.max_lease();
-        Some((held.acquisition()?, lease.apply_to(left.min(most), most)))
-    }
-
-    /// One round, whose number is not below `floor`.
-    pub(super) async fn reclaim(
-        self: &Arc<Self>,
-        held: &LockRef,
-        acquisition: Arc<Acquisition>,
-        (lease, floor): (Duration, u64),
-        trace: Option<&Arc<dyn Trace>>,
-    ) -> ExtendRound {
-        let since = acquisition.token.as_u64();
-        let op = |number| Op::Reclaim {
-            lock: held.resource.clone(),
-            owner: held.owner.clone(),
-            slots: acquisition.slots.clone(),
-            number,
-            since,
-            lease: lease.max(rest(held.min_hold, since, number)),
-        };
-        // The token does not raise the number: a caller may have made it up.
-        self.ask_to_confirm(held, op, floor, None, trace).await
     }
 }

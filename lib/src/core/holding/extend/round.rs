@@ -1,0 +1,96 @@
+//! What the replies to one round of an extension show.
+
+use std::time::Duration;
+
+use crate::core::holding::machine::Confirmation;
+use crate::core::holding::step::began_after;
+use crate::core::op::{Hold, NewLease};
+use crate::core::quorum::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
+use crate::core::quorum::replies::{Confirmed, Replies};
+use crate::core::time::Moment;
+use crate::core::vote::Vote;
+
+/// The outcome, once missing replies can't change it.
+pub(super) fn verdict(replies: &Replies) -> Option<HoldOutcome> {
+    let outcome = Counts::of(replies.counted()).extend()?;
+    // The missing replies may show which slots are stray.
+    let is_open = replies.pending() > 0
+        && replies.has_other_slots()
+        && !(outcome == HoldOutcome::Done && replies.rules_out_other_slots());
+    unless_not_a_lock(outcome, replies).filter(|_| !is_open)
+}
+
+/// A round that has ended.
+pub(super) struct Round {
+    pub(super) number: u64,
+    pub(super) outcome: HoldOutcome,
+    pub(super) replies: Replies,
+}
+
+impl Round {
+    /// The remaining lease and the `since` of the extensions that count. If none does, those with other slots.
+    pub(super) fn extensions(&self) -> impl Iterator<Item = (Duration, Option<u64>)> {
+        let has_none = Counts::of(self.replies.counted()).done == 0;
+        let votes = self.replies.votes().zip(self.replies.counted());
+        votes.filter_map(move |(vote, counted)| match (vote?, counted?) {
+            (Vote::Extended { remaining, since }, Vote::Extended { .. }) => {
+                Some((*remaining, *since))
+            }
+            (Vote::Extended { remaining, since }, Vote::Unfenced { .. }) if has_none => {
+                Some((*remaining, *since))
+            }
+            _ => None,
+        })
+    }
+
+    /// Whether it has failed, and a node has had a [cutoff](crate::core::stored::stale) for it.
+    pub(super) fn was_cut_off(&self) -> bool {
+        let cut_off = Vote::Guarded { remaining: Some(Duration::ZERO), taken: false };
+        self.outcome == HoldOutcome::Unavailable
+            && self.replies.votes().any(|vote| vote == Some(&cut_off))
+    }
+
+    /// The lease for another round, if this one was cut off.
+    pub(super) fn after_cutoff(&self, asked: NewLease) -> Option<NewLease> {
+        let longest = self.was_cut_off().then(|| self.extensions().map(|(left, _)| left).max())?;
+        Some(longest.map_or(asked, NewLease::AtLeast))
+    }
+
+    /// The highest number of the round and of the values that it has extended.
+    pub(super) fn highest_number(&self) -> u64 {
+        let votes = self.replies.votes().enumerate();
+        let extended = votes.filter(|(_, vote)| matches!(vote, Some(Vote::Extended { .. })));
+        extended.filter_map(|(node, _)| self.replies.number_of(node)).fold(self.number, u64::max)
+    }
+
+    /// The lease for another round, if this one has succeeded with a lower number than the lock has. It may have counted
+    /// a value of an earlier acquisition, whose release is still under way.
+    pub(super) fn if_behind(&self, asked: NewLease) -> Option<NewLease> {
+        let is_behind = self.outcome == HoldOutcome::Done && self.highest_number() > self.number;
+        let longest = self.extensions().map(|(left, _)| left).max().filter(|_| is_behind)?;
+        Some(if let NewLease::LongerBy(_) = asked { NewLease::AtLeast(longest) } else { asked })
+    }
+
+    /// On how many nodes it has extended an acquisition after this step.
+    pub(super) fn began_after(&self, step: u64) -> usize {
+        self.extensions().filter(|(_, since)| began_after(*since, step)).count()
+    }
+
+    /// The lock, for copies. `None` if no node has it, or if another Redlock library wrote its key.
+    pub(super) fn lock(
+        &self,
+        hold: Hold<'_>,
+        valid_until: Moment,
+    ) -> Option<(Confirmation, Confirmed)> {
+        let confirmed = Confirmed::by(&self.replies);
+        let lock = Confirmation {
+            share: self.replies.agreed_slots().or(hold.share).cloned(),
+            since: self.extensions().filter_map(|(_, since)| since).min()?,
+            number: self.number,
+            valid_until,
+            nodes: confirmed.nodes,
+            has_all_slots: confirmed.has_all_slots,
+        };
+        Some((lock, confirmed))
+    }
+}

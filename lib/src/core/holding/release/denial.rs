@@ -1,0 +1,126 @@
+//! Decides whether a release may answer that the lock was not held.
+
+use std::time::Duration;
+
+use crate::core::holding::copies::FIRST_PAUSE;
+use crate::core::holding::step::UNKNOWN;
+use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
+use crate::core::quorum::replies::Replies;
+use crate::core::stored::codes::Blocker;
+use crate::core::vote::{FaultKind, Vote};
+
+/// The clocks of two clients differ by less than this many microseconds.
+const MOST_APART: u64 = 1_000_000;
+
+/// A reply to a release is slow after this time. With the default timeout, that is when the next holder may begin to
+/// delete values.
+pub(crate) fn slow_after(node_timeout: Duration) -> Duration {
+    FIRST_PAUSE.max(node_timeout / 60)
+}
+
+/// Whether a node with this slow reply may have had the lock when its release was sent, and the next holder has deleted
+/// it. That is ruled out if the node has a lock from well before the `present` number.
+pub(crate) fn may_have_had_it(vote: &Vote, present: u64) -> bool {
+    match vote.blocker() {
+        Some(Blocker::Holder(since)) => since.saturating_add(MOST_APART) > present,
+        Some(_) => true,
+        None => *vote == Vote::Absent,
+    }
+}
+
+/// How long a client waits before it deletes a lock whose release by another client is under way. That release would
+/// otherwise answer that the lock was not held.
+pub(crate) fn wait_for_release(node_timeout: Duration) -> Duration {
+    node_timeout / 5
+}
+
+const fn is_of_connection(kind: FaultKind) -> bool {
+    matches!(
+        kind,
+        FaultKind::Timeout | FaultKind::Refused | FaultKind::Unreachable | FaultKind::Disconnected
+    )
+}
+
+/// The outcome of a release whose `replies` say that the lock is not held, without the nodes that don't vote by the
+/// `pings` that followed it. `None` if that is not known yet. `found` says for each node whether it has deleted the lock
+/// by now, and whether its reply leaves that open, such as a late one that has shown a later value.
+pub(crate) fn on_voters(
+    (replies, up_to): (&Replies, u64),
+    found: impl Iterator<Item = (bool, bool)>,
+    pings: &Replies,
+) -> Option<HoldOutcome> {
+    let (mut counts, mut is_any_silent) = (Counts::default(), false);
+    // A node whose rebuild has seen the number of the release may have answered that before it voted again.
+    let is_rebuilt = |node| {
+        up_to != UNKNOWN && pings.number_of(node).is_some_and(|floor_base| floor_base >= up_to)
+    };
+    let voting = pings.voting().enumerate().map(|(node, votes)| votes && !is_rebuilt(node));
+    for (((vote, (has_deleted, has_later)), ping), votes) in
+        replies.votes().zip(found).zip(pings.votes()).zip(voting)
+    {
+        let has_failed = |vote| matches!(vote, Some(&Vote::Failed(_)));
+        let is_hidden = vote.and_then(Vote::blocker) == Some(Blocker::Placeholder);
+        let is_silent =
+            has_later || is_hidden || has_failed(vote) || vote.is_none() && has_failed(ping);
+        // A ping is a write, which a full server refuses. A failure of the connection shows nothing.
+        let has_refused =
+            matches!(ping, Some(Vote::Failed(fault)) if !is_of_connection(fault.kind));
+        is_any_silent |= is_silent;
+        *if has_deleted {
+            &mut counts.done
+        } else if ping.is_none() && !is_silent {
+            &mut counts.pending
+        } else if is_silent || !votes && !has_refused {
+            &mut counts.unknown
+        } else {
+            &mut counts.absent
+        } += 1;
+    }
+    match counts.release()? {
+        // No node has the lock any more, unless one is silent.
+        HoldOutcome::Unavailable if !is_any_silent && counts.pending > 0 => None,
+        HoldOutcome::Unavailable if !is_any_silent && counts.done > 0 => Some(HoldOutcome::Done),
+        HoldOutcome::Unavailable if !is_any_silent => Some(HoldOutcome::NotHeld),
+        outcome => Some(outcome),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::quorum::replies::Details;
+    use crate::core::time::Moment;
+    use crate::core::vote::Reply;
+
+    /// The outcome if one node has deleted the lock, one is free, and the last one has this vote and this floor base.
+    fn outcome(last: Vote, floor_base: u64) -> Option<HoldOutcome> {
+        let now = Moment::default();
+        let (mut replies, mut pings) = (Replies::new(3, now), Replies::new(3, now));
+        for (node, vote) in
+            [Vote::Released { since: None }, Vote::Absent, last].into_iter().enumerate()
+        {
+            replies.record(node, Reply::without_clock(vote), now);
+            let details =
+                Details { number: (node == 2).then_some(floor_base), ..Details::default() };
+            pings.record_with(node, Reply::without_clock(Vote::Pong), details, now);
+        }
+        let found = [(true, false), (false, false), (false, false)];
+        on_voters((&replies, 10), found.into_iter(), &pings)
+    }
+
+    #[test]
+    fn neither_a_placeholder_nor_a_node_that_was_just_rebuilt_denies_a_release() {
+        let placeholder = Vote::blocked_by(Blocker::Placeholder, Duration::ZERO);
+        assert_eq!(outcome(Vote::Absent, 9), Some(HoldOutcome::NotHeld));
+        assert_eq!(outcome(Vote::Absent, 10), Some(HoldOutcome::Done));
+        assert_eq!(outcome(placeholder, 9), Some(HoldOutcome::Done));
+    }
+
+    #[test]
+    fn only_an_older_holder_shows_that_a_slow_node_lacked_the_lock() {
+        let held = |since| Vote::Held { remaining: None, since: Some(since) };
+        assert!(may_have_had_it(&Vote::Absent, 9_000_000));
+        assert!(may_have_had_it(&held(8_500_000), 9_000_000));
+        assert!(!may_have_had_it(&held(7_000_000), 9_000_000));
+    }
+}

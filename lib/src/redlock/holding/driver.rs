@@ -1,0 +1,218 @@
+//! Runs the [state machine](crate::core::holding::machine) of an extension or a release on the nodes.
+//!
+//! Invariant: the machine is not locked while a command is sent, since a node may reply within that call.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::clock::Moment;
+use crate::core::holding::machine::{Client, Confirmation, Effect, Late, Machine, Request, Wait};
+use crate::core::holding::receipt::Acquisition;
+use crate::core::op::Hold;
+use crate::core::quorum::replies::Replies;
+use crate::core::shared::Access;
+use crate::redlock::background::cleanup::RETRY_FOR;
+use crate::redlock::background::copies::{Gap, HeldLock};
+use crate::redlock::background::overdue::Unanswered;
+use crate::redlock::quorum::Driver;
+use crate::redlock::waiting::with_queue;
+use crate::redlock::{Inner, LockRef};
+
+/// One extension or release. It exists until the last node has replied.
+pub(super) struct Operation<M> {
+    inner: Arc<Inner>,
+    held: LockRef,
+    machine: Mutex<M>,
+}
+
+/// Tells the machine if the future is dropped during a round.
+struct Awaited<'a, M: Machine>(&'a Mutex<M>);
+
+impl<M: Machine> Drop for Awaited<'_, M> {
+    fn drop(&mut self) {
+        self.0.lock().abandon();
+    }
+}
+
+impl<M: Machine + Send + 'static> Operation<M> {
+    pub(super) fn new(inner: &Arc<Inner>, held: LockRef, machine: M) -> Arc<Self> {
+        Arc::new(Self { inner: Arc::clone(inner), held, machine: Mutex::new(machine) })
+    }
+
+    /// Runs the rounds from `now` on, and calls `sent` after each request. Returns the outcome and its time.
+    pub(super) async fn run(
+        self: &Arc<Self>,
+        mut now: Moment,
+        mut sent: impl FnMut(),
+    ) -> (M::Outcome, Moment) {
+        let trace = self.inner.follow();
+        loop {
+            let (request, mut replies) = self.step(|machine, it| machine.begin_round(it, now));
+            let not_after = now + self.inner.settings.node_timeout;
+            let driver = match &request {
+                Request::Change { op, round } => {
+                    if let Some(number) = op.confirms() {
+                        self.held.record_extension(number);
+                    }
+                    Some((self.driver_for(*round, not_after).traced(trace.as_ref()), op))
+                }
+                Request::Question(op) => Some((Driver::new(not_after), op)),
+                Request::Markers => None,
+            };
+            if let Some((driver, op)) = driver {
+                driver.send(&self.inner.nodes, op);
+                sent();
+                self.collect(driver, &mut replies).await;
+            } else {
+                Box::pin(self.inner.ask_markers(&mut replies)).await;
+            }
+            now = self.inner.clock.now();
+            if let Some(outcome) = self.step(|machine, it| machine.end_round(it, replies, now)) {
+                return (outcome, now);
+            }
+        }
+    }
+
+    fn driver_for(self: &Arc<Self>, round: u64, not_after: Moment) -> Driver {
+        let this = Arc::clone(self);
+        Driver::with_late_details(not_after, move |node, vote, details| {
+            let late = Late { round, node, vote, details };
+            this.step(|machine, it| machine.late_reply(it, late, || this.inner.clock.now()));
+        })
+    }
+
+    /// Passes replies to the machine until the round is over. The drop of the `driver` makes the others late.
+    async fn collect(self: &Arc<Self>, mut driver: Driver, replies: &mut Replies) {
+        let awaited = Awaited(&self.machine);
+        let change = |replies: &mut Replies, node, now| {
+            let wait = self.step(|machine, it| machine.reply(it, replies, node, now));
+            (wait != Wait::On).then_some(wait)
+        };
+        loop {
+            match driver.decide(&*self.inner.clock, replies, change).await {
+                Some(Wait::Until(time)) => driver.shorten(time),
+                Some(_) => break,
+                None => break self.machine.lock().time_out(replies),
+            }
+        }
+        std::mem::forget(awaited);
+    }
+
+    /// Calls the machine, and performs its effects.
+    fn step<T>(self: &Arc<Self>, call: impl FnOnce(&mut M, &Caller<'_>) -> T) -> T {
+        let mut machine = self.machine.lock();
+        let caller = Caller { inner: &self.inner, held: &self.held };
+        let (result, effects) = (call(&mut machine, &caller), machine.take_effects());
+        drop(machine);
+        if !effects.is_empty() {
+            self.perform(effects);
+        }
+        result
+    }
+
+    fn perform(self: &Arc<Self>, effects: Vec<Effect>) {
+        let Self { inner, held, .. } = &**self;
+        for effect in effects {
+            match effect {
+                Effect::Send { node, op } => inner.cleanup.send(node, op, RETRY_FOR, None),
+                Effect::Repeat { node, op } => inner.cleanup.send_again(node, op, RETRY_FOR),
+                Effect::SendToAll(op) => inner.cleanup.send_to_all(&op),
+                Effect::Bury(op) => inner.cleanup.bury(&op),
+                Effect::CheckAt(due) => inner.check_at(due, Arc::<Self>::downgrade(self)),
+                Effect::ReleaseReader(up_to) => {
+                    inner.release_in_background(&held.entry(Access::Read).following(Some(up_to)));
+                }
+                Effect::NoteSubscribers { node, count } => {
+                    with_queue(inner, &held.resource, Arc::clone).published_to(node, count);
+                }
+                Effect::ValidUntil(end) => {
+                    if let Some(validity) = &held.validity {
+                        validity.extend(end, inner.clock.now());
+                    }
+                }
+                Effect::Copy { lock, node, number } => {
+                    inner.send_copy(&held_lock(held, lock), node, number);
+                }
+                Effect::CopyLater { lock, node, vote } => {
+                    inner.copy_later(held_lock(held, lock), Gap::after(node, &vote));
+                }
+                Effect::NoteGuard(vote) => inner.maintenance.note(&vote),
+                Effect::CheckNodes => inner.maintenance_due.notify_one(),
+                Effect::FindLeftover(leftover, vote) => inner.delete_leftover(leftover, &vote),
+                Effect::FindRaised => inner.delete_raised(held.hold()),
+                Effect::PassNumber(number) => inner.tokens.lock().pass(inner.clock.now(), number),
+                Effect::PassCutoffs { median, started } => inner.pass_cutoffs(median, started),
+            }
+        }
+    }
+}
+
+impl<M: Machine + Send + 'static> Unanswered for Operation<M> {
+    fn overdue(self: Arc<Self>) {
+        self.step(|machine, it| machine.overdue(it));
+    }
+}
+
+fn held_lock(held: &LockRef, lock: Confirmation) -> HeldLock {
+    let Confirmation { share, since, number, valid_until, nodes, has_all_slots } = lock;
+    HeldLock {
+        key: held.resource.clone(),
+        owner: held.owner.clone(),
+        share,
+        min_hold: held.min_hold,
+        since,
+        number,
+        valid_until,
+        validity: held.validity.clone(),
+        confirmed: nodes,
+        has_all_slots,
+        token: None,
+    }
+}
+
+/// The client and the lock, as a machine reads them.
+pub(super) struct Caller<'a> {
+    pub(super) inner: &'a Inner,
+    pub(super) held: &'a LockRef,
+}
+
+impl Client for Caller<'_> {
+    fn nodes(&self) -> usize {
+        self.inner.nodes.len()
+    }
+
+    fn node_timeout(&self) -> Duration {
+        self.inner.settings.node_timeout
+    }
+
+    fn hold(&self) -> Hold<'_> {
+        self.held.hold()
+    }
+
+    fn has_grant(&self) -> bool {
+        self.held.validity.is_some()
+    }
+
+    fn step(&self) -> Option<u64> {
+        self.held.follows
+    }
+
+    fn valid_until(&self) -> Option<Moment> {
+        self.held.end_of_validity()
+    }
+
+    fn number(&self) -> u64 {
+        self.inner.number()
+    }
+
+    fn awaits_rebuild(&self) -> bool {
+        self.inner.maintenance.awaits_rebuild()
+    }
+
+    fn reclaimable(&self) -> Option<(Arc<Acquisition>, Duration)> {
+        let acquisition = self.held.acquisition().filter(|_| self.inner.maintenance.has_format_4());
+        Some((acquisition?, self.inner.max_lease()))
+    }
+}
