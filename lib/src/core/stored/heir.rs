@@ -1,7 +1,7 @@
 //! The *heir* of a placeholder: the owner with the longest lease, who has the lock when the other leases have ended.
 //!
 //! Otherwise a stale key on one peer would block the rebuilt node for as long as the holder's own lease, and each
-//! further rebuild would spread that. `extend.lua` reads the same text.
+//! further rebuild would spread that. `entry.lua` reads the same text.
 //!
 //! Invariant: an heir has the lock only after the leases of all other candidates.
 
@@ -12,6 +12,11 @@ use crate::core::stored::codes::StoredOwner;
 
 const BEFORE_TIME: &str = "; the last ";
 const BEFORE_OWNER: &str = " ms are for ";
+
+/// A Lua pattern that finds the time and the value of the heir in the owner of a placeholder.
+pub(crate) fn lua_pattern() -> String {
+    format!("{BEFORE_TIME}(%d+){BEFORE_OWNER}(.*)")
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Heir<'a> {

@@ -14,7 +14,7 @@ use crate::core::rebuild::tombstone;
 use crate::core::shared::UPGRADABLE_SLOT;
 use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::stored::stale::{GREATEST_AGE, MOST_AHEAD};
-use crate::core::stored::{entry, revocation};
+use crate::core::stored::{entry, heir, revocation};
 
 /// The prefix of the members of `everlock~tokens` that are no locks. Earlier releases store the number of a lock's last
 /// release under it.
@@ -59,47 +59,45 @@ fn text_of<'a>(name: &str, files: &[File<'a>]) -> &'a str {
     files.iter().find(|(of, _)| *of == name).expect("the list has each file").1
 }
 
+/// The values that the scripts share with the Rust code, by their names in the scripts.
+static CONSTANTS: LazyLock<[(&str, String); 21]> = LazyLock::new(|| {
+    [
+        ("TOMBSTONE_KEY", tombstone::KEY_PREFIX.to_owned()),
+        ("TOMBSTONE_LIFE", tombstone::LIFE.as_millis().to_string()),
+        ("OWN_TAG", format!("{:06x}", entry::OWN)),
+        ("COPY_TAG", format!("{:06x}", entry::COPY)),
+        ("BASE_MEMBER", BASE_MEMBER.to_owned()),
+        ("REVOCATION", revocation::KEY_PREFIX.to_owned()),
+        ("RECORD", RECORD.to_owned()),
+        ("CUTOFF", CUTOFF.to_owned()),
+        ("TOKEN_AHEAD", TOKEN_AHEAD.to_owned()),
+        ("TOKEN_LEAD", TOKEN_LEAD.as_millis().to_string()),
+        ("MOST_AHEAD", MOST_AHEAD.as_millis().to_string()),
+        ("GREATEST_AGE", GREATEST_AGE.as_millis().to_string()),
+        ("FINISHED", StoredOwner::Finished("").to_string()),
+        ("MAX_QUEUE", MAX_QUEUE.to_string()),
+        ("TICKET_LIFE", TICKET_LIFE.as_millis().to_string()),
+        ("CHANNEL", CHANNEL.to_owned()),
+        ("SHARED_VALUE", shared_value()),
+        ("UPGRADABLE_SLOT", UPGRADABLE_SLOT.to_string()),
+        ("BEHIND_WAITER", Blocker::EarlierWaiter.since().to_string()),
+        ("BEYOND_TOTAL", Blocker::HigherSlot.since().to_string()),
+        ("HEIR_PATTERN", heir::lua_pattern()),
+    ]
+});
+
+/// The text of a file, with that of another one in place of each line `--include NAME`.
+fn with_parts(name: &str, files: &[File<'_>]) -> String {
+    let expand = |line: &str| match line.trim().strip_prefix("--include ") {
+        Some(part) => with_parts(part, files),
+        None => line.to_owned(),
+    };
+    text_of(name, files).split_inclusive('\n').map(expand).collect()
+}
+
 /// The code of a script, with its parts and its constants.
 fn assemble(name: &str, files: &[File<'_>]) -> String {
-    let file = |name| text_of(name, files);
-    let text = file(name)
-        .replace("--include holders.lua", file("holders.lua"))
-        .replace("--include keep_slots.lua", file("keep_slots.lua"))
-        .replace("--include tickets.lua", file("tickets.lua"));
-    let if_called = |call, name| if text.contains(call) { file(name) } else { "" };
-    let functions = if_called(" entry(", "entry.lua");
-    let check = if_called(" is_revoked(", "revoked.lua");
-    let cutoff = if_called(" is_cut_off(", "cutoff.lua");
-    let released = if_called(" released_up_to(", "released.lua");
-    let request = if_called(" is_of_request(", "request.lua");
-    // The script's description stays first.
-    let (description, body) = text.split_once("\n\n").unwrap_or(("", &text));
-    // Defining the functions costs time in each call. `join.lua` does not use them, so it runs first.
-    let (first, body) =
-        body.strip_prefix("--include join.lua").map_or(("", body), |rest| (file("join.lua"), rest));
-    format!("{description}\n{first}{functions}\n{check}\n{cutoff}\n{released}\n{request}\n{body}")
-        .replace("--include newest.lua", file("newest.lua"))
-        .replace("--include tombstone.lua", file("tombstone.lua"))
-        .replace("TOMBSTONE_KEY", tombstone::KEY_PREFIX)
-        .replace("TOMBSTONE_LIFE", &tombstone::LIFE.as_millis().to_string())
-        .replace("OWN_TAG", &format!("{:06x}", entry::OWN))
-        .replace("COPY_TAG", &format!("{:06x}", entry::COPY))
-        .replace("BASE_MEMBER", BASE_MEMBER)
-        .replace("REVOCATION", revocation::KEY_PREFIX)
-        .replace("RECORD", RECORD)
-        .replace("CUTOFF", CUTOFF)
-        .replace("TOKEN_AHEAD", TOKEN_AHEAD)
-        .replace("TOKEN_LEAD", &TOKEN_LEAD.as_millis().to_string())
-        .replace("MOST_AHEAD", &MOST_AHEAD.as_millis().to_string())
-        .replace("GREATEST_AGE", &GREATEST_AGE.as_millis().to_string())
-        .replace("FINISHED", &StoredOwner::Finished("").to_string())
-        .replace("MAX_QUEUE", &MAX_QUEUE.to_string())
-        .replace("TICKET_LIFE", &TICKET_LIFE.as_millis().to_string())
-        .replace("CHANNEL", CHANNEL)
-        .replace("SHARED_VALUE", &shared_value())
-        .replace("UPGRADABLE_SLOT", &UPGRADABLE_SLOT.to_string())
-        .replace("BEHIND_WAITER", &Blocker::EarlierWaiter.since().to_string())
-        .replace("BEYOND_TOTAL", &Blocker::HigherSlot.since().to_string())
+    CONSTANTS.iter().fold(with_parts(name, files), |code, (name, value)| code.replace(name, value))
 }
 
 scripts! {

@@ -7,6 +7,10 @@
 -- Replies  granted | unfenced floor | newer number | held ttl value | not-a-lock | queued position length |
 --          queue-full length; and last, whether a new ticket is higher than all before it
 
+--include entry.lua
+--include revoked.lua
+--include cutoff.lua
+--include request.lua
 --include tickets.lua
 local call = redis.call
 local value, waiter = ARGV[1], ARGV[5]
@@ -24,8 +28,7 @@ end
 local held = redis.pcall('GET', KEYS[1])
 if type(held) == 'table' then return {'not-a-lock', accepted} end
 local lease = ARGV[2]
--- The owner follows the head of an entry.
-local present = held and string.sub(held, 35) == string.sub(value, 35) and entry(held)
+local present = held and owner_in(held) == owner_in(value) and entry(held)
 local is_own, asked = present, present and entry(value)
 if is_own and is_revoked(KEYS[2], KEYS[1], present.owner, present.since) then
   return {'held', call('PTTL', KEYS[1]), REFUSAL, accepted}
@@ -50,7 +53,7 @@ local fenced, floor = raise(KEYS[2], KEYS[3], now, KEYS[1], ARGV[3])
 -- A vote without a token does not count. If the lock was released meanwhile, an undo must still delete it.
 if fenced == 1 or not is_held then call('SET', KEYS[1], value, 'PX', lease) end
 -- The highest token is not below the cutoff. So only a token above its round's number can pass that.
-local number = string.sub(ARGV[1], 1, 16)
+local number = number_in(ARGV[1])
 if fenced == 1 and ARGV[3] + 0 > number + 0 then
   -- The key does not show its token, so a grant with a lower one must not take it for overtaken.
   call('ZADD', KEYS[2], 'GT', ARGV[3], 'TOKEN_AHEAD' .. KEYS[1])

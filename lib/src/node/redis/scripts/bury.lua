@@ -3,10 +3,11 @@
 -- ARGV[1]  its value, which begins with the release's number   ARGV[2]  its least life in milliseconds
 -- Replies  1 (stored) | 0 (the number is too far ahead)
 
-local clock, number = redis.call('TIME'), string.sub(ARGV[1], 1, 16)
+--include entry.lua
+local clock, number = redis.call('TIME'), number_in(ARGV[1])
 -- Such a number is from a wrong clock. The owner's next lock may get a lower one.
 if tonumber(number) > clock[1] * 1000000 + clock[2] + TOKEN_LEAD * 1000 then return 0 end
 local present = redis.call('GET', KEYS[1])
-local value = present and string.sub(present, 1, 16) > number and present or ARGV[1]
+local value = present and number_in(present) > number and present or ARGV[1]
 redis.call('SET', KEYS[1], value, 'PX', math.max(ARGV[2], redis.call('PTTL', KEYS[1])))
 return 1

@@ -6,6 +6,7 @@
 -- delete   ARGV[2]  the id of the claim   ARGV[3…]  for each entry, its field and the slots that may stay
 --          Replies  1 (done) | 0 (the node votes, or another client has taken over)
 
+--include entry.lua
 --include holders.lua
 local state = state_of_key()
 local has_entries = state == 'shared' or state == 'placeholder'

@@ -1,4 +1,15 @@
--- Functions for the value of a lock's key (see core/stored/entry.rs). Scripts that call them begin with this file.
+-- Functions for the value of a lock's key (see core/stored/entry.rs):
+--
+--   1797546840123456:ca11ed0123456789 owner    a call: its number and its request
+--   1797546850123456+1797546840123456 owner    a held value: its number and its since
+--
+-- Lua creates each function in each call. So the scripts for releases and undos, and the short paths of others, read
+-- these fields by their offsets.
+
+-- Single fields. These functions don't check the form of the value.
+local function number_in(value) return string.sub(value, 1, 16) end
+local function since_in(value) return string.sub(value, 17, 17) == '+' and string.sub(value, 18, 33) or number_in(value) end
+local function owner_in(value) return string.sub(value, 35) end
 
 -- The fields of a value; nil if another client wrote it.
 local function entry(value)
@@ -16,4 +27,13 @@ end
 -- The value after a repeated request or an extension with this number.
 local function held_at(lock, number)
   return (lock.number > number and lock.number or number) .. '+' .. lock.since .. ' ' .. lock.owner
+end
+
+-- The since of a placeholder.
+local PLACEHOLDER = '0000000000000000'
+
+-- The value of a placeholder's heir, once the other leases have ended (see core/stored/heir.rs).
+local function heir_of(placeholder, key)
+  local time, value = string.match(placeholder.owner, 'HEIR_PATTERN')
+  return time and redis.call('PTTL', key) < tonumber(time) and value
 end

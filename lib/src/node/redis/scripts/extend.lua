@@ -5,6 +5,10 @@
 -- ARGV[5]  1 to add ARGV[3] to the remaining lease instead
 -- Replies  extended ttl value | held ttl value | absent
 
+--include entry.lua
+--include revoked.lua
+--include cutoff.lua
+--include released.lua
 local held = redis.pcall('GET', KEYS[1])
 -- The key's value is not a lock: returns the error.
 if type(held) == 'table' then return held end
@@ -12,9 +16,9 @@ if not held then return {'absent'} end
 local left = redis.call('PTTL', KEYS[1])
 local lock = entry(held)
 -- A placeholder becomes the lock of its heir when the other leases have ended, unless it was released (core/stored/heir.rs).
-if lock and lock.since == '0000000000000000' then
-  local time, value = string.match(lock.owner, '; the last (%d+) ms are for (.*)')
-  local heir = time and left < tonumber(time) and entry(value)
+if lock and lock.since == PLACEHOLDER then
+  local value = heir_of(lock, KEYS[1])
+  local heir = value and entry(value)
   local is_due = heir and heir.owner == ARGV[2] and released_up_to(KEYS[2], KEYS[1], 'w' .. heir.owner) < heir.number
   if is_due then held, lock = value, heir end
 end

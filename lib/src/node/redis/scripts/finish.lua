@@ -4,6 +4,8 @@
 -- ARGV[4]  the channel for releases, if this one is published
 -- Replies  released value subscribers | newer value | held ttl value | absent
 
+--include entry.lua
+--include revoked.lua
 local call, key, number = redis.call, KEYS[2], ARGV[1]
 local held = redis.pcall('GET', key)
 -- The key's value is not a lock: returns the error.

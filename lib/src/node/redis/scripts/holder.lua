@@ -7,6 +7,10 @@
 --          Replies  granted | exists | absent
 -- find     Replies  found ttl head | absent
 
+--include entry.lua
+--include revoked.lua
+--include cutoff.lua
+--include released.lua
 --include holders.lua
 local operation, field = ARGV[1], ARGV[2]
 local state, value = state_of_key()
@@ -44,7 +48,7 @@ if operation == 'extend' then
 end
 
 local head, expiry, total, slots = ARGV[3], now_ms + ARGV[4], ARGV[5] + 0, ARGV[6]
-local number = sub(head, 1, 16)
+local number = number_in(head)
 if call('EXISTS', KEYS[5]) == 0 or released_up_to(TOKENS, LOCK, field) >= number then return {'absent'} end
 if own and ARGV[7] and state == 'shared' and own.slots ~= slots and own.number <= number then
   --include keep_slots.lua
@@ -60,7 +64,7 @@ if own then
   end
   table.sort(all)
   -- The node may have missed the release of a revoked acquisition. The owner's next one is not revoked.
-  local has_ended = own.number < sub(head, 18, 33) and is_revoked(TOKENS, LOCK, sub(field, 2), own.since)
+  local has_ended = own.number < since_in(head) and is_revoked(TOKENS, LOCK, sub(field, 2), own.since)
   if not has_ended then head = held_at(own, number) end
   expiry = math.max(expiry, own.expiry)
   total, slots = math.min(total, own.total), table.concat(all, ',')

@@ -110,10 +110,9 @@ local function state_of_key()
   end
   if type(value) == 'table' then return 'not-a-lock', value end
   local lock = entry(value)
-  if not lock or lock.since ~= '0000000000000000' then return 'exclusive', value end
+  if not lock or lock.since ~= PLACEHOLDER then return 'exclusive', value end
   index_newest()
-  local time, heir = string.match(lock.owner, '; the last (%d+) ms are for (.*)')
-  if heir == 'SHARED_VALUE' and call('PTTL', LOCK) < tonumber(time) then return 'shared', heir end
+  if heir_of(lock, LOCK) == 'SHARED_VALUE' then return 'shared', 'SHARED_VALUE' end
   return 'placeholder', value
 end
 

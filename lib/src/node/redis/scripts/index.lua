@@ -3,6 +3,7 @@
 -- ARGV[1]  the cursor, 0 at first   ARGV[2]  about how many keys to look at   ARGV[3]  the prefix of the node's keys
 -- Replies  the next cursor, 0 at the end, and the names of the locks
 
+--include entry.lua
 -- A full server only lets scripts write that have written before. No lock has an empty name.
 redis.call('ZREM', KEYS[1], '')
 local page = redis.call('SCAN', ARGV[1], 'COUNT', ARGV[2], 'TYPE', 'string')
@@ -12,7 +13,7 @@ for _, key in ipairs(page[2]) do
   local left = string.sub(key, 1, #ARGV[3]) == ARGV[3] and redis.pcall('PTTL', key)
   local value = type(left) == 'number' and left >= 0 and redis.call('GET', key)
   -- A tombstone has no owner.
-  if value and #value > 34 and entry(value) then
+  if value and owner_in(value) ~= '' and entry(value) then
     redis.call('ZADD', KEYS[1], 'GT', 1, key)
     held[#held + 1] = key
   end

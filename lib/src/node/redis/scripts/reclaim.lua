@@ -4,6 +4,8 @@
 -- ARGV[4], ARGV[5]  the total and the slots, unless it is the whole lock
 -- Replies  reclaimed ttl head | held ttl value | closed
 
+--include entry.lua
+--include revoked.lua
 --include holders.lua
 local field, asked, lease, total, slots = ARGV[1], entry(ARGV[2]), ARGV[3] + 0, tonumber(ARGV[4]), ARGV[5]
 local owner = sub(field, 2)

@@ -1,4 +1,4 @@
--- Reads a tombstone (see core/rebuild/tombstone.rs). Scripts that call it begin with this file.
+-- Reads a tombstone (see core/rebuild/tombstone.rs).
 
 -- The number up to which a holder has released a lock, in 16 digits, or an empty text. `tokens` is the key of the highest
 -- tokens. `holder` is the field of an entry, or `w` and the owner.

@@ -3,6 +3,9 @@
 -- ARGV[1]  the lock's value, a held entry   ARGV[2]  the lease in milliseconds
 -- Replies  1 (the owner has the lock) | 0 (released) | -1 (the key has another value)
 
+--include entry.lua
+--include revoked.lua
+--include released.lua
 local copy, lease = entry(ARGV[1]), tonumber(ARGV[2])
 local format, base = string.match(redis.call('GET', KEYS[3]) or '', '^(%d+) %d+ %d+ (%d+)')
 -- A node that has lost data has forgotten releases. From format 3 on, its rebuild deletes such copies.

@@ -14,6 +14,11 @@
 --          queue-full length, and last, whether a new ticket is higher than all before it
 
 --include join.lua
+--include entry.lua
+--include revoked.lua
+--include cutoff.lua
+--include released.lua
+--include request.lua
 --include holders.lua
 --include tickets.lua
 local field, head, token = ARGV[1], ARGV[2], ARGV[4]
@@ -48,7 +53,7 @@ local function free_slots(is_shared)
   if old_total and not KEYS[10] then return nil, {'old-permits', accepted} end
   for i = 10, #KEYS do
     local permit = redis.pcall('GET', KEYS[i])
-    if type(permit) == 'string' and sub(permit, 35) == sub(field, 2) then
+    if type(permit) == 'string' and owner_in(permit) == sub(field, 2) then
       -- The owner repeats its request. It releases this permit once it has the entry.
       if i - 9 >= lowest then start, low = i - 9, 0 end
     elseif permit then
@@ -64,7 +69,7 @@ local function free_slots(is_shared)
     return nil, refusal(BEYOND_TOTAL)
   end
   local limit, mark_limit, mark_expiry = highest, math.huge, nil
-  if old_total then limit = math.min(limit, type(old_total) == 'string' and tonumber(sub(old_total, 35)) or 0) end
+  if old_total then limit = math.min(limit, type(old_total) == 'string' and tonumber(owner_in(old_total)) or 0) end
   if is_mixed then limit = math.min(limit, lowest_total(field)) end
   local marks = has_more and call('ZRANGEBYSCORE', KEYS[6], digits(now_ms), '+inf', 'WITHSCORES') or {}
   for i = 1, #marks, 2 do
@@ -128,7 +133,7 @@ if downgrade == '1' then
   -- The owner may have acquired the lock again. Otherwise the client's next round has a higher number.
   local latest = has_key and lock.number or writer and writer.number
   if writer and own and own.number > latest then latest = own.number end
-  if latest and latest > sub(head, 1, 16) then return {'newer', latest, accepted} end
+  if latest and latest > number_in(head) then return {'newer', latest, accepted} end
 elseif total == 0 and not own then
   if not (has_entries and call('ZSCORE', INDEX, 'UPGRADABLE_SLOTs' .. sub(field, 2))) then return {'absent', accepted} end
   local reader = step and read('s' .. sub(field, 2))
@@ -151,7 +156,7 @@ if state ~= 'free' and state ~= 'shared' and not has_key then
 end
 -- The request has come after its owner's release.
 local released = released_up_to(TOKENS, LOCK, field)
-if released >= sub(head, 1, 16) then return {'newer', released, accepted} end
+if released >= number_in(head) then return {'newer', released, accepted} end
 
 local expiry = now_ms + ARGV[3]
 local slots
@@ -163,7 +168,7 @@ if has_key or writer then
     remove(field, own)
   end
   -- An undo would leave a gap for another writer.
-  head, slots = sub(head, 1, 16) .. '+' .. sub(head, 1, 16) .. ' ', digits(low > 0 and low or start)
+  head, slots = number_in(head) .. '+' .. number_in(head) .. ' ', digits(low > 0 and low or start)
 elseif own then
   local numbers = numbers_of(own.slots)
   total, slots, expiry = math.min(total, own.total), own.slots, math.max(expiry, own.expiry)
@@ -192,7 +197,7 @@ if counts == 0 and taken and (own or has_key or writer) then
   local base = -(tonumber(call('ZSCORE', INDEX, BASE)) or 0)
   if is_recorded and token + 0 > base and not call('ZSCORE', INDEX, 't' .. token) then counts = 1 end
 end
-if counts == 1 and is_cut_off(TOKENS, LOCK, sub(ARGV[2], 1, 16)) then counts, floor = 0, token + 0 end
+if counts == 1 and is_cut_off(TOKENS, LOCK, number_in(ARGV[2])) then counts, floor = 0, token + 0 end
 unify(total)
 write(field, head, expiry, total, slots, not (has_key or writer) and own)
 if counts == 1 and is_recorded then

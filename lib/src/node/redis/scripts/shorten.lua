@@ -3,6 +3,8 @@
 -- ARGV[1]  the owner   ARGV[2]  the longest time that any holder may rely on a lock, in milliseconds
 -- Replies  1 (the owner's lock lasts no longer than that) | 0 (it is not revoked here)
 
+--include entry.lua
+--include revoked.lua
 --include holders.lua
 local owner, most = ARGV[1], tonumber(ARGV[2])
 local state, value = state_of_key()

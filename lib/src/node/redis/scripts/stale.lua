@@ -8,10 +8,12 @@
 -- delete   Both reply  undone 1 (something has changed) | undone 0
 --          A reader or a permit gets `exists` for another owner's writer, which stays (core/holding/stale_writer.rs).
 
+--include entry.lua
+--include released.lua
 --include holders.lua
 --include keep_slots.lua
 local field, head, total, slots = ARGV[2], ARGV[3], tonumber(ARGV[4]), ARGV[5]
-local owner, cutoff = sub(field, 2), sub(head, 1, 16)
+local owner, cutoff = sub(field, 2), number_in(head)
 local state, value = state_of_key()
 if state == 'not-a-lock' then return value end
 local lock = value and entry(value)
@@ -95,7 +97,7 @@ elseif lock.number <= cutoff and total then
   changed = 1
 elseif lock.number <= cutoff and last_expiry() == 0 then
   -- The placeholder may stand for the holder, so that gets it. Like a copy, this must not follow a release.
-  if released_up_to(TOKENS, LOCK, 'w' .. owner) < sub(head, 18, 33) then
+  if released_up_to(TOKENS, LOCK, 'w' .. owner) < since_in(head) then
     call('DEL', HOLDERS, INDEX)
     call('SET', LOCK, head .. owner, 'KEEPTTL')
     changed = 1

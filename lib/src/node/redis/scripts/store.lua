@@ -3,6 +3,7 @@
 -- ARGV[1]  the id of the claim   ARGV[2…]  for each lock, its value and its lease in milliseconds, 0 to delete it
 -- Replies  1 (done) | 0
 
+--include entry.lua
 local clock = redis.call('TIME')
 local votes_from, claim = string.match(redis.call('GET', KEYS[1]) or '', '^[34] %d+ %d+ %d+ (%d+) (%d+)')
 if claim ~= ARGV[1] or clock[1] * 1000000 + clock[2] >= tonumber(votes_from) then return 0 end

@@ -4,6 +4,8 @@
 -- Replies  for each lock, its waiters and then four fields for each holder: its value, the rest of its lease or -1 if
 --          that never ends, whether it is revoked, and its total if it is an entry of a shared lock or else 0
 
+--include entry.lua
+--include revoked.lua
 local call, sub, prefix = redis.call, string.sub, ARGV[1]
 
 local function companion(key, suffix)
@@ -13,8 +15,8 @@ end
 
 -- This runs for every lock, so it avoids patterns. The value of another client has no revocation.
 local function add(lock, key, value, left, total)
-  local since, last = sub(value, 17, 17) == '+' and sub(value, 18, 33) or sub(value, 1, 16), #lock
-  local revoked = is_revoked(KEYS[1], key, sub(value, 35), since)
+  local since, last = since_in(value), #lock
+  local revoked = is_revoked(KEYS[1], key, owner_in(value), since)
   lock[last + 1], lock[last + 2], lock[last + 3], lock[last + 4] = value, left, revoked and 1 or 0, total
 end
 
