@@ -264,7 +264,11 @@ impl Release {
     }
 
     fn on_voters(&self, pings: &Replies) -> Option<HoldOutcome> {
-        on_voters((&self.deletion, self.up_to), self.found.for_denial(&self.deletion), pings)
+        on_voters(
+            (&self.deletion, self.up_to),
+            self.found.for_denial(&self.deletion, self.up_to),
+            pings,
+        )
     }
 
     /// Step 6: a node has failed.
@@ -392,13 +396,13 @@ impl Machine for Release {
             Vote::Newer { number } if number <= highest => {
                 self.effects.push(Effect::Send { node, op: self.op(client, highest) });
             }
-            Vote::Newer { .. } => {
-                self.found.note_later(node);
+            Vote::Newer { number } => {
+                self.found.note_kept(node, number);
                 self.effects.push(doubt(Leftover::of(client.hold())));
             }
             // The owner may have upgraded there, which the caller would have found out from this reply.
             _ if vote.blocker() == Some(Blocker::Shares) => {
-                self.found.note_later(node);
+                self.found.note_kept(node, u64::MAX);
                 self.effects.push(doubt(Leftover::of(client.hold()).upgrade()));
             }
             _ => {}

@@ -11,8 +11,9 @@ struct OnNode {
     has_deleted: bool,
     /// Its reply was so slow that it [may have had the lock](super::denial::may_have_had_it).
     was_slow: bool,
-    /// A late reply has shown a value beyond the release, or entries instead of a whole lock.
-    has_later: bool,
+    /// The number of a value that a late reply has shown. It is the highest possible one for entries in place of a whole
+    /// lock, which no round deletes.
+    kept: u64,
 }
 
 #[derive(Clone)]
@@ -31,8 +32,8 @@ impl Found {
         self.0[node].was_slow = true;
     }
 
-    pub(super) fn note_later(&mut self, node: usize) {
-        self.0[node].has_later = true;
+    pub(super) fn note_kept(&mut self, node: usize, number: u64) {
+        self.0[node].kept = self.0[node].kept.max(number);
     }
 
     /// Whether each node has deleted the lock so far. Once one has, so may the slow ones.
@@ -58,11 +59,15 @@ impl Found {
         unless_not_a_lock(self.counts(replies).release()?, replies)
     }
 
-    /// For each node, whether it has deleted the lock, and whether the `replies` leave that open.
-    pub(super) fn for_denial(&self, replies: &Replies) -> impl Iterator<Item = (bool, bool)> {
+    /// For each node, whether it has deleted the lock, and whether the `replies` to the round `up_to` leave that open.
+    pub(super) fn for_denial(
+        &self,
+        replies: &Replies,
+        up_to: u64,
+    ) -> impl Iterator<Item = (bool, bool)> {
         // If the reply to a deletion was lost, the next holder may have deleted the lock on the slow nodes.
         let is_reply_lost = replies.votes().flatten().any(Vote::is_cut_short);
-        let is_open = move |node: &OnNode| node.has_later || is_reply_lost && node.was_slow;
+        let is_open = move |node: &OnNode| node.kept > up_to || is_reply_lost && node.was_slow;
         self.freed().zip(self.0.iter().map(is_open))
     }
 }
