@@ -125,9 +125,11 @@ impl Redlock {
                 }
                 let started = group.clock.now();
                 // A request that waits does not need the memory of an attempt.
-                let attempt = Box::pin(
-                    request.run_attempt(Round::send(&request, None, ticket.as_ref()), pass),
-                );
+                let attempt = Box::pin(request.run_attempt(
+                    Round::send(&request, None, ticket.as_ref()),
+                    pass,
+                    || false,
+                ));
                 let acquired = attempt.await;
                 if let Some(turn) = turn {
                     group.pace.end(turn, group.clock.now().saturating_since(started));

@@ -24,10 +24,13 @@ use crate::entropy::roll;
 
 impl Request {
     /// Makes one attempt, which begins with this `round`. Returns `None` if it failed.
+    ///
+    /// It adopts no value once its caller `has_left`: no undo reverses that, and the owner may be releasing the lock.
     pub(super) async fn run_attempt(
         self: &Arc<Self>,
         mut round: Round,
         mut pass: Pass,
+        mut has_left: impl FnMut() -> bool,
     ) -> Option<Acquired> {
         let mut keep = {
             let mut progress = self.progress.lock();
@@ -68,6 +71,10 @@ impl Request {
             if let Failure::AskAgain { floor } = reason
                 && (rounds < MAX_ROUNDS || is_repeated || must_adopt)
             {
+                let adopts = round.adopts || must_adopt;
+                if adopts && has_left() {
+                    return None;
+                }
                 rounds += u32::from(!(is_repeated || must_adopt));
                 keep = if is_repeated { Keep::UntilTimeout } else { keep.next(&round.votes) };
                 if let Some(next) = round.with_higher_token(kept.len()) {
@@ -76,7 +83,6 @@ impl Request {
                     continue;
                 }
                 // This undoes the last rounds before the next one.
-                let adopts = round.adopts || must_adopt;
                 kept.clear();
                 drop(round);
                 round = Round::send_again(self, floor, ticket.as_ref(), adopts);

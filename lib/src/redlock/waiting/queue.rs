@@ -280,7 +280,15 @@ impl Attempt {
                 None => return,
             },
         };
-        let acquired = report.waiter.request.run_attempt(round, pass).await;
+        let mut is_abandoned = false;
+        let has_left = || {
+            is_abandoned = !report.is_wanted();
+            is_abandoned
+        };
+        let acquired = report.waiter.request.run_attempt(round, pass, has_left).await;
+        if is_abandoned {
+            return;
+        }
         let Some(queue) = std::mem::take(&mut report.queue).upgrade() else { return };
         let (position, request) = (report.position, &report.waiter.request);
         let inner = &request.inner;
@@ -306,8 +314,12 @@ impl Report {
             queue.handle(Event::Left { position: self.position });
             request.changed.notify_one();
         }
-        let is_wanted = queue.state.lock().has_waiter(self.position);
-        pass.filter(|_| is_wanted)
+        pass.filter(|_| self.is_wanted())
+    }
+
+    /// Whether the waiter is still in the queue.
+    fn is_wanted(&self) -> bool {
+        self.queue.upgrade().is_some_and(|queue| queue.state.lock().has_waiter(self.position))
     }
 }
 
