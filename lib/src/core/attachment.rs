@@ -18,6 +18,7 @@ pub(crate) enum Attachment {
     NoTombstone,
     Take(Arc<Take>),
     Entry { is_upgrade: bool, tombstone: bool },
+    Extension { entry: Option<bool>, began_by: u64 },
     Slots { slots: Arc<Slots>, trims: bool },
     Find { owner: Arc<str>, is_upgrade: bool },
     Stale(Option<Arc<Slots>>),

@@ -203,8 +203,8 @@ impl NodeState {
         }
         match op {
             Op::Acquire { .. } => self.acquire(reading, op, accepted),
-            Op::Extend { owner, number, lease, .. } => {
-                self.extend(reading, lock, owner, *number, *lease)
+            Op::Extend { owner, number, began_by, lease, .. } => {
+                self.extend(reading, lock, owner, (*number, *began_by), *lease)
             }
             Op::Copy { owner, number, since, lease, min_hold, .. } => {
                 let entry = Entry::Held { number: *number, since: *since };
@@ -314,7 +314,7 @@ impl NodeState {
         reading: &Reading<'_>,
         resource: &Resource,
         owner: &OwnerId,
-        number: u64,
+        (number, began_by): (u64, u64),
         lease: NewLease,
     ) -> Vote {
         let now = reading.time;
@@ -323,6 +323,9 @@ impl NodeState {
         let lock =
             lock.filter(|lock| !(lock.owner == *owner && self.is_late_call(resource, lock, now)));
         let own = lock.filter(|lock| lock.owner == *owner);
+        if let Some(later) = own.filter(|lock| lock.entry.since() > began_by) {
+            return Vote::Newer { number: later.entry.number() };
+        }
         if let Some(refusal) =
             own.and_then(|lock| self.if_revoked(resource, owner.as_str(), lock.entry, now))
         {

@@ -15,6 +15,9 @@ use super::shared::{Access, Slots, Take};
 use super::stored::entry::Call;
 use super::token::FencingToken;
 
+/// In place of `began_by`: the extension is for any acquisition of its owner.
+pub(crate) const ANY_TIME: u64 = Call::MAX_NUMBER;
+
 /// How a node takes a whole lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireMode {
@@ -49,8 +52,9 @@ pub(crate) enum Op {
         /// With FIFO, the node adds or renews this ticket, and grants the lock only if no other waiter is ahead.
         turn: Option<Turn>,
     },
-    /// Extends the owner's lease: `extend.lua`.
-    Extend { lock: Resource, owner: OwnerId, number: u64, lease: NewLease },
+    /// Extends the owner's lease: `extend.lua`. A value whose `since` is above `began_by` stays as it is, and the vote is
+    /// `Newer`.
+    Extend { lock: Resource, owner: OwnerId, number: u64, began_by: u64, lease: NewLease },
     /// Stores these slots, or else the whole lock, on a single node that waits: `reclaim.lua`. `since` is the token.
     Reclaim {
         lock: Resource,
@@ -95,8 +99,15 @@ pub(crate) enum Op {
         token: FencingToken,
         turn: Option<Turn>,
     },
-    /// Extends the owner's entry: `holder.lua`.
-    ExtendShare { lock: Resource, owner: OwnerId, is_upgrade: bool, number: u64, lease: NewLease },
+    /// The same for the owner's entry: `holder.lua`.
+    ExtendShare {
+        lock: Resource,
+        owner: OwnerId,
+        is_upgrade: bool,
+        number: u64,
+        began_by: u64,
+        lease: NewLease,
+    },
     /// Stores an entry that its holder has on other nodes: `holder.lua`.
     CopyShare {
         lock: Resource,

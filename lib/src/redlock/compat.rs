@@ -10,7 +10,7 @@ use super::request::Names;
 use super::{Grant, Inner, LockRef, Redlock, Tentative};
 use crate::config::{AcquireOptions, MIN_LEASE};
 use crate::core::names::{OwnerId, Resource};
-use crate::core::op::{NewLease, Op};
+use crate::core::op::{ANY_TIME, NewLease, Op};
 use crate::core::shared::MOST_OLD_PERMITS;
 use crate::core::vote::Vote;
 use crate::error::Error;
@@ -63,7 +63,7 @@ impl Inner {
         let Ok(lock) = key.old_permit(None) else { return true };
         // An inspection would not do: nodes that have lost their data find every lock free.
         let (owner, lease) = (OwnerId::unchecked("none"), NewLease::AtLeast(MIN_LEASE));
-        let extend = Op::Extend { lock, owner, number: self.number(), lease };
+        let extend = Op::Extend { lock, owner, number: self.number(), began_by: ANY_TIME, lease };
         let replies = self.ask_for(&extend, &Vote::Absent).await;
         replies.of_format_3().filter(|vote| **vote == Vote::Absent).count() >= self.quorum()
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::Command;
 use crate::core::attachment::Attachment;
 use crate::core::names::OwnerId;
-use crate::core::op::{AcquireMode, NewLease, Op};
+use crate::core::op::{ANY_TIME, AcquireMode, NewLease, Op};
 use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::revocation;
 use crate::core::token::FencingToken;
@@ -35,11 +35,13 @@ impl From<Op> for Command {
                 let resource = lock.attach(Attachment::Take(take));
                 Self::Acquire { resource, owner, lease, call, token, plain: false, turn }
             }
-            Op::Extend { lock, owner, number, lease } => {
-                Self::Extend { resource: lock, owner, number, lease }
+            Op::Extend { lock, owner, number, began_by, lease } => {
+                let resource = lock.attach(Attachment::Extension { entry: None, began_by });
+                Self::Extend { resource, owner, number, lease }
             }
-            Op::ExtendShare { lock, owner, is_upgrade, number, lease } => {
-                let resource = lock.attach(entry(is_upgrade, false));
+            Op::ExtendShare { lock, owner, is_upgrade, number, began_by, lease } => {
+                let resource =
+                    lock.attach(Attachment::Extension { entry: Some(is_upgrade), began_by });
                 Self::Extend { resource, owner, number, lease }
             }
             Op::Reclaim { lock, owner, slots, number, since, lease } => {
@@ -132,8 +134,8 @@ impl From<&Command> for Op {
     #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
     fn from(command: &Command) -> Self {
         use Attachment::{
-            Burial, Entry, Find, Leftover, Mark, MinHold, NoAdoption, NoTombstone, Overtaken,
-            Reclaim, Slots, Stale, Take,
+            Burial, Entry, Extension, Find, Leftover, Mark, MinHold, NoAdoption, NoTombstone,
+            Overtaken, Reclaim, Slots, Stale, Take,
         };
         let Some(resource) = command.resource() else { return Self::Ping };
         let (lock, attachment) = resource.detach();
@@ -163,9 +165,17 @@ impl From<&Command> for Op {
                 }
             }
             (&Command::Extend { ref owner, number, lease, .. }, attachment) => match attachment {
-                Some(Entry { is_upgrade, .. }) => {
-                    Self::ExtendShare { lock, owner: owner.clone(), is_upgrade, number, lease }
+                Some(Extension { entry: None, began_by }) => {
+                    Self::Extend { lock, owner: owner.clone(), number, began_by, lease }
                 }
+                Some(Extension { entry: Some(is_upgrade), began_by }) => Self::ExtendShare {
+                    lock,
+                    owner: owner.clone(),
+                    is_upgrade,
+                    number,
+                    began_by,
+                    lease,
+                },
                 Some(Stale(slots)) => {
                     Self::CutOff { lock, owner: owner.clone(), slots, cutoff: number }
                 }
@@ -174,7 +184,7 @@ impl From<&Command> for Op {
                     let (NewLease::AtLeast(lease) | NewLease::LongerBy(lease)) = lease;
                     Self::Reclaim { lock, owner: owner.clone(), slots, number, since, lease }
                 }
-                _ => Self::Extend { lock, owner: owner.clone(), number, lease },
+                _ => Self::Extend { lock, owner: owner.clone(), number, began_by: ANY_TIME, lease },
             },
             (&Command::Repair { ref owner, number, since, lease, .. }, attachment) => {
                 match attachment {

@@ -2,8 +2,10 @@
 //! `docs/internals/protocol.md`.
 //!
 //! ```text
-//! (Inspecting) ─▶ Extending ─▶ (Reclaiming) ─▶ (Refilling) ─┬─▶ Copying
-//!                     ▲───── a higher number, or a cutoff ──┴─▶ Ended
+//!     ┌─ (Inspecting) ◀─┐ a later value
+//!     ▼                 │
+//! Extending ────────────┴─▶ (Reclaiming) ─▶ (Refilling) ─┬─▶ Copying
+//!     ▲──────────────── a higher number, or a cutoff ────┴─▶ Ended
 //! ```
 //!
 //! Invariant: the lock is stored on a node that lacks it only within its validity. So it was never free.
@@ -21,8 +23,8 @@ use super::leftover::may_be_raised;
 use super::machine::{Client, Confirmation, Effect, Late, Machine, Request, Wait};
 use super::receipt::Acquisition;
 use super::refill::{Refill, to_fill};
-use super::step::{RELEASED, Sighting};
-use crate::core::op::{NewLease, Op};
+use super::step::{RELEASED, Sighting, UNKNOWN, newer};
+use crate::core::op::{ANY_TIME, NewLease, Op};
 use crate::core::quorum::hold_outcome::{HoldOutcome, confirmed_for};
 use crate::core::quorum::replies::{Confirmed, Details, Replies};
 use crate::core::shared::Slots;
@@ -35,9 +37,12 @@ use crate::core::vote::{Vote, majority};
 /// since safety depends on it.
 const MAX_CUTOFFS: u32 = 3;
 
+/// After so many rounds that nodes have refused for a later value, the next ones extend any value of the owner.
+const MAX_REFUSALS: u32 = 3;
+
 #[derive(Clone)]
 enum State {
-    /// Step 1: the nodes lengthen the lease.
+    /// Step 1: the nodes lengthen the lease, unless the owner's value is a later one.
     Extending,
     /// Step 2: finds out whether the owner has acquired the lock again after this step.
     Inspecting(u64),
@@ -85,7 +90,11 @@ pub(crate) struct Extend {
     started: Moment,
     /// Late replies to that round, until its outcome is known.
     unread: SmallVec<[(usize, Vote, Details); 2]>,
-    /// Step 4 comes once at most, and before step 5.
+    /// The caller's step, until an inspection has shown that later values belong to its acquisition.
+    step: Option<u64>,
+    /// The repetitions of step 2.
+    refusals: u32,
+    /// Step 4 comes before step 5, and again only if step 2 has interrupted it.
     may_refill: bool,
     /// The repetitions of step 5.
     cutoffs: u32,
@@ -101,7 +110,7 @@ impl Extend {
     /// `floor` is the highest number that the lock is known to have.
     pub(crate) fn new(step: Option<u64>, lease: NewLease, floor: u64, drift: Drift) -> Self {
         Self {
-            state: step.map_or(State::Extending, State::Inspecting),
+            state: State::Extending,
             drift,
             wanted: lease,
             lease,
@@ -110,6 +119,8 @@ impl Extend {
             number: 0,
             started: Moment::default(),
             unread: SmallVec::new(),
+            step: step.filter(|step| *step != UNKNOWN),
+            refusals: 0,
             may_refill: true,
             cutoffs: 0,
             has_caught_up: false,
@@ -117,7 +128,22 @@ impl Extend {
         }
     }
 
-    /// Step 2.
+    /// Step 1: the highest `since` of the values to extend. A round that arrives late must not make the owner's next call
+    /// held, since no undo would delete that.
+    fn began_by(&self) -> u64 {
+        self.step.unwrap_or(if self.refusals < MAX_REFUSALS { self.number } else { ANY_TIME })
+    }
+
+    /// Step 2, if the round has failed, and a node has refused it for a later value.
+    fn after_refusal(&mut self, round: &Round) -> Option<State> {
+        let is_open = round.outcome != HoldOutcome::Done && self.refusals < MAX_REFUSALS;
+        let number = newer(&round.replies).filter(|_| is_open)?;
+        self.refusals += 1;
+        self.floor = round.highest_number().max(number);
+        self.lease = round.repeated(self.lease);
+        Some(self.step.take().map_or(State::Extending, State::Inspecting))
+    }
+
     fn after_inspection(
         &mut self,
         client: &impl Client,
@@ -181,7 +207,7 @@ impl Extend {
         }
     }
 
-    /// Chooses between steps 3, 4 and 5 after a round in the `last` state. `None` if none is needed, or none can help.
+    /// Chooses between steps 2 to 5 after a round in the `last` state. `None` if none is needed, or none can help.
     fn next_state(
         &mut self,
         client: &impl Client,
@@ -189,6 +215,10 @@ impl Extend {
         round: &Round,
         now: Moment,
     ) -> Option<State> {
+        if let Some(next) = self.after_refusal(round) {
+            self.may_refill |= matches!(last, State::Refilling { .. });
+            return Some(next);
+        }
         let is_extending = matches!(last, State::Extending);
         if let State::Refilling { refill, lease, ends_early: true } = last
             && round.outcome == HoldOutcome::Unavailable
@@ -320,8 +350,8 @@ impl Machine for Extend {
                     lease: rest(hold.min_hold, since, number).max(*lease),
                 }
             }
-            State::Refilling { lease, .. } => hold.extend(number, *lease),
-            _ => hold.extend(number, self.lease),
+            State::Refilling { lease, .. } => hold.extend(number, self.began_by(), *lease),
+            _ => hold.extend(number, self.began_by(), self.lease),
         };
         let granted = hold.share.filter(|_| client.has_grant()).map(|slots| &**slots);
         (Request::Change { op, round: self.rounds }, Replies::of_extension(nodes, now, granted))
@@ -333,7 +363,7 @@ impl Machine for Extend {
                 Sighting::of(replies, client.hold().owner, *step).is_replaced().is_some(),
             ),
             _ if replies.pending() > client.nodes() / 2 => Wait::On,
-            _ if verdict(replies).is_some() => Wait::Over,
+            _ if verdict(replies).is_some() || newer(replies).is_some() => Wait::Over,
             State::Refilling { refill, ends_early: early @ false, .. }
                 if refill.is_due(replies, now) =>
             {

@@ -103,6 +103,15 @@ pub(crate) fn began_after(since: Option<u64>, step: u64) -> bool {
     step != UNKNOWN && since.is_some_and(|since| since > step)
 }
 
+/// The highest number of the owner's values that a release or an extension has left as they were.
+pub(crate) fn newer(replies: &Replies) -> Option<u64> {
+    let numbers = replies.votes().filter_map(|vote| match vote {
+        Some(Vote::Newer { number }) => Some(*number),
+        _ => None,
+    });
+    numbers.max()
+}
+
 /// Whether a quorum has recorded a number, by the replies to [`Op::RecordStep`](crate::core::op::Op::RecordStep).
 pub(crate) fn is_recorded(replies: &Replies) -> bool {
     let counts = Counts::of(replies.votes());

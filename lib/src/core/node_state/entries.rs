@@ -23,13 +23,16 @@ impl NodeState {
         now: WallTime,
         (lock, key): (&Resource, Key),
         id: &ShareId,
-        number: u64,
+        (number, began_by): (u64, u64),
         extend: impl FnOnce(Duration) -> Duration,
     ) -> Vote {
         if let Some(held) = self.held_by_another(lock, key, now) {
             return held;
         }
         let Some(mut holder) = self.entry_of(lock, id).cloned() else { return Vote::Absent };
+        if holder.entry.since() > began_by {
+            return Vote::Newer { number: holder.entry.number() };
+        }
         if let Some(refusal) = self.if_revoked(lock, &id.0, holder.entry, now) {
             return refusal;
         }

@@ -14,7 +14,7 @@ use crate::core::members::marker::stored::{Claim, Phase, Recovery, ServerRun, St
 use crate::core::members::marker::{ClusterInfo, HEADROOM, Marker};
 use crate::core::members::settings::ClusterSettings;
 use crate::core::names::{OwnerId, Resource};
-use crate::core::op::{AcquireMode, Hold, NewLease, Op};
+use crate::core::op::{ANY_TIME, AcquireMode, Hold, NewLease, Op};
 use crate::core::rebuild::tombstone::{Holder, Tombstone, burial, doubted};
 use crate::core::rebuild::witness::Witness;
 use crate::core::shared::{Access, Slots, Take, UPGRADABLE_SLOT};
@@ -166,7 +166,7 @@ impl Order {
                 });
                 Op::AcquireShare { lock, owner, take, lease, call, token, turn }
             }
-            Verb::Extend => hold.extend(number, NewLease::AtLeast(LEASE)),
+            Verb::Extend => hold.extend(number, ANY_TIME, NewLease::AtLeast(LEASE)),
             Verb::Copy { since } => hold.copy(number, micros(since), LEASE, true),
             Verb::Release { tombstone } => hold.release(number, false, tombstone),
             Verb::Bury => burial(&hold.release(number, false, true)).expect("it has a tombstone"),

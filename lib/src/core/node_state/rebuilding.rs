@@ -163,7 +163,7 @@ mod tests {
             node.execute(
                 now,
                 &ServerRun::new("run"),
-                &Op::Extend { lock: resource, owner, number, lease },
+                &Op::Extend { lock: resource, owner, number, began_by: number, lease },
             );
             assert_eq!(node.holder(&name, now), Some(holder));
         }

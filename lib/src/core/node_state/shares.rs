@@ -105,17 +105,20 @@ impl NodeState {
                 let vote = self.take(reading, lock, key, &asked);
                 vote.unwrap_or_else(|refusal| reading.guarded(false).unwrap_or(refusal))
             }
-            Op::ExtendShare { owner, is_upgrade, number, lease, .. } => {
+            Op::ExtendShare { owner, is_upgrade, number, began_by, lease, .. } => {
                 let max_lease = reading.marker.map(StoredMarker::max_lease).unwrap_or_default();
                 let extend = |remaining| lease.apply_to(remaining, max_lease);
                 let vote = self.extend_entry(
                     now,
                     (lock, key),
                     &id_of(owner, *is_upgrade),
-                    *number,
+                    (*number, *began_by),
                     extend,
                 );
-                reading.guarded(false).unwrap_or(vote)
+                reading
+                    .guarded(false)
+                    .filter(|_| !matches!(vote, Vote::Newer { .. }))
+                    .unwrap_or(vote)
             }
             Op::Reclaim { owner, slots, number, since, lease, .. } => {
                 let (of, entry) =

@@ -26,11 +26,11 @@ impl Hold<'_> {
         (self.lock.clone(), self.owner.clone(), self.share.map(|slots| slots.is_exclusive()))
     }
 
-    pub(crate) fn extend(self, number: u64, lease: NewLease) -> Op {
+    pub(crate) fn extend(self, number: u64, began_by: u64, lease: NewLease) -> Op {
         match self.names() {
-            (lock, owner, None) => Op::Extend { lock, owner, number, lease },
+            (lock, owner, None) => Op::Extend { lock, owner, number, began_by, lease },
             (lock, owner, Some(is_upgrade)) => {
-                Op::ExtendShare { lock, owner, is_upgrade, number, lease }
+                Op::ExtendShare { lock, owner, is_upgrade, number, began_by, lease }
             }
         }
     }

@@ -127,7 +127,7 @@ scripts! {
     SURVEY = "survey.lua";
     // The parts.
     ["cutoff.lua", "entry.lua", "holders.lua", "join.lua", "keep_slots.lua", "newest.lua", "released.lua",
-        "request.lua", "revoked.lua", "sharded.lua", "tickets.lua", "tombstone.lua"]
+        "renew.lua", "request.lua", "revoked.lua", "sharded.lua", "tickets.lua", "tombstone.lua"]
 }
 
 /// The scripts that each connection loads. The others are loaded when they are needed.

@@ -67,8 +67,15 @@ impl Round {
     /// a value of an earlier acquisition, whose release is still under way.
     pub(super) fn if_behind(&self, asked: NewLease) -> Option<NewLease> {
         let is_behind = self.outcome == HoldOutcome::Done && self.highest_number() > self.number;
-        let longest = self.extensions().map(|(left, _)| left).max().filter(|_| is_behind)?;
-        Some(if let NewLease::LongerBy(_) = asked { NewLease::AtLeast(longest) } else { asked })
+        is_behind.then(|| self.repeated(asked))
+    }
+
+    /// The lease for a repetition. Nodes that have added time must not add it again.
+    pub(super) fn repeated(&self, asked: NewLease) -> NewLease {
+        match (asked, self.extensions().map(|(left, _)| left).max()) {
+            (NewLease::LongerBy(_), Some(longest)) => NewLease::AtLeast(longest),
+            _ => asked,
+        }
     }
 
     /// On how many nodes it has extended an acquisition after this step.

@@ -72,15 +72,6 @@ impl Found {
     }
 }
 
-/// The highest number of the owner's values that a round has left.
-pub(crate) fn newer(replies: &Replies) -> Option<u64> {
-    let numbers = replies.votes().filter_map(|vote| match vote {
-        Some(Vote::Newer { number }) => Some(*number),
-        _ => None,
-    });
-    numbers.max()
-}
-
 /// When each of the deleted values was first taken.
 pub(super) fn deleted_since(replies: &Replies) -> impl Iterator<Item = Option<u64>> {
     replies.votes().filter_map(|vote| match vote {

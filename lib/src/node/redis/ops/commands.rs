@@ -60,14 +60,9 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duratio
                 Some(turn),
             );
         }
-        Op::Extend { lock, owner, number, lease } => {
-            let (time, adds) = match lease {
-                NewLease::AtLeast(lease) => (lease, 0),
-                NewLease::LongerBy(by) => (by, 1),
-            };
+        Op::Extend { lock, owner, number, began_by, lease } => {
             let extend = script(write, &EXTEND, &[&*keys.of(lock.as_str()), keys.tokens()]);
-            let extend = extend.arg(format!("{number:016}")).arg(owner.as_str());
-            extend.arg(millis_ceil(*time)).arg(millis_ceil(max_lease)).arg(adds);
+            add_extension(extend.arg(owner.as_str()), [*number, *began_by], *lease, max_lease);
         }
         Op::Copy { lock, owner, number, since, lease, min_hold } => {
             let value = Entry::Held { number: *number, since: *since }.value(owner);
@@ -113,6 +108,21 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duratio
             begin(write, "SET").arg(&*keys.ping()).arg("").arg("PX").arg(millis_ceil(PING_LIFE));
         }
         _ => shares::add(write, keys, op, max_lease),
+    }
+}
+
+/// Adds the last arguments of an extension. The scripts have a short path for those without a maximum.
+pub(super) fn add_extension(
+    call: &mut Pipeline,
+    [number, began_by]: [u64; 2],
+    lease: NewLease,
+    max_lease: Duration,
+) {
+    let (NewLease::AtLeast(time) | NewLease::LongerBy(time)) = lease;
+    let adds = matches!(lease, NewLease::LongerBy(_));
+    call.arg(&digits::<10>(number)[..]).arg(&digits::<10>(began_by)[..]).arg(millis_ceil(time));
+    if adds || time > max_lease || time.is_zero() {
+        call.arg(millis_ceil(max_lease)).arg(u8::from(adds));
     }
 }
 

@@ -12,10 +12,11 @@ use crate::compat::command::Command;
 #[cfg(feature = "test-util")]
 use crate::core::members::marker::stored::{ServerRun, StoredMarker};
 use crate::core::node_state::Reading;
-use crate::core::op::{AcquireMode, Op};
+use crate::core::op::{AcquireMode, NewLease, Op};
 use crate::core::stored::entry::Entry;
 #[cfg(feature = "test-util")]
 use crate::core::time::WallTime;
+use crate::core::time::millis_ceil;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote};
 use crate::node::redis::codec::values::{bytes, held, lock, number, queued, since, text};
@@ -87,7 +88,7 @@ pub(crate) fn number_of(op: &Op, values: &[Value], reading: Option<&Reading<'_>>
             | Op::InspectShare { .. },
             [Value::Array(answer)],
         ) => answer.get(2)?,
-        (Op::Inspect { .. }, [value, _]) => value,
+        (Op::Inspect { .. }, [value, _]) | (Op::Extend { .. }, [value]) => value,
         _ => return None,
     };
     Entry::of_value(bytes(value)?).map(Entry::number)
@@ -141,6 +142,10 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
         (Op::RenewTicket { .. }, Some("queue-full"), [length, _]) => {
             Vote::QueueFull { length: number(length)? }
         }
+        (Op::Extend { lease: NewLease::AtLeast(lease), .. }, None, [Value::BulkString(value)]) => {
+            let remaining = Duration::from_millis(millis_ceil(*lease));
+            counted(Vote::Extended { remaining, since: Some(Entry::of_value(value)?.since()) })?
+        }
         (Op::Extend { .. }, Some("extended"), [left, value]) => {
             let remaining = Duration::from_millis(number(left)?);
             counted(Vote::Extended { remaining, since: since(&lock(value)?) })?
@@ -155,7 +160,7 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
             subscribers = number(published);
             Vote::Released { since: since(&lock(value)?) }
         }
-        (Op::Release { .. } | Op::Finish { .. }, Some("newer"), [value]) => {
+        (Op::Release { .. } | Op::Finish { .. } | Op::Extend { .. }, Some("newer"), [value]) => {
             Vote::Newer { number: Entry::parse(&lock(value)?)?.0.number() }
         }
         (Op::Release { .. } | Op::Finish { .. } | Op::RecordStep { .. }, Some("held"), [left, value]) => held(left, value)?,

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use redis::{Cmd, Pipeline, Script, Value};
 
+use super::commands::add_extension;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::node_state::Reading;
-use crate::core::op::{NewLease, Op, Turn};
+use crate::core::op::{Op, Turn};
 use crate::core::shared::{Access, MOST_OLD_PERMITS, Slots, Take, is_recorded};
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::time::millis_ceil;
@@ -99,11 +100,9 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duratio
                 share.arg(format!("{request:016x}")).arg(ticket.as_u64()).arg(u8::from(!accepted));
             }
         }
-        Op::ExtendShare { owner, is_upgrade, number, lease, .. } => {
-            let (NewLease::AtLeast(time) | NewLease::LongerBy(time)) = lease;
-            let extend = holder(write, "extend", owner, *is_upgrade).arg(format!("{number:016}"));
-            extend.arg(millis_ceil(*time)).arg(millis_ceil(max_lease));
-            extend.arg(u8::from(matches!(lease, NewLease::LongerBy(_))));
+        Op::ExtendShare { owner, is_upgrade, number, began_by, lease, .. } => {
+            let extend = holder(write, "extend", owner, *is_upgrade);
+            add_extension(extend, [*number, *began_by], *lease, max_lease);
         }
         Op::Reclaim { owner, slots, number, since, lease, .. } => {
             let (reclaim, slots) = (call(write, &RECLAIM, (keys, lock)), slots.as_deref());
@@ -281,6 +280,9 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
         (_, "not-a-lock", []) => Vote::NotALock,
         (Op::ExtendShare { .. }, "extended", [left, head, _, _]) => {
             Vote::Extended { remaining: millis(left)?, since: Some(entry(head)?.since()) }
+        }
+        (Op::ExtendShare { .. }, "newer", [head]) => {
+            return Some(Reply::without_clock(Vote::Newer { number: entry(head)?.number() }));
         }
         (Op::CutOff { .. } | Op::CutOffOwner { .. }, "cut-off", []) => {
             Vote::Extended { remaining: Duration::ZERO, since: None }

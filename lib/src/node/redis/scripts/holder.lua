@@ -1,15 +1,16 @@
 -- Extends, copies or finds one entry of a shared lock.
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   ARGV[1]  the operation   ARGV[2]  the field
--- extend   ARGV[3…6]  the number, and the lease as for extend.lua
---          Replies  extended ttl head total slots | held ttl value | refused ttl 0 | absent
+-- extend   ARGV[3…7]  the number, the highest since and the lease, as for extend.lua
+--          Replies  extended ttl head total slots | newer head | held ttl value | refused ttl 0 | absent
 -- copy     ARGV[3…6]  the head, the lease in milliseconds, the total and the slots
 --          ARGV[7]  present if the entry has no other slots, unless its number is higher
 --          Replies  granted | exists | absent
 -- find     Replies  found ttl head | absent
 
---include entry.lua
 --include revoked.lua
 --include cutoff.lua
+--include renew.lua
+--include entry.lua
 --include released.lua
 --include holders.lua
 local operation, field = ARGV[1], ARGV[2]
@@ -25,6 +26,7 @@ if state == 'shared' then remove_expired() end
 if operation == 'extend' then
   if is_blocked then return {'held', call('PTTL', LOCK), value} end
   if not own then return {'absent'} end
+  if own.since > ARGV[4] then return {'newer', own.head} end
   local left = own.expiry - now_ms
   if is_revoked(TOKENS, LOCK, sub(field, 2), own.since) then return {'held', call('PTTL', LOCK), REFUSAL} end
   if is_cut_off(TOKENS, LOCK, ARGV[3]) then return {'refused', 0, 0} end
@@ -39,7 +41,7 @@ if operation == 'extend' then
     left = math.max(left, reader.expiry - now_ms)
     remove('s' .. sub(field, 2), reader)
   end
-  left = math.max(left, math.min(ARGV[4] + (ARGV[6] == '1' and left or 0), ARGV[5]))
+  left = math.max(left, math.min(ARGV[5] + (ARGV[7] == '1' and left or 0), ARGV[6] or ARGV[5]))
   write(field, held_at(own, ARGV[3]), now_ms + left, own.total, own.slots, own)
   settle(math.max(now_ms + left, before), before)
   -- A later acquire must get a higher number. A rebuild finds locks by their names in this set.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
-use crate::core::op::NewLease;
+use crate::core::op::{ANY_TIME, NewLease};
 use crate::core::quorum::replies::Replies;
 use crate::core::stored::codes::Blocker;
 use crate::core::vote::{Reply, Vote};
@@ -51,8 +51,10 @@ impl<'a> RevocationCheck<'a> {
                 Driver::with_late(group.clock.now() + group.settings.node_timeout, on_late);
             // With a higher number, the lock would outlast a release that names its step.
             let number = held.validity.as_ref().map_or(0, Validity::number);
-            driver
-                .send(&group.nodes, &held.hold().extend(number, NewLease::AtLeast(Duration::ZERO)));
+            driver.send(
+                &group.nodes,
+                &held.hold().extend(number, ANY_TIME, NewLease::AtLeast(Duration::ZERO)),
+            );
             (group, driver)
         };
         let asked: Vec<_> = locks.iter().map(ask).collect();

@@ -8,7 +8,7 @@ use crate::core::members::marker::stored::StoredMarker;
 use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::node_state::contents::{Contents, Held, Record};
-use crate::core::op::{AcquireMode, NewLease, Op, OpDiscriminants, Turn};
+use crate::core::op::{ANY_TIME, AcquireMode, NewLease, Op, OpDiscriminants, Turn};
 use crate::core::rebuild::tombstone::Holder;
 use crate::core::shared::{Access, Slots, Take, UPGRADABLE_SLOT};
 use crate::core::stored::entry::{Call, Entry};
@@ -345,6 +345,7 @@ impl Steps {
             Some(Entry::Call(call)) if !self.dice.one_in(3) => call,
             _ => self.call(data, entry),
         };
+        let began_by = || if self.dice.one_in(3) { self.near(since) } else { ANY_TIME };
         let rival = || if self.dice.one_in(4) { owner.clone() } else { self.owner() };
         Some(match kind {
             // A client takes the maximum lease from the marker.
@@ -374,7 +375,13 @@ impl Steps {
                     turn,
                 }
             }
-            O::Extend => Op::Extend { lock, owner, number, lease: self.new_lease(data) },
+            O::Extend => Op::Extend {
+                lock,
+                owner,
+                number,
+                began_by: began_by(),
+                lease: self.new_lease(data),
+            },
             O::Reclaim => {
                 let slots = (has_entry != self.dice.one_in(4)).then(|| self.slots_of(&subject));
                 let floor = data
@@ -422,9 +429,14 @@ impl Steps {
                 life: self.lease(data),
             },
             O::AcquireShare => self.acquire_share(data),
-            O::ExtendShare => {
-                Op::ExtendShare { lock, owner, is_upgrade, number, lease: self.new_lease(data) }
-            }
+            O::ExtendShare => Op::ExtendShare {
+                lock,
+                owner,
+                is_upgrade,
+                number,
+                began_by: began_by(),
+                lease: self.new_lease(data),
+            },
             O::CopyShare => {
                 let (slots, trims) = (self.slots_of(&subject), self.dice.one_in(2));
                 let owner = if self.dice.one_in(4) { self.owner() } else { owner };
