@@ -16,6 +16,7 @@ pub use crate::compat::deprecated::node::{Ballot, BallotReader, Listening, Reply
 pub use crate::core::members::admission::Admission;
 pub use crate::subscription::Subscription;
 pub(crate) use client_node::{ClientNode, LONGEST_DELAY};
+pub(crate) use receiver::Purpose;
 pub use receiver::{ReplyReceiver, ReplySender};
 pub(crate) use recovery::RecoveryClient;
 pub use recovery::{RecoveryReply, RecoveryRequest};
@@ -34,6 +35,7 @@ use std::pin::Pin;
 use crate::clock::Moment;
 use crate::compat::command::Command;
 use crate::core::members::admission::ServerFacts;
+use crate::core::members::marker::stored::Marked;
 use crate::core::members::marker::{MarkerCommand, MarkerState};
 use crate::core::names::{NodeId, Resource};
 use crate::core::op::Op;
@@ -46,8 +48,22 @@ mod sealed {
     /// An operation, which other crates can neither name nor read.
     #[derive(Debug)]
     pub struct Sealed(pub(crate) super::Op);
+
+    /// A node's marker and time at the end of a check, and when the client asked for these and got them.
+    #[derive(Clone, Debug)]
+    pub struct Checked {
+        pub(crate) marked: super::Marked,
+        pub(crate) sent: super::Moment,
+        pub(crate) received: super::Moment,
+    }
+
+    impl Checked {
+        pub(crate) fn round_trip(&self) -> std::time::Duration {
+            self.received.saturating_since(self.sent)
+        }
+    }
 }
-pub(crate) use sealed::Sealed;
+pub(crate) use sealed::{Checked, Sealed};
 
 /// One independent server that votes.
 pub trait Node: Send + Sync + fmt::Debug {
@@ -98,6 +114,12 @@ pub trait Node: Send + Sync + fmt::Debug {
     fn recover(&self, request: RecoveryRequest) -> NodeFuture<'_, RecoveryReply> {
         let _ = request;
         Box::pin(async { Ok(RecoveryReply(recovery::Response::Unsupported)) })
+    }
+
+    /// The result of the last check, which spares a new client one round trip. Only Redis nodes have it.
+    #[doc(hidden)]
+    fn take_checked(&self) -> Option<Checked> {
+        None
     }
 
     /// Direct access to the server, for upgrades. Only Redis nodes have it. Other nodes keep their format.

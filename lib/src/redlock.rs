@@ -55,14 +55,13 @@ use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::core::names::{InvalidName, NodeId, Resource};
 use crate::core::op::Op;
 use crate::core::quorum::replies::Replies;
-use crate::core::time::median;
 use crate::core::token::TokenClock;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
 use crate::entropy::Entropy;
 use crate::environment::Environment;
 use crate::error::Error;
-use crate::node::Node;
 use crate::node::redis::DataNode;
+use crate::node::{Node, Purpose};
 use quorum::Driver;
 use waiting::Waiting;
 
@@ -298,7 +297,7 @@ impl Inner {
 
     async fn drained(&self) {
         // Nodes respond in order, so this waits for all earlier commands.
-        self.ask(&Op::Ping).await;
+        self.ask_with(self.driver().with_purpose(Purpose::Barrier), &Op::Ping).await;
         while self.waiting.is_cancelling() || self.copies.is_busy() || self.leftovers.is_busy() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -347,7 +346,10 @@ impl Inner {
     /// Sends a command to all nodes and waits for their responses, up to the node timeout. Nodes that this client
     /// has never connected to fail at once.
     async fn ask(&self, op: &Op) -> Vec<Reply> {
-        let driver = self.driver();
+        self.ask_with(self.driver(), op).await
+    }
+
+    async fn ask_with(&self, driver: Driver, op: &Op) -> Vec<Reply> {
         for (number, node) in self.nodes.iter().enumerate() {
             if node.admission().is_some() {
                 driver.send_to(&**node, number, op.clone());
@@ -375,22 +377,6 @@ impl Inner {
     /// A driver for a command that is sent now, and whose late replies don't matter.
     fn driver(&self) -> Driver {
         Driver::new(self.clock.now() + self.settings.node_timeout)
-    }
-
-    /// Aligns the token clock with the nodes' clocks before the first token is proposed, since the clock of
-    /// this machine may be wrong. The replies also show how far away the nodes are.
-    async fn learn_time(&self) {
-        let started = self.clock.now();
-        let replies = self.ask(&Op::Ping).await;
-        if !replies.iter().any(|reply| reply.vote.is_timeout()) {
-            let distance = self.clock.now().saturating_since(started);
-            self.attempts.start_at(distance);
-            self.reminders.start_at(distance);
-        }
-        let times = replies.into_iter().filter_map(|reply| Some(reply.clock?.time));
-        if let Some(median) = median(times.collect()) {
-            self.align(started, median);
-        }
     }
 
     fn remaining(&self, until: Moment) -> Duration {

@@ -26,7 +26,7 @@ use crate::core::names::NodeId;
 use crate::core::time::{median, micros};
 use crate::core::vote::{Fault, Vote, majority};
 use crate::entropy::Entropy;
-use crate::node::{Node, RecoveryClient};
+use crate::node::{Checked, Node, RecoveryClient};
 use crate::observer::{Event, Observer};
 
 /// The pause between two looks at a rebuild that another task is at.
@@ -64,6 +64,16 @@ struct Memory {
 pub(super) struct Sample {
     pub(super) markers: Vec<Option<Marked>>,
     pub(super) clocks: Vec<Option<ClockSample>>,
+}
+
+impl Sample {
+    fn of(checked: Vec<Checked>) -> Self {
+        let of_node = |Checked { marked, sent, received }| {
+            (Some(ClockSample::new(marked.to_public(), sent, received)), Some(marked))
+        };
+        let (clocks, markers) = checked.into_iter().map(of_node).unzip();
+        Self { markers, clocks }
+    }
 }
 
 impl Maintenance {
@@ -204,8 +214,13 @@ impl Maintenance {
 
     /// Makes one round. Returns the markers after it.
     pub(crate) async fn round(&self) -> Vec<Option<Marked>> {
-        let started = self.clock.now();
-        let (mut markers, updates) = self.compare_clocks().await;
+        self.round_after(None).await
+    }
+
+    /// The same. If all nodes were just `checked`, it does not read their markers again.
+    pub(crate) async fn round_after(&self, checked: Option<Vec<Checked>>) -> Vec<Option<Marked>> {
+        let started = checked.iter().flatten().map(|it| it.sent).fold(self.clock.now(), Ord::min);
+        let (mut markers, updates) = self.compare_clocks(checked.map(Sample::of)).await;
         let settings = self.remember(&markers);
         if let Some(settings) = &settings {
             // A node that an upgrade has left out would lose its vote with the next new generation.
@@ -247,13 +262,16 @@ impl Maintenance {
     }
 
     /// Samples all members of the cluster, and returns their markers and the updates of their baselines.
-    async fn compare_clocks(&self) -> (Vec<Option<Marked>>, Vec<Option<ClockUpdate>>) {
-        let (markers, before) = self.sample_clocks().await;
+    async fn compare_clocks(
+        &self,
+        known: Option<Sample>,
+    ) -> (Vec<Option<Marked>>, Vec<Option<ClockUpdate>>) {
+        let (markers, before) = self.sample_clocks(known).await;
         if !before.iter().flatten().any(has_jumped) {
             return (markers, before);
         }
         // If this process is suspended between two responses, it looks like a jump. So two samples must show it.
-        let (markers, mut updates) = self.sample_clocks().await;
+        let (markers, mut updates) = self.sample_clocks(None).await;
         for (update, before) in updates.iter_mut().zip(&before) {
             let had_jumped = before.as_ref().is_some_and(has_jumped);
             *update = update.filter(|update| had_jumped || !has_jumped(update));
@@ -261,10 +279,16 @@ impl Maintenance {
         (markers, updates)
     }
 
-    async fn sample_clocks(&self) -> (Vec<Option<Marked>>, Vec<Option<ClockUpdate>>) {
+    async fn sample_clocks(
+        &self,
+        known: Option<Sample>,
+    ) -> (Vec<Option<Marked>>, Vec<Option<ClockUpdate>>) {
         // Nodes of other clusters have other baselines.
         let seen = Admissions::last(&self.nodes);
-        let Sample { mut markers, mut clocks } = self.sample(&seen.members).await;
+        let Sample { mut markers, mut clocks } = match known {
+            Some(known) => known,
+            None => self.sample(&seen.members).await,
+        };
         for (marked, clock) in markers.iter_mut().zip(&mut clocks) {
             // The node may have been initialised again since its last check.
             let named = marked.as_ref().and_then(Marked::marker).map(|marker| &marker.cluster.id);

@@ -18,7 +18,7 @@ use self::checks::Survey;
 use self::side::Side;
 use super::{Cluster, InitOptions, Overview};
 use crate::core::members::marker::ClusterInfo;
-use crate::core::members::moving::{Next, Stage, Staged, lacks_quorum};
+use crate::core::members::moving::{LAST_RELEASES, Next, Stage, Staged, lacks_quorum};
 use crate::core::members::settings::ClusterSettings;
 use crate::core::token::FencingToken;
 use crate::entropy::uuid_v7;
@@ -225,6 +225,7 @@ impl Move {
         let cluster = &ClusterInfo { id: id.to_owned(), ..old };
         try_join_all(survey.new.iter_mut().map(|side| begin(side, stage, cluster, &settings)))
             .await?;
+        tokio::time::sleep(LAST_RELEASES).await;
         let locks = copying::copy(survey, &sources, claim, &*self.progress).await?;
         also.await?;
         let floors = survey.old.iter_mut().zip(&sources);

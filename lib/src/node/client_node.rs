@@ -19,7 +19,8 @@ use parking_lot::ReentrantMutex;
 use super::recovery::{Request, Response};
 use super::unanswered::{Reporter, Unanswered};
 use super::{
-    Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender, Subscription, serves,
+    Checked, Node, NodeFuture, OnRelease, Purpose, RecoveryReply, RecoveryRequest, ReplySender,
+    Subscription, serves,
 };
 use crate::clock::Moment;
 use crate::compat::command::Command;
@@ -30,6 +31,7 @@ use crate::core::op::Op;
 use crate::core::vote::{Fault, Reply, Vote};
 use crate::environment::Environment;
 use crate::node::Sealed;
+use crate::observer::Event;
 
 /// Attempts are deferred for at least this time.
 const DELAY: Duration = Duration::from_millis(5);
@@ -73,7 +75,7 @@ impl ClientNode {
 impl Shared {
     /// Passes a command to the node.
     fn pass(&self, op: Op, not_after: Moment, mut sender: ReplySender) {
-        if self.environment.observer.is_some() {
+        if self.environment.observer.is_some() && sender.purpose != Purpose::Barrier {
             let operation = op.name();
             let trace = sender.trace.take();
             let trace = trace.and_then(|trace| trace.command(self.node.id(), operation));
@@ -124,7 +126,7 @@ impl Node for ClientNode {
     fn submit_op(&self, Sealed(op): Sealed, not_after: Moment, sender: ReplySender) {
         let Self(shared) = self;
         let deferred = shared.deferred.lock();
-        if op == Op::Ping {
+        if matches!(op, Op::Ping) {
             // The reply to a ping shows that the node has executed all earlier commands.
             let attempts = deferred.borrow_mut().as_mut().map(std::mem::take);
             for attempt in attempts.unwrap_or_default().into_values() {
@@ -164,7 +166,7 @@ impl Node for ClientNode {
         Box::pin(async move {
             let mut unanswered = Unanswered::new(&self.0.reporter, MARK, None);
             let state = self.0.node.mark(command).await;
-            unanswered.vote = Some(as_vote(state.as_ref().map(MarkerState::not_voting)));
+            unanswered.report(&as_vote(state.as_ref().map(MarkerState::not_voting)));
             state
         })
     }
@@ -178,14 +180,21 @@ impl Node for ClientNode {
             let reply = self.0.node.recover(request).await;
             match &reply {
                 Ok(RecoveryReply(Response::Marked(marked))) => {
-                    unanswered.vote = Some(as_vote(Ok(marked.not_voting())));
+                    unanswered.report(&as_vote(Ok(marked.not_voting())));
                 }
-                Err(fault) => unanswered.vote = Some(as_vote(Err(fault))),
+                Err(fault) => unanswered.report(&as_vote(Err(fault))),
                 // The request is repeated with `mark`.
-                Ok(_) => unanswered.is_reported = false,
+                Ok(_) => unanswered.cancel(),
             }
             reply
         })
+    }
+
+    fn take_checked(&self) -> Option<Checked> {
+        let checked = self.0.node.take_checked()?;
+        let (vote, took) = (&as_vote(Ok(checked.marked.not_voting())), checked.round_trip());
+        self.0.environment.event(&Event::Answered { node: self.id(), operation: MARK, vote, took });
+        Some(checked)
     }
 
     fn facts(&self) -> NodeFuture<'_, ServerFacts> {

@@ -108,6 +108,7 @@ impl ReplyReceiver {
             may_defer: false,
             checks_generations: false,
             may_share_token: true,
+            purpose: Purpose::Vote,
         }
     }
 
@@ -163,6 +164,17 @@ pub struct ReplySender {
     pub(crate) checks_generations: bool,
     /// Whether the token of an acquire may be refused because of another one in the same write.
     pub(super) may_share_token: bool,
+    pub(crate) purpose: Purpose,
+}
+
+/// What the caller wants to learn. A Redis node uses it to save a round trip, and other nodes may ignore it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Vote,
+    /// For a plain acquire: also the holder, if the key exists.
+    Holder,
+    /// For a ping: only that all earlier commands have been answered.
+    Barrier,
 }
 
 impl ReplySender {
@@ -222,8 +234,8 @@ impl ReplySender {
 
     fn deliver(&mut self, reply: Reply, details: Details) {
         if let Some(shared) = self.shared.take() {
-            if let Some(mut unanswered) = self.unanswered.take() {
-                unanswered.vote = Some(reply.vote.clone());
+            if let Some(unanswered) = &mut self.unanswered {
+                unanswered.report(&reply.vote);
             }
             shared.deliver((self.node, reply, details));
         }

@@ -45,7 +45,7 @@ pub(crate) use self::url::Target;
 use super::recovery::{Request, Response};
 use super::subscribers::Subscribers;
 use super::{
-    Admission, Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender,
+    Admission, Checked, Node, NodeFuture, OnRelease, RecoveryReply, RecoveryRequest, ReplySender,
     Subscription,
 };
 use crate::clock::Moment;
@@ -201,6 +201,10 @@ impl Node for RedisNode {
             };
             Ok(RecoveryReply(response))
         })
+    }
+
+    fn take_checked(&self) -> Option<Checked> {
+        self.hints.lock().checked.take()
     }
 
     fn facts(&self) -> NodeFuture<'_, ServerFacts> {

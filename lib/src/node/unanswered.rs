@@ -14,17 +14,15 @@ pub(super) struct Reporter {
     pub(super) environment: Arc<Environment>,
 }
 
-/// A command that was submitted. When this is dropped, it reports the node's vote to the observer.
+/// A command that was submitted. If this is dropped without a report, the command has timed out.
 #[derive(derive_more::Debug)]
 #[debug("Unanswered({operation})")]
 pub(super) struct Unanswered {
-    by: Arc<Reporter>,
+    /// `None` after the report.
+    by: Option<Arc<Reporter>>,
     operation: &'static str,
     started: Moment,
     pub(super) trace: Option<Box<dyn CommandTrace>>,
-    /// Without a vote, the command timed out.
-    pub(super) vote: Option<Vote>,
-    pub(super) is_reported: bool,
 }
 
 impl Unanswered {
@@ -34,23 +32,30 @@ impl Unanswered {
         trace: Option<Box<dyn CommandTrace>>,
     ) -> Self {
         let started = by.environment.clock.now();
-        Self { by: Arc::clone(by), operation, started, trace, vote: None, is_reported: true }
+        Self { by: Some(Arc::clone(by)), operation, started, trace }
     }
-}
 
-impl Drop for Unanswered {
-    fn drop(&mut self) {
-        if !self.is_reported {
-            return;
-        }
-        let timeout = || Vote::Failed(Fault::maybe_executed(FaultKind::Timeout, ""));
-        let vote = &self.vote.take().unwrap_or_else(timeout);
-        let Reporter { node, environment } = &*self.by;
+    pub(super) fn report(&mut self, vote: &Vote) {
+        let Some(by) = self.by.take() else { return };
+        let Reporter { node, environment } = &*by;
         let took = environment.clock.now().saturating_since(self.started);
         let operation = self.operation;
         environment.event(&Event::Answered { node, operation, vote, took });
         if let Some(trace) = self.trace.take() {
             trace.answered(vote);
+        }
+    }
+
+    /// Ends it without a report.
+    pub(super) fn cancel(mut self) {
+        self.by = None;
+    }
+}
+
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        if self.by.is_some() {
+            self.report(&Vote::Failed(Fault::maybe_executed(FaultKind::Timeout, "")));
         }
     }
 }

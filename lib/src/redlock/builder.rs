@@ -1,6 +1,7 @@
 //! Configures a client.
 
 mod connecting;
+mod first_round;
 mod sources;
 
 use std::sync::Arc;

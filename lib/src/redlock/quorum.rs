@@ -15,7 +15,7 @@ use crate::core::op::Op;
 use crate::core::quorum::replies::{Details, Replies};
 use crate::core::quorum::vote_count::VoteCount;
 use crate::core::vote::{Fault, FaultKind, Reply, Report, Vote};
-use crate::node::{Node, ReplyReceiver, ReplySender, Sealed};
+use crate::node::{Node, Purpose, ReplyReceiver, ReplySender, Sealed};
 use crate::observer::Trace;
 
 /// Keeps the replies to one command.
@@ -40,12 +40,13 @@ pub(super) struct Driver {
     receiver: ReplyReceiver,
     /// Commands are not sent later than this, and the wait for replies ends.
     not_after: Moment,
+    purpose: Purpose,
 }
 
 impl Driver {
     /// A driver that ignores late replies.
     pub(super) fn new(not_after: Moment) -> Self {
-        Self { receiver: ReplyReceiver::new(), not_after }
+        Self { receiver: ReplyReceiver::new(), not_after, purpose: Purpose::Vote }
     }
 
     /// A driver that passes replies to `late` once it was dropped.
@@ -53,7 +54,7 @@ impl Driver {
         not_after: Moment,
         late: impl Fn(usize, Reply) + Send + Sync + 'static,
     ) -> Self {
-        Self { receiver: ReplyReceiver::with_late(late), not_after }
+        Self { receiver: ReplyReceiver::with_late(late), not_after, purpose: Purpose::Vote }
     }
 
     /// Like [`Driver::with_late`], with the vote and the details of each reply.
@@ -64,7 +65,7 @@ impl Driver {
         let receiver = ReplyReceiver::with_late_details(move |(node, reply, details)| {
             late(node, &reply.vote, &details);
         });
-        Self { receiver, not_after }
+        Self { receiver, not_after, purpose: Purpose::Vote }
     }
 
     /// The same driver with a trace for its commands.
@@ -72,10 +73,16 @@ impl Driver {
         Self { receiver: self.receiver.followed(trace), ..self }
     }
 
+    pub(super) const fn with_purpose(mut self, purpose: Purpose) -> Self {
+        self.purpose = purpose;
+        self
+    }
+
     /// The sender for the reply with this index.
     pub(super) fn sender(&self, index: usize) -> ReplySender {
         let mut sender = self.receiver.sender(index);
         sender.checks_generations = true;
+        sender.purpose = self.purpose;
         sender
     }
 

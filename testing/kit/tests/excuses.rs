@@ -171,7 +171,7 @@ fn a_busy_machine_must_take_half_of_the_time() {
 }
 
 #[test]
-fn a_move_excuses_only_a_release_during_it() {
+fn a_move_excuses_no_key_that_a_release_has_left() {
     let left = |from| {
         let (key, job) = (|| "k".to_owned(), || "job".to_owned());
         let events = [
@@ -182,5 +182,5 @@ fn a_move_excuses_only_a_release_during_it() {
         ];
         verdict(1, &events)
     };
-    assert_eq!([8, 15, 21].map(left), [Err(Rule::KeyLeft), Ok(Excuse::Move), Err(Rule::KeyLeft)]);
+    assert_eq!([8, 15, 21].map(left), [Err(Rule::KeyLeft); 3]);
 }

@@ -31,6 +31,11 @@ pub(crate) fn is_retired(problem: &str) -> bool {
     [RETIRED, MOVED].contains(&problem)
 }
 
+/// A client sends releases without a read of the marker for this long after its last one.
+pub(crate) const TRUSTED_FOR: Duration = Duration::from_millis(100);
+/// A move waits this long after the retirement, so that it copies no lock that such a release deletes.
+pub(crate) const LAST_RELEASES: Duration = TRUSTED_FOR.saturating_mul(3);
+
 /// What a client has seen of the retirement of its nodes. They forget that when they lose their data.
 #[derive(Debug, Default)]
 pub(crate) struct Retirement {

@@ -3,5 +3,6 @@
 pub(crate) mod check;
 pub(crate) mod extension;
 mod facts;
+pub(crate) mod first;
 pub(crate) mod marker;
 mod moving;

@@ -9,6 +9,8 @@ pub(crate) mod hints;
 pub(crate) mod idle;
 mod late;
 pub(crate) mod reconnect;
+mod refusals;
+mod retirement;
 pub(crate) mod task;
 mod writes;
 
@@ -21,9 +23,10 @@ use redis::Pipeline;
 use self::discovery::Discovery;
 use self::idle::{Activity, Unwritten, asks_for_vote};
 use self::late::LateReply;
+use self::refusals::Refusals;
 use self::task::{NodeTask, QueuedOp};
 use self::writes::Answered;
-use super::connect::connection::Connection;
+use super::connect::connection::{Connection, FirstAnswers};
 use super::connect::listener::Channels;
 use super::inspect::check::Check;
 use super::inspect::marker::CachedMarker;
@@ -69,6 +72,9 @@ pub(super) struct Session<'a> {
     voting: Option<StoredMarker>,
     unwritten: Option<Unwritten>,
     marker: CachedMarker,
+    /// The answers for the first check.
+    first: Option<FirstAnswers>,
+    refusals: Refusals,
     needs_check: bool,
     check: Fuse<BoxFuture<'static, Result<Check, Fault>>>,
     /// The number of the last request for a check when the present one began.
@@ -93,7 +99,12 @@ pub(super) struct Session<'a> {
 
 impl<'a> Session<'a> {
     /// For a connection whose address was looked up after `started`.
-    pub(super) fn new(task: &'a mut NodeTask, connection: Connection, started: Moment) -> Self {
+    pub(super) fn new(
+        task: &'a mut NodeTask,
+        connection: Connection,
+        started: Moment,
+        first: Option<FirstAnswers>,
+    ) -> Self {
         let (look_up, run_id) = (task.connector.look_up(), connection.run_id.clone());
         let discovery = Discovery::new(look_up, task.hints.clone(), run_id, started);
         Self {
@@ -109,6 +120,8 @@ impl<'a> Session<'a> {
             voting: None,
             unwritten: None,
             marker: CachedMarker::default(),
+            first,
+            refusals: Refusals::default(),
             needs_check: false,
             check: Fuse::terminated(),
             check_number: 0,
@@ -188,10 +201,10 @@ impl<'a> Session<'a> {
 
     /// Takes the next commands. Returns whether they can be sent now; otherwise it begins what they wait for.
     fn is_ready_to_send(&mut self, now: Moment) -> bool {
-        while self.task.waiting.len() < MAX_BATCH
-            && let Ok(request) = self.task.requests.try_recv()
-        {
-            self.task.waiting.push(request);
+        let NodeTask { requests, waiting, .. } = self.task;
+        if !requests.is_empty() {
+            let room = MAX_BATCH.saturating_sub(waiting.len());
+            tokio::task::unconstrained(requests.recv_many(waiting, room)).now_or_never();
         }
         if !self.task.waiting.iter().any(|request| asks_for_vote(&request.op)) {
             return true;

@@ -5,6 +5,7 @@
 //! Invariant: a round that does not acquire the lock is undone on every node that has taken it, or may still take it.
 //! That includes a round that is dropped while it is under way. A round that was undone acquires no lock.
 
+use std::convert::identity;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -23,7 +24,7 @@ use crate::core::shared::Slots;
 use crate::core::stored::entry::Call;
 use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
-use crate::node::LONGEST_DELAY;
+use crate::node::{LONGEST_DELAY, Purpose};
 use crate::observer::{AttemptOutcome, Event};
 use crate::redlock::Grant;
 use crate::redlock::background::cleanup::RETRY_FOR;
@@ -187,6 +188,7 @@ impl Round {
                 late.after_win(node, confirmed.judge(vote, details));
             }
         });
+        let purpose = if request.tries_once() { Purpose::Holder } else { Purpose::Vote };
         let sent = Self {
             proposed,
             ticket: ticket.cloned(),
@@ -195,7 +197,7 @@ impl Round {
             token,
             undo,
             outcome: AttemptOutcome::Cancelled,
-            driver: driver.traced(request.trace.as_ref()),
+            driver: driver.traced(request.trace.as_ref()).with_purpose(purpose),
             first: may_defer.then(|| inner.first_quorum.get(started)).flatten(),
             votes,
             adopts,
@@ -213,13 +215,24 @@ impl Round {
     /// Counts replies until they decide the result, or `stops` is true for them.
     async fn count(&mut self, stops: fn(&VoteCount) -> bool) -> Option<Result<Won, Failure>> {
         let (clock, has_deferred) = (&*self.undo.request.inner.clock, self.first.is_some());
+        let may_show_holder = self.undo.share.is_none() && self.undo.request.tries_once();
+        // The first nodes may also agree that another owner has the lock.
+        let agrees = |replies: &Replies, is_granted| {
+            let mut held = replies.votes().flatten().map(|vote| matches!(vote, Vote::Held { .. }));
+            if may_show_holder && held.clone().any(identity) {
+                held.all(identity)
+            } else {
+                is_granted
+            }
+        };
         let verdict = |votes: &mut VoteCount, node, now| {
             let is_granted = match votes.replies().of(node).map(|it| &it.vote) {
                 Some(Vote::Unfenced { .. }) => votes.replies().agreed_slots().is_some(),
                 vote => vote == Some(&Vote::Granted),
             };
             // A round that asks all nodes at once is faster than the deferred requests of this one.
-            let again = (has_deferred && !is_granted).then_some(Failure::AskAgain { floor: None });
+            let again = (has_deferred && !agrees(votes.replies(), is_granted))
+                .then_some(Failure::AskAgain { floor: None });
             let too_low =
                 votes.floor_of_takers().map(|floor| Failure::AskAgain { floor: Some(floor) });
             let result = votes

@@ -132,7 +132,7 @@ impl RedlockBuilder {
             pace: Pace::default(),
             has_seen_format_3: false.into(),
         });
-        let ((), markers) = tokio::join!(inner.learn_time(), inner.maintenance.round());
+        let markers = Box::pin(inner.first_round()).await;
         let max_lease = inner.settings.max_lease.unwrap_or(MIN_LEASE);
         ConfigError::check("maximum lease", max_lease, MIN_LEASE..=inner.cluster_max_lease())?;
         if Markers(&markers).is_recovering() {

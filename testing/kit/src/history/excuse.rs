@@ -18,7 +18,6 @@ pub enum Excuse {
     UnansweredRelease,
     UnansweredAcquire,
     NotReleased,
-    Move,
     UnknownOwner,
 }
 
@@ -37,7 +36,6 @@ impl fmt::Display for Excuse {
             Self::UnansweredRelease => "held after an unanswered release without a step",
             Self::UnansweredAcquire => "left by an unanswered acquire",
             Self::NotReleased => "left, since it was not released for certain",
-            Self::Move => "left, since an old proxy released it during a move",
             Self::UnknownOwner => "left without a known owner, beside a value that may stay",
         })
     }

@@ -23,8 +23,6 @@ pub(super) fn values<'a>(
             }
             _ => None,
         });
-        let stays =
-            stays.or_else(|| is_released_in_move(of, events, faults).then_some(Excuse::Move));
         // A late reclaim stores a released lock again.
         stays.or_else(|| {
             own.any(|it| may_forget(it.until, it.until, faults)).then_some(Excuse::Forgotten)
@@ -38,13 +36,4 @@ pub(super) fn values<'a>(
     });
     let values: Vec<_> = listed.collect();
     if values.is_empty() { vec![("", excuse("", None, at))] } else { values }
-}
-
-/// A release reads no marker, so it can succeed on a retired node after the lock was copied.
-fn is_released_in_move(of: &str, events: &[&Event], faults: &[&Event]) -> bool {
-    events.iter().any(|event| {
-        let Event::Releasing { owner, from: sent, until: ended, .. } = event else { return false };
-        let is_met = |it: &&Event| matches!(it, Event::Moved { from, until } if from <= ended && sent <= until);
-        owner == of && faults.iter().any(is_met)
-    })
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{join, try_join_all};
+use futures_util::future::{join3, try_join_all};
 use redis::aio::MultiplexedConnection;
 use redis::{Pipeline, RedisResult, Script, Value};
 
@@ -41,6 +41,15 @@ pub(crate) struct Connection {
     pub(crate) allows_eviction: bool,
 }
 
+/// Further commands for the first write of a connection, and the clock that times them.
+pub(crate) type FirstQuestions<'a> = (&'a Pipeline, &'a dyn Clock);
+
+pub(crate) struct FirstAnswers {
+    pub(crate) values: Vec<Value>,
+    /// When the questions were sent, and when the answers had arrived.
+    pub(crate) times: [Moment; 2],
+}
+
 async fn send(
     redis: &mut MultiplexedConnection,
     pipeline: &Pipeline,
@@ -67,15 +76,23 @@ impl Connection {
     pub(crate) async fn open_for_locks(
         connect: Connect,
         response_timeout: Duration,
-    ) -> Result<(Self, Vec<Value>), Fault> {
+        questions: Option<FirstQuestions<'_>>,
+    ) -> Result<(Self, Vec<Value>, Option<FirstAnswers>), Fault> {
         let mut link = connect().await?;
         link.redis.set_response_timeout(response_timeout);
         let hashes: Vec<_> = scripts_of(&link.listener).map(Script::get_hash).collect();
         let (mut redis, mut commands) = (link.redis.clone(), Pipeline::new());
         commands.cmd("SCRIPT").arg("EXISTS").arg(hashes).cmd("CLIENT").arg("ID");
         let asked = redis.send_packed_commands(&commands, 0, commands.len());
-        let (connection, answers) = join(Self::identify(link), asked).await;
-        Ok((connection?, answers?))
+        let mut other = link.redis.clone();
+        let further = async {
+            let (write, clock) = questions?;
+            let sent = clock.now();
+            let values = other.send_packed_commands(write, 0, write.len()).await.ok()?;
+            Some(FirstAnswers { values, times: [sent, clock.now()] })
+        };
+        let (connection, answers, further) = join3(Self::identify(link), asked, further).await;
+        Ok((connection?, answers?, further))
     }
 
     async fn identify(Link { mut redis, listener, renewal }: Link) -> Result<Self, Fault> {

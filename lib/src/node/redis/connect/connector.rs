@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use redis::Pipeline;
 
-use super::connection::Connection;
+use super::connection::{Connection, FirstAnswers, FirstQuestions};
 use super::link::Connect;
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::values;
@@ -65,13 +65,22 @@ impl Connector {
 
     /// Opens a connection, closes the earlier one, and loads the scripts.
     pub(crate) async fn connect(&mut self) -> Result<Connection, Fault> {
+        Ok(self.connect_asking(None).await?.0)
+    }
+
+    /// The same. The `questions` are answered only on the first connection, and if the server has the scripts.
+    pub(crate) async fn connect_asking(
+        &mut self,
+        questions: Option<FirstQuestions<'_>>,
+    ) -> Result<(Connection, Option<FirstAnswers>), Fault> {
         if let Some(route) = &self.route {
-            return route.connect().await;
+            return Ok((route.connect().await?, None));
         }
+        let questions = questions.filter(|_| self.earlier.is_none());
         let connected = async {
             let connect = Arc::clone(&self.connect);
-            let (mut connection, answers) =
-                Connection::open_for_locks(connect, self.response_timeout).await?;
+            let (mut connection, answers, further) =
+                Connection::open_for_locks(connect, self.response_timeout, questions).await?;
             // Client ids start again with each run of the server.
             if let Some((run_id, id)) = &self.earlier
                 && *run_id == connection.run_id
@@ -88,7 +97,8 @@ impl Connector {
             connection.load_missing_scripts(present).await.map_err(|error| {
                 crate::node::redis::codec::errors::lacks("scripts", error.into())
             })?;
-            Ok(connection)
+            let has_scripts = !present.is_empty() && !present.contains(&redis::Value::Int(0));
+            Ok((connection, further.filter(|_| has_scripts)))
         };
         let timeout = |_| Err(too_slow());
         tokio::time::timeout(self.connect_timeout, connected).await.unwrap_or_else(timeout)

@@ -1,7 +1,7 @@
 //! Checks whether the server can be used as a node: on each new connection, after each sign of a change, and every few
 //! seconds while the client uses it.
 //!
-//! A check takes two or three round trips. Commands don't wait for it, except on a new connection, and after the
+//! A check takes up to three round trips. Commands don't wait for it, except on a new connection, and after the
 //! client was idle or suspended.
 
 mod init;
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::{OptionFuture, join};
 
+use super::first::Findings;
 use super::marker::Found;
 use crate::clock::{Moment, WallTime};
 use crate::core::members::admission::{ServerFacts, admit_marked, unfit, unfit_by_eviction};
@@ -19,10 +20,10 @@ use crate::core::members::marker::stored::{Marked, StoredMarker};
 use crate::core::members::marker::{DataLoss, MarkerCommand};
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind};
-use crate::node::Admission;
 use crate::node::redis::client_context::ClientContext;
-use crate::node::redis::connect::connection::Connection;
+use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::info::Facts;
+use crate::node::{Admission, Checked};
 
 /// Commands wait for at most this long after a marker was restored.
 const LONGEST_RESTORE: Duration = Duration::from_millis(200);
@@ -34,7 +35,7 @@ pub(crate) struct Check {
     pub(crate) facts: Facts,
     pub(crate) admission: Admission,
     /// The marker of an admitted server.
-    pub(crate) state: Option<Marked>,
+    pub(crate) state: Option<Checked>,
 }
 
 /// The question of one check.
@@ -50,6 +51,8 @@ pub(crate) struct Checker {
     pub(crate) voting: Option<StoredMarker>,
     /// A generation that has lost data, although its marker may not show that.
     pub(crate) redirected: Option<u64>,
+    /// The answers that came with the connection.
+    pub(crate) first: Option<FirstAnswers>,
 }
 
 impl Checker {
@@ -57,10 +60,16 @@ impl Checker {
     pub(crate) async fn check(mut self) -> Result<Check, Fault> {
         let started = self.connection.clock.now();
         let (facts, admission, found, loss) = loop {
-            let facts = self.connection.facts_after(self.facts_after).await?;
+            let (facts, findings) = match self.first.take() {
+                Some(first) => {
+                    self.connection.read_first(first).await.map(|it| (it.0, Some(it.1)))?
+                }
+                None => (self.connection.facts_after(self.facts_after).await?, None),
+            };
+            let is_early = findings.is_some();
             let of_node =
                 if self.connection.is_slot { facts.server.of_slot() } else { facts.server.clone() };
-            let found = match self.find_marker(&of_node).await? {
+            let found = match self.find_marker(&of_node, findings).await? {
                 Ok(found) => found,
                 Err(problem) => {
                     return Ok(Check {
@@ -72,7 +81,10 @@ impl Checker {
             };
             let (admission, loss) = self.admit(&of_node, &found.marked);
             // Older facts could undo what another client has recorded since.
-            if loss.is_none() || facts.asked_at >= started || self.facts_after >= started {
+            if loss.is_none()
+                || facts.asked_at >= started
+                || self.facts_after >= started && !is_early
+            {
                 break (facts, admission, found, loss);
             }
             self.facts_after = started;
@@ -91,15 +103,19 @@ impl Checker {
             found = self.connection.change(found, &Change::Returned { generation }).await?;
         }
         let state = self.connection.raise(found).await?;
-        if let Some(stored) = &state.stored {
-            self.context.succession.lock().note(stored, &state.run, state.time);
+        if let Marked { stored: Some(stored), run, time } = &state.marked {
+            self.context.succession.lock().note(stored, run, *time);
         }
-        self.context.set_cluster(self.node, state.stored.as_ref());
+        self.context.set_cluster(self.node, state.marked.stored.as_ref());
         Ok(Check { facts, admission, state: Some(state) })
     }
 
     /// The marker, or why the server can't be a node.
-    async fn find_marker(&mut self, facts: &ServerFacts) -> Result<Result<Found, String>, Fault> {
+    async fn find_marker(
+        &mut self,
+        facts: &ServerFacts,
+        findings: Option<Findings>,
+    ) -> Result<Result<Found, String>, Fault> {
         let Self { connection, context, .. } = self;
         // Slots may share a server.
         let is_own = !connection.is_slot && !facts.run_id.is_empty();
@@ -107,12 +123,17 @@ impl Checker {
         if let Some(problem) = twin.or_else(|| unfit(facts, connection.allows_eviction)) {
             return Ok(Err(problem));
         }
-        let mut probing = (!self.has_commands).then(|| connection.clone());
-        let lacking = OptionFuture::from(probing.as_mut().map(|it| it.lacking_command(facts)));
-        // A client that allows eviction needs the policy only here, to record that.
-        let (lacking, found) =
-            join(lacking, connection.find_marker(facts.evicts().is_some())).await;
-        if let Some(problem) = lacking.transpose()?.flatten() {
+        let (lacking, found) = if let Some(findings) = findings {
+            findings
+        } else {
+            let mut probing = (!self.has_commands).then(|| connection.clone());
+            let lacking = OptionFuture::from(probing.as_mut().map(|it| it.lacking_command(facts)));
+            // A client that allows eviction needs the policy only here, to record that.
+            let (lacking, found) =
+                join(lacking, connection.find_marker(facts.evicts().is_some())).await;
+            (lacking.transpose()?.flatten(), found)
+        };
+        if let Some(problem) = lacking {
             return Ok(Err(problem));
         }
         let found = match found {

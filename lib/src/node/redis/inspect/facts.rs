@@ -10,6 +10,7 @@ use crate::clock::{Moment, WallTime};
 use crate::core::members::admission::ServerFacts;
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::errors::{REMEDY, is_unknown};
+use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::info::{Facts, Info, Sections, text};
 use crate::node::redis::ops::commands;
@@ -20,16 +21,24 @@ impl Connection {
         let mut commands = Pipeline::new();
         let sections = Sections::All { asked_at: self.clock.now() };
         sections.add_to(&mut commands);
-        for name in ["appendonly", "appendfsync", "no-appendfsync-on-rewrite"] {
-            commands.cmd("CONFIG").arg("GET").arg(name);
-        }
+        ask_for_settings(&mut commands);
         let mut answers = self.send(&commands).await?.into_iter();
-        let info = text(answers.next().unwrap_or(Value::Nil))?;
+        self.facts_in(answers.next().unwrap_or(Value::Nil), answers, sections)
+    }
+
+    /// Reads the answers to `INFO` and to [`ask_for_settings`].
+    pub(super) fn facts_in(
+        &self,
+        info: Value,
+        settings: impl Iterator<Item = Value>,
+        sections: Sections,
+    ) -> Result<ServerFacts, Fault> {
+        let info = text(info)?;
         let info = Info::new(&info);
         self.known.note(&info, sections);
         let value =
             |pair| from_redis_value::<HashMap<String, String>>(pair).ok()?.into_values().next();
-        let settings: Option<Vec<_>> = answers.map(value).collect();
+        let settings: Option<Vec<_>> = settings.map(value).collect();
         let durable = settings.map(|settings| settings == ["yes", "always", "no"]);
         Ok(ServerFacts { durable, ..info.facts() })
     }
@@ -53,21 +62,36 @@ impl Connection {
         &mut self,
         facts: &ServerFacts,
     ) -> Result<Option<String>, Fault> {
-        // No marker has this text, and no lock has an empty name, so this changes nothing.
-        let mut write = commands::mark(&self.keys, "-", "-", WallTime::default());
-        write.cmd("ZADD").arg(self.keys.tokens()).arg(&["XX", "GT", "0", ""]).cmd("TIME");
-        let answers = self.send(&write).await?;
-        let lacks = |(name, answer): (&str, Value)| {
-            let Value::ServerError(error) = answer else { return None };
-            let Fault { kind, detail, .. } = error.into();
-            if kind == FaultKind::NoPermission {
-                return Some(format!("no permission for {name}: {detail}"));
-            }
-            let ServerFacts { product, version, .. } = facts;
-            is_unknown(&detail)
-                .then(|| format!("it lacks {name}: {REMEDY} ({product} {version}: {detail})"))
-        };
-        // A script that calls a missing command fails, too. So it comes last.
-        Ok(["scripts", "ZADD GT", "TIME"].into_iter().zip(answers).rev().find_map(lacks))
+        Ok(lacking_in(self.send(&try_commands(&self.keys)).await?, facts))
     }
+}
+
+pub(super) fn ask_for_settings(write: &mut Pipeline) {
+    for name in ["appendonly", "appendfsync", "no-appendfsync-on-rewrite"] {
+        write.cmd("CONFIG").arg("GET").arg(name);
+    }
+}
+
+/// Tries the commands that each lock needs.
+pub(super) fn try_commands(keys: &Keys) -> Pipeline {
+    // No marker has this text, and no lock has an empty name, so this changes nothing.
+    let mut write = commands::mark(keys, "-", "-", WallTime::default());
+    write.cmd("ZADD").arg(keys.tokens()).arg(&["XX", "GT", "0", ""]).cmd("TIME");
+    write
+}
+
+/// The problem, by the answers to [`try_commands`].
+pub(super) fn lacking_in(answers: Vec<Value>, facts: &ServerFacts) -> Option<String> {
+    let lacks = |(name, answer): (&str, Value)| {
+        let Value::ServerError(error) = answer else { return None };
+        let Fault { kind, detail, .. } = error.into();
+        if kind == FaultKind::NoPermission {
+            return Some(format!("no permission for {name}: {detail}"));
+        }
+        let ServerFacts { product, version, .. } = facts;
+        is_unknown(&detail)
+            .then(|| format!("it lacks {name}: {REMEDY} ({product} {version}: {detail})"))
+    };
+    // A script that calls a missing command fails, too. So it comes last.
+    ["scripts", "ZADD GT", "TIME"].into_iter().zip(answers).rev().find_map(lacks)
 }

@@ -13,7 +13,9 @@ use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::{Marked, ServerRun, StoredMarker};
 use crate::core::time::WallTime;
 use crate::core::vote::{Fault, FaultKind};
+use crate::node::Checked;
 use crate::node::redis::codec::errors;
+use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::values;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::info::Sections;
@@ -97,11 +99,13 @@ impl CachedMarker {
 pub(crate) struct Found {
     text: String,
     pub(crate) marked: Marked,
+    /// When the client asked for it, and when it had the answer.
+    times: [Moment; 2],
 }
 
 impl Found {
     /// From the marker and the time after it.
-    fn new(answers: &[Value], run: ServerRun) -> Result<Self, Fault> {
+    fn new(answers: &[Value], run: ServerRun, times: [Moment; 2]) -> Result<Self, Fault> {
         let [marker, time] = answers else { return Err(unreadable()) };
         let text = text(marker)?;
         let time = values::time(time).ok_or_else(unreadable)?;
@@ -109,7 +113,7 @@ impl Found {
             "" => None,
             text => Some(StoredMarker::parse(text).ok_or_else(|| format::refusal(text))?),
         };
-        Ok(Self { text, marked: Marked { time, run, stored } })
+        Ok(Self { text, marked: Marked { time, run, stored }, times })
     }
 }
 
@@ -131,21 +135,30 @@ impl Connection {
             || self.latest().asked_at.is_none_or(|at| at + INFO_AGE <= self.clock.now());
         loop {
             let mut read = Pipeline::new();
-            // The time is read after the marker, since a change counts from that time on.
-            read.cmd("GET").arg(self.keys.marker()).cmd("TIME");
+            ask_for_marker(&mut read, &self.keys);
             let asked_at = self.clock.now();
             let all = Sections::All { asked_at };
             let sections = if with_info { all } else { Sections::NONE };
             sections.add_to(&mut read);
-            let mut answers = self.send(&read).await?;
-            self.known.note_round_trip(self.clock.now().saturating_since(asked_at));
-            let run = self.run(sections, &mut answers)?;
-            let found = Found::new(&answers, run)?;
+            let answers = self.send(&read).await?;
+            let found = self.found(answers, sections, [asked_at, self.clock.now()])?;
             if sections.cover(self.sections_for(found.marked.stored.as_ref())) {
                 return Ok(found);
             }
             with_info = true;
         }
+    }
+
+    /// Reads the answers to [`ask_for_marker`] and to these `sections`.
+    pub(super) fn found(
+        &self,
+        mut answers: Vec<Value>,
+        sections: Sections,
+        [sent, received]: [Moment; 2],
+    ) -> Result<Found, Fault> {
+        self.known.note_round_trip(received.saturating_since(sent));
+        let run = self.run(sections, &mut answers)?;
+        Found::new(&answers, run, [sent, received])
     }
 
     /// Changes a marker that was just read.
@@ -168,13 +181,16 @@ impl Connection {
             changed.follow_statistics(run, *time);
             let after = changed.to_string();
             let write = commands::mark(&self.keys, &found.text, &after, latest);
+            let sent = self.clock.now();
             let mut answers = self.send(&write).await?;
             if answers.iter().any(commands::lacks_script) {
                 self.load_scripts().await?;
                 answers = self.send(&write).await?;
             }
             found = match answers.pop() {
-                Some(Value::Array(answer)) => Found::new(&answer, found.marked.run)?,
+                Some(Value::Array(answer)) => {
+                    Found::new(&answer, found.marked.run, [sent, self.clock.now()])?
+                }
                 Some(Value::ServerError(error)) => return Err(errors::of_answer("EVALSHA", error)),
                 _ => return Err(unreadable()),
             };
@@ -193,8 +209,10 @@ impl Connection {
     }
 
     /// Raises the marker's highest time and records the server's statistics, if either is due.
-    pub(crate) async fn raise(&mut self, found: Found) -> Result<Marked, Fault> {
-        Ok(self.change(found, &Change::RAISE).await?.marked)
+    pub(crate) async fn raise(&mut self, found: Found) -> Result<Checked, Fault> {
+        let Found { marked, times: [sent, received], .. } =
+            self.change(found, &Change::RAISE).await?;
+        Ok(Checked { marked, sent, received })
     }
 
     /// Deletes all old tokens. If the server refuses, they only use memory.
@@ -202,6 +220,11 @@ impl Connection {
         let trim = commands::trim(&self.keys);
         while let Ok([Value::Int(1..)]) = self.send(&trim).await.as_deref() {}
     }
+}
+
+pub(super) fn ask_for_marker(write: &mut Pipeline, keys: &Keys) {
+    // The time is read after the marker, since a change counts from that time on.
+    write.cmd("GET").arg(keys.marker()).cmd("TIME");
 }
 
 /// The marker's text; empty if there is none.

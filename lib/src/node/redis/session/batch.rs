@@ -135,9 +135,11 @@ impl Batch {
         is_refused
     }
 
-    /// Whether the request with this index shares its script call with others.
-    pub(super) const fn shares_script(self, index: usize) -> bool {
-        self.releases > 1 && index < self.releases
+    /// Whether the request with this index must be sent again. One release may be the reason why the server refused
+    /// them all.
+    pub(super) fn must_repeat(self, index: usize, answer: &Value) -> bool {
+        let shares_script = self.releases > 1 && index < self.releases;
+        matches!(answer, Value::ServerError(_)) && (shares_script || commands::lacks_script(answer))
     }
 }
 

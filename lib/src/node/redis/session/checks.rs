@@ -54,6 +54,7 @@ impl Session<'_> {
             has_commands: self.has_commands,
             voting: self.voting.clone(),
             redirected: self.task.hints.lock().redirected,
+            first: self.first.take(),
         };
         self.check = checker.check().boxed().fuse();
     }
@@ -61,6 +62,8 @@ impl Session<'_> {
     /// Applies and reports the result of a check.
     pub(super) fn checked(&mut self, check: Check) {
         let Check { facts: Facts { server: facts, changes, .. }, admission, state } = check;
+        self.task.hints.lock().checked.clone_from(&state);
+        let state = state.map(|checked| checked.marked);
         self.changes = changes;
         self.has_commands = !matches!(admission, Admission::Refused(_));
         if facts.replica {
@@ -137,7 +140,9 @@ impl Session<'_> {
             _ if self.is_forbidden(&request.op) => Some(unfenced()),
             _ if self.discovery.covers(&request.op, self.last_sent_at) => None,
             _ if request.op.can_grant() => self.discovery.refusal(self.last_sent_at),
-            _ if request.op == Op::Ping => self.discovery.refusal_of_ping(self.last_sent_at),
+            _ if matches!(request.op, Op::Ping) => {
+                self.discovery.refusal_of_ping(self.last_sent_at)
+            }
             _ => None,
         }
     }

@@ -9,6 +9,7 @@ use crate::clock::Moment;
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::Marked;
 use crate::core::vote::Fault;
+use crate::node::Checked;
 use crate::node::redis::connect::connection::Connection;
 
 /// The facts that the node's other users have learnt about its server.
@@ -21,6 +22,8 @@ pub(crate) struct Hints {
     /// The generation of a slot that was seen to move. If the move is aborted, the marker may stay while locks are gone.
     pub(crate) redirected: Option<u64>,
     pub(crate) idle: idle::Shared,
+    /// The other way round: what the last check of the session has seen.
+    pub(crate) checked: Option<Checked>,
 }
 
 /// Tells the session of a request that fails, or that the upkeep gives up.

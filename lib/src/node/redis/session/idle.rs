@@ -58,7 +58,7 @@ impl Activity {
 
 /// Whether a command is a request for a lock or a ticket. Its answer needs a marker with a recent highest time.
 pub(crate) fn asks_for_vote(op: &Op) -> bool {
-    op.needs_marker() && *op != Op::Ping
+    op.needs_marker() && !matches!(op, Op::Ping)
 }
 
 /// A baseline that only this client knows. It stands for an older one in the marker.

@@ -13,8 +13,9 @@ use super::task::NodeTask;
 use crate::clock::Moment;
 use crate::core::vote::Fault;
 use crate::node::Admission;
-use crate::node::redis::connect::connection::Connection;
+use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::login::Renewal;
+use crate::node::redis::inspect::first;
 use crate::node::redis::locate::moves::Signals;
 use crate::observer::Event;
 
@@ -24,6 +25,8 @@ pub(crate) const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 /// With Sentinel, each attempt also asks all Sentinels, and their signal of a failover ends the pause. A restart has
 /// no signal, and holders must reclaim their locks soon after it.
 pub(crate) const LONGEST_WATCHED_PAUSE: Duration = Duration::from_millis(400);
+
+type Opened = (Connection, Option<FirstAnswers>);
 
 impl NodeTask {
     /// Runs until the node is dropped. If the future is dropped, it can be run again.
@@ -39,12 +42,12 @@ impl NodeTask {
                 return;
             };
             let ended = match connected {
-                Ok(connection) => {
+                Ok((connection, first)) => {
                     self.data.count_session();
                     let connection = connection.for_client(&self.context.environment);
                     let connected = Some(Ok(connection.clone()));
                     self.status.send_modify(|status| status.connection = connected);
-                    let ended = self.serve(connection, started, &mut signals).await;
+                    let ended = self.serve((connection, first), started, &mut signals).await;
                     // Otherwise the first check has failed, and will probably fail again.
                     if !matches!(self.status.borrow().admission, Some(Admission::Unreachable(_))) {
                         pause = Duration::ZERO;
@@ -71,13 +74,13 @@ impl NodeTask {
     /// Runs until the connection breaks, the address leads to another server, or the node was dropped.
     async fn serve(
         &mut self,
-        connection: Connection,
+        (connection, first): Opened,
         started: Moment,
         signals: &mut Signals,
     ) -> Result<(), Fault> {
         let moved = until_moved(self.connector.look_up(), Arc::clone(&connection.run_id), signals);
         let renewal = connection.renewal.clone().map(Renewal::run);
-        let session = Session::new(self, connection, started).run();
+        let session = Session::new(self, connection, started, first).run();
         tokio::select! {
             biased;
             ended = along_with(session, renewal) => ended,
@@ -92,19 +95,21 @@ impl NodeTask {
         pause: Duration,
         last_fault: Option<&Fault>,
         signals: &mut Signals,
-    ) -> Option<Result<Connection, Fault>> {
+    ) -> Option<Result<Opened, Fault>> {
         let connecting = async {
+            let questions = last_fault.is_none().then(|| first::questions(&self.keys));
+            let questions = questions.as_ref().map(|it| (it, &*self.context.environment.clock));
             let attempt = async {
                 tokio::time::sleep(pause).await;
-                self.connector.connect().await
+                self.connector.connect_asking(questions).await
             };
             let connected = tokio::select! {
                 biased;
                 connected = attempt => connected,
                 // The attempt may hang at the earlier server. Further signals must not keep the next one from ending.
-                () = signals.next() => self.connector.connect().await,
+                () = signals.next() => self.connector.connect_asking(None).await,
             };
-            Ok(connected?.with_keys(&self.keys))
+            connected.map(|(connection, first)| (connection.with_keys(&self.keys), first))
         };
         tokio::pin!(connecting);
         loop {

@@ -12,12 +12,12 @@ use std::time::Duration;
 use futures_util::future::FutureExt;
 use redis::{Pipeline, RedisResult, Value};
 
-use super::Session;
 use super::batch::Batch;
 use super::checks::unfenced;
 use super::idle::asks_for_vote;
 use super::late::LateReply;
 use super::task::QueuedOp;
+use super::{Session, retirement};
 use crate::clock::Moment;
 use crate::core::members::marker::MAX_MAX_LEASE;
 use crate::core::members::marker::stored::StoredMarker;
@@ -26,11 +26,12 @@ use crate::core::node_state::Reading;
 use crate::core::op::Op;
 use crate::core::quorum::replies::Details;
 use crate::core::time::WallTime;
-use crate::core::vote::{Fault, FaultKind, Vote};
+use crate::core::vote::{Fault, FaultKind, Reply, Vote};
 use crate::node::redis::codec::errors;
 use crate::node::redis::connect::info::Sections;
 use crate::node::redis::ops::{commands, replies, shares};
 use crate::node::redis::scripts::begin;
+use crate::node::{Purpose, ReplySender};
 
 /// A server is asked this often whether it has got a replica or another eviction policy. It can't fail over and back
 /// sooner.
@@ -48,6 +49,12 @@ pub(super) struct Answered {
     highest_time: Option<WallTime>,
     /// The last answers are those of `INFO`.
     sections: Sections,
+    /// The number of answers with [holders](super::refusals). They follow those of the requests.
+    holders: usize,
+    /// Whether the marker was read only to find a [retirement](super::retirement).
+    ends_with_marker: bool,
+    /// Gets its reply after all earlier writes.
+    barrier: Option<Box<ReplySender>>,
 }
 
 impl Answered {
@@ -60,6 +67,9 @@ impl Answered {
             answers,
             highest_time: None,
             sections: Sections::NONE,
+            holders: 0,
+            ends_with_marker: false,
+            barrier: None,
         }
     }
 }
@@ -71,6 +81,13 @@ fn to_ask_again(op: &Op, vote: Vote) -> Vote {
         Vote::Guarded { .. } if op.acquires() => Vote::Exists,
         vote => vote,
     }
+}
+
+fn fail_all(requests: Vec<QueuedOp>, fault: Fault) -> Fault {
+    for request in requests {
+        request.sender.fail(fault.clone());
+    }
+    fault
 }
 
 fn details(op: &Op, answers: &[Value], reading: Option<&Reading<'_>>) -> Details {
@@ -98,6 +115,11 @@ impl Session<'_> {
         if requests.is_empty() {
             return;
         }
+        if requests.len() == 1 && requests[0].sender.purpose == Purpose::Barrier {
+            let barrier = requests.pop().map(|request| request.sender.into());
+            let answered = Answered { barrier, ..Answered::without_requests(Ok(Vec::new())) };
+            return self.writes.push_back(std::future::ready(answered).boxed());
+        }
         let needs_marker = requests.iter().any(|request| request.op.needs_marker());
         let sections = if needs_marker { self.sections(&requests) } else { Sections::NONE };
         let known = self.marker.marker.as_ref();
@@ -115,7 +137,9 @@ impl Session<'_> {
         let keys = &self.connection.keys;
         let batch = Batch::arrange(&mut requests, self.own_tokens_until <= self.last_sent_at);
         batch.add_to(&mut write, keys, &requests, max_lease);
-        if needs_marker {
+        let holders = self.refusals.ask(&mut write, keys, &requests, self.last_sent_at);
+        let ends_with_marker = !needs_marker && self.may_be_retired(&requests);
+        if needs_marker || ends_with_marker {
             begin(&mut write, "GET").arg(keys.marker());
         }
         sections.add_to(&mut write);
@@ -126,7 +150,17 @@ impl Session<'_> {
         let highest_time = needs_marker.then_some(highest_time);
         let answered = async move {
             let answers = sending.await;
-            Answered { sent_at, requests, batch, answers, highest_time, sections }
+            Answered {
+                sent_at,
+                requests,
+                batch,
+                answers,
+                highest_time,
+                sections,
+                holders,
+                ends_with_marker,
+                barrier: None,
+            }
         };
         self.writes.push_back(answered.boxed());
     }
@@ -188,19 +222,16 @@ impl Session<'_> {
     }
 
     pub(super) fn receive(&mut self, answered: Answered) -> Result<(), Fault> {
-        let Answered { sent_at, requests, batch, answers, highest_time, sections } = answered;
+        let Answered { sent_at, requests, batch, answers, highest_time, sections, .. } = answered;
+        if let Some(barrier) = answered.barrier {
+            barrier.reply(Reply::without_clock(Vote::Pong));
+        }
         if sent_at == self.last_sent_at {
             self.last_sent_at = Moment::default();
         }
         let mut answers = match answers {
             Ok(answers) => answers,
-            Err(error) => {
-                let fault = Fault::from(error);
-                for request in requests {
-                    request.sender.fail(fault.clone());
-                }
-                return Err(fault);
-            }
+            Err(error) => return Err(fail_all(requests, error.into())),
         };
         let run = self.connection.run(sections, &mut answers);
         if let (Sections::All { asked_at }, Ok(_)) = (sections, &run) {
@@ -216,12 +247,17 @@ impl Session<'_> {
         }
         let moved = self.note_redirection(&answers);
         let lacks_script = answers.iter().any(commands::lacks_script);
-        let (time, mut answers) = match (&answers[..], highest_time) {
-            ([time, answers @ .., marker], Some(_)) => {
-                (self.marker.read(time, marker, now), answers)
+        let (time, answers, unread) = match &answers[..] {
+            [time, answers @ .., marker] if highest_time.is_some() => {
+                let time = self.marker.read(time, marker, now);
+                (time, answers, self.marker.marker.is_none().then_some(marker))
             }
-            (answers, _) => (None, answers),
+            [answers @ .., marker] if answered.ends_with_marker => (None, answers, Some(marker)),
+            answers => (None, answers, None),
         };
+        let retired = unread.and_then(retirement::fault);
+        let (mut answers, mut holders) =
+            answers.split_at(answers.len().saturating_sub(answered.holders));
         // The server or its marker may have changed since the last write, so that more of `INFO` is needed.
         let marker = self.marker.marker.as_ref();
         let marker = marker
@@ -229,8 +265,9 @@ impl Session<'_> {
         let reading = time.zip(highest_time).zip(run.as_ref().ok());
         let reading =
             reading.map(|((time, highest_time), run)| Reading { time, marker, run, highest_time });
-        self.needs_check |=
-            self.marker.has_news || reading.as_ref().is_some_and(Reading::needs_check);
+        self.needs_check |= self.marker.has_news
+            || retired.is_some()
+            || reading.as_ref().is_some_and(Reading::needs_check);
         self.note_server(reading.as_ref(), &requests);
         let is_emptied = time.is_some() && self.is_emptied();
         let is_restored = reading
@@ -247,15 +284,16 @@ impl Session<'_> {
             let count = commands::count(&request.op).min(answers.len());
             let (own, others) = answers.split_at(count);
             answers = others;
-            // One release may be the reason why the server refused them all.
-            let may_be_refused = |answer: &Value| {
-                commands::lacks_script(answer)
-                    || batch.shares_script(index) && matches!(answer, Value::ServerError(_))
-            };
-            if request.is_repeated || !own.iter().any(may_be_refused) {
+            if request.is_repeated || !own.iter().any(|answer| batch.must_repeat(index, answer)) {
                 let mut reply = replies::reply(&request.op, own, reading.as_ref());
                 if let (Some(unwritten), Some(clock)) = (self.unwritten, &mut reply.clock) {
                     unwritten.replace(&mut clock.baseline);
+                }
+                self.refusals.explain(&request, &mut reply.vote, &mut holders, now);
+                if let Some(fault) =
+                    retired.as_ref().filter(|_| retirement::is_release(&request.op))
+                {
+                    reply.vote = Vote::Failed(fault.clone());
                 }
                 if is_restored {
                     reply.vote = to_ask_again(&request.op, reply.vote);
@@ -277,7 +315,9 @@ impl Session<'_> {
                 request.sender.fail(Fault::unsent(FaultKind::Unexpected, detail));
             }
         }
-        self.task.waiting.splice(..0, repeated);
+        if !repeated.is_empty() {
+            self.task.waiting.splice(..0, repeated);
+        }
         if is_late {
             self.pass_late_replies();
         }

@@ -1,0 +1,42 @@
+//! The questions of a client's first check. They go with the first write of the connection, which saves a short command
+//! two round trips. None of them changes anything on the server.
+
+use redis::{Pipeline, Value};
+
+use super::facts::{ask_for_settings, lacking_in, try_commands};
+use super::marker::{Found, ask_for_marker};
+use crate::core::vote::Fault;
+use crate::node::redis::codec::keys::Keys;
+use crate::node::redis::connect::connection::{Connection, FirstAnswers};
+use crate::node::redis::connect::info::{Facts, Sections};
+
+/// The problem if the server lacks a command, and its marker.
+pub(super) type Findings = (Option<String>, Result<Found, Fault>);
+
+/// Three commands each to try the commands, for the settings, and for the marker.
+pub(crate) fn questions(keys: &Keys) -> Pipeline {
+    let mut write = try_commands(keys);
+    ask_for_settings(&mut write);
+    ask_for_marker(&mut write, keys);
+    write.cmd("INFO");
+    write
+}
+
+impl Connection {
+    /// Reads the answers to the [`questions`].
+    pub(super) async fn read_first(
+        &self,
+        answers: FirstAnswers,
+    ) -> Result<(Facts, Findings), Fault> {
+        let FirstAnswers { values, times: times @ [asked_at, _] } = answers;
+        let (info, sections) = (values.last().cloned(), Sections::All { asked_at });
+        let mut values = values.into_iter();
+        let [tried, settings, marker] =
+            [(); 3].map(|()| values.by_ref().take(3).collect::<Vec<_>>());
+        let server = self.facts_in(info.unwrap_or(Value::Nil), settings.into_iter(), sections)?;
+        let findings = (lacking_in(tried, &server), self.found(marker, sections, times));
+        let facts = Facts { server, asked_at, changes: self.latest().changes };
+        *self.known.facts.lock().await = Some(facts.clone());
+        Ok((facts, findings))
+    }
+}

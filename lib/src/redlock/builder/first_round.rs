@@ -1,0 +1,48 @@
+//! The first look of a new client at the clocks and the markers of its nodes.
+//!
+//! It aligns the token clock before the first token is proposed, since the clock of this machine may be wrong. The
+//! replies also show how far away the nodes are.
+
+use std::time::Duration;
+
+use crate::clock::Moment;
+use crate::core::members::marker::stored::Marked;
+use crate::core::op::Op;
+use crate::core::time::{WallTime, median};
+use crate::node::Checked;
+use crate::redlock::Inner;
+
+impl Inner {
+    /// Returns the markers. If all nodes vote, it uses the answers to their checks.
+    pub(super) async fn first_round(&self) -> Vec<Option<Marked>> {
+        let (now, timeout) = (self.clock.now(), self.settings.node_timeout);
+        let is_usable = |it: &Checked| it.marked.not_voting().is_none() && now < it.sent + timeout;
+        let checked = self.nodes.iter().map(|node| node.take_checked().filter(is_usable));
+        let Some(checked) = checked.collect::<Option<Vec<_>>>() else {
+            return tokio::join!(self.ping(), self.maintenance.round()).1;
+        };
+        let distance = checked.iter().map(Checked::round_trip).max();
+        let times = checked.iter().map(|it| it.marked.time.plus(now.saturating_since(it.received)));
+        self.learn(now - distance.unwrap_or_default(), distance, times.collect());
+        self.maintenance.round_after(Some(checked)).await
+    }
+
+    async fn ping(&self) {
+        let started = self.clock.now();
+        let replies = self.ask(&Op::Ping).await;
+        let is_complete = !replies.iter().any(|reply| reply.vote.is_timeout());
+        let distance = is_complete.then(|| self.clock.now().saturating_since(started));
+        let times = replies.into_iter().filter_map(|reply| Some(reply.clock?.time));
+        self.learn(started, distance, times.collect());
+    }
+
+    fn learn(&self, started: Moment, distance: Option<Duration>, times: Vec<WallTime>) {
+        if let Some(distance) = distance {
+            self.attempts.start_at(distance);
+            self.reminders.start_at(distance);
+        }
+        if let Some(median) = median(times) {
+            self.align(started, median);
+        }
+    }
+}
