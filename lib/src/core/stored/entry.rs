@@ -19,21 +19,34 @@ pub(crate) const OWN: u64 = 0xca_11ed;
 /// The tag of the copies that rebuilds make of these.
 pub(crate) const COPY: u64 = 0xc0_91ed;
 
+const DIGITS: &[u8; 16] = b"0123456789abcdef";
+
 /// A number with 16 digits of this base, or the highest such number.
 pub(crate) fn digits<const BASE: u64>(number: u64) -> [u8; 16] {
     let mut rest = BASE.checked_pow(16).map_or(number, |limit| number.min(limit - 1));
-    let mut digits = [0; 16];
-    for digit in digits.iter_mut().rev() {
-        *digit = b"0123456789abcdef"[usize::from((rest % BASE).to_le_bytes()[0])];
-        rest /= BASE;
+    let (mut digits, pairs) = ([0; 16], &const { pairs::<BASE>() });
+    for pair in digits.as_chunks_mut().0.iter_mut().rev() {
+        *pair = pairs[usize::from((rest % (BASE * BASE)).to_le_bytes()[0])];
+        rest /= BASE * BASE;
     }
     digits
 }
 
-/// Reads 16 digits at most.
+/// The last two digits of each byte.
+const fn pairs<const BASE: u64>() -> [[u8; 2]; 256] {
+    let (mut pairs, mut number, base) = ([[0; 2]; 256], 0, BASE.to_le_bytes()[0] as usize);
+    while number < pairs.len() {
+        pairs[number] = [DIGITS[number / base % base], DIGITS[number % base]];
+        number += 1;
+    }
+    pairs
+}
+
+/// Reads 16 digits at most, which can't overflow.
 fn number_of<const BASE: u32>(digits: &[u8]) -> Option<u64> {
-    digits.iter().try_fold(0, |number, digit| {
-        Some(number * u64::from(BASE) + u64::from(char::from(*digit).to_digit(BASE)?))
+    digits.iter().try_fold(0_u64, |number, digit| {
+        let digit = char::from(*digit).to_digit(BASE)?;
+        Some(number.wrapping_mul(BASE.into()).wrapping_add(digit.into()))
     })
 }
 

@@ -151,25 +151,23 @@ pub(crate) fn text(answer: Value) -> RedisResult<String> {
     Ok(redis::from_redis_value(answer.extract_error()?)?)
 }
 
-fn fields(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    text.lines().filter_map(|line| line.trim_end().split_once(':'))
-}
-
-/// The fields of an answer to `INFO`.
-pub(crate) struct Info<'a>(Vec<(&'a str, &'a str)>);
+/// The lines of an answer to `INFO`. Few of them are ever read.
+pub(crate) struct Info<'a>(Vec<&'a str>);
 
 impl<'a> Info<'a> {
     /// From the answers for several sections.
     pub(crate) fn of_sections(texts: &'a [String]) -> Self {
-        Self(texts.iter().flat_map(|text| fields(text)).collect())
+        Self(texts.iter().flat_map(|text| text.split('\n')).collect())
     }
 
     pub(crate) fn new(text: &'a str) -> Self {
-        Self(fields(text).collect())
+        Self(text.split('\n').collect())
     }
 
     pub(crate) fn field(&self, name: &str) -> Option<&'a str> {
-        self.0.iter().find(|(field, _)| *field == name).map(|(_, value)| *value)
+        let mut similar =
+            self.0.iter().filter(|line| line.as_bytes().get(name.len()) == Some(&b':'));
+        similar.find_map(|line| Some(line.strip_prefix(name)?[1..].trim_end()))
     }
 
     pub(crate) fn number(&self, name: &str) -> u64 {

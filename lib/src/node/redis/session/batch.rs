@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::iter::repeat_n;
 use std::time::Duration;
 
+use foldhash::fast::FixedState;
 use redis::{Pipeline, Value};
 
 use super::task::QueuedOp;
@@ -49,10 +50,11 @@ fn section(request: &QueuedOp, shares_tokens: bool) -> Section {
 /// The section of each request. It is not before those of earlier requests for its lock.
 fn sections(requests: &[QueuedOp], shares_tokens: bool) -> Vec<Section> {
     let mut sections: Vec<_> = requests.iter().map(|it| section(it, shares_tokens)).collect();
-    if sections.iter().all(|section| *section == Section::Releases) {
+    if sections.iter().all(|section| *section == sections[0] && *section != Section::Acquires) {
         return sections;
     }
-    let mut last = HashMap::with_capacity(requests.len());
+    // A write has so few requests that chosen collisions do no harm.
+    let mut last = HashMap::with_capacity_and_hasher(requests.len(), FixedState::default());
     for (request, section) in requests.iter().zip(&mut sections) {
         let earlier = last.entry(request.op.lock()).or_insert(Section::Releases);
         // Two acquires of one lock may have the same token, which would refuse all others.
