@@ -9,3 +9,8 @@ pub(crate) mod refill;
 pub(crate) mod release;
 pub(crate) mod stale_writer;
 pub(crate) mod step;
+
+#[cfg(any(test, feature = "test-util"))]
+pub(crate) mod scripted;
+#[cfg(test)]
+mod stories;

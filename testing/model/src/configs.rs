@@ -7,7 +7,7 @@ use crate::shares::Kind::{self, Permit, Writer};
 use everlock::explored::Kind::{Reader, Whole};
 
 use crate::together::Request::{
-    self, Downgrade, Extend, Read, Refused, Release, ReleaseByName, Upgrade, Write,
+    self, Downgrade, Extend, Read, Refused, Release, ReleaseByName, Renew, Upgrade, Write,
 };
 use crate::walk::{Walkable, walk};
 use crate::{
@@ -46,6 +46,7 @@ pub fn all() -> Vec<Named> {
 fn of_all_steps() -> Vec<Named> {
     vec![
         named("together-again", SHORT, again),
+        named("together-renewed", SHORT, renewed),
         named("together-released-twice", SHORT, released_twice),
         named("together-refused", SHORT, refused),
         named("together-rebuilds", SHORT, rebuilds),
@@ -68,6 +69,12 @@ pub fn again(config: &mut together::Config) {
         &[Write, Extend],
     ];
     config.late = 5;
+}
+
+/// The same with a renewal that names its step.
+pub fn renewed(config: &mut together::Config) {
+    config.script = &[&[Write], &[Renew, Write], &[Release, Renew], &[Write]];
+    config.late = 4;
 }
 
 /// The same with a release that is repeated.
@@ -121,7 +128,7 @@ pub fn downgrades(config: &mut together::Config) {
 /// Eight requests of any kind, with all faults.
 pub fn all_together() -> together::Config {
     const ANY: &[Request] =
-        &[Write, Read, Refused, Extend, Upgrade, Downgrade, Release, ReleaseByName];
+        &[Write, Read, Refused, Extend, Renew, Upgrade, Downgrade, Release, ReleaseByName];
     let mut config = together::Config::default();
     (config.script, config.late) = (&[ANY; 8], 16);
     (config.rebuilds, config.copies, config.sweeps) = (3, true, true);

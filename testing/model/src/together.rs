@@ -1,4 +1,5 @@
-//! The model of all steps together, on three nodes that execute the library's own rules.
+//! The model of all steps together, on three nodes that execute the library's own rules. Releases and extensions run
+//! the library's state machines.
 //!
 //! An owner acquires a lock, repeats that, extends, upgrades, downgrades and releases it, and acquires it again. Each
 //! request passes through one of three proxies, whose clocks differ. It reaches some nodes at once, and the others at any
@@ -9,6 +10,7 @@
 //! [`rebuild`](super::rebuild) explores its passes.
 
 mod background;
+mod machines;
 mod nodes;
 mod owner;
 mod state;
@@ -18,6 +20,7 @@ use std::sync::Arc;
 use everlock::explored::Kind;
 use stateright::{Model, Property};
 
+use self::machines::Machines;
 use self::nodes::Nodes;
 pub use self::state::{Action, Clock, Request, State};
 use self::state::{NODES, OWNER, QUORUM, RIVAL, Set, is_quorum};
@@ -28,6 +31,9 @@ pub const KEPT: &str =
 /// The name of the promise in the output.
 pub const FREE: &str = "P4: no quorum keeps a lock that has ended";
 
+/// The name of the promise in the output.
+pub const SPARED: &str = "a late extension changes no value that was taken after it";
+
 rules! {
     /// The number of an acquire is not below its token.
     number_follows_token,
@@ -35,6 +41,8 @@ rules! {
     extension_is_recorded,
     /// An extension is repeated with the highest number that it has found.
     extension_catches_up,
+    /// Nodes refuse an extension for a value that was taken after its step or its number.
+    extension_spares_later,
     /// Nodes record the number of a release.
     release_is_recorded,
     /// A release that has found a higher number repeats it on all nodes, and waits for a quorum.
@@ -83,6 +91,7 @@ pub struct Config {
     /// The rules.
     pub rules: Rules,
     nodes: Arc<Nodes>,
+    machines: Arc<Machines>,
 }
 
 impl Config {
@@ -153,6 +162,7 @@ impl Model for Config {
         vec![
             Property::always(KEPT, Self::is_kept),
             Property::always(FREE, Self::is_free),
+            Property::always(SPARED, |_, state: &State| !state.has_extended_later),
             Property::sometimes("the owner sends all requests", |config: &Self, state: &State| {
                 usize::from(state.requests) == config.script.len() && state.unanswered == 0
             }),

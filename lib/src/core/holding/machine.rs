@@ -73,6 +73,7 @@ pub(crate) trait Machine {
     fn take_effects(&mut self) -> Vec<Effect>;
 }
 
+#[derive(Clone)]
 pub(crate) enum Request {
     /// An operation whose late replies come back with this number of the round.
     Change { op: Op, round: u64 },

@@ -1,10 +1,14 @@
-//! Lets the model in `testing/model/` execute the rules of a node. This is not part of the stable interface.
+//! Lets the model in `testing/model/` execute the rules of a node, and of releases and extensions.
+//! This is not part of the stable interface.
 //!
 //! A node has one lock, and its time stands still. Owners, requests and numbers are small integers.
+
+mod proxy;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::proxy::{Answer, Aside, Next, Proxy, Wish};
 use super::NodeState;
 use crate::core::clocks::ClockRecord;
 use crate::core::holding::stale_writer::Blocked;
@@ -15,6 +19,7 @@ use crate::core::members::marker::{ClusterInfo, HEADROOM, Marker};
 use crate::core::members::settings::ClusterSettings;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{ANY_TIME, AcquireMode, Hold, NewLease, Op};
+use crate::core::quorum::replies::Details;
 use crate::core::rebuild::tombstone::{Holder, Tombstone, burial, doubted};
 use crate::core::rebuild::witness::Witness;
 use crate::core::shared::{Access, Slots, Take, UPGRADABLE_SLOT};
@@ -22,7 +27,6 @@ use crate::core::stored::codes::Blocker;
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
-use crate::core::vote::Vote;
 
 /// The time of the number zero. Each further one is a grant's range of tokens later.
 const ZERO: u64 = 1_800_000_000_000_000;
@@ -74,7 +78,11 @@ pub enum Verb {
         follows: Option<u8>,
         adopts: bool,
     },
-    Extend,
+    Extend {
+        began_by: Option<u8>,
+    },
+    Inspect,
+    Ping,
     Copy {
         since: u8,
     },
@@ -166,7 +174,11 @@ impl Order {
                 });
                 Op::AcquireShare { lock, owner, take, lease, call, token, turn }
             }
-            Verb::Extend => hold.extend(number, ANY_TIME, NewLease::AtLeast(LEASE)),
+            Verb::Inspect => hold.inspect(),
+            Verb::Ping => Op::Ping,
+            Verb::Extend { began_by } => {
+                hold.extend(number, began_by.map_or(ANY_TIME, micros), NewLease::AtLeast(LEASE))
+            }
             Verb::Copy { since } => hold.copy(number, micros(since), LEASE, true),
             Verb::Release { tombstone } => hold.release(number, false, tombstone),
             Verb::Bury => burial(&hold.release(number, false, true)).expect("it has a tombstone"),
@@ -221,13 +233,14 @@ impl Node {
     }
 
     /// Executes an order. Unless it `is_recorded`, the highest token stays as it was.
-    pub fn execute(&mut self, order: Order, is_recorded: bool) -> Vote {
-        let tokens = self.0.tokens.clone();
-        let vote = self.0.execute(NOW, &ServerRun::new(RUN), &order.op()).vote;
+    pub fn execute(&mut self, order: Order, is_recorded: bool) -> Answer {
+        let (tokens, op) = (self.0.tokens.clone(), order.op());
+        let vote = self.0.execute(NOW, &ServerRun::new(RUN), &op).vote;
         if !is_recorded {
             self.0.tokens = tokens;
         }
-        vote
+        let (slots, number) = (self.0.slots_of(&op, &vote).map(Arc::new), self.0.number_of(&op));
+        Answer { vote, details: Details { generations: None, slots, number } }
     }
 
     /// The node that a rebuild makes of these peers, which get the releases that they have missed.

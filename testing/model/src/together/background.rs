@@ -60,6 +60,10 @@ impl Config {
             && state.rebuilds > 0
             && matches!(order.verb, Verb::Acquire { adopts: true, .. });
         let answer = self.answer(state, node, order);
+        if let (Verb::Extend { began_by: Some(last) }, Answer::Yes) = (order.verb, answer) {
+            let value = self.nodes.seen(state.nodes[node]).value(OWNER, order.kind);
+            state.has_extended_later |= value.is_some_and(|value| value.since > last);
+        }
         let is_due =
             if has_won { !self.rules.spares_copies_of_grants } else { self.rules.undoes_copies };
         let may_spread = is_due && state.rebuilds > 0;

@@ -4,10 +4,10 @@
 use std::collections::HashMap;
 
 use everlock::Vote;
-use everlock::explored::{Kind, Node, Order, Value};
+use everlock::explored::{self, Kind, Node, Order, Value};
 use parking_lot::RwLock;
 
-/// The number of a node's state.
+/// The number of a node's state, or of a reply.
 pub(super) type Id = u32;
 
 /// What an inspection shows of a node.
@@ -38,11 +38,20 @@ pub(super) enum Answer {
 struct Tables {
     states: Vec<(Node, Seen)>,
     ids: HashMap<String, Id>,
-    answers: HashMap<(Id, Order, bool), (Id, Answer)>,
+    answers: HashMap<(Id, Order, bool), (Id, Answer, Id)>,
+    replies: Vec<explored::Answer>,
+    reply_ids: HashMap<String, Id>,
     rebuilds: HashMap<[Id; 2], [Id; 3]>,
 }
 
 impl Tables {
+    fn reply_id(&mut self, reply: explored::Answer) -> Id {
+        *self.reply_ids.entry(format!("{reply:?}")).or_insert_with(|| {
+            self.replies.push(reply);
+            Id::try_from(self.replies.len() - 1).expect("the replies fit into memory")
+        })
+    }
+
     fn id(&mut self, node: Node) -> Id {
         *self.ids.entry(node.describe()).or_insert_with(|| {
             let values = [0, 1].map(|owner| Kind::ALL.map(|kind| node.value(owner, kind)));
@@ -66,13 +75,19 @@ impl Nodes {
         self.0.read().states[id as usize].1
     }
 
-    pub(super) fn execute(&self, id: Id, order: Order, is_recorded: bool) -> (Id, Answer) {
+    pub(super) fn reply(&self, id: Id) -> explored::Answer {
+        self.0.read().replies[id as usize].clone()
+    }
+
+    /// Returns the next state, the answer and the whole reply.
+    pub(super) fn execute(&self, id: Id, order: Order, is_recorded: bool) -> (Id, Answer, Id) {
         let key = (id, order, is_recorded);
         if let Some(known) = self.0.read().answers.get(&key) {
             return *known;
         }
         let mut node = self.0.read().states[id as usize].0.clone();
-        let answer = match node.execute(order, is_recorded) {
+        let reply = node.execute(order, is_recorded);
+        let answer = match reply.vote {
             Vote::Granted
             | Vote::Extended { .. }
             | Vote::Released { .. }
@@ -81,7 +96,7 @@ impl Nodes {
             _ => Answer::No,
         };
         let mut tables = self.0.write();
-        let result = (tables.id(node), answer);
+        let result = (tables.id(node), answer, tables.reply_id(reply));
         tables.answers.insert(key, result);
         result
     }

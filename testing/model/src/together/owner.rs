@@ -1,9 +1,9 @@
 //! The owner's requests, as its proxies execute them.
 
-use everlock::explored::{Kind, Order, Value, Verb};
+use everlock::explored::{Kind, Next, Order, Value, Verb, Wish};
 
 use super::Config;
-use super::nodes::Answer;
+use super::nodes::{Answer, Id};
 use super::state::{ALL, Action, Clock, Copying, OWNER, Request, Set, State, is_quorum, members};
 
 const RELEASE: Verb = Verb::Release { tombstone: true };
@@ -23,7 +23,7 @@ impl Config {
                 holds.is_none_or(|kind| kind == Kind::Whole)
             }
             (Request::Read, holds) => holds.is_none_or(|kind| kind == Kind::Reader),
-            (Request::Extend, holds) => holds.is_some(),
+            (Request::Extend | Request::Renew, holds) => holds.is_some(),
             (Request::Upgrade, holds) => holds == Some(Kind::Reader),
             (Request::Downgrade, holds) => {
                 holds.or(state.downgrades).is_some_and(|kind| kind != Kind::Reader)
@@ -54,14 +54,22 @@ impl Config {
     }
 
     pub(super) fn answer(&self, state: &mut State, node: usize, order: Order) -> Answer {
-        let is_recorded = match order.verb {
-            Verb::Extend => self.rules.extension_is_recorded,
+        self.reply(state, node, order).0
+    }
+
+    pub(super) fn reply(&self, state: &mut State, node: usize, mut order: Order) -> (Answer, Id) {
+        let is_recorded = match &mut order.verb {
+            Verb::Extend { began_by } => {
+                began_by.take_if(|_| !self.rules.extension_spares_later);
+                self.rules.extension_is_recorded
+            }
             Verb::Release { .. } => self.rules.release_is_recorded,
+            Verb::RecordStep => self.rules.shown_step_is_recorded,
             _ => true,
         };
-        let answer;
-        (state.nodes[node], answer) = self.nodes.execute(state.nodes[node], order, is_recorded);
-        answer
+        let (next, answer, reply) = self.nodes.execute(state.nodes[node], order, is_recorded);
+        state.nodes[node] = next;
+        (answer, reply)
     }
 
     fn values(&self, state: &State, on: Set, kind: Kind) -> Vec<Value> {
@@ -95,10 +103,11 @@ impl Config {
             Request::Refused => self.refuse(state, clock, on),
             Request::Upgrade => self.acquire(state, (Kind::Upgrade, step), clock, on),
             Request::Downgrade => self.acquire(state, (Kind::Reader, step), clock, on),
-            Request::Extend => self.extend(state, state.holds?, clock, on),
+            Request::Extend => self.extend(state, (state.holds?, None), clock, on),
+            Request::Renew => self.extend(state, (state.holds?, step), clock, on),
             Request::Release => self.release(state, clock, on),
             Request::ReleaseByName => {
-                is_quorum(on).then(|| self.release_by_name(state, clock, on))?;
+                is_quorum(on).then(|| self.release_by_name(state, clock, on))??;
             }
         }
         Some(())
@@ -155,7 +164,7 @@ impl Config {
         state.may_be_stray |= request > 1 && on != ALL;
         self.plan_copies(state, proxy, order(kind, number, Verb::Copy { since: number }), granted);
         if kind == Kind::Upgrade {
-            self.follow(state, (proxy, on), order(kind, number, Verb::Extend));
+            self.follow(state, (proxy, on), order(kind, number, Verb::Extend { began_by: None }));
         }
         if let Some(step) = follows.filter(|_| downgrades) {
             for writer in [Kind::Whole, Kind::Upgrade] {
@@ -165,7 +174,7 @@ impl Config {
     }
 
     /// Sends an order to all nodes, which is as late as the request before it.
-    fn follow(&self, state: &mut State, (proxy, on): (usize, Set), order: Order) -> Set {
+    pub(super) fn follow(&self, state: &mut State, (proxy, on): (usize, Set), order: Order) -> Set {
         let done = self.execute(state, on, order);
         state.send((proxy, ALL & !on), order, false);
         if order.verb == RELEASE && on != ALL && self.rules.buries {
@@ -179,37 +188,21 @@ impl Config {
         state.copying = Some(copying).filter(|_| self.copies && confirmed != ALL);
     }
 
-    fn extend(&self, state: &mut State, kind: Kind, clock: Clock, on: Set) {
-        let (to, mut number) = ((clock.proxy(), on), state.read(clock));
-        let mut extended = self.follow(state, to, order(kind, number, Verb::Extend));
-        let found = self.values(state, extended, kind);
-        let highest = found.iter().map(|value| value.number).fold(number, u8::max);
-        if is_quorum(extended) && highest > number && self.rules.extension_catches_up {
-            number = highest;
-            extended = self.follow(state, to, order(kind, number, Verb::Extend));
+    fn extend(&self, state: &mut State, (kind, step): (Kind, Option<u8>), clock: Clock, on: Set) {
+        let wish = Wish { releases: false, kind, step, clock: state.read(clock) };
+        let (end, extended) = self.run(state, (clock.proxy(), on), wish);
+        let since = self.values(state, extended, kind).iter().map(|value| value.since).min();
+        if let (Next::Step(number), Some(since)) = (end, since) {
+            (state.step, state.confirmed) = (number, extended);
+            self.plan_copies(
+                state,
+                clock.proxy(),
+                order(kind, number, Verb::Copy { since }),
+                extended,
+            );
+        } else {
+            state.unanswered += 1;
         }
-        match found.iter().map(|value| value.since).min().filter(|_| is_quorum(extended)) {
-            Some(since) => {
-                (state.step, state.confirmed) = (number, extended);
-                self.plan_copies(state, to.0, order(kind, number, Verb::Copy { since }), extended);
-            }
-            None => state.unanswered += 1,
-        }
-    }
-
-    /// Sends the release of one kind. Returns the highest number that it has left on the nodes that answer.
-    fn release_kind(
-        &self,
-        state: &mut State,
-        to: (usize, Set),
-        kind: Kind,
-        up_to: u8,
-    ) -> Option<u8> {
-        let deleted = self.follow(state, to, order(kind, up_to, RELEASE));
-        if kind == Kind::Upgrade && deleted != 0 && self.rules.release_ends_reader {
-            self.follow(state, to, order(Kind::Reader, up_to, RELEASE));
-        }
-        self.values(state, to.1, kind).iter().map(|value| value.number).max()
     }
 
     fn release(&self, state: &mut State, clock: Clock, on: Set) {
@@ -217,30 +210,23 @@ impl Config {
         let (owes, to) = (state.owes, (clock.proxy(), on));
         (state.holds, state.confirmed) = (None, 0);
         for kind in Kind::ALL.into_iter().filter(|kind| owes & bit(*kind) != 0) {
-            match self.release_kind(state, to, kind, up_to) {
-                _ if !is_quorum(on) => {}
-                None => state.owes &= !bit(kind),
-                Some(shown) => {
-                    if self.rules.shown_step_is_recorded {
-                        self.execute(state, on, order(kind, shown, Verb::RecordStep));
-                    }
-                    state.step = state.step.max(shown);
-                }
+            let wish = Wish { releases: true, kind, step: Some(up_to), clock: up_to };
+            match self.run(state, to, wish).0 {
+                Next::Ended => state.owes &= !bit(kind),
+                Next::Step(shown) => state.step = state.step.max(shown),
+                _ => {}
             }
         }
     }
 
-    fn release_by_name(&self, state: &mut State, clock: Clock, on: Set) {
-        let (owes, proxy, present) = (state.owes, clock.proxy(), state.read(clock));
+    /// `None` if it fails. The owner must not use its id again then.
+    fn release_by_name(&self, state: &mut State, clock: Clock, on: Set) -> Option<()> {
+        let (owes, to, clock) = (state.owes, (clock.proxy(), on), state.read(clock));
         (state.holds, state.owes, state.confirmed) = (None, 0, 0);
-        for kind in Kind::ALL.into_iter().filter(|kind| owes & bit(*kind) != 0) {
-            let Some(shown) = self.release_kind(state, (proxy, on), kind, present) else {
-                continue;
-            };
-            let has_it = |node: &usize| !self.values(state, 1 << node, kind).is_empty();
-            let again: Set = members(on).filter(has_it).map(|node| 1 << node).sum();
-            let again = if self.rules.release_repeats_everywhere { on } else { again };
-            self.release_kind(state, (proxy, again), kind, shown);
-        }
+        let mut kinds = Kind::ALL.into_iter().filter(|kind| owes & bit(*kind) != 0);
+        let ends = |kind| {
+            self.run(state, to, Wish { releases: true, kind, step: None, clock }).0 == Next::Ended
+        };
+        kinds.all(ends).then_some(())
     }
 }

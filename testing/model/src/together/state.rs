@@ -32,6 +32,8 @@ pub enum Request {
     Refused,
     /// Extends what it holds.
     Extend,
+    /// The same with the step that it follows.
+    Renew,
     /// Makes the reader a writer.
     Upgrade,
     /// Makes the writer a reader.
@@ -129,6 +131,8 @@ pub struct State {
     pub(super) may_be_stray: bool,
     /// The number of its acquires, conversions and extensions that have got no response.
     pub(super) unanswered: u8,
+    /// Whether a late extension has changed a value that was taken after it.
+    pub(super) has_extended_later: bool,
     pub(super) copying: Option<Copying>,
     /// The kind and the number of the rival's grant, while it relies on it.
     pub(super) rival: Option<(Kind, u8)>,

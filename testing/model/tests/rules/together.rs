@@ -1,9 +1,9 @@
 //! All steps of one owner, through proxies with different clocks.
 
 use everlock_model::configs::{
-    again, conversions, copied, downgrades, one_attempt, rebuilds, refused, released_twice,
+    again, conversions, copied, downgrades, one_attempt, rebuilds, refused, released_twice, renewed,
 };
-use everlock_model::together::{Config, FREE, KEPT, Rules};
+use everlock_model::together::{Config, FREE, KEPT, Rules, SPARED};
 
 #[track_caller]
 fn breaks(setting: fn(&mut Config), promise: &'static str, change: impl FnOnce(&mut Rules)) {
@@ -96,4 +96,9 @@ fn a_reader_deletes_the_writer_on_which_a_downgrade_relies() {
 #[test]
 fn a_request_that_is_refused_keeps_a_released_lock_alive() {
     breaks(refused, FREE, |rules| rules.adopts_to_win = false);
+}
+
+#[test]
+fn nodes_must_refuse_a_late_extension_for_the_next_acquisition() {
+    breaks(renewed, SPARED, |rules| rules.extension_spares_later = false);
 }
