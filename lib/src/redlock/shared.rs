@@ -14,7 +14,7 @@ use super::request::Names;
 use super::{Grant, Inner, LockRef, Redlock, Tentative};
 use crate::config::{AcquireOptions, Conversion, MAX_PERMITS, MIN_LEASE};
 use crate::core::holding::step::{Sighting, UNKNOWN};
-use crate::core::op::NewLease;
+use crate::core::op::{ANY_TIME, NewLease};
 use crate::core::shared::Access;
 use crate::core::vote::Vote;
 use crate::error::Error;
@@ -167,7 +167,7 @@ impl Inner {
 
     /// Lets the entry of an upgrade take over the owner's read lock. Each extension does that.
     fn replace_reader(&self, writer: &Grant) {
-        let extend = writer.hold().extend(writer.number, NewLease::AtLeast(Duration::ZERO));
+        let extend = writer.hold().extend(writer.number, ANY_TIME, NewLease::AtLeast(Duration::ZERO));
         for node in 0..self.nodes.len() {
             self.cleanup.send(node, extend.clone(), RETRY_FOR, None);
         }
