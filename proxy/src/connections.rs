@@ -58,8 +58,15 @@ pub(crate) struct ConnectionPermit {
     spare: usize,
     /// Cloned by each extension or release in progress, while the connection is beyond the limit.
     holders: Arc<()>,
-    /// When an acquire on it was last refused for overload.
-    pub(crate) refused_at: Mutex<Option<Moment>>,
+    pub(crate) refusals: Mutex<Refusals>,
+}
+
+/// The acquires of one connection that were refused for overload.
+#[derive(Debug, Default)]
+pub(crate) struct Refusals {
+    pub(crate) last: Option<Moment>,
+    /// When the client has last asked again too soon.
+    pub(crate) ignored_at: Option<Moment>,
 }
 
 impl ConnectionLimit {
@@ -78,7 +85,7 @@ impl ConnectionLimit {
             permit: OnceLock::new(),
             spare: self.spare,
             holders: Arc::default(),
-            refused_at: Mutex::default(),
+            refusals: Mutex::default(),
         };
         permit.is_within_limit();
         Arc::new(permit)

@@ -256,7 +256,10 @@ fn refused(app: &App, config: Config, error: &Error) -> Handled {
         telemetry::log_overload(message);
         let problem =
             Problem { soft_fail: config.soft_fail, ..Problem::new(Code::TooManyRequests, message) };
-        return Ok(failed(config, error.attempts(), &problem, None));
+        return Ok(Answer {
+            is_overload: true,
+            ..failed(config, error.attempts(), &problem, None)
+        });
     }
     let problem = failure(app, "acquire", error, config.soft_fail);
     if matches!(problem.code, Code::InvalidRequest | Code::Internal) {

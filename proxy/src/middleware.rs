@@ -154,11 +154,16 @@ async fn respond(
             // The header keeps the buffer into which it was read, and hyper allocates another one meanwhile.
             (parts.headers, parts.uri) = Default::default();
             let of_identity = app.identity_limits.acquire(&caller);
-            let _permits = match of_identity.and_then(|own| Ok((own, app.begin_acquire()?))) {
-                Ok(permits) => permits,
-                Err(problem) => return Ok(Box::pin(overload::refuse(app, permit, problem)).await),
+            let is_impatient = overload::is_impatient(app, permit);
+            let answer = match of_identity.and_then(|own| Ok((own, app.begin_acquire()?))) {
+                Ok(_permits) => match handlers::acquire(app, &caller, request, &log.attempts).await
+                {
+                    Ok(answer) if answer.is_overload => answer,
+                    handled => return handled,
+                },
+                Err(problem) => problem.answer(route.operation.outcome_field()),
             };
-            handlers::acquire(app, &caller, request, &log.attempts).await
+            Ok(Box::pin(overload::refuse(app, permit, is_impatient, answer)).await)
         }
         Operation::Extend => {
             let caller = caller().await?;

@@ -255,6 +255,8 @@ pub(crate) struct Answer {
     pub(crate) body: Bytes,
     /// Whether to close the connection after the response.
     pub(crate) close: bool,
+    /// Whether it refuses an acquire since too many are in progress.
+    pub(crate) is_overload: bool,
     /// The moment from which the validity in the body counts, or an earlier one.
     pub(crate) valid_from: Option<Moment>,
 }
@@ -282,6 +284,7 @@ impl Answer {
             headers: HeaderMap::new(),
             body: Bytes::new(),
             close: false,
+            is_overload: false,
             valid_from: None,
         }
     }

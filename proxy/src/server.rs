@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Version};
@@ -182,7 +183,7 @@ impl<S: Service> Server<S> {
                         tokio::select! {
                             biased;
                             () = server.serve(accepted, permit) => {}
-                            () = server.over.cancelled() => {}
+                            () = when_woken(server.over.cancelled()) => {}
                         }
                     });
                     self.limit.served_by(open, task).await;
@@ -228,17 +229,26 @@ impl<S: Service> Server<S> {
         // The connection is polled first, so that a request that has arrived is read before the
         // connection counts as idle. Errors are ignored, since they affect only this client.
         loop {
+            let mut must_close = true;
+            let change = async {
+                tokio::select! {
+                    biased;
+                    () = self.closing.cancelled() => {}
+                    () = self.leaving.cancelled(), if !has_left => must_close = false,
+                    () = active.idle_for(self.idle_timeout) => {}
+                }
+            };
             tokio::select! {
                 biased;
                 _ = connection.as_mut() => return,
-                () = self.closing.cancelled() => break,
-                () = self.leaving.cancelled(), if !has_left => {
-                    has_left = true;
-                    if active.is_http2() {
-                        connection.as_mut().graceful_shutdown();
-                    }
-                }
-                () = active.idle_for(self.idle_timeout) => break,
+                () = when_woken(change) => {}
+            }
+            if must_close {
+                break;
+            }
+            has_left = true;
+            if active.is_http2() {
+                connection.as_mut().graceful_shutdown();
             }
         }
         connection.as_mut().graceful_shutdown();
@@ -262,6 +272,11 @@ impl<S: Service> Server<S> {
         self.over.cancel();
         closed.is_ok()
     }
+}
+
+/// Polls a future only after its own wake-ups, and not with each request of the connection.
+async fn when_woken(future: impl Future<Output = ()>) {
+    FuturesUnordered::from_iter([future]).next().await;
 }
 
 /// The pause before the second check whether a connection is idle.

@@ -167,7 +167,8 @@ impl Inner {
 
     /// Lets the entry of an upgrade take over the owner's read lock. Each extension does that.
     fn replace_reader(&self, writer: &Grant) {
-        let extend = writer.hold().extend(writer.number, ANY_TIME, NewLease::AtLeast(Duration::ZERO));
+        let extend =
+            writer.hold().extend(writer.number, ANY_TIME, NewLease::AtLeast(Duration::ZERO));
         for node in 0..self.nodes.len() {
             self.cleanup.send(node, extend.clone(), RETRY_FOR, None);
         }

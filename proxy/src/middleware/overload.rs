@@ -4,19 +4,35 @@ use std::time::Duration;
 
 use crate::app::App;
 use crate::connections::ConnectionPermit;
-use crate::problem::{Answer, Problem};
-use crate::routes::Operation;
+use crate::problem::Answer;
 
 /// The time in `Retry-After`.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// A connection that has ignored it waits this long for its next refusal.
-const DELAY: Duration = Duration::from_millis(500);
+/// A connection that has ignored it within [`REMEMBERED`] waits this long for each refusal.
+const DELAY: Duration = Duration::from_secs(2);
+const REMEMBERED: Duration = Duration::from_secs(10);
 
-pub(super) async fn refuse(app: &App, connection: &ConnectionPermit, problem: Problem) -> Answer {
-    let (now, close) = (app.redlock.now(), connection.are_scarce());
-    let last = connection.refused_at.lock().replace(now);
-    if !close && last.is_some_and(|last| now < last + RETRY_AFTER) {
+/// Notes an acquire. Returns whether its connection has ignored `Retry-After` lately.
+pub(super) fn is_impatient(app: &App, connection: &ConnectionPermit) -> bool {
+    let mut refusals = connection.refusals.lock();
+    let Some(last) = refusals.last else { return false };
+    let now = app.redlock.now();
+    if now < last + RETRY_AFTER {
+        refusals.ignored_at = Some(now);
+    }
+    refusals.ignored_at.is_some_and(|at| now < at + REMEMBERED)
+}
+
+pub(super) async fn refuse(
+    app: &App,
+    connection: &ConnectionPermit,
+    is_impatient: bool,
+    answer: Answer,
+) -> Answer {
+    let close = connection.are_scarce();
+    if is_impatient && !close {
         tokio::time::sleep(DELAY).await;
     }
-    Answer { close, ..problem.answer(Operation::Acquire.outcome_field()) }
+    connection.refusals.lock().last = Some(app.redlock.now());
+    Answer { close, ..answer }
 }

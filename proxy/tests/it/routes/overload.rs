@@ -121,3 +121,17 @@ async fn the_command_shows_a_status_that_is_larger_than_other_responses() {
     let (status, output) = run(&["status", "k", "--json", "--base-url", &url], &[]).await;
     assert!(status.success() && output.len() > 256 << 10, "{status} {output:.300}");
 }
+
+#[tokio::test]
+async fn a_connection_that_ignores_retry_after_waits_for_its_refusals() {
+    let (proxy, admin) = dev(&[ADMIN[0], ADMIN[1], "--max-waiters", "1"], &[]).await;
+    holder_gets_through(proxy.addr, "/lock/acquire").await;
+    let _waiter = send(proxy.addr, "/lock/acquire", WAITING).await;
+    assert!(shows(&admin, "everlock_acquires_in_progress", 1).await);
+    let (mut wire, started) = (Wire::open(proxy.addr).await, tokio::time::Instant::now());
+    for _ in 0..3 {
+        wire.post("/lock/acquire", WAITING).await;
+        assert_overloaded(&wire.read_until("}").await);
+    }
+    assert!(started.elapsed().as_secs() >= 2);
+}
