@@ -11,6 +11,7 @@ mod nodes;
 mod owner;
 mod place;
 mod proxy;
+mod releasing;
 mod support;
 
 use std::time::Duration;
@@ -44,8 +45,6 @@ const MAX_PATIENCE: Duration = Duration::from_hours(1);
 const EXPLAIN_WITHIN: Duration = Duration::from_secs(2);
 /// How long a command within its minimum hold waits to learn of a revocation.
 const ASK_WITHIN: Duration = Duration::from_secs(2);
-/// How often a release is repeated with the step of its response.
-const MAX_LATER_STEPS: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Lock {

@@ -10,7 +10,8 @@ use everlock::observer::{Event, Observer};
 use everlock::{Error, Extension, LockRef, Receipt, Redlock, Report, Resource, Step};
 use serde_json::json;
 
-use super::{ATTEMPTS, Acquired, Extended, Failure, Lock, MAX_LATER_STEPS, Options, Result};
+use super::releasing::follow_steps;
+use super::{ATTEMPTS, Acquired, Extended, Failure, Lock, Options, Result};
 use crate::api::{AcquireRequest, AcquireResponse, receipt};
 use crate::cli::MAX_WAIT;
 use crate::cli::output::print_stderr;
@@ -97,15 +98,17 @@ pub(super) async fn extend_by(redlock: &Redlock, lock: &Lock, by: Duration) -> R
 
 /// Releases the lock, and then what a minority of the nodes has kept of it.
 pub(super) async fn release(redlock: &Redlock, lock: &Lock, min_hold: Duration) -> Result<()> {
-    let released = redlock.release_step(named(lock)?.min_hold(min_hold)).await;
-    let mut rest = released.as_ref().ok().and_then(|(_, rest)| rest.clone());
-    for _ in 0..MAX_LATER_STEPS {
-        let Some(step) = rest else { break };
-        let again = redlock.release_step(held(lock)?.after(&step).min_hold(min_hold)).await;
-        rest = again.ok().and_then(|(_, rest)| rest);
-    }
+    let (first, held) = (named(lock)?, held(lock)?);
+    let released = follow_steps(async |step| {
+        let held = step.map_or_else(|| first.clone(), |step| held.clone().after(&step));
+        match redlock.release_step(held.min_hold(min_hold)).await {
+            Ok((_, rest)) => (Ok(()), rest),
+            Err(error) => (Err(error.into()), None),
+        }
+    })
+    .await;
     finish(redlock).await;
-    Ok(released.map(drop)?)
+    released
 }
 
 /// Waits a moment for the commands in the background.

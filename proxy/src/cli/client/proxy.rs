@@ -17,7 +17,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::owner::step_of;
-use super::{Acquired, Extended, Failure, Lock, MAX_LATER_STEPS, Options, Place, Result, support};
+use super::releasing::follow_steps;
+use super::{Acquired, Extended, Failure, Lock, Options, Place, Result, support};
 use crate::api::StatusResponse;
 use crate::cli::endpoints::{Endpoints, PROBE_WITHIN};
 use crate::cli::http::refusal;
@@ -218,11 +219,15 @@ impl Proxy {
         within: Duration,
     ) -> Result<()> {
         let (mut body, until) = (lock.request_with(min_hold), SystemClock.now() + within);
-        let (mut outcome, mut may_be_released) = (None, false);
-        for _ in 0..=MAX_LATER_STEPS {
+        let mut may_be_released = false;
+        follow_steps(async |step: Option<String>| {
+            if let Some(step) = step {
+                body["step"] = step.into();
+                may_be_released = true;
+            }
             let released =
                 self.repeat(Operation::Release, || body.clone(), until, &mut may_be_released);
-            let (result, step) = match released.await {
+            match released.await {
                 Ok(done) => (Ok(()), step_of(&done.answer)),
                 // An earlier request released the lock.
                 Err(failure) if may_be_released && failure.is_not_held() => (Ok(()), None),
@@ -231,13 +236,9 @@ impl Proxy {
                     let step = step_of(&failure.0).filter(|_| follows);
                     (Err(failure), step)
                 }
-            };
-            outcome = outcome.filter(Result::is_ok).or(Some(result));
-            let Some(step) = step else { break };
-            body["step"] = step.into();
-            may_be_released = true;
-        }
-        outcome.expect("a request was sent")
+            }
+        })
+        .await
     }
 
     pub(super) async fn status(&self, lock: &Lock) -> Result<StatusResponse> {
