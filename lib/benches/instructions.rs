@@ -1,7 +1,7 @@
 //! Counts the CPU instructions of frequent operations with valgrind. These counts hardly depend on the
 //! load of the machine.
 //!
-//!     cargo bench --config profile.dev.package.everlock.opt-level=1 --workspace --all-features --profile dev --bench instructions
+//!     cargo bench --config profile.dev.package.everlock.opt-level=3 --workspace --all-features --profile dev --bench instructions
 //!
 //! Each case runs twice under callgrind, with different numbers of operations. The difference is the cost
 //! of the additional operations. The benchmark fails if an operation needs 10 % more instructions than
@@ -28,7 +28,7 @@ use everlock::protocol::{
     self, Baseline, Call, ClusterInfo, Counts, Drift, MarkerCommand, NodeClock, NodeState, Terms,
     VoteCount,
 };
-use everlock::{AcquireOptions, FencingToken, OwnerId, Redlock, Reply, Resource, Vote};
+use everlock::{AcquireOptions, FencingToken, LockRef, OwnerId, Redlock, Reply, Resource, Vote};
 use everlock_testkit::{RedisCluster, RedisServer, TempDir};
 
 /// The benchmark fails if an operation needs this many percent more instructions than expected.
@@ -58,6 +58,8 @@ enum Of {
     Passing,
     /// A Redis server, while a client releases each lock by its name, as a proxy does.
     Named,
+    /// A Redis server, while a client renews a lock by its step, or one of so many permits.
+    Renewed(Option<u32>),
 }
 
 /// Long enough for servers under valgrind on a busy machine.
@@ -83,6 +85,8 @@ fn cases() -> Vec<Case> {
         case("a server, one of 16 cycles at once", [960, 2_560], 46_007, Of::Node(16)),
         case("a server, a lock that is passed on", [200, 1_200], 60_504, Of::Passing),
         case("a server, a lock that is released by its name", [200, 700], 73_068, Of::Named),
+        case("a server, a renewal", [200, 700], 81_000, Of::Renewed(None)),
+        case("a server, the renewal of a permit", [200, 700], 180_000, Of::Renewed(Some(3))),
     ]
 }
 
@@ -97,6 +101,7 @@ fn main() -> ExitCode {
                 Of::This(run) => run(times),
                 Of::Node(width) => ask_one_node(async |it| cycles(it, times, width, width).await),
                 Of::Passing => ask_one_node(async |it| cycles(it, times, 4, 1).await),
+                Of::Renewed(permits) => ask_one_node(async |it| renewals(it, times, permits).await),
                 Of::Named => ask_one_node(async |it| cycles_by_name(it, times).await),
             }
             ExitCode::SUCCESS
@@ -160,7 +165,7 @@ fn count(index: usize, case: &Case, times: u64) -> i64 {
             command.args(&valgrind[1..]).arg(this);
             command
         }
-        Of::Node(_) | Of::Passing | Of::Named => {
+        Of::Node(_) | Of::Passing | Of::Named | Of::Renewed(_) => {
             let server = dir.path().join("redis-server");
             write_wrapper(&server, &valgrind);
             let mut command = Command::new(this);
@@ -366,5 +371,18 @@ async fn cycles_by_name(redlock: &Redlock, times: u64) {
         let options = AcquireOptions::new().lease(LEASE).owner(owner.clone());
         drop(redlock.acquire(resource.clone(), options).await.unwrap());
         redlock.release((&resource, &owner)).await.unwrap();
+    }
+}
+
+async fn renewals(redlock: &Redlock, times: u64, permits: Option<u32>) {
+    let resource = Resource::new("invoices:0").unwrap();
+    let options =
+        permits.into_iter().fold(AcquireOptions::new().lease(LEASE), AcquireOptions::permits);
+    let grant = redlock.acquire(resource.clone(), options).await.unwrap();
+    let held =
+        permits.into_iter().fold(LockRef::from((&resource, grant.owner())), LockRef::permits);
+    let mut step = grant.step();
+    for _ in 0..times {
+        step = redlock.extend(held.clone().after(&step), LEASE).await.unwrap().step().clone();
     }
 }

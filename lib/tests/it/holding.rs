@@ -1,6 +1,7 @@
 //! Extending, keeping and releasing locks.
 
-pub(crate) mod applications;
+pub(crate) mod aborted;
+mod applications;
 pub(crate) mod blocking;
 pub(crate) mod converting;
 pub(crate) mod copies;

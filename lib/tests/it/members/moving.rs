@@ -306,3 +306,17 @@ async fn an_acquire_that_is_undone_during_the_copy_does_not_move() {
     assert_eq!(locks_left(&new), ["r"]);
     assert_kept(&new.urls(), &grant).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_release_on_retired_nodes_fails_so_that_it_is_repeated_on_the_new_ones() {
+    let servers = RedisCluster::start(1);
+    let [old, new] = ["old", "new"].map(|prefix| prefixed(&servers.urls(), prefix));
+    let (_, grant) = with_holder(&old).await;
+    // An idle client notices the retirement only after seconds.
+    let (unaware, name) = (connected(&old).await, Resource::new("r").unwrap());
+    finish(&old, &new).await.unwrap();
+    assert_unavailable(&unaware.release((&name, grant.owner())).await);
+    let client = connected(&new).await;
+    client.release((&name, grant.owner())).await.unwrap();
+    client.acquire("r", once().retries(50)).await.unwrap();
+}

@@ -6,6 +6,7 @@ mod moving;
 mod node_acl;
 mod passwords;
 mod redis_cluster;
+mod round_trips;
 mod runbooks;
 mod sentinel;
 mod shipped;

@@ -119,6 +119,7 @@ impl<'a> Lane<'a> {
 
     /// Writes the bytes, truncated if the test requested that. Returns whether this direction is lost.
     async fn pass(&self, to: &mut WriteHalf<'_>, bytes: Vec<u8>) -> Result<bool, Ending> {
+        self.count_round_trip();
         let keep = self.keep(bytes.len());
         let bytes = &bytes[..keep.unwrap_or(bytes.len())];
         if to.write_all(bytes).await.is_err() {
@@ -129,6 +130,13 @@ impl<'a> Lane<'a> {
             return Err(Ending::Close);
         }
         Ok(false)
+    }
+
+    fn count_round_trip(&self) {
+        let (count, is_open) = &mut *self.switches.round_trips.lock();
+        let is_request = self.direction == Direction::Requests;
+        *count += u64::from(is_request && !*is_open);
+        *is_open = is_request;
     }
 
     /// The number of bytes to forward if the reply must be truncated within these `len` bytes.

@@ -74,6 +74,8 @@ struct Switches {
     /// The number of bytes of the next reply that pass before its connection is closed.
     cut_after: watch::Sender<Option<usize>>,
     accepted: AtomicU64,
+    /// The round trips so far, and whether the last one still awaits its first reply.
+    round_trips: parking_lot::Mutex<(u64, bool)>,
 }
 
 impl FaultProxy {
@@ -88,6 +90,7 @@ impl FaultProxy {
             door_now: watch::Sender::default(),
             resets: watch::Sender::default(),
             cut_after: watch::Sender::default(),
+            round_trips: parking_lot::Mutex::default(),
             accepted: AtomicU64::new(0),
         });
         let server = tokio::spawn(door::serve(port.addr(), Arc::clone(&switches)));
@@ -164,6 +167,14 @@ impl FaultProxy {
     /// The number of accepted connections so far, including those that were reset immediately.
     pub fn connections(&self) -> u64 {
         self.switches.accepted.load(Ordering::Relaxed)
+    }
+
+    /// Counts how often requests follow replies during this `work`. With delayed replies, requests that don't wait for
+    /// each other count once.
+    pub async fn round_trips(&self, work: impl Future<Output = ()>) -> u64 {
+        *self.switches.round_trips.lock() = (0, false);
+        work.await;
+        self.switches.round_trips.lock().0
     }
 }
 
