@@ -1,4 +1,4 @@
-//! Acquires and releases locks on nodes in memory and on Redis, and compares everlock with rslock.
+//! Acquires, renews and releases locks on nodes in memory and on Redis, and compares everlock with rslock.
 //!
 //! Each sample checks that every cycle succeeds, that tokens rise, and that no lock is left.
 
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use everlock::Redlock;
-use everlock_benches::{Locker, Way, connect, nothing_left, runtime, uncontended};
+use everlock_benches::{HeldLocks, Locker, Way, connect, nothing_left, runtime, uncontended};
 use everlock_testkit::RedisCluster;
 
 fn memory(criterion: &mut Criterion) {
@@ -52,5 +52,20 @@ fn redis(criterion: &mut Criterion) {
     }
 }
 
-criterion_group!(benches, memory, redis);
+fn renewals(criterion: &mut Criterion) {
+    const LOCKS: u16 = 10_000;
+    let (runtime, nodes) = (runtime(1), RedisCluster::start(5));
+    let mut group = criterion.benchmark_group("renewals on five nodes");
+    group.throughput(Throughput::Elements(LOCKS.into())).sample_size(10);
+    for (name, locker) in [
+        ("everlock", Locker::Everlock(runtime.block_on(connect(nodes.urls())), Way::Grants)),
+        ("rslock", Locker::rslock(nodes.urls(), Duration::from_millis(200))),
+    ] {
+        let locks = runtime.block_on(HeldLocks::acquire(&locker, name, LOCKS.into()));
+        group.bench_function(name, |bencher| bencher.to_async(&runtime).iter(|| locks.renew()));
+    }
+    group.finish();
+}
+
+criterion_group!(benches, memory, redis, renewals);
 criterion_main!(benches);

@@ -17,33 +17,45 @@ use crate::Plan;
 use crate::http_peers::{self, Dialect, Peer};
 use crate::table::{Figures, Table, count};
 
+pub(crate) const FAIR: &str = "64 for one key, FIFO";
+
 pub(crate) fn run(plan: Plan) -> Vec<Table> {
     let nodes = RedisCluster::start(5);
     let rows = runtime(1).block_on(async {
         // Initialises the nodes for the proxy.
         connect(nodes.urls()).await;
-        let peers = http_peers::all(&nodes).await;
+        let mut peers = http_peers::all(&nodes).await;
         let mut rows = Vec::new();
         for connections in [1, 64] {
             let load = count(connections, "connection");
-            let measure = async |peer: &Peer| measure(peer, &nodes, connections, plan.time).await;
+            let measure =
+                async |peer: &Peer| measure(peer, &nodes, (connections, false), plan.time).await;
             rows.extend(plan.compare(&nodes, &load, &peers, measure).await);
         }
+        peers.retain(|(name, _)| ["everlock serve", "etcd"].contains(name));
+        let measure = async |peer: &Peer| measure(peer, &nodes, (64, true), plan.time).await;
+        rows.extend(plan.compare(&nodes, FAIR, &peers, measure).await);
         rows
     });
     vec![Table {
         title: "Over HTTP",
-        about: "Each connection acquires and releases its own key. The servers use the same \
+        about: "Each connection acquires and releases its own key, except with FIFO. Requests have the \
+                fields that the SDK sends, and releases name their step. The servers use the same \
                 five nodes. With *two proxies*, one gets the acquires and the other the releases. \
                 With *keys, metrics*, everlock checks an API key in each request, and \
                 its metrics are read each second. *rslock behind hyper* is a minimal server with \
-                rslock. *hyper alone* responds without a lock. etcd has one member that stores its \
+                rslock, and one thread like the proxy. *hyper alone* responds without a lock. etcd has one member that stores its \
                 data in memory, and is called through its JSON gateway.",
         rows,
     }]
 }
 
-async fn measure(peer: &Peer, nodes: &RedisCluster, connections: usize, time: Duration) -> Figures {
+async fn measure(
+    peer: &Peer,
+    nodes: &RedisCluster,
+    connections: (usize, bool),
+    time: Duration,
+) -> Figures {
     load(peer, connections, time / 8).await;
     let servers = || std::iter::once(&peer.server).chain(&peer.other);
     let used = || servers().map(|server| cpu_nanos(&server.pid().to_string())).sum::<u64>();
@@ -62,7 +74,11 @@ async fn measure(peer: &Peer, nodes: &RedisCluster, connections: usize, time: Du
     ]
 }
 
-async fn load(peer: &Peer, connections: usize, time: Duration) -> Histogram<u64> {
+async fn load(
+    peer: &Peer,
+    (connections, is_fair): (usize, bool),
+    time: Duration,
+) -> Histogram<u64> {
     let until = Instant::now() + time;
     let mut running = JoinSet::new();
     for number in 0..connections {
@@ -74,8 +90,8 @@ async fn load(peer: &Peer, connections: usize, time: Duration) -> Histogram<u64>
                 None => None,
             };
             let connection = Connection::open(addr).await.with_key(key.as_deref());
-            let mut lock =
-                Lock::new(dialect, (connection, other), &format!("bench:{number}")).await;
+            let key = format!("bench:{}", if is_fair { 0 } else { number });
+            let mut lock = Lock::new(dialect, (connection, other), &key, is_fair).await;
             let mut waits = histogram();
             while Instant::now() < until {
                 let asked = Instant::now();
@@ -109,11 +125,14 @@ impl Lock {
         dialect: Dialect,
         (mut connection, other): (Connection, Option<Connection>),
         key: &str,
+        is_fair: bool,
     ) -> Self {
         match dialect {
             Dialect::Evermind => {
-                let delay = Duration::from_millis(5);
-                Self::Evermind(ProxyLock::new(connection, key, delay).releasing_over(other))
+                let delay = Duration::from_millis(500);
+                Self::Evermind(
+                    ProxyLock::new(connection, key, delay).in_turn(is_fair).releasing_over(other),
+                )
             }
             Dialect::Etcd => {
                 let granted = connection.post("/v3/lease/grant", r#"{"TTL":60}"#).await;

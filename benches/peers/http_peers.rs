@@ -113,7 +113,7 @@ pub(crate) fn serve_if_asked() -> bool {
     };
     let (addr, urls): (SocketAddr, Option<Vec<String>>) =
         serde_json::from_str(&order).expect("valid settings");
-    runtime(2).block_on(serve(addr, urls.map(rslock::LockManager::new)));
+    runtime(1).block_on(serve(addr, urls.map(rslock::LockManager::new)));
     true
 }
 

@@ -16,7 +16,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     let nodes = RedisCluster::start(5);
     let rows = runtime(1).block_on(async {
         let lockers = [
-            ("everlock", Locker::Everlock(connect_patiently(nodes.urls()).await, Way::Grants)),
+            ("everlock", Locker::Everlock(connect_patiently(nodes.urls()).await, Way::Handles)),
             ("rslock", Locker::rslock(nodes.urls(), crate::RSLOCK_DELAY)),
         ];
         let mut rows = Vec::new();

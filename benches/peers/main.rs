@@ -17,6 +17,7 @@ mod hung;
 mod kinds;
 mod list;
 mod long_holds;
+mod managed;
 mod memory;
 mod network;
 mod one_key;
@@ -26,6 +27,7 @@ mod profile;
 mod ratios;
 mod rebuild;
 mod redis_cluster;
+mod renewals;
 mod report;
 mod scale;
 mod shares;
@@ -76,8 +78,10 @@ impl Plan {
 type Part = (&'static str, fn(Plan) -> Vec<Table>);
 
 /// In the order of the report.
-const PARTS: [Part; 18] = [
+const PARTS: [Part; 20] = [
     ("own-keys", own_keys::run),
+    ("renewals", renewals::run),
+    ("managed", managed::run),
     ("network", network::run),
     ("long-holds", long_holds::run),
     ("one-key", one_key::run),

@@ -17,7 +17,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     let urls: Vec<_> = relays.iter().map(Relay::url).collect();
     let rows = runtime(1).block_on(async {
         let lockers = [
-            ("everlock", Locker::Everlock(connect(urls.clone()).await, Way::Grants)),
+            ("everlock", Locker::Everlock(connect(urls.clone()).await, Way::Handles)),
             ("rslock", Locker::rslock(urls, crate::RSLOCK_DELAY)),
         ];
         let mut rows = Vec::new();

@@ -15,7 +15,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
         let everlock = |way| Locker::Everlock(redlock.clone(), way);
         let delay = Duration::from_millis(5);
         let lockers = [
-            ("everlock", everlock(Way::Grants)),
+            ("everlock", everlock(Way::Handles)),
             ("everlock, with_lock", everlock(Way::Sections)),
             ("everlock, FIFO", everlock(Way::InTurn)),
             ("rslock", Locker::rslock(nodes.urls(), crate::RSLOCK_DELAY)),

@@ -46,7 +46,7 @@ const LOADS: [(&str, Load); 7] = [
     ("everlock, no releases", Load::NoReleases),
 ];
 
-#[derive(Deserialize, Serialize)]
+#[derive(Clone, Deserialize, Serialize)]
 struct Order {
     load: Load,
     clients: usize,
@@ -83,14 +83,18 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
                 let order =
                     Order { load, clients, urls: Vec::new(), server: None, time, has_holders };
                 if format!("{}: {name}.", row.load).contains(&wanted) {
-                    runs.push((row, measure(order, is_http)));
+                    runs.push((row, order));
                 }
             }
-            let peak = runs.iter().map(|(_, outcome)| outcome.granted).fold(1.0, f64::max);
-            for (mut row, outcome) in runs {
-                row.add(figures(&outcome, is_curve.then_some(peak)));
-                rows.push(row);
+            for _ in 0..if load == Load::Plain { plan.rounds.min(3) } else { 1 } {
+                let outcomes: Vec<_> =
+                    runs.iter().map(|(_, it)| measure(it.clone(), is_http)).collect();
+                let peak = outcomes.iter().map(|outcome| outcome.granted).fold(1.0, f64::max);
+                for ((row, _), outcome) in runs.iter_mut().zip(&outcomes) {
+                    row.add(figures(outcome, is_curve.then_some(peak)));
+                }
             }
+            rows.extend(runs.into_iter().map(|(row, _)| row));
         }
     }
     vec![Table {
@@ -100,7 +104,8 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
                 *readers*, *permits* (10) and *FIFO*, 50 clients share a name and wait for it. With *no releases*, \
                 each acquire has a new name. The largest loads last 11 s, beside 100 holders with leases of 10 s. \
                 These share the tasks' client and thread, or open a new connection for each renewal. \
-                Without load, their validity falls to 6.6 s. Over HTTP, rslock is behind hyper. Each row is one run.",
+                Without load, their validity falls to 6.6 s. Over HTTP, rslock is behind hyper. The rows for \
+                *everlock* alone are medians of three runs, each compared with its own peak. The others are one run.",
         rows,
     }]
 }

@@ -15,7 +15,8 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     let volatile = Table {
         title: "One key per task",
         about: "Each task acquires and releases its own key. There are five nodes without \
-                persistence and one client thread. *connection pool* takes a connection from a \
+                persistence and one client thread. *no renewal* uses `acquire` and `release`, \
+                in place of a mutex. *connection pool* takes a connection from a \
                 pool for each command. *minimal client* shows the limit: it only sends the \
                 commands, without timeouts and undos. With *tokens*, a script also increments a \
                 token. CPU is the time per lock: of the client, and of all five nodes together.",
@@ -35,7 +36,8 @@ fn compare(plan: Plan, nodes: &RedisCluster, tasks: &[usize]) -> Vec<Row> {
         let redlock = connect(nodes.urls()).await;
         let rslock = Locker::rslock(nodes.urls(), crate::RSLOCK_DELAY);
         let lockers = [
-            ("everlock", Locker::Everlock(redlock, Way::Grants)),
+            ("everlock", Locker::Everlock(redlock.clone(), Way::Handles)),
+            ("everlock, no renewal", Locker::Everlock(redlock, Way::Grants)),
             ("rslock", rslock),
             ("connection pool", Locker::Naive(Naive::over(nodes, 64))),
             ("minimal client", Locker::Raw(Raw::connect(nodes, false).await)),

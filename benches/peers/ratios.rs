@@ -1,7 +1,8 @@
 //! The first table of a report. It is computed from the rounds of the other tables.
 
+use crate::http::FAIR;
 use crate::table::{Row, Table};
-use crate::{failover, start};
+use crate::{failover, managed, renewals, start};
 
 /// A row, by its load and its client.
 type Of = (&'static str, &'static str);
@@ -26,6 +27,13 @@ const SOURCES: &[Source] = &[
     Source { table: "One key per task", column: "client CPU, µs", lines: &[
         ("client CPU for each of these locks", "÷ minimal client, tokens",
             ("64 tasks", "everlock"), Some(("64 tasks", "minimal client, tokens"))),
+    ] },
+    Source { table: renewals::TITLE, column: "renewals/s", lines: &[
+        ("renewals/s of 10,000 locks", "÷ rslock", ("5 nodes", "everlock"), Some(("5 nodes", "rslock"))),
+    ] },
+    Source { table: managed::TITLE, column: "locks/s", lines: &[
+        ("locks/s with a replica and TLS, 1 task", "÷ rslock", ("1 task", "everlock"), Some(("1 task", "rslock"))),
+        ("the same, 64 tasks", "÷ rslock", ("64 tasks", "everlock"), Some(("64 tasks", "rslock"))),
     ] },
     Source { table: "A round trip of 1 ms", column: "locks/s", lines: &[
         ("locks/s with a round trip of 1 ms, 1 task", "÷ rslock", ("1 task", "everlock"), Some(("1 task", "rslock"))),
@@ -60,6 +68,7 @@ const SOURCES: &[Source] = &[
         ("the same", "÷ etcd", (HTTP, "everlock serve"), Some((HTTP, "etcd"))),
         ("the same with each release on another proxy", "÷ rslock behind hyper",
             (HTTP, "everlock serve, two proxies"), Some((HTTP, "rslock behind hyper"))),
+        ("locks/s over HTTP, 64 want one key in turn", "÷ etcd", (FAIR, "everlock serve"), Some((FAIR, "etcd"))),
     ] },
     Source { table: start::TITLE, column: "time, ms", lines: &[
         ("time of a short command, 150 ms from its node", "÷ redis-py",

@@ -90,6 +90,7 @@ struct Outcome {
     acquired: bool,
     released: bool,
     fencing_token: Option<u64>,
+    step: String,
 }
 
 /// A lock that one owner acquires and releases through a proxy.
@@ -104,6 +105,8 @@ pub struct ProxyLock {
     /// A new one for each acquisition.
     owner: Uuid,
     last_token: u64,
+    step: String,
+    is_fifo: bool,
 }
 
 impl ProxyLock {
@@ -116,7 +119,15 @@ impl ProxyLock {
             retry_delay: u64::try_from(retry_delay.as_millis()).expect("a short time"),
             owner: Uuid::new_v4(),
             last_token: 0,
+            step: String::new(),
+            is_fifo: false,
         }
+    }
+
+    /// Whether it waits in the lock's queue.
+    #[must_use]
+    pub fn in_turn(self, is_fifo: bool) -> Self {
+        Self { is_fifo, ..self }
     }
 
     /// Sends the releases over another connection, if there is one.
@@ -128,13 +139,15 @@ impl ProxyLock {
     /// Acquires the lock. Returns the fencing token, if the server has tokens.
     pub async fn acquire(&mut self) -> Option<u64> {
         self.owner = Uuid::from_u128(self.owner.as_u128().wrapping_add(1));
+        let fifo = if self.is_fifo { r#","fifo":true"# } else { "" };
         let Self { key, owner, retry_delay: delay, .. } = self;
         let acquire = format!(
-            r#"{{"key":{key},"uuid":"{owner}","lease":10000,"retryAttempts":50,"retryDelay":{delay},"retryJitter":{delay}}}"#
+            r#"{{"key":{key},"uuid":"{owner}","lease":10000,"wait":10000,"retryDelay":{delay},"retryJitter":{delay}{fifo}}}"#
         );
         let outcome = self.connection.exchange("/lock/acquire", &acquire).await;
         let outcome: Outcome = outcome.expect("the lock is acquired");
         assert!(outcome.acquired, "{outcome:?}");
+        self.step = outcome.step;
         let token = outcome.fencing_token?;
         assert!(token > self.last_token, "tokens rise");
         self.last_token = token;
@@ -143,7 +156,8 @@ impl ProxyLock {
 
     /// Releases the lock.
     pub async fn release(&mut self) {
-        let release = format!(r#"{{"key":{},"uuid":"{}"}}"#, self.key, self.owner);
+        let Self { key, owner, step, .. } = self;
+        let release = format!(r#"{{"key":{key},"uuid":"{owner}","step":"{step}"}}"#);
         let connection = self.other.as_deref_mut().unwrap_or(&mut self.connection);
         let outcome = connection.exchange("/lock/release", &release).await;
         let outcome: Outcome = outcome.expect("the lock is released");

@@ -13,6 +13,7 @@ mod mix;
 mod naive;
 mod raw;
 mod relay;
+mod renewals;
 mod report;
 mod server;
 
@@ -28,6 +29,7 @@ pub use mix::{Keys, Kind, Mix, Route};
 pub use naive::Naive;
 pub use raw::Raw;
 pub use relay::Relay;
+pub use renewals::HeldLocks;
 pub use report::{Chart, Report};
 pub use server::Server;
 

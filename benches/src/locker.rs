@@ -16,6 +16,8 @@ const ATTEMPTS: u32 = 100_000;
 /// How everlock is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub enum Way {
+    /// With the guard of a mutex, which would renew the lock.
+    Handles,
     /// With `acquire` and `release`.
     Grants,
     /// With `acquire` and `release`, and the option `fifo`.
@@ -72,6 +74,13 @@ impl Locker {
     ) -> Duration {
         let asked = Instant::now();
         match self {
+            Self::Everlock(redlock, Way::Handles) => {
+                let guard = redlock.mutex(key).lock().await.expect("the lock is acquired");
+                let took = asked.elapsed();
+                section(Some(guard.token().as_u64())).await;
+                guard.release().await.expect("the lock can be released");
+                took
+            }
             Self::Everlock(redlock, way) => {
                 let options = AcquireOptions::new()
                     .lease(LEASE)
