@@ -27,8 +27,8 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - testing/installs
-          - testing/windows
+          - testing/docs/installs
+          - testing/platforms/windows
           - scripts/image
           - scripts/chaos 3600
           - scripts/chaos 1200 --balanced
@@ -58,7 +58,7 @@ jobs:
         with:
           persist-credentials: false
       - run: scripts/release --musl
-      - run: testing/packages dist
+      - run: testing/docs/packages dist
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}

@@ -1,7 +1,7 @@
 //! Names of earlier releases, so that programs that use them still compile and work. Other modules
 //! re-export them at their old paths. Nothing else in this crate uses them.
 //!
-//! `testing/compat/releases` lists the names that could not be kept.
+//! `testing/releases/interfaces/listings` lists the names that could not be kept.
 
 #![allow(deprecated, reason = "deprecated items refer to each other")]
 

@@ -13,7 +13,7 @@ macro_rules! examples {
         mod $name {
             include!(concat!(
                 env!("CARGO_MANIFEST_DIR"),
-                "/../testing/compat/releases/",
+                "/../testing/releases/interfaces/listings/",
                 $release,
                 "/examples/",
                 stringify!($name),

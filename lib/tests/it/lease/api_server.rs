@@ -1,6 +1,6 @@
 //! Hazard: a real API server behaves differently from the fake one.
 //!
-//! `testing/kubernetes` starts the server, and names its kubeconfig in `TESTKIT_KUBECONFIG`. That user has only the
+//! `testing/platforms/kubernetes` starts the server, and names its kubeconfig in `TESTKIT_KUBECONFIG`. That user has only the
 //! documented verbs. `TESTKIT_KUBECONFIG_ADMIN` is for the test's own changes. No other cluster is ever used.
 
 use everlock::lease::kubernetes::{KubernetesLease, KubernetesLeases, kube};
@@ -21,7 +21,7 @@ struct Server {
 }
 
 async fn client(variable: &str) -> kube::Client {
-    let path = std::env::var_os(variable).expect("testing/kubernetes runs this test");
+    let path = std::env::var_os(variable).expect("testing/platforms/kubernetes runs this test");
     let file = Kubeconfig::read_from(path).unwrap();
     let config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await;
     config.unwrap().try_into().unwrap()
@@ -104,7 +104,7 @@ impl Server {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a Kubernetes API server: run testing/kubernetes"]
+#[ignore = "needs a Kubernetes API server: run testing/platforms/kubernetes"]
 async fn leases_work_on_the_server_of_testing_kubernetes() {
     let user = client("TESTKIT_KUBECONFIG").await;
     let server = Server { user, admin: client("TESTKIT_KUBECONFIG_ADMIN").await };

@@ -1,6 +1,6 @@
 //! The server program: `redis-server`, or the program in `TESTKIT_REDIS_SERVER`.
 //!
-//! `testing/compatibility` uses this variable to run the tests with every supported server.
+//! `testing/platforms/servers` uses this variable to run the tests with every supported server.
 
 use std::env;
 use std::path::{Path, PathBuf};
