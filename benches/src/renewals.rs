@@ -37,10 +37,10 @@ impl Held {
     async fn renew(&self) {
         match self {
             Self::Everlock(client, grant) => {
-                drop(client.extend(&**grant, LEASE).await.expect("it is held"))
+                drop(client.extend(&**grant, LEASE).await.expect("it is held"));
             }
             Self::Rslock(client, lock) => {
-                drop(client.extend(lock, LEASE).await.expect("it is held"))
+                drop(client.extend(lock, LEASE).await.expect("it is held"));
             }
         }
     }
