@@ -165,7 +165,7 @@ fn aside(run: &mut Scripted<Release>) -> Aside {
     for effect in effects {
         match effect {
             Effect::Bury(Op::Release { up_to, .. } | Op::ReleaseShare { up_to, .. }) => {
-                aside.bury = Some(small(up_to))
+                aside.bury = Some(small(up_to));
             }
             Effect::ReleaseReader(up_to) => aside.reader = Some(small(up_to)),
             _ => {}
