@@ -65,7 +65,7 @@ impl Connector {
 
     /// Opens a connection, closes the earlier one, and loads the scripts.
     pub(crate) async fn connect(&mut self) -> Result<Connection, Fault> {
-        Ok(self.connect_asking(None).await?.0)
+        Ok(Box::pin(self.connect_asking(None)).await?.0)
     }
 
     /// The same. The `questions` are answered only on the first connection, and if the server has the scripts.
