@@ -180,8 +180,13 @@ impl Session<'_> {
         self.connection.sections_for(marker)
     }
 
-    /// The fault if an answer says that the slot moves. The next check treats its generation as lost.
-    fn note_redirection(&self, answers: &[Value]) -> Option<Fault> {
+    /// Notes answers that point to another server. Returns the fault if the slot moves: the next check treats its
+    /// generation as lost.
+    fn note_redirection(&mut self, answers: &[Value]) -> Option<Fault> {
+        if answers.iter().any(errors::is_read_only) {
+            self.needs_check = true;
+            self.task.moves.signal();
+        }
         let fault = answers.iter().find_map(errors::redirection)?;
         let generations = self.marker.marker.as_ref().and_then(StoredMarker::generations);
         let redirected = &mut self.task.hints.lock().redirected;
@@ -240,10 +245,6 @@ impl Session<'_> {
         let now = self.now();
         if batch.split(&mut answers, usize::from(highest_time.is_some())) {
             self.own_tokens_until = now + OWN_TOKENS_FOR;
-        }
-        if answers.iter().any(errors::is_read_only) {
-            self.needs_check = true;
-            self.task.moves.signal();
         }
         let moved = self.note_redirection(&answers);
         let lacks_script = answers.iter().any(commands::lacks_script);
