@@ -318,5 +318,5 @@ async fn a_release_on_retired_nodes_fails_so_that_it_is_repeated_on_the_new_ones
     assert_unavailable(&unaware.release((&name, grant.owner())).await);
     let client = connected(&new).await;
     client.release((&name, grant.owner())).await.unwrap();
-    client.acquire("r", once().retries(50)).await.unwrap();
+    assert!(client.acquire("r", once().retries(50)).await.unwrap().token() > grant.token());
 }
