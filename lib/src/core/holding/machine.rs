@@ -35,7 +35,7 @@ pub(crate) trait Client {
     /// The next number of the token clock.
     fn number(&self) -> u64;
     /// Whether a node is known to wait for its rebuild.
-    fn awaits_rebuild(&self) -> bool;
+    fn knows_of_rebuild(&self) -> bool;
     /// The acquisition and the maximum lease, if the caller can reclaim the lock.
     fn reclaimable(&self) -> Option<(Arc<Acquisition>, Duration)>;
 }
