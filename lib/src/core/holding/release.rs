@@ -97,7 +97,7 @@ pub(crate) struct Release {
     sent: Moment,
     deletion: Replies,
     /// Whether that round waits for all nodes.
-    awaits_all: bool,
+    needs_all: bool,
     /// The number of missing replies to these rounds.
     unanswered: usize,
     /// Whether one of them was missing after the node timeout.
@@ -124,7 +124,7 @@ impl Release {
             up_to: bounds.first,
             sent: now,
             deletion: Replies::new(0, now),
-            awaits_all: false,
+            needs_all: false,
             unanswered: 0,
             is_overdue: false,
             found: Found::nothing(nodes),
@@ -165,7 +165,7 @@ impl Release {
             }
             _ => {}
         }
-        let may_be_missing = if self.awaits_all { 0 } else { client.nodes() / 2 };
+        let may_be_missing = if self.needs_all { 0 } else { client.nodes() / 2 };
         replies.pending() <= may_be_missing && self.found.outcome(replies).is_some()
     }
 
@@ -306,7 +306,7 @@ impl Machine for Release {
                 self.rounds += 1;
                 self.unanswered += client.nodes();
                 self.sent = now;
-                self.awaits_all = client.step().is_some() && client.awaits_rebuild();
+                self.needs_all = client.step().is_some() && client.knows_of_rebuild();
                 Request::Change { op: self.op(client, self.up_to), round: self.up_to }
             }
             State::Inspecting => Request::Question(client.hold().inspect()),
