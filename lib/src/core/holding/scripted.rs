@@ -58,7 +58,7 @@ impl Client for Caller {
         self.number
     }
 
-    fn awaits_rebuild(&self) -> bool {
+    fn knows_of_rebuild(&self) -> bool {
         false
     }
 
