@@ -1,6 +1,12 @@
 //! Arguments of Redis commands that are written in place, since most commands are sent to several nodes.
 
-use redis::{RedisWrite, ToRedisArgs};
+use std::time::Duration;
+
+use redis::{Pipeline, RedisWrite, ToRedisArgs};
+
+use crate::core::op::NewLease;
+use crate::core::stored::entry::digits;
+use crate::core::time::millis_ceil;
 
 /// Arguments up to this length need no allocation.
 const SHORT: usize = 128;
@@ -19,6 +25,21 @@ impl<const PARTS: usize> ToRedisArgs for Joined<'_, PARTS> {
             length += part.len();
         }
         out.write_arg(&short[..length]);
+    }
+}
+
+/// Adds the last arguments of an extension. The scripts have a short path for those without a maximum.
+pub(crate) fn add_extension(
+    call: &mut Pipeline,
+    [number, began_by]: [u64; 2],
+    lease: NewLease,
+    max_lease: Duration,
+) {
+    let (NewLease::AtLeast(time) | NewLease::LongerBy(time)) = lease;
+    let adds = matches!(lease, NewLease::LongerBy(_));
+    call.arg(&digits::<10>(number)[..]).arg(&digits::<10>(began_by)[..]).arg(millis_ceil(time));
+    if adds || time > max_lease || time.is_zero() {
+        call.arg(millis_ceil(max_lease)).arg(u8::from(adds));
     }
 }
 
