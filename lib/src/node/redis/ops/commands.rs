@@ -11,7 +11,7 @@ use redis::{Cmd, Pipeline, Value};
 use super::shares;
 use crate::core::members::marker::KEEP_TOKENS;
 use crate::core::names::{OwnerId, Resource};
-use crate::core::op::{AcquireMode, NewLease, Op, Turn};
+use crate::core::op::{AcquireMode, Op, Turn};
 use crate::core::rebuild::tombstone::{self, Tombstone};
 use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::entry::{Entry, digits};
@@ -19,7 +19,7 @@ use crate::core::stored::minimum::rest;
 use crate::core::stored::revocation;
 use crate::core::time::{WallTime, micros, millis_ceil};
 use crate::core::token::FencingToken;
-use crate::node::redis::codec::arguments::{Joined, release_sign};
+use crate::node::redis::codec::arguments::{Joined, add_extension, release_sign};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::scripts::{
     ACQUIRE, BURY, EXTEND, FINISH, LEAVE_QUEUE, MARK, RELEASE, REPAIR, TRIM, UNDO, begin, script,
@@ -108,21 +108,6 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duratio
             begin(write, "SET").arg(&*keys.ping()).arg("").arg("PX").arg(millis_ceil(PING_LIFE));
         }
         _ => shares::add(write, keys, op, max_lease),
-    }
-}
-
-/// Adds the last arguments of an extension. The scripts have a short path for those without a maximum.
-pub(super) fn add_extension(
-    call: &mut Pipeline,
-    [number, began_by]: [u64; 2],
-    lease: NewLease,
-    max_lease: Duration,
-) {
-    let (NewLease::AtLeast(time) | NewLease::LongerBy(time)) = lease;
-    let adds = matches!(lease, NewLease::LongerBy(_));
-    call.arg(&digits::<10>(number)[..]).arg(&digits::<10>(began_by)[..]).arg(millis_ceil(time));
-    if adds || time > max_lease || time.is_zero() {
-        call.arg(millis_ceil(max_lease)).arg(u8::from(adds));
     }
 }
 
