@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use redis::{Cmd, Pipeline, Script, Value};
 
-use super::commands::add_extension;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::node_state::Reading;
 use crate::core::op::{Op, Turn};
@@ -15,7 +14,7 @@ use crate::core::stored::entry::{Call, Entry};
 use crate::core::time::millis_ceil;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Reply, Vote};
-use crate::node::redis::codec::arguments::release_sign;
+use crate::node::redis::codec::arguments::{add_extension, release_sign};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::values::{held, number, queued, text};
 use crate::node::redis::scripts::{
