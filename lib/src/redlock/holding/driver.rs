@@ -207,7 +207,7 @@ impl Client for Caller<'_> {
         self.inner.number()
     }
 
-    fn awaits_rebuild(&self) -> bool {
+    fn knows_of_rebuild(&self) -> bool {
         self.inner.maintenance.awaits_rebuild()
     }
 
