@@ -23,6 +23,7 @@ use super::leftover::may_be_raised;
 use super::machine::{Client, Confirmation, Effect, Late, Machine, Request, Wait};
 use super::receipt::Acquisition;
 use super::refill::{Refill, to_fill};
+use super::release::Bounds;
 use super::step::{RELEASED, Sighting, UNKNOWN, newer};
 use crate::core::op::{ANY_TIME, NewLease, Op};
 use crate::core::quorum::hold_outcome::{HoldOutcome, confirmed_for};
@@ -334,7 +335,10 @@ impl Machine for Extend {
         if let State::Inspecting(_) = self.state {
             return (Request::Question(hold.inspect()), Replies::new(nodes, now));
         }
-        let number = client.number().max(self.floor);
+        // The clock of this client may be behind that of the step.
+        let present = client.number();
+        let step = self.step.map_or(0, |step| Bounds::of_step(step, present).first);
+        let number = present.max(step).max(self.floor);
         (self.rounds, self.number, self.started) = (self.rounds + 1, number, now);
         self.unread.clear();
         let op = match &self.state {

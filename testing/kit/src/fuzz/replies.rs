@@ -211,7 +211,10 @@ fn check(command: &Command, answer: &Item, reply: &Reply) {
             assert!(grants && counts, "{}", what());
         }
         Vote::Extended { .. } => {
-            let counts = word == Some("extended") && lets_vote(time, marker, false);
+            // The short path answers with the owner's held value.
+            let is_short = matches!((command, replies), (Command::Extend { owner, .. }, [value])
+                if value.text().is_some_and(|it| it.get(16..17) == Some("+") && it.get(34..) == Some(owner.as_str())));
+            let counts = (word == Some("extended") || is_short) && lets_vote(time, marker, false);
             assert!(counts, "{}", what());
         }
         Vote::Pong => assert!(set && lets_vote(time, marker, false), "{}", what()),

@@ -166,7 +166,7 @@ impl Theme {
                 &[Kind::Evict],
             ),
             Self::Usual => (
-                &[(O::AcquireShare, 8), (O::ReleaseShare, 6), (O::ExtendShare, 1)],
+                &[(O::AcquireShare, 8), (O::ReleaseShare, 6), (O::ExtendShare, 7)],
                 &[R::Survey],
                 &[Kind::Evict],
             ),

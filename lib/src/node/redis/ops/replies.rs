@@ -142,9 +142,11 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
         (Op::RenewTicket { .. }, Some("queue-full"), [length, _]) => {
             Vote::QueueFull { length: number(length)? }
         }
-        (Op::Extend { lease: NewLease::AtLeast(lease), .. }, None, [Value::BulkString(value)]) => {
+        (Op::Extend { owner, lease: NewLease::AtLeast(lease), .. }, None, [value]) => {
+            let own = Entry::parse(text(value)?).filter(|(_, holder)| *holder == owner.as_str());
+            let (Entry::Held { since, .. }, _) = own? else { return None };
             let remaining = Duration::from_millis(millis_ceil(*lease));
-            counted(Vote::Extended { remaining, since: Some(Entry::of_value(value)?.since()) })?
+            counted(Vote::Extended { remaining, since: Some(since) })?
         }
         (Op::Extend { .. }, Some("extended"), [left, value]) => {
             let remaining = Duration::from_millis(number(left)?);
