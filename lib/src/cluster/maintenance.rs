@@ -220,7 +220,12 @@ impl Maintenance {
     /// The same. If all nodes were just `checked`, it does not read their markers again.
     pub(crate) async fn round_after(&self, checked: Option<Vec<Checked>>) -> Vec<Option<Marked>> {
         let started = checked.iter().flatten().map(|it| it.sent).fold(self.clock.now(), Ord::min);
-        let (mut markers, updates) = self.compare_clocks(checked.map(Sample::of)).await;
+        // No other clock is compared with that of a single node. So a new client need not wait for a better baseline.
+        let may_skip = checked.is_some() && self.nodes.len() == 1;
+        let (mut markers, mut updates) = self.compare_clocks(checked.map(Sample::of)).await;
+        if may_skip {
+            updates[0].take_if(|update| update.step == ClockStep::Refresh);
+        }
         let settings = self.remember(&markers);
         if let Some(settings) = &settings {
             // A node that an upgrade has left out would lose its vote with the next new generation.
