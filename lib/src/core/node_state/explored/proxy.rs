@@ -5,6 +5,7 @@ use crate::core::holding::extend::{self, Extend};
 use crate::core::holding::machine::{Effect, Machine as _};
 use crate::core::holding::release::{self, Bounds, Release};
 use crate::core::holding::scripted::{Caller, Scripted};
+use crate::core::holding::step::UNKNOWN;
 use crate::core::names::OwnerId;
 use crate::core::op::{ANY_TIME, NewLease, Op};
 use crate::core::quorum::hold_outcome::HoldOutcome;
@@ -37,7 +38,7 @@ pub struct Wish {
     pub releases: bool,
     /// The value that it is for.
     pub kind: Kind,
-    /// The step that it names.
+    /// The step that it names. With zero, it only asks for the present one.
     pub step: Option<u8>,
     /// The proxy's token clock.
     pub clock: u8,
@@ -83,8 +84,11 @@ const fn failed(why: HoldOutcome) -> Next {
 impl Proxy {
     /// Begins the first round.
     pub fn new(Wish { releases, kind, step, clock }: Wish) -> Self {
-        let (step, number, owner) =
-            (step.map(micros), micros(clock), OwnerId::unchecked(OWNERS[0]));
+        let (step, number, owner) = (
+            step.map(|step| if step == 0 { UNKNOWN } else { micros(step) }),
+            micros(clock),
+            OwnerId::unchecked(OWNERS[0]),
+        );
         let caller = Caller {
             nodes: 3,
             lock: name(),
