@@ -152,6 +152,7 @@ impl Config {
             self.execute(state, on & !granted, undo);
             state.unanswered += 1;
             if downgrades {
+                state.lacks_step = true;
                 (state.downgrades, state.owes) = (state.holds.take(), state.owes | bit(kind));
             }
             return;
@@ -161,6 +162,7 @@ impl Config {
             if follows.is_some() { state.owes & !state.holds.map_or(0, bit) } else { state.owes }
                 | bit(kind);
         (state.holds, state.step, state.confirmed) = (Some(kind), number, granted);
+        state.lacks_step &= kind != Kind::Reader;
         state.may_be_stray |= request > 1 && on != ALL;
         self.plan_copies(state, proxy, order(kind, number, Verb::Copy { since: number }), granted);
         if kind == Kind::Upgrade {
@@ -210,12 +212,19 @@ impl Config {
         let (owes, to) = (state.owes, (clock.proxy(), on));
         (state.holds, state.confirmed) = (None, 0);
         for kind in Kind::ALL.into_iter().filter(|kind| owes & bit(*kind) != 0) {
-            let wish = Wish { releases: true, kind, step: Some(up_to), clock: up_to };
+            let asks = state.lacks_step && kind == Kind::Reader;
+            let wish = Wish {
+                releases: true,
+                kind,
+                step: Some(if asks { 0 } else { up_to }),
+                clock: up_to,
+            };
             match self.run(state, to, wish).0 {
                 Next::Ended => state.owes &= !bit(kind),
                 Next::Step(shown) => state.step = state.step.max(shown),
-                _ => {}
+                _ => continue,
             }
+            state.lacks_step &= !asks;
         }
     }
 
