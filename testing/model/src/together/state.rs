@@ -125,6 +125,8 @@ pub struct State {
     /// The kinds that it must release, a bit each.
     pub(super) owes: u8,
     pub(super) step: u8,
+    /// Whether a downgrade without a response may have left a reader, whose step the owner must ask for.
+    pub(super) lacks_step: bool,
     /// The nodes that have confirmed that step. The leases on the others may end first.
     pub(super) confirmed: Set,
     /// Whether a late acquire or a copy may have left a value that no tombstone covers.
