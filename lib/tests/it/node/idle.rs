@@ -80,3 +80,16 @@ async fn distant_nodes_grant_a_lock_at_the_first_try_after_a_rest() {
     };
     tokio::join!(check(1), check(3));
 }
+
+#[tokio::test]
+async fn a_holder_on_one_server_seldom_opens_a_connection() {
+    let cluster = RedisCluster::start(1);
+    operator(cluster.urls()).init_with(with_format(4, 5 * MINUTE)).await.unwrap();
+    let client = builder(&cluster).node_timeout(SLOW_STEP).connect().await.unwrap();
+    let guard = client.mutex("r").lock().await.unwrap();
+    let (before, started) = (connections(&cluster[0]), Instant::now());
+    sleep(WATCHED).await;
+    let opened = connections(&cluster[0]) - before;
+    assert!(opened <= 1 + started.elapsed().as_secs() / 14, "{opened} connections");
+    guard.release().await.unwrap();
+}

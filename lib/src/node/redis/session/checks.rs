@@ -140,6 +140,13 @@ impl Session<'_> {
             _ if self.is_forbidden(&request.op) => Some(unfenced()),
             _ if self.discovery.covers(&request.op, self.last_sent_at) => None,
             _ if request.op.can_grant() => self.discovery.refusal(self.last_sent_at),
+            // Nobody reads the vote of a heartbeat.
+            _ if self.discovery.long_pause().is_some()
+                && matches!(request.op, Op::Ping)
+                && !request.sender.is_awaited() =>
+            {
+                None
+            }
             _ if matches!(request.op, Op::Ping) => {
                 self.discovery.refusal_of_ping(self.last_sent_at)
             }

@@ -102,13 +102,19 @@ impl Discovery {
             _ if is_idle => IDLE_PAUSE,
             // A holder that only renews now and then would need too many look-ups to stay confirmed.
             SHORT_DISCOVERY if self.is_used => SHORT_DISCOVERY / 2,
-            SHORT_DISCOVERY => SHORT_DISCOVERY * 2,
+            SHORT_DISCOVERY => self.long_pause().unwrap_or(SHORT_DISCOVERY * 2),
             time => time * 2 / 3,
         };
         let pause = if self.failure.is_some() { RETRY_AFTER } else { usual };
         if std::mem::take(&mut self.hints.lock().has_moved) || self.started + pause <= now {
             self.begin(now);
         }
+    }
+
+    /// The pause between the look-ups of a holder, if the recovery wait is so long that it covers most renewals.
+    pub(crate) fn long_pause(&self) -> Option<Duration> {
+        let pause = (self.recovery_wait / 20).min(IDLE_PAUSE);
+        (self.time == SHORT_DISCOVERY && pause > SHORT_DISCOVERY * 2).then_some(pause)
     }
 
     /// Handles the result of a look-up. An error means that the connection must end.
