@@ -177,6 +177,15 @@ impl Agreement {
     /// The largest group of votes that count together. Inaccurate shifts agree with nearly all others, so they
     /// count only if there are no accurate ones.
     pub fn of_votes(shifts: impl Iterator<Item = Span> + Clone) -> Self {
+        // Nearly always all are accurate and agree, which one pass shows.
+        let add = |(count, common): (usize, Span), shift: Span| {
+            shift.is_accurate().then(|| (count + 1, common.intersection(shift)))
+        };
+        if let Some((count @ 1.., common)) = shifts.clone().try_fold((0, Span::ANY), add)
+            && !common.is_unknown()
+        {
+            return Self { count, point: common.lowest, needs_accuracy: true };
+        }
         let needs_accuracy = shifts.clone().any(Span::is_accurate);
         let counted = shifts.filter(|shift| !needs_accuracy || shift.is_accurate());
         Self { needs_accuracy, ..Self::among(counted) }

@@ -40,6 +40,7 @@ pub struct Replies {
     sent: Moment,
     /// Each reply, and how far the node's clock has shifted from its baseline.
     all: Vec<Option<(Reply, Span)>>,
+    pending: usize,
     /// The generations of the replies that have them, with their nodes.
     generations: SmallVec<[(usize, Arc<Generations>); 3]>,
     /// The same for slots.
@@ -56,7 +57,16 @@ impl Replies {
     pub fn new(nodes: usize, sent: Moment) -> Self {
         let all = std::iter::repeat_with(|| None).take(nodes).collect();
         let (generations, slots, numbers) = (SmallVec::new(), Vec::new(), Vec::new());
-        Self { sent, all, generations, slots, numbers, wanted: Wanted::Most, agreed: None }
+        Self {
+            sent,
+            all,
+            pending: nodes,
+            generations,
+            slots,
+            numbers,
+            wanted: Wanted::Most,
+            agreed: None,
+        }
     }
 
     /// Adds a node's reply, which was received at `now`. Only the first reply of each node counts.
@@ -81,7 +91,10 @@ impl Replies {
         }
         let shift = reply.shift(self.sent, now);
         *slot = Some((reply, shift));
-        self.numbers.extend(number.map(|number| (node, number)));
+        self.pending -= 1;
+        if let Some(number) = number {
+            self.numbers.push((node, number));
+        }
         if let Some(generations) = generations {
             self.generations.push((node, generations));
         }
@@ -145,6 +158,7 @@ impl Replies {
 
     /// Adds a timeout for each node that has not replied.
     pub fn time_out(&mut self) {
+        self.pending = 0;
         for slot in self.all.iter_mut().filter(|slot| slot.is_none()) {
             let timeout = Fault::maybe_executed(FaultKind::Timeout, "");
             *slot = Some((Reply::failed(timeout), Span::ANY));
@@ -153,7 +167,7 @@ impl Replies {
 
     /// The number of nodes that have not replied.
     pub fn pending(&self) -> usize {
-        self.all.iter().filter(|slot| slot.is_none()).count()
+        self.pending
     }
 
     /// The replies, by node.
