@@ -85,6 +85,7 @@ fn cases() -> Vec<Case> {
         case("a server, one of 16 cycles at once", [960, 2_560], 46_007, Of::Node(16)),
         case("a server, a lock that is passed on", [200, 1_200], 60_504, Of::Passing),
         case("a server, a lock that is released by its name", [200, 700], 73_068, Of::Named),
+        // With the tolerance, these two may take 90,000 and 200,000.
         case("a server, a renewal", [200, 700], 81_000, Of::Renewed(None)),
         case("a server, the renewal of a permit", [200, 700], 180_000, Of::Renewed(Some(3))),
     ]
