@@ -68,7 +68,7 @@ const LEASE: Duration = Duration::from_secs(99);
 fn cases() -> Vec<Case> {
     let case = |name, runs, cost, of| Case { name, runs, cost, of };
     vec![
-        case("attempt won by 3 of 5", [1_000, 11_000], 2_696, Of::This(attempts)),
+        case("attempt won by 3 of 5", [1_000, 11_000], 2_027, Of::This(attempts)),
         case("release settled by 3 of 5", [1_000, 11_000], 115, Of::This(settled)),
         case("a node's rules, a lock and its release", [1_000, 11_000], 2_741, Of::This(rules)),
         case("client and five nodes in memory, a cycle", [200, 1_200], 59_772, Of::This(memory)),
