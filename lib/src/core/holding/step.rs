@@ -175,6 +175,11 @@ impl Sighting {
         self.is_quorum(self.same, 0)
     }
 
+    /// Whether a quorum has the acquisition only together with later values, which a failed conversion leaves, too.
+    pub(crate) const fn is_partly_converted(&self) -> bool {
+        self.later < self.quorum && self.same + self.later >= self.quorum
+    }
+
     /// Whether too few nodes have replied to tell anything.
     pub(crate) const fn is_unclear(&self) -> bool {
         self.unknown + self.pending >= self.quorum

@@ -126,6 +126,17 @@ fn a_release_tells_its_caller_the_step_of_a_lost_extension() {
     assert!(matches!(tell(&mut release(Some(5)), story), release::Outcome::Outdated(8)));
 }
 
+/// An aborted downgrade has reached the nodes late.
+#[test]
+fn a_later_value_on_a_minority_denies_no_release() {
+    let story = "
+        release up to 5: newer 8, newer 8, free
+        inspect: has 8, has 8 since 8, free
+        ping: votes, votes, votes
+        record 8: taken, taken, free";
+    assert!(matches!(tell(&mut release(Some(5)), story), release::Outcome::Outdated(8)));
+}
+
 #[test]
 fn a_node_that_has_lost_its_data_denies_no_release() {
     let story = "

@@ -69,6 +69,9 @@ impl Later {
         // The response to an earlier release may have been lost, and with it the step of these values.
         let has_rest = seen.highest > step && seen.later == 0;
         if seen.may_be_held(deleted + gone + emptied) == Some(false) && !has_rest {
+            if seen.highest > step && seen.is_partly_converted() {
+                return Verdict::Rest { step: seen.highest, is_held: true };
+            }
             return Verdict::Ended(HoldOutcome::NotHeld);
         }
         if seen.highest > step {
