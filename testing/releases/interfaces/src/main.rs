@@ -40,7 +40,10 @@ fn run(arguments: &[&str]) -> Result<bool> {
         }
         ["check", "rust", json, ref listings @ ..] if !listings.is_empty() => {
             let api = rust::Api::read(Path::new(json))?;
-            check(listings, |promised| api.offered(promised))
+            // A type may have another name in each release.
+            listings.iter().try_fold(true, |is_kept, listing| {
+                Ok(check(&[listing], |promised| api.offered(promised))? && is_kept)
+            })
         }
         ["list", "program", program, ref hints @ ..] => {
             let hints = hints.iter().map(|hint| (*hint).to_owned()).collect();
