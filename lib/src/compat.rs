@@ -2,3 +2,5 @@
 
 pub(crate) mod command;
 pub(crate) mod deprecated;
+#[cfg(feature = "test-util")]
+pub mod explored;

@@ -24,6 +24,9 @@ pub mod tracing;
 
 #[allow(deprecated, reason = "old names")]
 pub use crate::compat::deprecated::Holding;
+#[cfg(feature = "test-util")]
+#[doc(hidden)]
+pub use crate::compat::explored;
 pub use crate::config::{AcquireOptions, AttemptCounter, Credentials, NodeTls};
 pub use crate::core::holding::receipt::Receipt;
 #[doc(hidden)]
@@ -32,9 +35,6 @@ pub use crate::core::members::marker::Cause;
 pub use crate::core::names::{
     InvalidName, MAX_OWNER_BYTES, MAX_RESOURCE_BYTES, NodeId, OwnerId, Resource,
 };
-#[cfg(feature = "test-util")]
-#[doc(hidden)]
-pub use crate::core::node_state::explored;
 pub use crate::core::operator::survey::{Acquisition, ListedKind};
 pub use crate::core::token::FencingToken;
 pub use crate::core::validity::LossReason;

@@ -7,7 +7,7 @@
 
 mod entries;
 #[cfg(feature = "test-util")]
-pub mod explored;
+pub(crate) mod explored;
 mod holders;
 mod marks;
 mod reading;

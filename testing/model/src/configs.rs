@@ -4,7 +4,7 @@ use stateright::Checker as _;
 
 use crate::run::{Explorable, explore};
 use crate::shares::Kind::{self, Permit, Writer};
-use everlock::explored::Kind::{Reader, Whole};
+use everlock::explored::current::Kind::{Reader, Whole};
 
 use crate::together::Request::{
     self, Downgrade, Extend, Read, Refused, Release, ReleaseByName, Renew, Upgrade, Write,

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use everlock::Vote;
-use everlock::explored::{self, Kind, Node, Order, Value};
+use everlock::explored::current::{self as explored, Kind, Node, Order, Value};
 use parking_lot::RwLock;
 
 /// The number of a node's state, or of a reply.
