@@ -45,12 +45,22 @@ fn has_a_slot_twice(data: &Contents) -> bool {
 }
 
 impl Steps {
+    /// Whether the next lease ends last, or the next subject is the holder whose lease does. Scripts keep that one apart.
+    fn favours_the_newest(&self) -> bool {
+        self.theme == Theme::Usual && self.haste > 3 && !self.dice.one_in(4)
+    }
+
     /// Mostly a holder of the whole lock or of an entry, as asked for.
     pub(super) fn subject(&self, data: &Contents, has_entry: bool) -> Subject {
         let lock = self.locks()[usize::from(self.dice.one_in(15))].clone();
         let keys = data.keys.iter().filter(|_| !has_entry).map(|it| (it, None));
         let shares = data.shares.iter().filter(|_| has_entry).map(|(it, slots)| (it, Some(slots)));
-        let holder = self.any(keys.chain(shares).filter(|(it, _)| it.lock == lock));
+        let holders = keys.chain(shares).filter(|(it, _)| it.lock == lock);
+        let holder = if self.favours_the_newest() {
+            holders.max_by_key(|(it, _)| it.expires)
+        } else {
+            self.any(holders)
+        };
         match holder.and_then(|(held, slots)| Some((owner_in(held)?, slots.cloned()))) {
             Some(((owner, entry), slots)) if !self.dice.one_in(5) => {
                 Subject { lock, owner, entry: Some(entry), slots }
@@ -97,6 +107,9 @@ impl Steps {
 
     /// Often, it ends in the same millisecond as another lease, or in one that begins a second.
     pub(super) fn lease(&self, data: &Contents) -> Duration {
+        if self.favours_the_newest() {
+            return Duration::from_millis(6_000 + self.ticks);
+        }
         let (now, held) =
             (millis(self.now), data.keys.iter().chain(data.shares.iter().map(|(it, _)| it)));
         let lease = match (self.dice.below(8), self.any(held)) {
