@@ -31,6 +31,15 @@ pub(crate) enum Access {
     Permits { count: u32, total: u32 },
 }
 
+impl AcquireOptions {
+    /// Sets the note of a handle. This is for the Python package, and not part of the stable interface.
+    #[doc(hidden)]
+    pub fn with_note(self, note: &str) -> Result<Self, Error> {
+        bounded("note", note, MAX_NOTE_BYTES)?;
+        Ok(Self { note: Some(note.into()), ..self })
+    }
+}
+
 impl Handle {
     pub(crate) fn new<R>(redlock: &Redlock, name: R) -> Self
     where

@@ -1,0 +1,67 @@
+"""Compares locks per second with redis-py's lock on one server, and with pottery's Redlock on three.
+
+sdk/python/scripts/check --bench runs it. The clients take turns in each round, and each thread has its own name.
+"""
+
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, ExitStack
+
+import pottery
+import redis
+
+import everlock
+
+Locks = Callable[[str], AbstractContextManager[object]]
+ROUNDS = 5
+
+
+def start_server(stack: ExitStack, folder: str) -> str:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", "", "--dir", folder]
+    stack.callback(stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL)).kill)
+    return f"redis://127.0.0.1:{port}"
+
+
+def rate(locks: Locks, threads: int) -> float:
+    def run(number: int) -> int:
+        count, lock = 0, locks(f"name{number}")
+        while time.monotonic() < start + 1:
+            with lock:
+                count += 1
+        return count
+
+    start = time.monotonic()
+    with ThreadPoolExecutor(threads) as pool:
+        return sum(pool.map(run, range(threads))) / (time.monotonic() - start)
+
+
+def compare(title: str, urls: list[str], peer: Locks) -> None:
+    command = [sys.argv[1], "cluster", "init", "--wait=30s", *(f"--node={url}" for url in urls)]
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    ours = everlock.Client(urls).lock
+    for threads in (1, 16):
+        rates = [(rate(ours, threads), rate(peer, threads)) for _ in range(ROUNDS)]
+        ratios = sorted(own / other for own, other in rates)
+        own = statistics.median(own for own, _ in rates)
+        spread = f"{ratios[0]:.2f} to {ratios[-1]:.2f}"
+        print(f"{threads:2} threads: {own:.0f} locks/s, {statistics.median(ratios):.2f} ({spread}) times {title}")
+
+
+def main() -> None:
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        urls = [start_server(stack, folder) for _ in range(4)]
+        single, *masters = map(redis.Redis.from_url, urls)
+        compare("redis-py on one server", urls[:1], lambda name: single.lock(name, timeout=10))
+        compare("pottery on three", urls[1:], lambda name: pottery.Redlock(key=name, masters=masters))
+
+
+if __name__ == "__main__":
+    main()

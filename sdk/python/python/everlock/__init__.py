@@ -1,0 +1,22 @@
+"""Distributed locks on Redis, with fencing tokens. Begin with `Client`."""
+
+from ._client import Client
+from ._errors import ConfigurationError, Contended, EverlockError, LockLost, Unavailable
+from ._held import Held
+from ._lock import Lock, RwLock
+from ._reports import Holder, ListedLock, Status
+
+__all__ = [
+    "Client",
+    "ConfigurationError",
+    "Contended",
+    "EverlockError",
+    "Held",
+    "Holder",
+    "ListedLock",
+    "Lock",
+    "LockLost",
+    "RwLock",
+    "Status",
+    "Unavailable",
+]

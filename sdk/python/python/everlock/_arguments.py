@@ -1,0 +1,82 @@
+"""Checks arguments. Each error names its argument, and shows no text, which may be a secret."""
+
+import math
+import os
+from collections.abc import Iterable
+from datetime import timedelta
+
+Seconds = float | timedelta
+File = str | os.PathLike[str]
+
+_MOST_PERMITS = 10_000
+
+
+def _wrong_type(argument: str, expected: str, value: object) -> TypeError:
+    return TypeError(f"{argument} must be {expected}, not {type(value).__name__}")
+
+
+def seconds(argument: str, value: object) -> float | None:
+    if value is None:
+        return None
+    if isinstance(value, timedelta):
+        value = value.total_seconds()
+    if isinstance(value, bool) or not isinstance(value, (int, float)):
+        raise _wrong_type(argument, "a number of seconds or a timedelta", value)
+    if not value >= 0:
+        raise ValueError(f"{argument} must be 0 or more seconds, not {value}")
+    return float(value)
+
+
+def limit(argument: str, value: object) -> float:
+    """`None` is no limit."""
+    checked = seconds(argument, value)
+    return math.inf if checked is None else checked
+
+
+def text(argument: str, value: object) -> str:
+    if not isinstance(value, str):
+        raise _wrong_type(argument, "a str", value)
+    try:
+        value.encode()
+    except UnicodeEncodeError:
+        raise ValueError(f"{argument} must be valid Unicode, without surrogates") from None
+    return value
+
+
+def optional_text(argument: str, value: object) -> str | None:
+    return None if value is None else text(argument, value)
+
+
+def texts(argument: str, value: object) -> list[str]:
+    """One text counts as a list of one."""
+    if isinstance(value, (str, bytes)) or not isinstance(value, Iterable):
+        return [text(argument, value)]
+    return [text(f"each of {argument}", item) for item in value]
+
+
+def flag(argument: str, value: object) -> bool:
+    if not isinstance(value, bool):
+        raise _wrong_type(argument, "True or False", value)
+    return value
+
+
+def count(argument: str, value: object, most: int = _MOST_PERMITS) -> int:
+    if isinstance(value, bool) or not isinstance(value, int):
+        raise _wrong_type(argument, "an int", value)
+    if not 1 <= value <= most:
+        raise ValueError(f"{argument} must be from 1 to {most}, not {value}")
+    return value
+
+
+def path(argument: str, value: object) -> str:
+    if not isinstance(value, (str, os.PathLike)):
+        raise _wrong_type(argument, "the path of a file", value)
+    return os.path.abspath(value)
+
+
+def content(argument: str, value: object) -> bytes:
+    try:
+        with open(path(argument, value), "rb") as file:
+            return file.read()
+    except OSError as error:
+        raise ValueError(f"{argument} must be the path of a readable file: {error.strerror}") from None

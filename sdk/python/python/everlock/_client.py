@@ -1,0 +1,175 @@
+"""The client, which makes locks and shows who holds them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from . import _native, _reports
+from ._arguments import File, Seconds, content, count, flag, limit, optional_text, path, seconds, text, texts
+from ._lock import Lock, RwLock
+from ._once import Once
+from ._process import Connection
+from ._reports import Holder, ListedLock, Status
+from ._waiting import block, suspend
+
+
+class Client:
+    """Locks on one Redis server, or on a quorum of independent ones.
+
+    It connects at its first use in each process. Threads, tasks and the children of a fork may share it.
+    """
+
+    def __init__(
+        self,
+        urls: str | Iterable[str],
+        *,
+        global_prefix: str | None = None,
+        identity: str | None = None,
+        node_timeout: Seconds | None = None,
+        patience: Seconds | None = None,
+        password_file: File | None = None,
+        ca_file: File | None = None,
+        cert_file: File | None = None,
+        key_file: File | None = None,
+    ) -> None:
+        if not (nodes := [url.strip() for url in texts("urls", urls)]):
+            raise ValueError("urls must have at least one URL, such as redis://127.0.0.1:6379")
+        has_certificate = cert_file is not None or key_file is not None
+        self._configure(
+            urls=nodes,
+            global_prefix=optional_text("global_prefix", global_prefix),
+            identity=optional_text("identity", identity),
+            node_timeout=seconds("node_timeout", node_timeout),
+            patience=seconds("patience", patience),
+            password_file=None if password_file is None else path("password_file", password_file),
+            ca=None if ca_file is None else content("ca_file", ca_file),
+            certificate=(content("cert_file", cert_file), content("key_file", key_file)) if has_certificate else None,
+        )
+
+    def _configure(self, **fields: object) -> None:
+        self._connection = Connection(_native.Settings(defaultdict(lambda: None, fields)))
+
+    @classmethod
+    def memory(cls) -> Client:
+        """A client for tests, which needs no Redis. No other client or process sees its locks."""
+        client = cls.__new__(cls)
+        client._configure()
+        return client
+
+    def lock(
+        self,
+        name: str,
+        *,
+        also: Iterable[str] = (),
+        lease: Seconds | None = None,
+        wait: Seconds | None = None,
+        min_hold: Seconds | None = None,
+        max_hold: Seconds | None = None,
+        fifo: bool = False,
+        note: str | None = None,
+    ) -> Lock:
+        """A lock with one holder. This only checks the arguments; `with` acquires it.
+
+        Args:
+            also: More names to lock, all or none.
+            lease: How long the lock outlives a holder that dies. The default is 10 s.
+            wait: After this time, `with` raises `Contended`. 0 tries once. The default is no limit.
+            min_hold: The lock stays for this long, even after a release or a crash.
+            max_hold: After this time, the lock is not renewed any more.
+            fifo: Whether waiters get the lock in the order of their arrival.
+            note: A text that `status` shows to others.
+        """
+        others = texts("also", also) if also != () else []
+        return self._lock(name, others, None, wait, _options(lease, min_hold, max_hold, fifo, note))
+
+    def semaphore(
+        self,
+        name: str,
+        permits: int,
+        *,
+        take: int = 1,
+        lease: Seconds | None = None,
+        wait: Seconds | None = None,
+        min_hold: Seconds | None = None,
+        max_hold: Seconds | None = None,
+        fifo: bool = False,
+        note: str | None = None,
+    ) -> Lock:
+        """A lock with this many permits, of which each holder gets `take`. `lock` explains the other arguments."""
+        sharing = count("permits", permits), count("take", take, permits)
+        return self._lock(name, [], sharing, wait, _options(lease, min_hold, max_hold, fifo, note))
+
+    def rw_lock(
+        self,
+        name: str,
+        *,
+        lease: Seconds | None = None,
+        wait: Seconds | None = None,
+        min_hold: Seconds | None = None,
+        max_hold: Seconds | None = None,
+        fifo: bool = False,
+        note: str | None = None,
+    ) -> RwLock:
+        """A lock for many readers or one writer. `lock` explains the arguments."""
+        options = _options(lease, min_hold, max_hold, fifo, note)
+        return RwLock(*(self._lock(name, [], is_reader, wait, options) for is_reader in (True, False)))
+
+    def once(
+        self,
+        name: str,
+        *,
+        lease: Seconds | None = None,
+        min_hold: Seconds | None = None,
+        max_hold: Seconds | None = None,
+        note: str | None = None,
+    ) -> Once:
+        """A decorator: the function runs under the lock, or returns `None` at once if another worker has it."""
+        return Once(self.lock(name, wait=0, lease=lease, min_hold=min_hold, max_hold=max_hold, note=note))
+
+    def _lock(
+        self,
+        name: str,
+        also: Iterable[str],
+        sharing: tuple[int, int] | bool | None,
+        wait: object,
+        options: dict[str, object],
+    ) -> Lock:
+        request = _native.Request([text("name", name), *also], sharing, options)
+        return Lock(self._connection, name, request, limit("wait", wait))
+
+    def status(self, name: str) -> Status:
+        """Who holds this name. It is for people and dashboards, not to decide whether to acquire a lock."""
+        return _reports.status(block(self._connection.client().status(text("name", name))))
+
+    async def status_async(self, name: str) -> Status:
+        """`status` for asyncio."""
+        return _reports.status(await suspend(self._connection.client().status(text("name", name))))
+
+    def list(self, prefix: str = "") -> tuple[ListedLock, ...]:
+        """The held locks whose names begin like this, in no order."""
+        return _reports.locks(block(self._connection.client().list(text("prefix", prefix))))
+
+    async def list_async(self, prefix: str = "") -> tuple[ListedLock, ...]:
+        """`list` for asyncio."""
+        return _reports.locks(await suspend(self._connection.client().list(text("prefix", prefix))))
+
+    def revoke(self, name: str, acquisition: str | None = None) -> tuple[Holder, ...]:
+        """Makes the next renewal of all holders fail, or of one from `list`. Returns those that it has revoked."""
+        arguments = text("name", name), optional_text("acquisition", acquisition)
+        return _reports.holders(block(self._connection.client().revoke(*arguments)))
+
+    async def revoke_async(self, name: str, acquisition: str | None = None) -> tuple[Holder, ...]:
+        """`revoke` for asyncio."""
+        arguments = text("name", name), optional_text("acquisition", acquisition)
+        return _reports.holders(await suspend(self._connection.client().revoke(*arguments)))
+
+
+def _options(lease: object, min_hold: object, max_hold: object, fifo: object, note: object) -> dict[str, object]:
+    return {
+        "lease": seconds("lease", lease),
+        "min_hold": seconds("min_hold", min_hold),
+        "max_hold": seconds("max_hold", max_hold),
+        "fifo": flag("fifo", fifo),
+        "note": optional_text("note", note),
+    }

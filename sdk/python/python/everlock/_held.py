@@ -1,0 +1,83 @@
+"""One acquisition of a lock."""
+
+from __future__ import annotations
+
+import math
+
+from . import _arguments, _native, _process
+from ._arguments import Seconds
+from ._errors import LockLost, Unavailable
+from ._waiting import block, suspend
+
+
+class Held:
+    """A lock that this process has acquired. It is renewed until its release."""
+
+    __slots__ = ("_hold", "_process")
+
+    def __init__(self, hold: _native.Hold) -> None:
+        self._hold = hold
+        self._process = _process.current()
+        self._process.holds.add(hold)
+
+    @property
+    def token(self) -> int:
+        """The fencing token, which is higher for each later holder. Send it with each write to your storage."""
+        return self._hold.token
+
+    @property
+    def tokens(self) -> dict[str, int]:
+        """The token of each name, for a lock with `also`."""
+        return dict(self._hold.tokens)
+
+    @property
+    def permits(self) -> list[int]:
+        """The numbers of its permits, from 1 on. No other holder of the semaphore has them."""
+        return self._hold.permits
+
+    @property
+    def valid(self) -> bool:
+        """False after a loss, after the release, and in the child of a fork. It asks no server."""
+        return self.remaining() > 0
+
+    def remaining(self) -> float:
+        """The seconds for which the lock lasts even if no renewal succeeds."""
+        self._process.log_warnings()
+        return self._hold.remaining()
+
+    def wait_lost(self, timeout: Seconds | None = None) -> bool:
+        """Waits for a loss. Returns False if the release or the timeout comes first."""
+        limit = _arguments.limit("timeout", timeout)
+        return self._process is not _process.current() or block(self._hold.lost(limit))
+
+    async def wait_lost_async(self) -> bool:
+        """`wait_lost` for asyncio."""
+        return self._process is not _process.current() or await suspend(self._hold.lost(math.inf))
+
+    def release(self) -> None:
+        """Releases the lock, and raises `LockLost` if it has ended before. Further calls do nothing."""
+        try:
+            block(self._begin_release())
+        except (LockLost, Unavailable) as error:
+            self._report(error)
+
+    async def release_async(self) -> None:
+        """`release` for asyncio. The lock is also released if the task is cancelled meanwhile."""
+        try:
+            await suspend(self._begin_release())
+        except (LockLost, Unavailable) as error:
+            self._report(error)
+
+    def _begin_release(self) -> _native.Call[object]:
+        self._process.holds.discard(self._hold)
+        return self._hold.release()
+
+    def _report(self, error: LockLost | Unavailable) -> None:
+        if isinstance(error, LockLost):
+            cause = "the lock was revoked" if self._hold.is_revoked() else error
+            raise LockLost(f"{', '.join(map(repr, self.tokens))}: {cause}") from None
+        # The work was protected to its end.
+        _process.log.warning("a release has failed, and is repeated in the background: %s", error)
+
+    def __repr__(self) -> str:
+        return f"<everlock.Held {self.tokens} valid={self._hold.remaining() > 0}>"

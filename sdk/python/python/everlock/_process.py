@@ -1,0 +1,80 @@
+"""What belongs to one process: the library's thread, the connections and the held locks.
+
+The child of a fork begins with none of them. The process id shows a fork, since some servers run no hooks for it.
+"""
+
+from __future__ import annotations
+
+import atexit
+import logging
+import os
+import weakref
+
+from . import _native
+
+log = logging.getLogger("everlock")
+
+_EXIT_WITHIN = 5.0
+
+
+class Process:
+    def __init__(self) -> None:
+        self.runtime = _native.Runtime()
+        self.clients: dict[_native.Settings, _native.Client] = {}
+        self.idle_bells: list[_native.Bell] = []
+        # Only a release ends a lock. The garbage collector can't know whether the work goes on.
+        self.holds: set[_native.Hold] = set()
+        self.drains: set[_native.Call[object]] = set()
+
+    def log_warnings(self) -> None:
+        while (warning := self.runtime.next_warning()) is not None:
+            log.warning("%s", warning)
+
+
+_processes: dict[int, Process] = {}
+
+
+def current() -> Process:
+    pid = os.getpid()
+    return _processes.get(pid) or _processes.setdefault(pid, Process())
+
+
+class Connection:
+    """The native client of each process that uses these settings."""
+
+    def __init__(self, settings: _native.Settings) -> None:
+        self._settings = settings
+        weakref.finalize(self, _disconnect, settings).atexit = False
+
+    def client(self) -> _native.Client:
+        process, settings = current(), self._settings
+        clients = process.clients
+        return clients.get(settings) or clients.setdefault(settings, _native.Client(process.runtime, settings))
+
+
+def _disconnect(settings: _native.Settings) -> None:
+    if (process := _processes.get(os.getpid())) and (client := process.clients.pop(settings, None)):
+        process.drains -= {call for call in process.drains.copy() if call.wait(0)}
+        process.drains.add(client.drain())
+
+
+def _before_fork() -> None:
+    if process := _processes.get(os.getpid()):
+        process.runtime.pause()
+
+
+def _after_fork() -> None:
+    if process := _processes.get(os.getpid()):
+        process.runtime.resume()
+
+
+def _at_exit() -> None:
+    if process := _processes.get(os.getpid()):
+        process.runtime.begin_exit()
+        for call in [*process.drains, *(client.drain() for client in process.clients.copy().values())]:
+            call.wait(_EXIT_WITHIN)
+        process.log_warnings()
+
+
+os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_processes.clear)
+atexit.register(_at_exit)

@@ -1,0 +1,111 @@
+"""Waits for a native call in a thread, a greenlet or a task. An exception cancels the call."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from itertools import count
+from typing import TypeVar
+
+from . import _native, _process
+
+T = TypeVar("T")
+Callback = Callable[[], object]
+# Makes a loop call back while a file descriptor is readable, and returns the function that ends this.
+Watch = Callable[[int, Callback], Callback]
+
+# Python runs signal handlers between two waits of this many seconds.
+_SLICE = 0.05
+
+
+def block(call: _native.Call[T]) -> T:
+    process = _process.current()
+    try:
+        monkey = sys.modules.get("gevent.monkey")
+        if monkey is not None and monkey.is_module_patched("socket"):
+            _wait_in_greenlet(call)
+        else:
+            while not call.wait(_SLICE):
+                process.log_warnings()
+        process.log_warnings()
+        return call.result()
+    except BaseException:
+        call.cancel()
+        raise
+
+
+async def suspend(call: _native.Call[T]) -> T:
+    def watch(descriptor: int, callback: Callback) -> Callback:
+        loop.add_reader(descriptor, callback)
+        return lambda: loop.remove_reader(descriptor)
+
+    try:
+        # The import takes longer than a short script's lock.
+        import asyncio
+
+        loop, done = asyncio.get_running_loop(), asyncio.Event()
+        with _listening(loop, watch, call, done.set):
+            await done.wait()
+        return call.result()
+    except BaseException:
+        call.cancel()
+        raise
+
+
+def _wait_in_greenlet(call: _native.Call[object]) -> None:
+    import gevent.event
+
+    def watch(descriptor: int, callback: Callback) -> Callback:
+        watcher = hub.loop.io(descriptor, 1)
+        # Handlers of `logging` may block, which the hub itself must not do.
+        watcher.start(gevent.spawn, callback)
+        return lambda: (watcher.stop(), watcher.close())
+
+    hub, done = gevent.get_hub(), gevent.event.Event()
+    with _listening(hub, watch, call, done.set):
+        done.wait()
+
+
+class _Listener:
+    """All calls for which one event loop waits. They share one socket."""
+
+    def __init__(self, process: _process.Process, watch: Watch) -> None:
+        self._process = process
+        try:
+            self.bell = process.idle_bells.pop()
+        except IndexError:
+            self.bell = process.runtime.bell()
+        self.waiters: dict[int, Callback] = {}
+        self._unwatch = watch(self.bell.fileno(), self._wake)
+
+    def _wake(self) -> None:
+        # After `close`, the bell may serve another loop.
+        for number in self.bell.take() if self.waiters else ():
+            if wake := self.waiters.get(number):
+                wake()
+        self._process.log_warnings()
+
+    def close(self) -> None:
+        # The child of a fork shares the loop's selector with its parent.
+        if self._process is _process.current():
+            self._unwatch()
+            self._process.idle_bells.append(self.bell)
+
+
+_listeners: dict[tuple[_process.Process, object], _Listener] = {}
+_numbers = count(1)
+
+
+@contextmanager
+def _listening(loop: object, watch: Watch, call: _native.Call[object], wake: Callback) -> Iterator[None]:
+    process, number = _process.current(), next(_numbers)
+    listener = _listeners.get((process, loop)) or _listeners.setdefault((process, loop), _Listener(process, watch))
+    listener.waiters[number] = wake
+    try:
+        call.notify(listener.bell, number)
+        yield
+    finally:
+        del listener.waiters[number]
+        if not listener.waiters:
+            _listeners.pop((process, loop)).close()

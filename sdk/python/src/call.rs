@@ -1,0 +1,150 @@
+//! A future on the library's thread, whose result Python collects.
+
+use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use everlock::{ConfigError, Error};
+use pyo3::IntoPyObjectExt as _;
+use pyo3::exceptions::{PyRuntimeError, PyValueError};
+use pyo3::prelude::*;
+use tokio::runtime::Handle;
+use tokio::task::AbortHandle;
+
+use crate::bell::{Bell, Channel};
+use crate::local::Local;
+use crate::locked;
+
+pub(crate) mod errors {
+    pyo3::import_exception!(everlock._errors, ConfigurationError);
+    pyo3::import_exception!(everlock._errors, Contended);
+    pyo3::import_exception!(everlock._errors, EverlockError);
+    pyo3::import_exception!(everlock._errors, LockLost);
+    pyo3::import_exception!(everlock._errors, Unavailable);
+}
+
+/// A result that becomes a Python object when it is collected.
+type Outcome = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
+
+#[derive(Default)]
+struct Slot {
+    state: Mutex<State>,
+    done: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    is_done: bool,
+    outcome: Option<Outcome>,
+    listener: Option<(Arc<Channel>, u64)>,
+}
+
+/// Ends a call when it is dropped, so also after a panic. If nobody waits, it drops the outcome.
+struct Completion {
+    slot: Weak<Slot>,
+    outcome: Option<Outcome>,
+}
+
+impl Completion {
+    fn finish(mut self, outcome: Outcome) {
+        self.outcome = Some(outcome);
+    }
+}
+
+impl Drop for Completion {
+    fn drop(&mut self) {
+        let Some(slot) = self.slot.upgrade() else { return };
+        let mut state = locked(&slot.state);
+        if !std::mem::replace(&mut state.is_done, true) {
+            state.outcome = self.outcome.take();
+        }
+        let listener = state.listener.take();
+        drop(state);
+        match listener {
+            Some((channel, number)) => channel.ring(number),
+            None => slot.done.notify_all(),
+        }
+    }
+}
+
+/// A request in progress.
+#[pyclass(frozen)]
+pub(crate) struct Call(Local<(Arc<Slot>, AbortHandle)>);
+
+impl Call {
+    pub(crate) fn spawn<T>(
+        runtime: &Handle,
+        work: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Self
+    where
+        T: for<'py> IntoPyObject<'py> + Send + 'static,
+    {
+        let slot = Arc::<Slot>::default();
+        let completion = Completion { slot: Arc::downgrade(&slot), outcome: None };
+        let work = Box::pin(work);
+        let task = runtime.spawn(async move {
+            let result = work.await;
+            completion.finish(Box::new(|py| result.map_err(|it| exception(&it))?.into_py_any(py)));
+        });
+        Self(Local::new((slot, task.abort_handle())))
+    }
+}
+
+#[pymethods]
+impl Call {
+    /// Waits without the GIL, and returns whether the call is done.
+    fn wait(&self, py: Python<'_>, seconds: f64) -> PyResult<bool> {
+        let (slot, _) = self.0.require()?;
+        Ok(py.detach(|| {
+            let (state, time) = (locked(&slot.state), duration(seconds));
+            let waited = slot.done.wait_timeout_while(state, time, |state| !state.is_done);
+            waited.unwrap_or_else(PoisonError::into_inner).0.is_done
+        }))
+    }
+
+    /// Rings the bell with this number when the call is done, in place of `wait`.
+    fn notify(&self, bell: &Bell, number: u64) -> PyResult<()> {
+        let (channel, mut state) = (bell.0.require()?, locked(&self.0.require()?.0.state));
+        if state.is_done {
+            channel.ring(number);
+        } else {
+            state.listener = Some((Arc::clone(channel), number));
+        }
+        Ok(())
+    }
+
+    fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let outcome = locked(&self.0.require()?.0.state).outcome.take();
+        outcome.ok_or_else(|| PyRuntimeError::new_err("everlock has panicked: see stderr"))?(py)
+    }
+
+    /// Drops the future or its result. The library then undoes or releases what it has taken.
+    fn cancel(&self) {
+        if let Some((slot, task)) = self.0.get() {
+            task.abort();
+            *locked(&slot.state) = State { is_done: true, ..State::default() };
+        }
+    }
+}
+
+/// Python has checked that the number is not negative.
+pub(crate) fn duration(seconds: f64) -> Duration {
+    Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
+}
+
+fn exception(error: &Error) -> PyErr {
+    let message = error.to_string();
+    match error {
+        Error::Contended { .. } | Error::QueueFull { .. } => errors::Contended::new_err(message),
+        Error::Unavailable { .. } | Error::Config(ConfigError::Unreachable { .. }) => {
+            errors::Unavailable::new_err(message)
+        }
+        Error::Lost | Error::NotHeld { .. } | Error::HeldByAnother { .. } => {
+            errors::LockLost::new_err(message)
+        }
+        Error::Config(ConfigError::Name(_) | ConfigError::OutOfBounds { .. }) => {
+            PyValueError::new_err(message)
+        }
+        Error::Config(_) => errors::ConfigurationError::new_err(message),
+        _ => errors::EverlockError::new_err(message),
+    }
+}

@@ -1,0 +1,176 @@
+//! A client of the library, which connects at its first request.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use everlock::tracing::TracingObserver;
+use everlock::{ConfigError, Error, NodeTls, Redlock, RedlockBuilder};
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+use tokio::runtime::Handle;
+use tokio::sync::OnceCell;
+
+use crate::call::{Call, duration};
+use crate::hold::Request;
+use crate::local::Local;
+use crate::reports::{Holder, Lock, Status};
+use crate::runtime::Runtime;
+
+const MEMORY_NODES: usize = 3;
+/// How long the end of a client waits for its releases, and then for its rebuilds.
+const DRAIN_WITHIN: Duration = Duration::from_secs(2);
+
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+struct Fields {
+    /// `None` for nodes in memory.
+    urls: Option<Vec<String>>,
+    global_prefix: Option<String>,
+    identity: Option<String>,
+    node_timeout: Option<f64>,
+    patience: Option<f64>,
+    password_file: Option<PathBuf>,
+    ca: Option<Vec<u8>>,
+    certificate: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Fields {
+    fn builder(&self) -> RedlockBuilder {
+        let mut builder = match &self.urls {
+            Some(urls) => Redlock::builder().node_urls(urls),
+            None => Redlock::builder().memory_nodes(MEMORY_NODES),
+        };
+        builder = self.global_prefix.iter().fold(builder, RedlockBuilder::global_prefix);
+        builder = self.identity.iter().fold(builder, RedlockBuilder::identity);
+        builder = self.password_file.iter().fold(builder, RedlockBuilder::node_password_file);
+        if let Some(seconds) = self.node_timeout {
+            builder = builder.node_timeout(duration(seconds));
+        }
+        if let Some(seconds) = self.patience {
+            builder = builder.patience(duration(seconds));
+        }
+        let mut tls = self.ca.iter().cloned().fold(NodeTls::default(), NodeTls::ca);
+        if let Some((certificate, key)) = self.certificate.clone() {
+            tls = tls.identity(certificate, key);
+        }
+        builder.node_tls(tls)
+    }
+}
+
+/// The checked settings of a client. They are plain data, so the child of a fork may use them.
+#[pyclass(frozen)]
+pub(crate) struct Settings(Arc<Fields>);
+
+#[pymethods]
+impl Settings {
+    #[new]
+    fn new(fields: Fields) -> PyResult<Self> {
+        match fields.builder().node_problems().first() {
+            Some(problem @ (ConfigError::BadUrl { .. } | ConfigError::NoNodes)) => {
+                Err(PyValueError::new_err(format!("urls: {problem}")))
+            }
+            Some(problem) => Err(PyValueError::new_err(problem.to_string())),
+            None => Ok(Self(Arc::new(fields))),
+        }
+    }
+}
+
+struct Connection {
+    runtime: Handle,
+    fields: Arc<Fields>,
+    redlock: OnceCell<Redlock>,
+}
+
+impl Connection {
+    async fn redlock(self: Arc<Self>) -> Result<Redlock, ConfigError> {
+        if let Some(redlock) = self.redlock.get() {
+            return Ok(redlock.clone());
+        }
+        // A task of its own goes on if the request is cancelled, so the next one need not begin again.
+        let task = tokio::spawn(async move {
+            self.redlock.get_or_try_init(|| Box::pin(self.connect())).await.cloned()
+        });
+        task.await.expect("connecting does not panic")
+    }
+
+    async fn connect(&self) -> Result<Redlock, ConfigError> {
+        let builder = self.fields.builder().observer(Arc::new(TracingObserver::new()));
+        let redlock = builder.connect().await?;
+        for warning in redlock.warnings() {
+            tracing::warn!("{warning}");
+        }
+        Ok(redlock)
+    }
+}
+
+/// A client in one process.
+#[pyclass(frozen)]
+pub(crate) struct Client(Local<Arc<Connection>>);
+
+impl Client {
+    fn call<T, F>(&self, work: impl FnOnce(Redlock) -> F + Send + 'static) -> PyResult<Call>
+    where
+        T: for<'py> IntoPyObject<'py> + Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send,
+    {
+        let connection = self.0.require()?;
+        let redlock = Arc::clone(connection).redlock();
+        Ok(Call::spawn(&connection.runtime, async move { work(redlock.await?).await }))
+    }
+}
+
+#[pymethods]
+impl Client {
+    #[new]
+    fn new(runtime: &Runtime, settings: &Settings) -> PyResult<Self> {
+        let (runtime, fields) = (runtime.handle()?, Arc::clone(&settings.0));
+        Ok(Self(Local::new(Arc::new(Connection { runtime, fields, redlock: OnceCell::new() }))))
+    }
+
+    fn acquire(&self, request: &Request, wait: f64) -> PyResult<Call> {
+        let request = request.clone();
+        self.call(move |redlock| request.acquire(redlock, duration(wait)))
+    }
+
+    fn status(&self, name: String) -> PyResult<Call> {
+        self.call(|redlock| async move { redlock.status(name).await.map(Status::from) })
+    }
+
+    fn list(&self, prefix: String) -> PyResult<Call> {
+        self.call(|redlock| async move {
+            let (mut locks, mut cursor) = (Vec::new(), None::<String>);
+            loop {
+                let page = redlock.list(&prefix, cursor.as_deref()).await?;
+                locks.extend(page.locks.into_iter().map(Lock::from));
+                cursor = page.cursor;
+                if cursor.is_none() {
+                    return Ok(locks);
+                }
+            }
+        })
+    }
+
+    fn revoke(&self, name: String, acquisition: Option<String>) -> PyResult<Call> {
+        self.call(|redlock| async move {
+            let acquisition = acquisition.map(|text| text.parse()).transpose()?;
+            match redlock.revoke(name, acquisition).await {
+                Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(Vec::new()),
+                revoked => Ok(revoked?.holders.into_iter().map(Holder::from).collect()),
+            }
+        })
+    }
+
+    /// Finishes the work in the background.
+    fn drain(&self) -> PyResult<Call> {
+        let connection = self.0.require()?;
+        let redlock = connection.redlock.get().cloned();
+        Ok(Call::spawn(&connection.runtime, async move {
+            if let Some(redlock) = redlock {
+                redlock.drained(DRAIN_WITHIN).await;
+                redlock.finish_rebuilds(DRAIN_WITHIN).await;
+            }
+            Ok(())
+        }))
+    }
+}

@@ -1,0 +1,160 @@
+//! The request for a lock, and the guard that it gets.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use everlock::{AcquireOptions, Error, Guard, Held, Redlock, Resource};
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+use crate::call::errors::LockLost;
+use crate::call::{Call, duration};
+use crate::local::Local;
+use crate::locked;
+
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+struct Fields {
+    lease: Option<f64>,
+    min_hold: Option<f64>,
+    max_hold: Option<f64>,
+    fifo: bool,
+    note: Option<String>,
+}
+
+#[derive(FromPyObject)]
+enum Sharing {
+    Permits(u32, u32),
+    IsReader(bool),
+}
+
+/// A lock with its options. It is plain data, so the child of a fork may use it.
+#[pyclass(frozen)]
+#[derive(Clone)]
+pub(crate) struct Request {
+    names: Vec<Resource>,
+    options: AcquireOptions,
+}
+
+impl Request {
+    pub(crate) async fn acquire(self, redlock: Redlock, wait: Duration) -> Result<Hold, Error> {
+        let options = self.options.wait(wait);
+        let guard = match <[Resource; 1]>::try_from(self.names) {
+            Ok([name]) => redlock.lock(name, options).await?,
+            Err(names) => Box::pin(redlock.lock_all(names, options)).await?,
+        };
+        Ok(Hold::new(guard))
+    }
+}
+
+#[pymethods]
+impl Request {
+    #[new]
+    fn new(names: Vec<String>, sharing: Option<Sharing>, fields: Fields) -> PyResult<Self> {
+        let names = names.into_iter().map(Resource::new).collect::<Result<_, _>>();
+        let names = names.map_err(|error| PyValueError::new_err(format!("name: {error}")))?;
+        let mut plain = AcquireOptions::new().fifo(fields.fifo);
+        if let Some(note) = fields.note.filter(|note| !note.is_empty()) {
+            plain = plain.with_note(&note).map_err(|it| PyValueError::new_err(it.to_string()))?;
+        }
+        let mut options = sharing.into_iter().fold(plain, |options, sharing| match sharing {
+            Sharing::Permits(total, count) => options.permits(total).take(count),
+            Sharing::IsReader(true) => options.shared(),
+            Sharing::IsReader(false) => options.exclusive(),
+        });
+        let time = |seconds: Option<f64>| seconds.map(duration).into_iter();
+        options = time(fields.lease).fold(options, AcquireOptions::lease);
+        options = time(fields.min_hold).fold(options, AcquireOptions::min_hold);
+        options = time(fields.max_hold).fold(options, AcquireOptions::max_hold);
+        Ok(Self { names, options })
+    }
+}
+
+struct Guarded {
+    runtime: Handle,
+    held: Held,
+    guard: Mutex<Option<Guard>>,
+    /// Cancelled by a loss and by the release.
+    ended: CancellationToken,
+}
+
+impl Drop for Guarded {
+    /// The release needs the library's thread.
+    fn drop(&mut self) {
+        if let Some(guard) = locked(&self.guard).take() {
+            self.runtime.spawn(async move { drop(guard) });
+        }
+    }
+}
+
+/// One acquisition.
+#[pyclass(frozen)]
+pub(crate) struct Hold {
+    #[pyo3(get)]
+    token: u64,
+    #[pyo3(get)]
+    tokens: Vec<(String, u64)>,
+    #[pyo3(get)]
+    permits: Vec<u32>,
+    guarded: Local<Guarded>,
+}
+
+impl Hold {
+    fn new(guard: Guard) -> Self {
+        let tokens = guard.tokens().into_iter();
+        Self {
+            token: guard.token().as_u64(),
+            tokens: tokens
+                .map(|(name, token)| (name.as_str().to_owned(), token.as_u64()))
+                .collect(),
+            permits: guard.permits(),
+            guarded: Local::new(Guarded {
+                runtime: Handle::current(),
+                held: guard.held(),
+                ended: guard.lost_token(),
+                guard: Mutex::new(Some(guard)),
+            }),
+        }
+    }
+
+    fn guarded(&self) -> PyResult<&Guarded> {
+        let message = "the lock belongs to the parent process: acquire it after the fork";
+        self.guarded.get().ok_or_else(|| LockLost::new_err(message))
+    }
+}
+
+#[pymethods]
+impl Hold {
+    fn remaining(&self) -> f64 {
+        let guarded = self.guarded.get().filter(|it| !it.ended.is_cancelled());
+        guarded.map_or(0.0, |it| it.held.remaining().as_secs_f64())
+    }
+
+    fn is_revoked(&self) -> bool {
+        self.guarded.get().is_some_and(|it| it.held.is_revoked())
+    }
+
+    /// Ends with the lock or after this time, and tells whether the lock is lost.
+    fn lost(&self, timeout: f64) -> PyResult<Call> {
+        let Guarded { runtime, held, ended, .. } = self.guarded()?;
+        let (lost, ended) = (held.lost_token(), ended.clone());
+        Ok(Call::spawn(runtime, async move {
+            let _ = tokio::time::timeout(duration(timeout), ended.cancelled()).await;
+            Ok(lost.is_cancelled())
+        }))
+    }
+
+    /// Only the first call has an effect.
+    fn release(&self) -> PyResult<Call> {
+        let Guarded { runtime, held, guard, ended } = self.guarded()?;
+        let (guard, was_valid) = (locked(guard).take(), held.is_valid());
+        ended.cancel();
+        Ok(Call::spawn(runtime, async move {
+            let Some(guard) = guard else { return Ok(()) };
+            let released = guard.release().await;
+            if was_valid { released } else { Err(Error::Lost) }
+        }))
+    }
+}

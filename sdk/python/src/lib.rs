@@ -1,0 +1,37 @@
+//! The module `everlock._native`: runs the library on a thread of its own, for the Python package around it.
+//!
+//! Invariants:
+//! - That thread never calls Python, so renewals need no GIL. Python collects results and warnings.
+//! - A grant that nobody collects is released.
+//! - The child of a fork neither uses nor drops what it has inherited.
+
+// The tests are in Python. A test program of cargo could not be linked without an interpreter.
+#![cfg(not(test))]
+
+mod bell;
+mod call;
+mod client;
+mod hold;
+mod local;
+mod log;
+mod reports;
+mod runtime;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+#[pyo3::pymodule(name = "_native")]
+mod native {
+    #[pymodule_export]
+    use crate::{
+        bell::Bell,
+        call::Call,
+        client::{Client, Settings},
+        hold::{Hold, Request},
+        runtime::Runtime,
+    };
+}
+
+/// The mutexes of `parking_lot` share a table, which a fork could copy while another thread has locked it.
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,74 @@
+"""Real Celery and gunicorn, whose workers inherit a client that holds a lock. Also the examples of the README."""
+
+import http.client
+import re
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import celery
+
+from servers import PATIENCE, ROOT, Server, free_address, listens, running, source, until
+
+APPLICATION = """
+import redis
+store = redis.Redis.from_url({url!r}, socket_timeout=60)
+parent = locks.lock({name!r}).hold()
+
+def count():
+    assert not parent.valid
+    with locks.lock("{name}-count"):
+        number = int(store.get("count") or 0)
+        time.sleep(0.01)
+        store.set("count", number + 1)
+    store.rpush("workers", os.getpid())
+
+def wsgi(environ, start):
+    count()
+    start("200 OK", [])
+    return []
+"""
+
+
+def check(store, rival, name):
+    until(lambda: store.redis.llen("workers") == 20)
+    assert store.redis.get("count") == b"20"
+    assert len(set(store.redis.lrange("workers", 0, -1))) > 2, "workers have ended, and were replaced"
+    assert rival.lock(name).locked()
+
+
+def test_celery_prefork(nodes, rival, name, tmp_path):
+    with Server() as store:
+        code = APPLICATION + "import celery\napp = celery.Celery(broker={url!r})\napp.task(name='count')(count)"
+        (tmp_path / "jobs.py").write_text(source(nodes, code.format(url=store.url, name=name)))
+        options = ["--pool=prefork", "--concurrency=2", "--max-tasks-per-child=8", "--without-mingle"]
+        worker = running(sys.executable, "-m", "celery", "-A", "jobs", "worker", *options, cwd=tmp_path)
+        with worker, celery.Celery(broker=store.url) as app:
+            for _ in range(20):
+                app.send_task("count")
+            check(store, rival, name)
+
+
+def test_gunicorn_with_preload(nodes, rival, name, tmp_path):
+    def get(_):
+        connection = http.client.HTTPConnection(*address, timeout=PATIENCE)
+        connection.request("GET", "/")
+        return connection.getresponse().status
+
+    with Server() as store, ThreadPoolExecutor(4) as pool:
+        (tmp_path / "web.py").write_text(source(nodes, APPLICATION.format(url=store.url, name=name)))
+        address = free_address()
+        options = ["--preload", "--workers=2", "--max-requests=8", "--bind={}:{}".format(*address)]
+        with running(sys.executable, "-m", "gunicorn", *options, "web:wsgi", cwd=tmp_path):
+            until(lambda: listens(address))
+            assert list(pool.map(get, range(20))) == [200] * 20
+            check(store, rival, name)
+
+
+def test_the_examples_of_the_readme():
+    examples = re.findall(r"```python\n(.*?)```", (ROOT / "sdk/python/README.md").read_text(), re.DOTALL)
+    with Server() as server:
+        code = "\n".join([*examples, "report(); report(); test_busy(); test_lost()"])
+        code = code.replace("redis://127.0.0.1:6379", server.url)
+        printed = subprocess.check_output([sys.executable, "-c", code], text=True, timeout=PATIENCE)
+    assert (printed.count("token "), printed.count("reporting")) == (2, 1)

@@ -1,0 +1,115 @@
+"""The GIL, signals, forks and the end of a process."""
+
+import os
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from servers import PATIENCE, output, program, until
+
+GEVENT = "from gevent import monkey; monkey.patch_all()"
+
+
+@pytest.mark.parametrize(("prelude", "library"), [("", "PyDLL"), (GEVENT, "CDLL")], ids=["GIL", "gevent"])
+def test_a_lock_outlives_a_call_that_blocks_python(nodes, rival, name, prelude, library):
+    code = f"""
+        {prelude}
+        import ctypes
+        with locks.lock({name!r}, lease=2) as held:
+            print("held")
+            ctypes.{library}(None).sleep(10)
+            print(held.valid)
+            input()
+    """
+    with program(nodes, code) as holder:
+        assert holder.stdout.readline() == "held\n"
+        assert not rival.lock(name).acquire(timeout=10)
+        assert (holder.communicate("\n", PATIENCE)[0], holder.returncode) == ("True\n", 0)
+
+
+def test_greenlets_run_while_others_wait(nodes, name):
+    code = f"""
+        {GEVENT}
+        import gevent
+        lock, tokens = locks.lock({name!r}, wait={PATIENCE}), []
+        def turn():
+            with lock as held:
+                gevent.sleep(0.001)
+                tokens.append(held.token)
+        gevent.joinall([gevent.spawn(turn) for _ in range(50)], raise_error=True)
+        print(len(tokens), tokens == sorted(tokens))
+    """
+    assert output(nodes, code) == ["50", "True"]
+
+
+@pytest.mark.parametrize(
+    "wait",
+    ["lock.acquire()", "import asyncio; asyncio.run(lock.hold_async())", f"{GEVENT}; lock.acquire()"],
+    ids=["thread", "asyncio", "gevent"],
+)
+def test_ctrl_c_ends_a_wait(nodes, rival, name, wait):
+    code = f"""
+        import signal
+        # A shell ignores this signal for its jobs in the background.
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        lock = locks.lock({name!r}, fifo=True)
+        try:
+            {wait}
+        except KeyboardInterrupt:
+            print("interrupted")
+    """
+    with rival.lock(name), program(nodes, code) as waiter:
+        until(lambda: rival.status(name).queue_length)
+        waiter.send_signal(signal.SIGINT)
+        assert waiter.communicate(timeout=PATIENCE)[0] == "interrupted\n"
+        assert rival.status(name).queue_length == 0
+
+
+def test_children_take_locks_and_leave_that_of_their_parent(nodes, name):
+    code = f"""
+        import signal, threading
+        def churn(number):
+            while True:
+                with locks.lock(f"{name}-churn{{number}}"):
+                    pass
+        for number in range(3):
+            threading.Thread(target=churn, args=[number], daemon=True).start()
+        with locks.lock({name!r}) as held:
+            for _ in range(30):
+                if os.fork() == 0:
+                    signal.alarm({PATIENCE})
+                    assert not held.valid and not locks.lock({name!r}).acquire(blocking=False)
+                    with locks.lock("{name}-child", lease=300):
+                        sys.exit()
+                assert os.wait()[1] == 0
+            print(held.valid, locks.lock({name!r}).locked())
+    """
+    assert output(nodes, code) == ["True", "True"]
+
+
+def test_the_exit_leaves_the_lock_of_a_thread_that_works(nodes, rival, name):
+    code = f"""
+        import threading
+        held = locks.lock({name!r}, lease=300).hold()
+        threading.Thread(target=time.sleep, args=[300], daemon=True).start()
+    """
+    output(nodes, code)
+    assert rival.lock(name).locked()
+
+
+def test_short_processes_exit_cleanly(nodes, rival, name):
+    def run(number):
+        code = f"""
+            import threading
+            if {number % 2}:
+                threading.Thread(target=locks.lock({name!r}).acquire, daemon=True).start()
+            with locks.lock("{name}-{number}", lease=300):
+                print("ran")
+        """
+        return output(nodes, code)
+
+    count = int(os.environ.get("EVERLOCK_PROCESSES", "50"))
+    with rival.lock(name), ThreadPoolExecutor(2) as pool:
+        assert list(pool.map(run, range(count))) == [["ran"]] * count
+    assert not any(node.redis.keys(f"Evermind:anonymous:{name}-*") for node in nodes)
