@@ -6,6 +6,8 @@ policy=/usr/sbin/policy-rc.d
 policy_is_ours=
 tools=$PWD/target/tools
 PATH=$tools/bin:$PATH
+# Short runs of Java need less CPU without its optimising compiler.
+quick_java="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 
 # prepare TOOL…: installs missing tools, or prints their names and exits.
 prepare() {
@@ -15,6 +17,8 @@ prepare() {
         usable "$tool" && continue
         case $tool in
             cc) packages+=(gcc libc6-dev) ;;
+            javac) packages+=(default-jdk-headless) ;;
+            mvn) packages+=(maven) ;;
             luacheck) packages+=(lua-check) ;;
             node) packages+=(nodejs) ;;
             promtool) packages+=(prometheus) ;;
@@ -74,6 +78,40 @@ prepare_nextest() {
 # Installs node and npm where that is possible. The node of Debian 12 is too old for the SDK's tests.
 prepare_node() {
     have_node || prepare_from_conda nodejs=22 node npm npx || prepare_optional node npm
+}
+
+# Installs Go 1.24 or later. That of Debian 12 is too old.
+prepare_go() {
+    have_go || prepare_from_conda go-nocgo go gofmt || install golang-go
+    if ! have_go; then
+        echo "Go 1.24 or later is missing. Install it, or micromamba, and run ${0##*/} again." >&2
+        exit 1
+    fi
+}
+
+have_go() {
+    have go && [[ $(go env GOVERSION) =~ ^go1\.([0-9]+) ]] && ((BASH_REMATCH[1] >= 24))
+}
+
+# maven ARGUMENT…: runs Maven on the Java client.
+maven() {
+    MAVEN_OPTS="${MAVEN_OPTS:-} $quick_java" mvn --batch-mode --no-transfer-progress --file sdk/java "$@"
+}
+
+# prepare_program [--bench]: builds the program for the tests of a client, unless EVERLOCK names one.
+prepare_program() {
+    local profile=debug
+    prepare redis-server cc
+    [[ -z ${EVERLOCK:-} ]] || return 0
+    if [[ $1 == --bench ]]; then
+        profile=release
+        cargo build --quiet --release --package everlock-proxy
+    else
+        # With the features of the tests, so that no dependency is compiled again.
+        cargo build --quiet --workspace --all-features --bins --examples
+    fi
+    EVERLOCK=$(realpath "${CARGO_TARGET_DIR:-target}/$profile/everlock")
+    export EVERLOCK
 }
 
 # Whether npm and at least node 20.10 are installed.

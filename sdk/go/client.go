@@ -1,0 +1,134 @@
+// Package everlock takes distributed locks with fencing tokens through everlock's HTTP proxy.
+package everlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Test for these with [errors.Is].
+var (
+	// ErrHeld means that others held the lock until the wait ended.
+	ErrHeld = errors.New("everlock: the lock is busy")
+	// ErrUnavailable means that no proxy could serve the request. A later one may succeed.
+	ErrUnavailable = errors.New("everlock: unavailable")
+	// ErrLost means that a lock ended before its release, so another holder may have worked at the same time.
+	ErrLost = errors.New("everlock: the lock is lost")
+	// ErrInvalid means that an argument or the API key is wrong. A repetition would fail, too.
+	ErrInvalid = errors.New("everlock: invalid request")
+)
+
+func invalid(format string, values ...any) error {
+	return fmt.Errorf("%w: %s", ErrInvalid, fmt.Sprintf(format, values...))
+}
+
+// Config has the settings of a [Client].
+type Config struct {
+	// URLs are proxies or load balancers of one deployment. The client uses one until it fails.
+	URLs []string
+	// APIKey is needed if the proxies require one.
+	APIKey string
+	// Transport is optional, for example for your own certificates.
+	Transport http.RoundTripper
+
+	_ struct{} // Later releases may add fields.
+}
+
+// A Client takes locks. Any number of goroutines may share it.
+type Client struct {
+	urls    []string
+	current atomic.Int32
+	apiKey  string
+	http    http.Client
+	// undos has a channel for each release in the background, which is closed at its end.
+	undos sync.Map
+}
+
+// New checks the settings. It sends no request.
+func New(config Config) (*Client, error) {
+	c := &Client{apiKey: strings.TrimSpace(config.APIKey)}
+	if len(config.URLs) == 0 {
+		return nil, invalid("URLs is empty: give the URL of a proxy, such as http://127.0.0.1:8080")
+	}
+	for i, text := range config.URLs {
+		text = strings.TrimRight(strings.TrimSpace(text), "/")
+		u, err := url.Parse(text)
+		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.ContainsAny(text, "@?#,") {
+			// The text may contain a password.
+			return nil, invalid("URLs[%d] must be the http or https URL of one proxy, without user or query", i)
+		}
+		c.urls = append(c.urls, text)
+	}
+	if strings.ContainsFunc(c.apiKey, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return nil, invalid("APIKey must have only visible ASCII characters")
+	}
+	c.http.Transport = config.Transport
+	if config.Transport == nil {
+		c.http.Transport = &http.Transport{
+			Proxy:               http.ProxyFromEnvironment,
+			MaxIdleConnsPerHost: 256,
+			IdleConnTimeout:     20 * time.Second,
+			TLSHandshakeTimeout: responseTimeout,
+		}
+	}
+	// The API key must not follow a redirect.
+	c.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return c, nil
+}
+
+// String leaves out the API key.
+func (c *Client) String() string { return fmt.Sprint("everlock.Client", c.urls) }
+
+// Lock waits for a lock, which is then renewed until [Lock.Unlock]. The context limits only the wait.
+func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Lock, error) {
+	wish, err := newWish(name, options)
+	if err != nil {
+		return nil, err
+	}
+	grant, err := c.acquire(ctx, wish)
+	if err != nil {
+		return nil, err
+	}
+	return newLock(ctx, c, wish, grant), nil
+}
+
+// TryLock is like [Client.Lock], but returns [ErrHeld] at once if others have the lock.
+func (c *Client) TryLock(ctx context.Context, name string, options ...Option) (*Lock, error) {
+	return c.Lock(ctx, name, append([]Option{Wait(0)}, options...)...)
+}
+
+// Do runs work under a lock, and releases that also after a panic. The context of the work ends with ctx, or with the
+// loss of the lock. The result is the error of the work, joined with [ErrLost] after a loss.
+func (c *Client) Do(
+	ctx context.Context, name string, work func(ctx context.Context, token uint64) error, options ...Option,
+) (err error) {
+	lock, err := c.Lock(ctx, name, options...)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		// After any other error, the work was protected to its end.
+		if released := lock.Unlock(ctx); errors.Is(released, ErrLost) {
+			err = errors.Join(err, released)
+		}
+	}()
+	both, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(lock.ctx, func() { cancel(context.Cause(lock.ctx)) })()
+	return work(both, lock.Token())
+}
+
+// Close waits some seconds for the clean-up after cancelled acquires, and closes idle connections. It releases no lock.
+func (c *Client) Close() {
+	for done := range c.undos.Range {
+		<-done.(chan struct{})
+	}
+	c.http.CloseIdleConnections()
+}

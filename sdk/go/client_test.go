@@ -1,0 +1,223 @@
+package everlock_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"everlock"
+)
+
+// together runs n functions at once, and joins their errors.
+func together(n int, each func(i int) error) (err error) {
+	results := make(chan error)
+	for i := range n {
+		go func() { results <- each(i) }()
+	}
+	for range n {
+		err = errors.Join(err, <-results)
+	}
+	return err
+}
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// It counts goroutines, so it runs alone.
+func TestAThousandCancelledAcquiresLeaveNothing(t *testing.T) {
+	nodes := startCluster(t, 3)
+	client, before := connect(t, nodes.startProxy(t).url()), runtime.NumGoroutine()
+	var names, cancelled atomic.Int64
+	is(t, together(4, func(int) error {
+		for cancelled.Load() < 1000 {
+			n := names.Add(1)
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(time.Duration(n%40)*100*time.Microsecond, cancel)
+			lock, err := client.Lock(ctx, fmt.Sprint(n/2), everlock.Lease(5*time.Minute))
+			<-ctx.Done()
+			if err == nil {
+				err = lock.Unlock(ctx)
+			} else if errors.Is(err, context.Canceled) {
+				cancelled.Add(1)
+				// The next one should find a connection, and a proxy that has caught up.
+				err = client.Do(t.Context(), fmt.Sprint("free", n), func(context.Context, uint64) error { return nil })
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	}), nil)
+	client.Close()
+	for _, node := range nodes.nodes {
+		eventually(t, "no lock is left", func() bool { return node.redis(t, "KEYS", "Evermind:*") == "" })
+	}
+	eventually(t, "no goroutine is left", func() bool { return runtime.NumGoroutine() <= before })
+}
+
+func TestFiftyTakeTurnsThroughTwoProxiesWithADeadNodeAndLostResponses(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 3)
+	proxies := []*server{nodes.startProxy(t), nodes.startProxy(t)}
+	nodes.nodes[0].kill()
+	var requests, last atomic.Uint64
+	balancer := func(r *http.Request) (*http.Response, error) {
+		n, r := requests.Add(1), r.Clone(r.Context())
+		r.URL.Host = proxies[n%2].address
+		response, err := http.DefaultTransport.RoundTrip(r)
+		if err == nil && n%7 == 0 {
+			return nil, errors.Join(errors.New("the response is lost"), response.Body.Close())
+		}
+		return response, err
+	}
+	client, err := everlock.New(everlock.Config{URLs: []string{proxies[0].url()}, Transport: roundTripper(balancer)})
+	is(t, err, nil)
+	is(t, together(50, func(int) error {
+		return client.Do(t.Context(), "turns", func(_ context.Context, token uint64) error {
+			before := last.Swap(token)
+			if time.Sleep(time.Millisecond); before >= token || last.Load() != token {
+				return errors.New("the turns overlap")
+			}
+			return nil
+		}, everlock.Wait(2*patience))
+	}), nil)
+}
+
+func TestAWaitOutlastsARestartAndAShortMaximum(t *testing.T) {
+	t.Parallel()
+	proxy := startCluster(t, 1).startProxy(t, "--max-wait=2s")
+	client := connect(t, proxy.url())
+	first, result := take(t, client, "a", everlock.Lease(patience)), make(chan error)
+	go func() {
+		result <- client.Do(t.Context(), "a", func(context.Context, uint64) error { return nil }, everlock.FIFO())
+	}()
+	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
+	defer cancel()
+	_, err := client.Lock(ctx, "a")
+	is(t, err, context.DeadlineExceeded)
+	is(t, err, everlock.ErrHeld)
+	proxy.kill()
+	_, err = client.TryLock(t.Context(), "b")
+	is(t, err, everlock.ErrUnavailable)
+	proxy.start(t)
+	is(t, first.Unlock(ctx), nil)
+	is(t, <-result, nil)
+}
+
+func TestAHolderLeavesAHungProxyOrElseLosesItsLock(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 1)
+	hung, other := nodes.startProxy(t), nodes.startProxy(t)
+	kept, lost := take(t, connect(t, hung.url(), other.url()), "kept"), take(t, connect(t, hung.url()), "lost")
+	is(t, hung.process.Process.Signal(syscall.SIGSTOP), nil)
+	next := take(t, connect(t, other.url()), "lost")
+	if lost.Remaining() > 0 || next.Token() <= lost.Token() {
+		t.Fatal("two holders")
+	}
+	is(t, lost.Unlock(t.Context()), everlock.ErrLost)
+	is(t, errors.Join(kept.Unlock(t.Context()), next.Unlock(t.Context())), nil)
+}
+
+func TestAHolderOutlivesTheRestartOfItsOnlyServer(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 1, "--max-lease=20s")
+	primary := nodes.nodes[0]
+	startRedis(t, "--replicaof", primary.host, primary.port)
+	options := []everlock.Option{everlock.Lease(20 * time.Second), everlock.Permits(2), everlock.Take(2)}
+	lock := take(t, connect(t, nodes.startProxy(t).url()), "job", options...)
+	primary.kill()
+	primary.start(t)
+	time.Sleep(20 * time.Second)
+	if primary.redis(t, "EXISTS", "Evermind:anonymous:job") != "1" || !slices.Equal(lock.Permits(), []int{1, 2}) {
+		t.Fatal("the lock was not reclaimed")
+	}
+	is(t, lock.Unlock(t.Context()), nil)
+}
+
+func TestAPIKeys(t *testing.T) {
+	t.Parallel()
+	secrets := filepath.Join(t.TempDir(), "secrets")
+	is(t, os.WriteFile(secrets, []byte(strings.Repeat("0123456789abcdef", 4)), 0o600), nil)
+	key := run(t, program, "keys", "issue", "--identity=acme", "--api-key-secret-file", secrets)
+	proxy := startCluster(t, 1).startProxy(t, "--auth=keys", "--api-key-secret-file", secrets)
+	client, err := everlock.New(everlock.Config{URLs: []string{proxy.url() + "/"}, APIKey: key + "\n"})
+	is(t, err, nil)
+	lock := take(t, client, "ä", everlock.Also("b", "ä", "b"))
+	if len(lock.Tokens()) != 2 || strings.Contains(fmt.Sprintf("%+v", client), key) {
+		t.Fatal(lock.Tokens(), client)
+	}
+	is(t, lock.Unlock(t.Context()), nil)
+	_, err = connect(t, proxy.url()).Lock(t.Context(), "a")
+	is(t, err, everlock.ErrInvalid)
+}
+
+func TestAnotherServersAnswerIsNoSuccess(t *testing.T) {
+	t.Parallel()
+	cached := `{"acquired":true,"validity":9000,"fencingToken":7,"config":{"uuid":"another"}}`
+	for _, text := range []string{"", "<html>", "null", "[]", "{}", `{"acquired":true}`, cached} {
+		other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, text) }))
+		client := connect(t, other.URL)
+		t.Cleanup(func() { client.Close(); other.Close() })
+		_, err := client.Lock(t.Context(), "a")
+		is(t, err, everlock.ErrUnavailable)
+	}
+}
+
+func TestBadArgumentsAreNamed(t *testing.T) {
+	t.Parallel()
+	url := newServer(t).url()
+	lock := func(name string, options ...everlock.Option) error {
+		_, err := connect(t, url).TryLock(t.Context(), name, options...)
+		return err
+	}
+	create := func(key string, urls ...string) error {
+		_, err := everlock.New(everlock.Config{URLs: urls, APIKey: key})
+		return err
+	}
+	for argument, err := range map[string]error{
+		"URLs":    create(""),
+		"URLs[1]": create("", url, "redis://:secret@127.0.0.1"),
+		"APIKey":  create("a\nsecret", url),
+		"name":    lock("\xff"),
+		"Also":    lock("a", everlock.Also("")),
+		"Lease":   lock("a", everlock.Lease(30)),
+		"Wait":    lock("a", everlock.Wait(-1)),
+		"MaxHold": lock("a", everlock.MaxHold(0)),
+		"MinHold": lock("a", everlock.MinHold(time.Hour), everlock.Shared()),
+		"Note":    lock("a", everlock.Note(strings.Repeat("n", 92))),
+		"Permits": lock("a", everlock.Permits(0)),
+		"Take":    lock("a", everlock.Take(2)),
+	} {
+		if is(t, err, everlock.ErrInvalid); !strings.Contains(err.Error(), argument) || strings.Contains(err.Error(), "secret") {
+			t.Error(argument, err)
+		}
+	}
+}
+
+func TestTheReadmeWorksInAnotherModule(t *testing.T) {
+	t.Parallel()
+	readme, err := os.ReadFile("README.md")
+	is(t, err, nil)
+	block := func(language string) string {
+		return strings.Split(strings.Split(string(readme), "```"+language+"\n")[1], "```")[0]
+	}
+	folder, url := t.TempDir(), startCluster(t, 1).startProxy(t).url()
+	example := strings.ReplaceAll(block("go"), "http://127.0.0.1:8080", url)
+	is(t, os.WriteFile(filepath.Join(folder, "main.go"), []byte(example), 0o600), nil)
+	install := strings.ReplaceAll(block("console"), "../everlock/sdk/go", `"$OLDPWD"`)
+	if output := run(t, "sh", "-ec", `cd "$0"; go mod init app;`+install+"go run .", folder); !strings.HasPrefix(output, "token ") {
+		t.Fatal(output)
+	}
+}

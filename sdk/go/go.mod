@@ -1,0 +1,3 @@
+module everlock
+
+go 1.24

@@ -1,0 +1,182 @@
+package everlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// Timers stop while the machine is suspended, so the validity is checked at least this often.
+	checkEvery = time.Second
+	// The bounds of the time between a renewal that fails and the next one.
+	minPause, maxPause = 20 * time.Millisecond, time.Second
+	// The limits of one request to release a lock, and of its repetitions.
+	releaseTimeout, releaseWithin = 3 * time.Second, 7 * time.Second
+)
+
+// A Lock is one acquisition. Between its renewals it has a timer, and no goroutine.
+type Lock struct {
+	client *Client
+	wish   *wish
+	grant  *reply
+	since  time.Time
+	// The first cause stands: a loss, or the release.
+	ctx context.Context
+	end context.CancelCauseFunc
+
+	unlock   sync.Once
+	unlocked error
+
+	mu                    sync.Mutex
+	timer                 *time.Timer
+	validUntil, renewAt   time.Time
+	isRenewing, isRevoked bool
+	failure               error // why the last renewal has not succeeded
+}
+
+func newLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
+	l := &Lock{client: c, wish: w, grant: grant, since: time.Now()}
+	l.ctx, l.end = context.WithCancelCause(context.WithoutCancel(ctx))
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.accept(grant)
+	l.timer = time.AfterFunc(min(until(l.renewAt), checkEvery), l.tick)
+	return l
+}
+
+// Token returns the fencing token, which is higher for each later holder. Send it with each write to your storage.
+func (l *Lock) Token() uint64 { return l.grant.FencingToken }
+
+// Tokens returns the token of each name, for a lock with [Also].
+func (l *Lock) Tokens() map[string]uint64 {
+	tokens := map[string]uint64{l.wish.Key: l.Token()}
+	maps.Copy(tokens, l.grant.FencingTokens)
+	return tokens
+}
+
+// Permits returns the numbers of its permits, from 1 on. No other holder of the semaphore has them.
+func (l *Lock) Permits() []int {
+	if len(l.grant.PermitNumbers) == 0 && l.wish.isSemaphore {
+		return []int{l.grant.Permit}
+	}
+	return slices.Clone(l.grant.PermitNumbers)
+}
+
+// Context ends with the lock. After a loss, its [context.Cause] is [ErrLost].
+func (l *Lock) Context() context.Context { return l.ctx }
+
+// Remaining returns how long the lock lasts even if no renewal succeeds. It is 0 after a loss or the release.
+func (l *Lock) Remaining() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.remaining()
+}
+
+// Unlock releases the lock within about ten seconds, also if ctx is cancelled. It returns [ErrLost] if the lock has ended
+// before. After [ErrUnavailable], the lock ends with its lease. Further calls return the same result.
+func (l *Lock) Unlock(ctx context.Context) error {
+	l.unlock.Do(func() {
+		l.mu.Lock()
+		left, fields := l.remaining(), l.wish.held()
+		l.end(nil)
+		l.timer.Stop()
+		if l.isRevoked {
+			fields.MinHold, left = 0, releaseWithin
+		}
+		l.mu.Unlock()
+		// A lost lock may still be on the nodes.
+		l.unlocked = l.client.release(context.WithoutCancel(ctx), fields, min(left, releaseWithin))
+		if cause := context.Cause(l.ctx); errors.Is(cause, ErrLost) {
+			l.unlocked = cause
+		}
+	})
+	return l.unlocked
+}
+
+// release tries each proxy, and goes on for the given time.
+func (c *Client) release(ctx context.Context, fields request, within time.Duration) error {
+	began := time.Now()
+	for tries := 1; ; tries++ {
+		r := c.post(ctx, "release", fields, releaseTimeout)
+		switch took := time.Since(began); {
+		case r.err == nil, r.isGone() && tries > 1:
+			return nil
+		case r.isGone():
+			return fmt.Errorf("%w: %q: %v", ErrLost, fields.Key, r.err)
+		case !r.isTransient() || took > releaseWithin || took > within && tries >= len(c.urls):
+			return fmt.Errorf("%w: the release of %q has failed: %v", kindOf(r), fields.Key, r.err)
+		}
+		time.Sleep(time.Duration(tries) * minPause)
+	}
+}
+
+// tick notices the end of the validity, begins a renewal if one is due, and sets the timer again.
+func (l *Lock) tick() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	left := l.remaining()
+	if left == 0 {
+		return
+	}
+	next := min(left, checkEvery)
+	switch due := until(l.renewAt); {
+	case l.isRenewing:
+	case time.Since(l.since) >= l.wish.maxHold:
+		l.failure = errors.New("MaxHold is over")
+	case due > 0:
+		next = min(next, due)
+	default:
+		l.isRenewing = true
+		go l.renew(l.validUntil)
+	}
+	l.timer.Reset(next)
+}
+
+func (l *Lock) renew(validUntil time.Time) {
+	defer l.tick()
+	fields, sent, left := l.wish.held(), time.Now(), until(validUntil)
+	fields.Lease, fields.ValidFor, fields.Receipt = l.wish.Lease, left.Milliseconds(), l.grant.Receipt
+	// The other half is for another proxy.
+	r := l.client.post(l.ctx, "extend", fields, min(max(left/2, 5*minPause), responseTimeout))
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.isRenewing = false
+	switch left = l.remaining(); {
+	case left == 0: // A late success does not bring it back.
+	case r.err == nil:
+		l.accept(r)
+	case r.isGone():
+		l.isRevoked = r.Code == "revoked"
+		l.lose(r.err.Error())
+	default:
+		l.failure, l.renewAt = r.err, sent.Add(min(max(left/8, minPause), maxPause))
+	}
+}
+
+// The callers of the following methods hold the mutex.
+
+func (l *Lock) accept(r *reply) {
+	// A minimum hold makes the validity longer, but must not put off the next renewal.
+	l.validUntil = r.validUntil.Add(-max(until(r.validUntil)-l.wish.lease, 0))
+	l.renewAt, l.failure = l.validUntil.Add(-l.wish.lease*2/3), nil
+}
+
+func (l *Lock) remaining() time.Duration {
+	if l.ctx.Err() != nil {
+		return 0
+	}
+	left := until(l.validUntil)
+	if left == 0 && l.failure != nil {
+		l.lose("its validity has ended: " + l.failure.Error())
+	} else if left == 0 {
+		l.lose("its validity has ended before a renewal succeeded")
+	}
+	return left
+}
+
+func (l *Lock) lose(why string) { l.end(fmt.Errorf("%w: %q: %s", ErrLost, l.wish.Key, why)) }

@@ -1,0 +1,111 @@
+package everlock
+
+import (
+	"crypto/rand"
+	"math"
+	"slices"
+	"time"
+	"unicode/utf8"
+)
+
+const (
+	forever      = time.Duration(math.MaxInt64)
+	defaultLease = 10 * time.Second
+	minLease     = 10 * time.Millisecond
+	maxNameBytes = 512
+	maxNoteBytes = 91
+	maxPermits   = 10_000
+)
+
+// An Option changes the kind of a lock, or how it is held.
+type Option func(*wish)
+
+// wish is what the caller has asked for.
+type wish struct {
+	request
+	lease, wait, minHold, maxHold time.Duration
+	note                          string
+	isSemaphore                   bool
+}
+
+// Lease sets how long the lock outlives a holder that dies. The default is 10 s.
+func Lease(d time.Duration) Option { return func(w *wish) { w.lease = d } }
+
+// Wait ends the wait with [ErrHeld] after this time. By default, only the context ends it.
+func Wait(d time.Duration) Option { return func(w *wish) { w.wait = d } }
+
+// MinHold keeps a mutex for at least this time, even after its release or a crash.
+func MinHold(d time.Duration) Option { return func(w *wish) { w.minHold = d } }
+
+// MaxHold ends the renewals after this time, so the lock is lost within one more lease.
+func MaxHold(d time.Duration) Option { return func(w *wish) { w.maxHold = d } }
+
+// Note sets a text that the status of the lock shows to others.
+func Note(text string) Option { return func(w *wish) { w.note = text } }
+
+// FIFO makes waiters get the lock in the order of their arrival.
+func FIFO() Option { return func(w *wish) { w.FIFO = true } }
+
+// Also adds names to a mutex. It locks all of them or none.
+func Also(names ...string) Option { return func(w *wish) { w.Also = append(w.Also, names...) } }
+
+// Permits makes the lock a semaphore with this many permits.
+func Permits(n int) Option { return func(w *wish) { w.Permits, w.isSemaphore = n, true } }
+
+// Take sets how many of the [Permits] the holder gets. The default is 1.
+func Take(n int) Option { return func(w *wish) { w.Take = n } }
+
+// Shared asks as a reader. Readers hold the lock together, and a mutex of the same name is their writer.
+func Shared() Option { return func(w *wish) { w.Shared = true } }
+
+func newWish(name string, options []Option) (*wish, error) {
+	w := &wish{request: request{Key: name, UUID: rand.Text(), Take: 1}, lease: defaultLease, wait: forever, maxHold: forever}
+	for _, option := range options {
+		option(w)
+	}
+	if err := w.check(); err != nil {
+		return nil, err
+	}
+	w.Lease, w.MinHold = w.lease.Milliseconds(), w.minHold.Milliseconds()
+	slices.Sort(w.Also)
+	w.Also = slices.DeleteFunc(slices.Compact(w.Also), func(other string) bool { return other == name })
+	if w.Take == 1 {
+		w.Take = 0
+	}
+	if w.note != "" {
+		w.UUID += "#" + w.note
+	}
+	return w, nil
+}
+
+func (w *wish) check() error {
+	isBad := func(name string) bool { return name == "" || len(name) > maxNameBytes || !utf8.ValidString(name) }
+	isMutex := !w.isSemaphore && !w.Shared
+	switch {
+	case isBad(w.Key):
+		return invalid("name must be 1 to %d bytes of UTF-8", maxNameBytes)
+	case slices.ContainsFunc(w.Also, isBad):
+		return invalid("each name of Also must be 1 to %d bytes of UTF-8", maxNameBytes)
+	case len(w.note) > maxNoteBytes || !utf8.ValidString(w.note):
+		return invalid("Note must be up to %d bytes of UTF-8", maxNoteBytes)
+	case w.lease < minLease:
+		return invalid("Lease is %v, and must be at least %v", w.lease, minLease)
+	case w.wait < 0:
+		return invalid("Wait is %v, and must not be negative", w.wait)
+	case w.minHold != 0 && w.minHold < time.Millisecond:
+		return invalid("MinHold is %v, and must be 0 or at least 1ms", w.minHold)
+	case w.maxHold < time.Millisecond:
+		return invalid("MaxHold is %v, and must be at least 1ms", w.maxHold)
+	case w.isSemaphore && (w.Permits < 1 || w.Permits > maxPermits):
+		return invalid("Permits is %d, and must be 1 to %d", w.Permits, maxPermits)
+	case w.Take < 1 || w.Take > max(w.Permits, 1):
+		return invalid("Take is %d, and must be from 1 to Permits", w.Take)
+	case w.isSemaphore && w.Shared:
+		return invalid("Permits can't be combined with Shared")
+	case w.minHold > 0 && !isMutex:
+		return invalid("MinHold can't be combined with Permits or Shared")
+	case len(w.Also) > 0 && (w.FIFO || !isMutex):
+		return invalid("Also can't be combined with FIFO, Permits or Shared")
+	}
+	return nil
+}

@@ -1,0 +1,166 @@
+package everlock
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	// A response must arrive within this time, besides the wait for the lock.
+	responseTimeout  = 10 * time.Second
+	maxResponseBytes = 1 << 20
+)
+
+// request has the fields of all three requests, and those of a grant's config. Times are in milliseconds.
+type request struct {
+	Key       string   `json:"key"`
+	UUID      string   `json:"uuid"`
+	Also      []string `json:"also,omitempty"`
+	Permits   int      `json:"permits,omitempty"`
+	Take      int      `json:"take,omitempty"`
+	Shared    bool     `json:"shared,omitempty"`
+	Lease     int64    `json:"lease,omitempty"`
+	MinHold   int64    `json:"minHold,omitempty"`
+	Wait      *int64   `json:"wait,omitempty"`
+	FIFO      bool     `json:"fifo,omitempty"`
+	KeepPlace bool     `json:"keepPlace,omitempty"`
+	Place     string   `json:"place,omitempty"`
+	ValidFor  int64    `json:"validFor,omitempty"`
+	Receipt   string   `json:"receipt,omitempty"`
+}
+
+// held returns the fields that name the lock in an extension or a release.
+func (r *request) held() request {
+	return request{Key: r.Key, UUID: r.UUID, Also: r.Also, Permits: r.Permits, Shared: r.Shared, MinHold: r.MinHold}
+}
+
+type body struct {
+	Acquired      bool              `json:"acquired"`
+	Extended      bool              `json:"extended"`
+	Released      bool              `json:"released"`
+	Code          string            `json:"code"`
+	Message       string            `json:"message"`
+	Config        request           `json:"config"`
+	FencingToken  uint64            `json:"fencingToken"`
+	FencingTokens map[string]uint64 `json:"fencingTokens"`
+	Permit        int               `json:"permit"`
+	PermitNumbers []int             `json:"permitNumbers"`
+	Validity      *int64            `json:"validity"`
+	Receipt       string            `json:"receipt"`
+	Place         string            `json:"place"`
+}
+
+// confirms reports whether the body says that this very request has succeeded.
+func (b *body) confirms(operation, uuid string) bool {
+	switch operation {
+	case "acquire":
+		return b.Acquired && b.Validity != nil && b.FencingToken > 0 && b.Config.UUID == uuid
+	case "extend":
+		return b.Extended && b.Validity != nil
+	}
+	return b.Released
+}
+
+// reply is the outcome of one request.
+type reply struct {
+	body
+	err        error // nil only after a success
+	status     int   // 0 without a response
+	retryAfter time.Duration
+	validUntil time.Time
+}
+
+// isUnknown reports whether a request that failed may still take effect.
+func (r *reply) isUnknown() bool { return r.err != nil && (r.Code == "" || r.status >= 500) }
+
+func (r *reply) isTransient() bool {
+	return r.isUnknown() || r.Code == "too_many_requests" || r.Code == "request_timeout"
+}
+
+func (r *reply) isGone() bool {
+	return r.Code == "not_held" || r.Code == "held_by_another" || r.Code == "not_a_lock" || r.Code == "revoked"
+}
+
+// post sends one request. If the proxy fails, later requests go to the next one.
+func (c *Client) post(ctx context.Context, operation string, fields request, timeout time.Duration) *reply {
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	index, r := c.current.Load(), new(reply)
+	url := c.urls[index] + "/lock/" + operation
+	switch err := c.exchange(limited, url, fields, r); {
+	case err != nil:
+		r.body, r.err = body{}, err
+	case r.status == http.StatusOK && r.confirms(operation, fields.UUID):
+	case r.status >= 400 && r.Code != "":
+		r.err = fmt.Errorf("%s (%s)", r.Message, r.Code)
+	default:
+		r.body, r.err = body{}, fmt.Errorf("%s answers with status %d, but not as everlock: check URLs", url, r.status)
+	}
+	if r.isUnknown() && !errors.Is(ctx.Err(), context.Canceled) {
+		c.current.CompareAndSwap(index, (index+1)%int32(len(c.urls)))
+	}
+	return r
+}
+
+func (c *Client) exchange(ctx context.Context, url string, fields request, r *reply) error {
+	text, err := json.Marshal(fields)
+	if err != nil {
+		return err
+	}
+	post, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(text))
+	if err != nil {
+		return err
+	}
+	post.Header.Set("Content-Type", "application/json")
+	if c.apiKey != "" {
+		post.Header.Set("Authorization", "Bearer "+c.apiKey)
+	}
+	sent := time.Now()
+	response, err := c.http.Do(post)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if text, err = io.ReadAll(io.LimitReader(response.Body, maxResponseBytes)); err != nil {
+		return err
+	}
+	r.status = response.StatusCode
+	if json.Unmarshal(text, &r.body) != nil {
+		r.body = body{}
+	}
+	if r.Validity != nil {
+		// How long the response was under way is unknown, so its arrival does not count.
+		r.validUntil = sent.Add(min(handledFor(response.Header), time.Since(sent)) + millis(*r.Validity))
+	} else if seconds, err := strconv.Atoi(response.Header.Get("Retry-After")); err == nil {
+		r.retryAfter = time.Duration(seconds) * time.Second
+	}
+	return nil
+}
+
+// handledFor returns the time that the proxy took, or 0 if a load balancer has removed it.
+func handledFor(header http.Header) time.Duration {
+	for entry := range strings.SplitSeq(strings.Join(header.Values("Server-Timing"), ","), ",") {
+		if digits, found := strings.CutPrefix(strings.TrimSpace(entry), "everlock;dur="); found {
+			if n, err := strconv.ParseInt(digits, 10, 32); err == nil {
+				return millis(n)
+			}
+		}
+	}
+	return 0
+}
+
+func millis(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
+
+// until also asks the wall clock, since the monotonic one stops while the machine is suspended.
+func until(end time.Time) time.Duration {
+	now := time.Now()
+	return max(min(end.Sub(now), end.Round(0).Sub(now)), 0)
+}
