@@ -1,0 +1,117 @@
+package everlock;
+
+import com.google.gson.JsonObject;
+import java.util.concurrent.ThreadLocalRandom;
+
+/** Sends requests with one uuid until the lock is granted or the wait is over. Times are in milliseconds. */
+final class Acquisition {
+    /** The first request of a wait is short, since its response has the place in a queue. */
+    private static final long FIRST_REQUEST = 1_000;
+    /** Load balancers end longer requests. */
+    private static final long LONGEST_REQUEST = 25_000;
+    /** A wait without a limit ends if no proxy answers for this long. */
+    private static final long LONGEST_SILENCE = 30_000;
+    private static final long GIVE_UP = -1;
+
+    private final Transport transport;
+    private final JsonObject request;
+    private final long wait;
+    private final Moment began = Moment.now();
+    private Moment answered = began;
+    private long next = FIRST_REQUEST;
+    private long allowed = LONGEST_REQUEST;
+    private int failures;
+    private boolean mayHold;
+
+    Acquisition(Transport transport, JsonObject request, long wait) {
+        this.transport = transport;
+        this.request = request;
+        this.wait = wait;
+    }
+
+    /** Whether a request may have been granted. */
+    boolean mayHold() {
+        return mayHold;
+    }
+
+    Reply run() throws InterruptedException {
+        while (!Thread.interrupted()) {
+            long left = left();
+            long asked = Math.min(left, Math.min(next, allowed));
+            Reply reply = send(asked, asked == left);
+            if (reply.isSuccess()) {
+                checkOptions(Json.object(reply.body(), "config"));
+                if (reply.validUntil().left() > Json.number(request, "lease") / 4) {
+                    return reply;
+                }
+                // A repetition renews the lease.
+                reply = Reply.unknown(0, "the response took most of the lease: choose a longer one");
+            }
+            long pause = pauseAfter(reply, asked, asked == left);
+            if (pause == GIVE_UP) {
+                throw reply.exception(request);
+            }
+            Thread.sleep(Math.min(pause + ThreadLocalRandom.current().nextLong(pause / 2 + 1), left()));
+        }
+        throw new InterruptedException();
+    }
+
+    private long left() {
+        return Math.max(wait - began.elapsed(), 0);
+    }
+
+    private Reply send(long asked, boolean isLast) throws InterruptedException {
+        request.addProperty("wait", asked);
+        if (request.has("fifo")) {
+            request.addProperty("keepPlace", !isLast);
+        }
+        boolean before = mayHold;
+        mayHold = true;
+        Reply reply = transport.post("acquire", request, asked + Transport.RESPONSE_TIMEOUT);
+        mayHold = before || reply.isSuccess() || reply.isUnknown();
+        if (reply.body().has("place")) {
+            request.add("place", reply.body().get("place"));
+        }
+        return reply;
+    }
+
+    /** A proxy of an earlier release ignores the fields that it does not know. */
+    private void checkOptions(JsonObject config) {
+        if (config.has("also") != request.has("also")
+                || config.has("permits") != (request.has("permits") || request.has("shared"))
+                || Json.number(config, "minHold") != Json.number(request, "minHold")
+                || Math.max(Json.number(config, "take"), 1) < Json.number(request, "take")) {
+            throw new EverlockException("the proxy has ignored a setting of the lock: upgrade it and its nodes");
+        }
+    }
+
+    private long pauseAfter(Reply reply, long asked, boolean isLast) {
+        if (!reply.is("") || failures == 0) {
+            answered = Moment.now();
+        }
+        if (reply.is("contended")) {
+            failures = 0;
+            next = LONGEST_REQUEST;
+            return isLast ? GIVE_UP : 0;
+        }
+        if (reply.is("invalid_request") && reply.failure().startsWith("wait ")) {
+            // The proxy has a short --max-wait.
+            allowed = asked / 2;
+            return allowed < Lock.MIN_LEASE ? GIVE_UP : 0;
+        }
+        if (reply.is("queue_full") || reply.is("too_many_requests")) {
+            long pause = Math.max(reply.retryAfter(), 1_000);
+            return pause < left() ? pause : GIVE_UP;
+        }
+        if (!reply.isTransient()) {
+            return GIVE_UP;
+        }
+        // Each proxy gets a request, however late it is, and one gets a second: its connection may have been stale.
+        if (++failures <= transport.proxies()) {
+            return 0;
+        }
+        boolean isOtherServer = reply.is("") && reply.status() != 0 && reply.status() < 500;
+        boolean isSilent = wait == Arguments.FOREVER && answered.elapsed() > LONGEST_SILENCE;
+        return left() == 0 || isOtherServer || isSilent ? GIVE_UP : Math.min(failures * 50L, 600);
+    }
+}

@@ -1,0 +1,46 @@
+package everlock;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.net.URI;
+import java.net.URISyntaxException;
+import java.time.Duration;
+
+/** Checks arguments. Each error names its argument, and shows no text, which may be a secret. */
+final class Arguments {
+    /** No limit, in milliseconds. Sums of it don't overflow as nanoseconds. */
+    static final long FOREVER = Duration.ofDays(36_500).toMillis();
+
+    private Arguments() {
+    }
+
+    static void require(boolean holds, String message) {
+        if (!holds) {
+            throw new IllegalArgumentException(message);
+        }
+    }
+
+    static long millis(String argument, Duration value, long least) {
+        require(value != null && value.compareTo(Duration.ofMillis(least)) >= 0,
+                argument + " must be at least " + least + " ms, but is " + value);
+        return value.compareTo(Duration.ofMillis(FOREVER)) < 0 ? value.toMillis() : FOREVER;
+    }
+
+    static String text(String argument, String value, int least, int most) {
+        int bytes = value != null && UTF_8.newEncoder().canEncode(value) ? value.getBytes(UTF_8).length : -1;
+        require(least <= bytes && bytes <= most, argument + " must be " + least + " to " + most + " bytes of UTF-8");
+        return value;
+    }
+
+    static String url(String value) {
+        String text = String.valueOf(value).strip().replaceAll("/+$", "");
+        String message = "urls takes http or https URLs of proxies, each without user, query, and _ in its host";
+        try {
+            URI uri = new URI(text);
+            require(text.matches("(?i)https?://[^@?#,]+") && uri.getHost() != null && uri.getPort() < 65_536, message);
+        } catch (URISyntaxException e) {
+            throw new IllegalArgumentException(message);
+        }
+        return text;
+    }
+}

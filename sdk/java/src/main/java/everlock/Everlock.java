@@ -1,0 +1,91 @@
+package everlock;
+
+import java.util.Arrays;
+import java.util.List;
+import javax.net.ssl.SSLContext;
+
+/** Takes distributed locks through everlock's proxy. Create one for each process; all threads may share it. */
+public final class Everlock implements AutoCloseable {
+    private final Transport transport;
+    private final Releases releases;
+
+    private Everlock(Transport transport) {
+        this.transport = transport;
+        this.releases = new Releases(transport);
+    }
+
+    /** Begins the settings of a client. */
+    public static Builder builder() {
+        return new Builder();
+    }
+
+    /** A lock with one holder. With further names, it locks all of them or none. */
+    public Lock mutex(String name, String... also) {
+        return Lock.named(this, name, also);
+    }
+
+    /** A lock with this many permits. */
+    public Lock semaphore(String name, int permits) {
+        return mutex(name).permits(permits);
+    }
+
+    /** A lock that readers hold together. */
+    public Lock readLock(String name) {
+        return mutex(name).shared();
+    }
+
+    /** The lock that excludes the readers. It is the mutex of that name. */
+    public Lock writeLock(String name) {
+        return mutex(name);
+    }
+
+    /** Waits some seconds for the clean-up after interrupted acquires. It releases no lock. */
+    @Override
+    public void close() {
+        releases.awaitUndos();
+    }
+
+    Transport transport() {
+        return transport;
+    }
+
+    Releases releases() {
+        return releases;
+    }
+
+    /** The settings of a client. */
+    public static final class Builder {
+        private List<String> urls = List.of();
+        private String apiKey = "";
+        private SSLContext sslContext;
+
+        private Builder() {
+        }
+
+        /** Proxies or load balancers of one deployment. The client uses one until it fails. */
+        public Builder urls(String... values) {
+            Arguments.require(values != null, "urls must not be null");
+            urls = Arrays.stream(values).map(Arguments::url).toList();
+            return this;
+        }
+
+        /** The API key, if the proxies require one; otherwise null. */
+        public Builder apiKey(String value) {
+            apiKey = value == null ? "" : value.strip();
+            Arguments.require(apiKey.matches("[!-~]*"), "apiKey must have only visible ASCII characters");
+            return this;
+        }
+
+        /** Your own certificates for https. */
+        public Builder sslContext(SSLContext value) {
+            sslContext = value;
+            return this;
+        }
+
+        /** Creates the client. This sends no request. */
+        public Everlock build() {
+            Arguments.require(!urls.isEmpty(), "urls is empty: give the URL of a proxy, such as http://127.0.0.1:8080");
+            return new Everlock(new Transport(urls, apiKey, sslContext));
+        }
+    }
+}

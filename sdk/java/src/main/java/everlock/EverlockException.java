@@ -1,0 +1,10 @@
+package everlock;
+
+/** A request has failed. This class itself stands for a refusal, such as that of a wrong API key. */
+public class EverlockException extends RuntimeException {
+    private static final long serialVersionUID = 1L;
+
+    EverlockException(String message) {
+        super(message);
+    }
+}

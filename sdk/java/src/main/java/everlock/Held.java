@@ -1,0 +1,227 @@
+package everlock;
+
+import com.google.gson.JsonArray;
+import com.google.gson.JsonElement;
+import com.google.gson.JsonObject;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+
+/** One acquisition of a lock. It is renewed until it is closed, without a thread of its own. Any thread may use it. */
+public final class Held implements AutoCloseable {
+    // Times are in milliseconds.
+    /** Timers stop while the machine is suspended, so the validity is checked at least this often. */
+    private static final long CHECK_EVERY = 1_000;
+    /** The bounds of the time between a renewal that fails and the next one. */
+    private static final long MIN_PAUSE = 20;
+    private static final long MAX_PAUSE = 1_000;
+
+    private final Everlock client;
+    private final JsonObject request;
+    private final JsonObject grant;
+    private final long lease;
+    private final long maxHold;
+    /** No renewal reaches beyond it. It may be null. */
+    private final Moment end;
+    private final Moment since = Moment.now();
+    /** Has the reason of a loss. */
+    private final CompletableFuture<String> lost = new CompletableFuture<>();
+
+    /** Guards the following fields. It is private, so that the application can't block the timer. */
+    private final Object state = new Object();
+    private Moment validUntil;
+    /** Null while no renewal is planned. */
+    private Moment renewAt;
+    private Future<?> timer = CompletableFuture.completedFuture(null);
+    private Future<?> renewal = timer;
+    private String failure;
+    private boolean isRevoked;
+    private boolean isClosed;
+
+    private Held(Everlock client, JsonObject request, JsonObject grant, long maxHold, Moment end) {
+        this.client = client;
+        this.request = request;
+        this.grant = grant;
+        this.lease = Json.number(request, "lease");
+        this.maxHold = maxHold;
+        this.end = end;
+    }
+
+    static Held begin(Everlock client, JsonObject request, Reply grant, long maxHold, Moment end) {
+        var held = new Held(client, request, grant.body(), maxHold, end);
+        synchronized (held.state) {
+            held.accept(grant);
+            held.tick();
+        }
+        return held;
+    }
+
+    /** The fencing token, which is higher for each later holder. Send it with each write to your storage. */
+    public long token() {
+        return Json.number(grant, "fencingToken");
+    }
+
+    /** The token of each name, for a mutex with several. */
+    public Map<String, Long> tokens() {
+        var tokens = new HashMap<>(Map.of(Json.text(request, "key"), token()));
+        Json.object(grant, "fencingTokens").asMap().forEach((name, token) -> tokens.put(name, token.getAsLong()));
+        return Map.copyOf(tokens);
+    }
+
+    /** The numbers of its permits, from 1 on. No other holder of the semaphore has them. */
+    public List<Integer> permits() {
+        if (grant.get("permitNumbers") instanceof JsonArray numbers) {
+            return numbers.asList().stream().map(JsonElement::getAsInt).toList();
+        }
+        return request.has("permits") ? List.of((int) Json.number(grant, "permit")) : List.of();
+    }
+
+    /** False after a loss or the release. It asks no server. */
+    public boolean isValid() {
+        return left() > 0;
+    }
+
+    /** How long the lock lasts even if no renewal succeeds. */
+    public Duration remaining() {
+        return Duration.ofMillis(left());
+    }
+
+    /** Runs the action on another thread when the lock is lost, also if that has happened already. */
+    public void onLost(Runnable action) {
+        Arguments.require(action != null, "action must not be null");
+        lost.thenRun(() -> Threads.ACTIONS.execute(action));
+    }
+
+    /**
+     * Releases the lock, also in a thread that is interrupted. Further calls do nothing. If no proxy answers within ten
+     * seconds, it logs a warning, and the lock ends with its lease.
+     *
+     * @throws LockLostException if the lock has ended before
+     */
+    @Override
+    public void close() {
+        close(Json.number(request, "minHold"));
+    }
+
+    void close(long minHold) {
+        long within;
+        JsonObject fields;
+        synchronized (state) {
+            within = isRevoked ? Releases.WITHIN : left();
+            fields = Json.held(request, isRevoked ? 0 : minHold);
+        }
+        if (stop()) {
+            // A lost lock may still be on the nodes.
+            String reason = lost.getNow(client.releases().release(fields, within));
+            if (reason != null) {
+                throw new LockLostException(request.get("key") + ": the lock is lost: " + reason);
+            }
+        }
+    }
+
+    /** Replaces this acquisition by one with a longer minimum. The result is empty if the lock was lost. */
+    Optional<Held> prolong(long newLease, long minHold, Moment newEnd) throws InterruptedException {
+        // A repeated acquire would also take a lock that has become free.
+        if (!isValid() || client.transport().post("extend", extension(), Transport.RESPONSE_TIMEOUT).isGone()) {
+            return Optional.empty();
+        }
+        JsonObject again = Json.held(request, minHold);
+        again.addProperty("lease", newLease);
+        Reply granted = new Acquisition(client.transport(), again, 0).run();
+        return isValid() && stop() ? Optional.of(begin(client, again, granted, maxHold, newEnd)) : Optional.empty();
+    }
+
+    /** Ends the renewals. Returns false if that has been done before. */
+    private boolean stop() {
+        Future<?> pending;
+        synchronized (state) {
+            if (isClosed) {
+                return false;
+            }
+            isClosed = true;
+            timer.cancel(false);
+            pending = renewal;
+        }
+        pending.cancel(false);
+        return true;
+    }
+
+    private long left() {
+        synchronized (state) {
+            long left = isClosed || lost.isDone() ? 0 : validUntil.left();
+            if (left == 0 && !isClosed) {
+                lost.complete("its validity has ended: " + failure);
+            }
+            return left;
+        }
+    }
+
+    /** Notices the end of the validity, begins a renewal if one is due, and sets the timer again. */
+    private void tick() {
+        synchronized (state) {
+            long left = left();
+            if (since.elapsed() >= maxHold) {
+                renewAt = null;
+                failure = "maxHold is over";
+            }
+            if (left > 0 && renewAt != null && renewAt.left() == 0) {
+                renew(left);
+            }
+            timer.cancel(false);
+            if (left > 0) {
+                long next = Math.min(left, renewAt == null ? left : renewAt.left());
+                timer = Threads.after(Math.min(next, CHECK_EVERY), this::tick);
+            }
+        }
+    }
+
+    private JsonObject extension() {
+        JsonObject fields = Json.held(request, Json.number(request, "minHold"));
+        fields.addProperty("lease", end == null ? lease : Math.min(lease, Math.max(end.left(), Lock.MIN_LEASE)));
+        fields.addProperty("validFor", left());
+        fields.add("receipt", grant.get("receipt"));
+        return fields;
+    }
+
+    private void renew(long left) {
+        renewAt = null;
+        Moment sent = Moment.now();
+        // The other half is for another proxy.
+        long timeout = Math.min(Math.max(left / 2, 5 * MIN_PAUSE), Transport.RESPONSE_TIMEOUT);
+        CompletableFuture<Reply> reply = client.transport().postAsync("extend", extension(), timeout);
+        renewal = reply;
+        reply.thenAccept(result -> renewed(result, sent));
+    }
+
+    private void renewed(Reply reply, Moment sent) {
+        synchronized (state) {
+            long left = left();
+            if (left == 0) {
+                // A late success does not bring it back.
+                return;
+            }
+            if (reply.isSuccess()) {
+                accept(reply);
+            } else if (reply.isGone()) {
+                isRevoked = reply.is("revoked");
+                lost.complete(reply.failure());
+            } else {
+                failure = reply.failure();
+                renewAt = sent.plus(Math.min(Math.max(left / 8, MIN_PAUSE), MAX_PAUSE));
+            }
+            tick();
+        }
+    }
+
+    private void accept(Reply reply) {
+        // A minimum hold makes the validity longer, but must not put off the next renewal.
+        validUntil = reply.validUntil().plus(-Math.max(reply.validUntil().left() - lease, 0));
+        boolean isLast = end != null && end.left() <= lease;
+        renewAt = isLast ? null : validUntil.plus(-lease * 2 / 3);
+        failure = isLast ? "lockAtMostFor is over" : "no renewal has succeeded in time";
+    }
+}

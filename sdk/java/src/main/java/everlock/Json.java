@@ -1,0 +1,53 @@
+package everlock;
+
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParseException;
+import com.google.gson.JsonParser;
+import com.google.gson.JsonPrimitive;
+import java.util.List;
+
+/** Reads fields. One that is missing or has another type counts as empty, zero or false. */
+final class Json {
+    private static final List<String> NAMING = List.of("key", "uuid", "also", "permits", "shared");
+
+    private Json() {
+    }
+
+    static JsonObject parse(String text) {
+        try {
+            return JsonParser.parseString(text) instanceof JsonObject object ? object : new JsonObject();
+        } catch (JsonParseException e) {
+            return new JsonObject();
+        }
+    }
+
+    static JsonObject object(JsonObject of, String field) {
+        return of.get(field) instanceof JsonObject object ? object : new JsonObject();
+    }
+
+    static String text(JsonObject of, String field) {
+        return of.get(field) instanceof JsonPrimitive value && value.isString() ? value.getAsString() : "";
+    }
+
+    static long number(JsonObject of, String field) {
+        return of.get(field) instanceof JsonPrimitive value && value.isNumber() ? value.getAsLong() : 0;
+    }
+
+    static boolean flag(JsonObject of, String field) {
+        return of.get(field) instanceof JsonPrimitive value && value.isBoolean() && value.getAsBoolean();
+    }
+
+    /** The fields of an acquire that name its lock in an extension or a release. */
+    static JsonObject held(JsonObject request, long minHold) {
+        var fields = new JsonObject();
+        for (String field : NAMING) {
+            if (request.has(field)) {
+                fields.add(field, request.get(field));
+            }
+        }
+        if (minHold > 0) {
+            fields.addProperty("minHold", minHold);
+        }
+        return fields;
+    }
+}

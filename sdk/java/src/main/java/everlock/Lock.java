@@ -1,0 +1,133 @@
+package everlock;
+
+import com.google.gson.JsonArray;
+import com.google.gson.JsonObject;
+import com.google.gson.JsonPrimitive;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.Optional;
+import java.util.UUID;
+
+/** The name of a lock with its settings. It is immutable: each setting returns a copy. Locks are not reentrant. */
+public final class Lock {
+    static final long DEFAULT_LEASE = 10_000;
+    static final long MIN_LEASE = 10;
+    private static final int MAX_NAME_BYTES = 512;
+    private static final int MAX_NOTE_BYTES = 91;
+    private static final int MAX_PERMITS = 10_000;
+
+    private final Everlock client;
+    /** The fields of an acquire, as in the HTTP API. */
+    private final JsonObject fields;
+    private final String note;
+    private final long maxHold;
+
+    private Lock(Everlock client, JsonObject fields, String note, long maxHold) {
+        this.client = client;
+        this.fields = fields;
+        this.note = note;
+        this.maxHold = maxHold;
+    }
+
+    static Lock named(Everlock client, String name, String... also) {
+        var fields = new JsonObject();
+        fields.addProperty("key", Arguments.text("name", name, 1, MAX_NAME_BYTES));
+        fields.addProperty("lease", DEFAULT_LEASE);
+        Arguments.require(also != null, "also must not be null");
+        var others = new JsonArray();
+        Arrays.stream(also).distinct().filter(other -> !name.equals(other))
+                .forEach(other -> others.add(Arguments.text("each of also", other, 1, MAX_NAME_BYTES)));
+        if (!others.isEmpty()) {
+            fields.add("also", others);
+        }
+        return new Lock(client, fields, "", Arguments.FOREVER);
+    }
+
+    Lock permits(int permits) {
+        Arguments.require(1 <= permits && permits <= MAX_PERMITS, "permits must be 1 to " + MAX_PERMITS);
+        return with("permits", new JsonPrimitive(permits));
+    }
+
+    Lock shared() {
+        return with("shared", new JsonPrimitive(true));
+    }
+
+    /** How long the lock outlives a holder that dies. The default is 10 s. */
+    public Lock lease(Duration time) {
+        return with("lease", new JsonPrimitive(Arguments.millis("lease", time, MIN_LEASE)));
+    }
+
+    /** Keeps a mutex for at least this time, even after its release or a crash. */
+    public Lock minHold(Duration time) {
+        Arguments.require(!fields.has("permits") && !fields.has("shared"), "minHold is only for a mutex");
+        return with("minHold", new JsonPrimitive(Arguments.millis("minHold", time, 0)));
+    }
+
+    /** Ends the renewals after this time, so the lock is lost within one more lease. */
+    public Lock maxHold(Duration time) {
+        return new Lock(client, fields, note, Arguments.millis("maxHold", time, 1));
+    }
+
+    /** How many permits of a semaphore the holder gets. The default is 1. */
+    public Lock take(int count) {
+        Arguments.require(1 <= count && count <= Json.number(fields, "permits"),
+                "take must be from 1 to the permits of a semaphore");
+        return with("take", new JsonPrimitive(count));
+    }
+
+    /** Makes waiters get the lock in the order of their arrival. */
+    public Lock fifo() {
+        Arguments.require(!fields.has("also"), "fifo is only for a lock with one name");
+        return with("fifo", new JsonPrimitive(true));
+    }
+
+    /** A text that the status of the lock shows to others. */
+    public Lock note(String text) {
+        return new Lock(client, fields, Arguments.text("note", text, 0, MAX_NOTE_BYTES), maxHold);
+    }
+
+    /** Waits for the lock. It throws {@link UnavailableException} if no proxy has answered for 30 s. */
+    public Held acquire() throws InterruptedException {
+        return acquire(Arguments.FOREVER, null);
+    }
+
+    /** Waits for this time, also through outages, and then throws {@link ContendedException} if the lock is busy. */
+    public Held acquire(Duration wait) throws InterruptedException {
+        return acquire(Arguments.millis("wait", wait, 0), null);
+    }
+
+    /** Tries once. The result is empty only if the lock is busy. */
+    public Optional<Held> tryAcquire() throws InterruptedException {
+        return tryAcquire(Duration.ZERO);
+    }
+
+    /** Waits for this time. The result is empty only if the lock is busy. */
+    public Optional<Held> tryAcquire(Duration wait) throws InterruptedException {
+        try {
+            return Optional.of(acquire(wait));
+        } catch (ContendedException e) {
+            return Optional.empty();
+        }
+    }
+
+    /** No renewal reaches beyond {@code end}, unless that is null. */
+    Held acquire(long wait, Moment end) throws InterruptedException {
+        JsonObject request = fields.deepCopy();
+        request.addProperty("uuid", UUID.randomUUID() + (note.isEmpty() ? "" : "#" + note));
+        var acquisition = new Acquisition(client.transport(), request, wait);
+        try {
+            return Held.begin(client, request, acquisition.run(), maxHold, end);
+        } catch (InterruptedException | RuntimeException e) {
+            if (acquisition.mayHold()) {
+                client.releases().undo(request);
+            }
+            throw e;
+        }
+    }
+
+    private Lock with(String field, JsonPrimitive value) {
+        JsonObject copy = fields.deepCopy();
+        copy.add(field, value);
+        return new Lock(client, copy, note, maxHold);
+    }
+}

@@ -1,0 +1,88 @@
+package everlock;
+
+import com.google.gson.JsonObject;
+import java.net.http.HttpResponse;
+import java.util.Set;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+
+/**
+ * The outcome of one request.
+ *
+ * @param status 0 without a response
+ * @param body empty unless it is the API's
+ * @param failure null only after a success
+ * @param retryAfter in milliseconds
+ */
+record Reply(int status, JsonObject body, String failure, long retryAfter, Moment validUntil) {
+    private static final Pattern HANDLED = Pattern.compile("(?:^|,)\\s*everlock;dur=(\\d{1,9})\\s*(?:,|$)");
+    private static final Pattern DIGITS = Pattern.compile("^(\\d{1,9})$");
+    private static final Set<String> GONE = Set.of("not_held", "held_by_another", "not_a_lock", "revoked");
+
+    static Reply unknown(int status, String failure) {
+        return new Reply(status, new JsonObject(), failure, 0, null);
+    }
+
+    static Reply read(String operation, String uuid, Moment sent, HttpResponse.ResponseInfo response, String text) {
+        JsonObject body = Json.parse(text);
+        int status = response.statusCode();
+        if (status == 200 && confirms(body, operation, uuid)) {
+            // How long the response was under way is unknown, so its arrival does not count.
+            long handled = Math.min(number(response, "Server-Timing", HANDLED), sent.elapsed());
+            return new Reply(status, body, null, 0, sent.plus(handled + Json.number(body, "validity")));
+        }
+        if (status < 400 || Json.text(body, "code").isEmpty()) {
+            return unknown(status, "the server answers with status " + status + ", but not as everlock: check urls");
+        }
+        String failure = Json.text(body, "message") + " (" + Json.text(body, "code") + ")";
+        return new Reply(status, body, failure, 1_000 * number(response, "Retry-After", DIGITS), null);
+    }
+
+    /** Whether the body says that this very request has succeeded. */
+    private static boolean confirms(JsonObject body, String operation, String uuid) {
+        return switch (operation) {
+            case "acquire" -> Json.flag(body, "acquired") && body.has("validity")
+                    && Json.number(body, "fencingToken") > 0
+                    && uuid.equals(Json.text(Json.object(body, "config"), "uuid"));
+            case "extend" -> Json.flag(body, "extended") && body.has("validity");
+            default -> Json.flag(body, "released");
+        };
+    }
+
+    private static long number(HttpResponse.ResponseInfo response, String header, Pattern pattern) {
+        Matcher found = pattern.matcher(String.join(",", response.headers().allValues(header)));
+        return found.find() ? Long.parseLong(found.group(1)) : 0;
+    }
+
+    boolean isSuccess() {
+        return failure == null;
+    }
+
+    boolean is(String code) {
+        return code.equals(Json.text(body, "code"));
+    }
+
+    /** Whether a request that failed may still take effect. */
+    boolean isUnknown() {
+        return !isSuccess() && (is("") || status >= 500);
+    }
+
+    boolean isTransient() {
+        return isUnknown() || is("too_many_requests") || is("request_timeout");
+    }
+
+    boolean isGone() {
+        return GONE.contains(Json.text(body, "code"));
+    }
+
+    RuntimeException exception(JsonObject request) {
+        String message = request.get("key") + ": " + failure;
+        if (is("contended") || is("queue_full") || is("revoked")) {
+            return new ContendedException(message);
+        }
+        if (isTransient() || is("allowance_used")) {
+            return new UnavailableException(message);
+        }
+        return is("invalid_request") ? new IllegalArgumentException(message) : new EverlockException(message);
+    }
+}

@@ -1,0 +1,105 @@
+package everlock;
+
+import com.google.gson.JsonObject;
+import java.io.IOException;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicInteger;
+import javax.net.ssl.SSLContext;
+
+/** Sends single requests. If a proxy fails, later requests go to the next one. Times are in milliseconds. */
+final class Transport {
+    /** A response must arrive within this time, besides the wait for the lock. */
+    static final long RESPONSE_TIMEOUT = 10_000;
+
+    private final List<String> urls;
+    private final String apiKey;
+    private final HttpClient http;
+    private final AtomicInteger current = new AtomicInteger();
+
+    Transport(List<String> urls, String apiKey, SSLContext sslContext) {
+        this.urls = urls;
+        this.apiKey = apiKey;
+        var builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).executor(Threads.HTTP);
+        this.http = (sslContext == null ? builder : builder.sslContext(sslContext)).build();
+    }
+
+    int proxies() {
+        return urls.size();
+    }
+
+    Reply post(String operation, JsonObject fields, long timeout) throws InterruptedException {
+        var exchange = new Exchange(operation, fields, timeout);
+        try {
+            http.send(exchange.request, exchange);
+        } catch (IOException e) {
+            exchange.fail(e);
+        } catch (InterruptedException e) {
+            exchange.reply.cancel(false);
+            throw e;
+        }
+        return exchange.reply.join();
+    }
+
+    /** The result never fails. Cancelling it ends the request. */
+    CompletableFuture<Reply> postAsync(String operation, JsonObject fields, long timeout) {
+        var exchange = new Exchange(operation, fields, timeout);
+        // The JDK completes its future in the common pool, which the application may block. So the body and the timer
+        // complete the reply themselves.
+        Future<?> timer = Threads.after(timeout, () -> exchange.fail("no response in time"));
+        var sending = http.sendAsync(exchange.request, exchange);
+        sending.whenComplete((response, error) -> exchange.fail(error));
+        exchange.reply.whenComplete((reply, cancelled) -> {
+            timer.cancel(false);
+            if (cancelled != null) {
+                sending.cancel(true);
+            }
+        });
+        return exchange.reply;
+    }
+
+    private final class Exchange implements HttpResponse.BodyHandler<String> {
+        private final CompletableFuture<Reply> reply = new CompletableFuture<>();
+        private final int index = current.get();
+        private final Moment sent = Moment.now();
+        private final String operation;
+        private final String uuid;
+        private final long timeout;
+        private final HttpRequest request;
+
+        Exchange(String operation, JsonObject fields, long timeout) {
+            this.operation = operation;
+            this.uuid = Json.text(fields, "uuid");
+            this.timeout = timeout;
+            var builder = HttpRequest.newBuilder(URI.create(urls.get(index) + "/lock/" + operation))
+                    .timeout(Duration.ofMillis(timeout))
+                    .header("Content-Type", "application/json")
+                    .POST(HttpRequest.BodyPublishers.ofString(fields.toString()));
+            this.request = (apiKey.isEmpty() ? builder : builder.header("Authorization", "Bearer " + apiKey)).build();
+        }
+
+        @Override
+        public HttpResponse.BodySubscriber<String> apply(HttpResponse.ResponseInfo response) {
+            return new Body(timeout - sent.elapsed(), text -> end(Reply.read(operation, uuid, sent, response, text)));
+        }
+
+        void fail(Object cause) {
+            if (!reply.isDone()) {
+                end(Reply.unknown(0, request.uri() + " does not answer: " + cause));
+            }
+        }
+
+        private void end(Reply result) {
+            if (result.isUnknown()) {
+                current.compareAndSet(index, (index + 1) % urls.size());
+            }
+            reply.complete(result);
+        }
+    }
+}

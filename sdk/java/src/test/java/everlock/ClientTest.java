@@ -1,0 +1,177 @@
+package everlock;
+
+import static everlock.Servers.PATIENCE;
+import static everlock.Servers.inThread;
+import static everlock.Servers.together;
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertThrowsExactly;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.google.gson.JsonObject;
+import com.sun.net.httpserver.HttpServer;
+import java.net.InetSocketAddress;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
+import org.junit.jupiter.api.io.TempDir;
+
+class ClientTest {
+    @Test
+    void fiftyTakeTurnsThroughTwoProxiesWithADeadNode() throws Exception {
+        try (var servers = new Servers(3)) {
+            var clients = List.of(servers.proxy().client(), servers.proxy().client());
+            servers.nodes.get(0).kill();
+            var turns = new AtomicInteger();
+            var last = new AtomicLong();
+            together(50, () -> {
+                try (Held held = clients.get(turns.incrementAndGet() % 2).mutex("turns").acquire()) {
+                    assertTrue(last.getAndSet(held.token()) < held.token());
+                    Thread.sleep(1);
+                    assertEquals(held.token(), last.get());
+                }
+                return null;
+            });
+        }
+    }
+
+    @Test
+    void aWaitOutlastsARestartAndAShortMaximum() throws Exception {
+        try (var servers = new Servers(1)) {
+            var proxy = servers.proxy("--max-wait=2s");
+            Lock lock = proxy.client().mutex("a").lease(PATIENCE).fifo();
+            Held first = lock.acquire();
+            Future<Held> next = inThread(lock::acquire);
+            assertTrue(lock.tryAcquire(Duration.ofSeconds(5)).isEmpty());
+            proxy.kill();
+            assertThrows(UnavailableException.class, lock::tryAcquire);
+            proxy.restart();
+            first.close();
+            try (Held held = next.get()) {
+                assertTrue(held.token() > first.token());
+            }
+        }
+    }
+
+    @Test
+    void aHolderLeavesAHungProxyOrElseLosesItsLock() throws Exception {
+        try (var servers = new Servers(1)) {
+            var hung = servers.proxy();
+            var other = servers.proxy();
+            Duration lease = Duration.ofSeconds(20);
+            Held kept = Everlock.builder().urls(hung.url(), other.url()).build().mutex("kept").lease(lease).acquire();
+            Held lost = hung.client().mutex("lost").lease(lease).acquire();
+            hung.hang();
+            try (kept; Held next = other.client().mutex("lost").acquire()) {
+                assertEquals(List.of(false, true, true), List.of(lost.isValid(), kept.isValid(), next.isValid()));
+                assertThrows(LockLostException.class, lost::close);
+            }
+        }
+    }
+
+    @Test
+    void aHolderOutlivesTheRestartOfItsOnlyServer() throws Exception {
+        try (var servers = new Servers(1, "--max-lease=20s")) {
+            var primary = servers.nodes.get(0);
+            servers.redis("--replicaof", primary.host, "" + primary.port);
+            Lock lock = servers.proxy().client().semaphore("job", 2).take(2).lease(Duration.ofSeconds(20));
+            try (Held held = lock.acquire()) {
+                primary.restart();
+                Thread.sleep(20_000);
+                assertEquals("1", primary.redis("EXISTS", "Evermind:anonymous:job"));
+                assertEquals(List.of(1, 2), held.permits());
+            }
+        }
+    }
+
+    @Test
+    void apiKeys(@TempDir Path folder) throws Exception {
+        String flag = "--api-key-secret-file=" + Files.writeString(folder.resolve("a"), "0123456789abcdef".repeat(4));
+        String key = Servers.run(Servers.PROGRAM, "keys", "issue", "--identity=acme", flag);
+        try (var servers = new Servers(1)) {
+            var proxy = servers.proxy("--auth=keys", flag);
+            Everlock locks = Everlock.builder().urls(proxy.url() + "/").apiKey(key + "\n").build();
+            try (Held held = locks.mutex("ä", "b").acquire()) {
+                assertEquals(Set.of("ä", "b"), held.tokens().keySet());
+            }
+            assertThrowsExactly(EverlockException.class, proxy.client().mutex("a")::acquire);
+            assertThrows(IllegalArgumentException.class, locks.mutex("a").lease(Duration.ofDays(9))::acquire);
+        }
+    }
+
+    @Test
+    void anotherServersAnswerIsNoSuccess() throws Exception {
+        String cached = "{\"acquired\":true,\"validity\":9000,\"fencingToken\":7,\"config\":{\"uuid\":\"another\"}}";
+        var texts = List.of("", "<html>", "null", "[]", "{}", "{\"acquired\":true}", cached);
+        var server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+        server.createContext("/", exchange -> {
+            String choice = exchange.getRequestURI().getPath().split("/")[1];
+            exchange.sendResponseHeaders(200, 0);
+            exchange.getResponseBody().flush();
+            if (!choice.equals("stalls")) {
+                exchange.getResponseBody().write(texts.get(Integer.parseInt(choice)).getBytes(UTF_8));
+                exchange.close();
+            }
+        });
+        server.start();
+        String url = "http://127.0.0.1:" + server.getAddress().getPort() + "/";
+        var choices = new AtomicInteger();
+        try {
+            together(texts.size(), () -> {
+                try (Everlock locks = Everlock.builder().urls(url + choices.getAndIncrement()).build()) {
+                    return assertThrows(UnavailableException.class, locks.mutex("a")::acquire);
+                }
+            });
+            var stalling = new Transport(List.of(url + "stalls"), "", null);
+            assertTrue(stalling.post("release", new JsonObject(), 1_000).isUnknown());
+        } finally {
+            server.stop(0);
+        }
+    }
+
+    @Test
+    void badArgumentsAreNamed() {
+        Everlock locks = Everlock.builder().urls("http://127.0.0.1:1").build();
+        Map.<String, Executable>of(
+                "urls", () -> Everlock.builder().urls("redis://:secret@127.0.0.1"),
+                "apiKey", () -> Everlock.builder().apiKey("a\nsecret"),
+                "name", () -> locks.mutex("\ud800"),
+                "also", () -> locks.mutex("a", ""),
+                "lease", () -> locks.mutex("a").lease(null),
+                "wait", () -> locks.mutex("a").acquire(Duration.ofSeconds(-1)),
+                "minHold", () -> locks.readLock("a").minHold(PATIENCE),
+                "note", () -> locks.mutex("a").note("n".repeat(92)),
+                "permits", () -> locks.semaphore("a", 0),
+                "take", () -> locks.mutex("a").take(2)
+        ).forEach((argument, call) -> {
+            String message = assertThrows(IllegalArgumentException.class, call).getMessage();
+            assertTrue(message.contains(argument) && !message.contains("secret"), message);
+        });
+    }
+
+    @Test
+    void timeInWhichTheMachineIsSuspendedCounts() {
+        Moment end = Moment.now().plus(600_000);
+        assertTrue(end.left() > 0);
+        assertEquals(0, new Moment(end.nanos(), end.wallMillis() - 600_000).left());
+    }
+
+    @Test
+    void theExampleOfTheReadmeRuns(@TempDir Path folder) throws Exception {
+        try (var servers = new Servers(1)) {
+            String example = Files.readString(Path.of("README.md")).split("```(java)?")[1];
+            example = example.replace("http://127.0.0.1:8080", servers.proxy().url());
+            Path file = Files.writeString(folder.resolve("Invoices.java"), example);
+            assertTrue(Servers.run(Servers.java(), file).startsWith("token "));
+        }
+    }
+}

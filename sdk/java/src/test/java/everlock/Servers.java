@@ -1,0 +1,178 @@
+package everlock;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.google.gson.JsonObject;
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.net.Socket;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Random;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
+import java.util.stream.Stream;
+
+/** Real Redis servers and proxies for one test. */
+final class Servers implements AutoCloseable {
+    /** Only a failing test waits this long. */
+    static final Duration PATIENCE = Duration.ofMinutes(1);
+    static final String PROGRAM = System.getenv().getOrDefault("EVERLOCK", "../../target/debug/everlock");
+    static final HttpClient HTTP = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
+
+    final List<Server> nodes = new ArrayList<>();
+    private final List<String> flags = new ArrayList<>();
+    private final List<Process> processes = new CopyOnWriteArrayList<>();
+
+    Servers(int count, String... options) throws Exception {
+        Runtime.getRuntime().addShutdownHook(new Thread(this::close));
+        for (int i = 0; i < count; i++) {
+            nodes.add(redis());
+            flags.add("--node=redis://" + nodes.get(i).address());
+        }
+        run(PROGRAM, "cluster", "init", "--wait=1m", flags, List.of(options));
+    }
+
+    Server redis(String... options) throws Exception {
+        var server = new Server();
+        return server.start("redis-server", "--bind", server.host, "--port", server.port, "--save", "",
+                "--dir", Files.createTempDirectory(Path.of("target"), "redis"), List.of(options),
+                "--proc-title-template", "{title} everlock-test-" + System.getenv("TESTKIT_RUN"));
+    }
+
+    Server proxy(String... options) throws Exception {
+        var server = new Server();
+        // No node is that slow, even on a busy machine.
+        return server.start(PROGRAM, "serve", "--node-timeout=10s", "--listen", server.address(),
+                flags, List.of(options));
+    }
+
+    Process spawn(ProcessBuilder builder) throws IOException {
+        Process process = builder.start();
+        processes.add(process);
+        return process;
+    }
+
+    /** Each word may be a list of words. */
+    static ProcessBuilder command(Object... words) {
+        Stream<?> all = Stream.of(words).flatMap(it -> it instanceof List<?> list ? list.stream() : Stream.of(it));
+        return new ProcessBuilder(all.map(String::valueOf).toList()).redirectError(ProcessBuilder.Redirect.DISCARD);
+    }
+
+    static List<String> java() {
+        String program = System.getProperty("java.home") + "/bin/java";
+        return List.of(program, "-XX:TieredStopAtLevel=1", "-cp", System.getProperty("java.class.path"));
+    }
+
+    static String run(Object... words) throws Exception {
+        Process process = command(words).start();
+        String output = new String(process.getInputStream().readAllBytes(), UTF_8).strip();
+        assertEquals(0, process.waitFor(), Arrays.toString(words));
+        return output;
+    }
+
+    static void eventually(String what, Callable<Boolean> holds) throws Exception {
+        for (Moment began = Moment.now(); !holds.call(); Thread.sleep(50)) {
+            assertTrue(began.elapsed() < PATIENCE.toMillis(), what);
+        }
+    }
+
+    static <T> Future<T> inThread(Callable<T> work) {
+        var task = new FutureTask<>(work);
+        new Thread(task).start();
+        return task;
+    }
+
+    static void together(int threads, Callable<Object> work) throws Exception {
+        for (var result : Stream.generate(() -> inThread(work)).limit(threads).toList()) {
+            result.get();
+        }
+    }
+
+    @Override
+    public void close() {
+        processes.forEach(Process::destroyForcibly);
+    }
+
+    /** It has a loopback address of its own, so no other program takes its port during a restart. */
+    final class Server {
+        final String host = "127.%d.%d.1".formatted(new Random().nextInt(1, 250), new Random().nextInt(250));
+        final int port;
+        private Object[] words;
+        private Process process;
+
+        Server() throws IOException {
+            try (var probe = new Socket()) {
+                probe.setReuseAddress(true);
+                probe.bind(new InetSocketAddress(host, 0));
+                port = probe.getLocalPort();
+            }
+        }
+
+        private Server start(Object... command) throws Exception {
+            words = command;
+            process = spawn(command(words).redirectOutput(ProcessBuilder.Redirect.DISCARD));
+            eventually("the server listens", () -> {
+                try (var socket = new Socket(host, port)) {
+                    return socket.isConnected();
+                } catch (IOException e) {
+                    return false;
+                }
+            });
+            return this;
+        }
+
+        void kill() throws InterruptedException {
+            process.destroyForcibly().waitFor();
+        }
+
+        void restart() throws Exception {
+            kill();
+            start(words);
+        }
+
+        void hang() throws Exception {
+            run("sh", "-c", "kill -STOP " + process.pid());
+        }
+
+        String address() {
+            return host + ":" + port;
+        }
+
+        String url() {
+            return "http://" + address();
+        }
+
+        Everlock client() {
+            return Everlock.builder().urls(url()).build();
+        }
+
+        String redis(String... command) throws Exception {
+            return run("redis-cli", "-h", host, "-p", port, List.of(command));
+        }
+
+        String post(String operation, String body) throws Exception {
+            var request = HttpRequest.newBuilder(URI.create(url() + "/lock/" + operation))
+                    .header("Content-Type", "application/json").POST(HttpRequest.BodyPublishers.ofString(body));
+            var response = HTTP.send(request.build(), HttpResponse.BodyHandlers.ofString());
+            assertEquals(200, response.statusCode(), response.body());
+            return response.body();
+        }
+
+        JsonObject ask(String operation, String key) throws Exception {
+            return Json.parse(post(operation, "{\"key\":\"" + key + "\"}"));
+        }
+    }
+}
