@@ -74,6 +74,9 @@ pub(crate) struct RunOptions {
     /// With --balanced: the directory of another version of the SDK, which must be built
     #[arg(long, value_name = "DIRECTORY", requires = "balanced", value_parser = built_sdk)]
     pub(crate) sdk: Option<PathBuf>,
+    /// With --balanced: the client of another language, as balanced/driven.rs describes it. May be repeated
+    #[arg(long, value_name = "PROGRAM", requires = "balanced")]
+    pub(crate) client: Vec<PathBuf>,
     /// Acquires this many names on one proxy and releases each at once on another, without faults. No key may stay
     #[arg(
         long,

@@ -7,6 +7,7 @@
 mod command;
 mod deployment;
 mod direct;
+mod driven;
 mod faults;
 mod recorder;
 mod relay;
@@ -23,7 +24,7 @@ use std::time::Duration;
 use everlock_testkit::Dice;
 use everlock_testkit::history::Event;
 use everlock_testkit::workload::{self, Client, Mix, Planner, Proxies as _};
-use futures_util::future::{join_all, join5};
+use futures_util::future::{join, join_all, join5};
 use tokio::time::sleep;
 
 pub(crate) use self::command::be_command;
@@ -78,12 +79,13 @@ pub(crate) async fn run(options: RunOptions) -> ExitCode {
     let clients = (0..CLIENTS + GROUPS * GROUP_SIZE).map(|number| run.run_workload(number));
     let commands = (0..COMMANDS).map(|number| run.run_commands(number));
     let holders = (0..direct::HOLDERS).map(|number| run.run_long_holder(number));
+    let driven = run.options.client.iter().map(AsRef::as_ref).enumerate();
     let all = join5(
         run.inject_faults(),
         join_all(clients),
         join_all(commands),
         join_all(holders),
-        run.run_sdk(&folder),
+        join(run.run_sdk(&folder), join_all(driven.map(|program| run.run_driven(program)))),
     );
     tokio::select! {
         _ = Box::pin(all) => {}

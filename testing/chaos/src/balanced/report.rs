@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::Run;
 use super::command::COMMAND;
 use super::deployment::PROXIES;
+use super::driven::{DRIVEN, FIRST};
 use super::recorder::{Counts, FAULTS, RESPONSES, WORKLOAD};
 use super::sdk::SDK;
 use crate::pauses::{Cause, Pause, Shares, Target};
@@ -37,6 +38,9 @@ pub(super) fn judge(run: &Run, from: u64) -> Verdict {
         let of = match *target {
             Target::All => Stopped::All,
             Target::Client(0) => Stopped::Client("sdk".to_owned()),
+            Target::Client(number @ FIRST..) => {
+                Stopped::Client(format!("driven{}-", number - FIRST))
+            }
             Target::Client(number) => Stopped::Client(format!("command{}-", number - 1)),
             Target::Proxy(proxy) => Stopped::Proxy(proxy),
             Target::Server(server) => Stopped::Node(server % run.options.nodes),
@@ -44,7 +48,7 @@ pub(super) fn judge(run: &Run, from: u64) -> Verdict {
         };
         recorder.add(Event::Pause { of, from: time.start, until: time.end });
     }
-    let balanced = ["http", "sdk", "command"].map(str::to_owned).into();
+    let balanced = ["http", "sdk", "command", "driven"].map(str::to_owned).into();
     recorder.add(Event::Proxies { count: PROXIES, balanced });
     let (Review { findings, excused }, counts) = (recorder.with_events(review), recorder.counts());
     print_counts(&counts);
@@ -104,7 +108,7 @@ fn too_little(counts: &Counts, seconds: u64) -> Vec<String> {
 }
 
 fn print_counts(counts: &Counts) {
-    for section in [FAULTS, RESPONSES, WORKLOAD, SDK, COMMAND] {
+    for section in [FAULTS, RESPONSES, WORKLOAD, SDK, COMMAND, DRIVEN] {
         println!("\n{section}:");
         for (action, outcomes) in counts.get(section).into_iter().flatten() {
             let parts: Vec<_> =
