@@ -219,8 +219,14 @@ pub(crate) struct Outcome {
 }
 
 /// Runs the schedule of this seed, in which one rule may be broken.
-#[tokio::main(flavor = "current_thread", start_paused = true)]
-pub(crate) async fn run(seed: u64, without: Option<Rule>, traced: bool) -> Outcome {
+pub(crate) fn run(seed: u64, without: Option<Rule>, traced: bool) -> Outcome {
+    // With a driver for I/O, each step of the time would cost system calls.
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.unwrap().block_on(simulate(seed, without, traced))
+}
+
+async fn simulate(seed: u64, without: Option<Rule>, traced: bool) -> Outcome {
     let terms = Terms::draw(seed);
     let notes = Arc::new(Notes {
         origin: Instant::now(),
