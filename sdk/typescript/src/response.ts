@@ -69,13 +69,14 @@ export function read(operation: Operation, uuid: string | undefined, response: R
   const kind = CLASSES.get(code) ?? CLASSES.get(fallback) ?? UnexpectedResponseError;
   const message = typeof json?.["message"] === "string" ? json["message"] : notFromApi(response);
   const retryAfter = body?.["retryAfter"];
+  const isOfGateway = status === 502 || status === 504;
   throw new kind(code, `${message} (${request})`, {
     status,
     body,
     requestId: headers.get("x-request-id") ?? undefined,
     retryAfterMs: typeof retryAfter === "number" ? retryAfter : retryAfterMs(headers),
-    // Without a quorum, the server itself releases what an acquire has taken.
-    ambiguous: body === undefined || (kind === UnavailableError && (operation !== "acquire" || code === "internal")),
+    // Without a quorum, the server itself releases what an acquire has taken. 502 and 504 are a load balancer's.
+    ambiguous: body === undefined || (kind === UnavailableError && (operation !== "acquire" || code === "internal" || isOfGateway)),
   });
 }
 

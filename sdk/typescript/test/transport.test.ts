@@ -38,6 +38,7 @@ afterEach(async () => {
 });
 
 const HTML = "<html>Web server is returning an unknown error</html>";
+const OF_HAPROXY = '{"acquired":false,"extended":false,"released":false,"code":"unavailable","message":"No response."}';
 const OLD_GRANT = { acquired: true, message: null, config: { uuid: "another", lease: 60_000 }, fencingToken: 1 };
 
 // The server handles the request, but the client does not get its response.
@@ -47,6 +48,8 @@ const LOST: Readonly<Record<string, Fault>> = {
   "520 with HTML": { response: { status: 520, body: HTML } },
   "530 with HTML": { response: { status: 530, body: HTML } },
   "502 with JSON": { response: { status: 502, body: '{"message":"Internal server error"}' } },
+  "502 of HAProxy": { response: { status: 502, body: OF_HAPROXY } },
+  "504 of HAProxy": { response: { status: 504, body: OF_HAPROXY } },
   "200 with HTML": { response: { status: 200, body: HTML } },
   "200 without a body": { response: { status: 200 } },
   "200 with other JSON": { response: { status: 200, body: '{"acquired":true,"extended":"yes"}' } },
