@@ -36,6 +36,8 @@ use crate::observer::Event;
 /// Attempts are deferred for at least this time.
 const DELAY: Duration = Duration::from_millis(5);
 pub(crate) const LONGEST_DELAY: Duration = Duration::from_millis(10);
+/// The turns that the client's other tasks get before due attempts are sent. In an idle client, they take no time.
+const TURNS: usize = 3;
 /// The operation's name for reads and changes of the marker.
 const MARK: &str = "mark";
 
@@ -84,11 +86,19 @@ impl Shared {
         self.node.submit_op(Sealed(op), not_after, sender);
     }
 
+    fn has_due(&self, until: Moment) -> bool {
+        self.deferred.lock().borrow().iter().flatten().any(|(_, it)| it.since <= until)
+    }
+
     /// Sends the deferred attempts when they are due, until none is left.
     async fn send_deferred(self: Arc<Self>) {
         loop {
             tokio::time::sleep(DELAY).await;
             let until = self.environment.clock.now() - DELAY;
+            // A busy client may not have read the other nodes' replies yet. More requests would make it busier.
+            for _ in (0..TURNS).take_while(|_| self.has_due(until)) {
+                tokio::task::yield_now().await;
+            }
             let deferred = self.deferred.lock();
             let mut attempts = deferred.take().unwrap_or_default();
             let due: Vec<_> = attempts.extract_if(.., |_, it| it.since <= until).collect();
