@@ -7,10 +7,6 @@
 -- Replies  granted | unfenced floor | newer number | held ttl value | not-a-lock | queued position length |
 --          queue-full length; and last, whether a new ticket is higher than all before it
 
---include entry.lua
---include revoked.lua
---include cutoff.lua
---include request.lua
 --include tickets.lua
 local call = redis.call
 local value, waiter = ARGV[1], ARGV[5]
@@ -25,6 +21,11 @@ if waiter then
   if ARGV[2] == '0' then return {'queued', ahead, length or call('ZCARD', KEYS[4]), accepted} end
 end
 
+-- Lua creates these functions in each call, and a request that only waits needs none.
+--include entry.lua
+--include revoked.lua
+--include cutoff.lua
+--include request.lua
 local held = redis.pcall('GET', KEYS[1])
 if type(held) == 'table' then return {'not-a-lock', accepted} end
 local lease = ARGV[2]
