@@ -3,6 +3,7 @@ package everlock;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -19,6 +20,7 @@ final class Threads {
     /** Runs the application's actions, so that a slow one delays neither a renewal nor another action. */
     static final Executor ACTIONS = Executors.newCachedThreadPool(named("action"));
     private static final ScheduledThreadPoolExecutor TIMER = idling(new ScheduledThreadPoolExecutor(1, named("timer")));
+    private static volatile Future<?> first = CompletableFuture.completedFuture(null);
 
     static {
         TIMER.setRemoveOnCancelPolicy(true);
@@ -29,6 +31,10 @@ final class Threads {
 
     /** The task must not block. */
     static Future<?> after(long millis, Runnable task) {
+        // A new first task wakes the timer's thread. Most tasks are cancelled at once, so an empty one stays ahead.
+        if (first.isDone()) {
+            first = TIMER.schedule(() -> null, 500, MILLISECONDS);
+        }
         return TIMER.schedule(task, millis, MILLISECONDS);
     }
 

@@ -8,9 +8,12 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
 
 /** Sends single requests. If a proxy fails, later requests go to the next one. Times are in milliseconds. */
@@ -18,16 +21,21 @@ final class Transport {
     /** A response must arrive within this time, besides the wait for the lock. */
     static final long RESPONSE_TIMEOUT = 10_000;
 
-    private final List<String> urls;
+    private final List<Map<String, URI>> urls;
     private final String apiKey;
     private final HttpClient http;
     private final AtomicInteger current = new AtomicInteger();
 
     Transport(List<String> urls, String apiKey, SSLContext sslContext) {
-        this.urls = urls;
+        this.urls = urls.stream().map(Transport::routes).toList();
         this.apiKey = apiKey;
         var builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).executor(Threads.HTTP);
         this.http = (sslContext == null ? builder : builder.sslContext(sslContext)).build();
+    }
+
+    private static Map<String, URI> routes(String url) {
+        URI base = URI.create(url + "/lock/");
+        return Stream.of("acquire", "extend", "release").collect(Collectors.toMap(name -> name, base::resolve));
     }
 
     int proxies() {
@@ -77,7 +85,7 @@ final class Transport {
             this.operation = operation;
             this.uuid = Json.text(fields, "uuid");
             this.timeout = timeout;
-            var builder = HttpRequest.newBuilder(URI.create(urls.get(index) + "/lock/" + operation))
+            var builder = HttpRequest.newBuilder(urls.get(index).get(operation))
                     .timeout(Duration.ofMillis(timeout))
                     .header("Content-Type", "application/json")
                     .POST(HttpRequest.BodyPublishers.ofString(fields.toString()));
