@@ -9,7 +9,7 @@
 
 --include tickets.lua
 local call = redis.call
-local value, waiter = ARGV[1], ARGV[5]
+local waiter = ARGV[5]
 local ahead, length, accepted = 0, 0, 0
 
 local clock = call('TIME')
@@ -28,7 +28,7 @@ end
 --include request.lua
 local held = redis.pcall('GET', KEYS[1])
 if type(held) == 'table' then return {'not-a-lock', accepted} end
-local lease = ARGV[2]
+local value, lease = ARGV[1], ARGV[2]
 local present = held and owner_in(held) == owner_in(value) and entry(held)
 local is_own, asked = present, present and entry(value)
 if is_own and is_revoked(KEYS[2], KEYS[1], present.owner, present.since) then
