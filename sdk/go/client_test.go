@@ -146,6 +146,22 @@ func TestAHolderOutlivesTheRestartOfItsOnlyServer(t *testing.T) {
 	is(t, lock.Unlock(t.Context()), nil)
 }
 
+func TestSlowRenewalsCount(t *testing.T) {
+	t.Parallel()
+	slow := func(r *http.Request) (*http.Response, error) {
+		if r.URL.Path == "/lock/extend" {
+			time.Sleep(5500 * time.Millisecond)
+		}
+		return http.DefaultTransport.RoundTrip(r)
+	}
+	urls := []string{startCluster(t, 1).startProxy(t).url()}
+	client, err := everlock.New(everlock.Config{URLs: urls, Transport: roundTripper(slow)})
+	is(t, err, nil)
+	lock := take(t, client, "a", everlock.Lease(15*time.Second))
+	time.Sleep(16 * time.Second)
+	is(t, lock.Unlock(t.Context()), nil)
+}
+
 func TestAPIKeys(t *testing.T) {
 	t.Parallel()
 	secrets := filepath.Join(t.TempDir(), "secrets")

@@ -32,11 +32,17 @@ type Lock struct {
 	unlock   sync.Once
 	unlocked error
 
-	mu                    sync.Mutex
-	timer                 *time.Timer
-	validUntil, renewAt   time.Time
-	isRenewing, isRevoked bool
-	failure               error // why the last renewal has not succeeded
+	mu                  sync.Mutex
+	timer               *time.Timer
+	validUntil, renewAt time.Time
+	pending             *renewal // the latest one, until it fails or any succeeds
+	isRevoked           bool
+	failure             error // why the last renewal has not succeeded
+}
+
+type renewal struct {
+	proxy      int32
+	validUntil time.Time
 }
 
 func newLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
@@ -125,27 +131,30 @@ func (l *Lock) tick() {
 	}
 	next := min(left, checkEvery)
 	switch due := until(l.renewAt); {
-	case l.isRenewing:
 	case time.Since(l.since) >= l.wish.maxHold:
 		l.failure = errors.New("MaxHold is over")
 	case due > 0:
 		next = min(next, due)
 	default:
-		l.isRenewing = true
-		go l.renew(l.validUntil)
+		// A slow renewal may still succeed. So it goes on, beside one on the next proxy.
+		if l.pending != nil {
+			l.client.avoid(l.pending.proxy)
+		}
+		slow := min(max(left/3, 2*minPause), responseTimeout)
+		l.pending, l.renewAt = &renewal{l.client.current.Load(), l.validUntil}, time.Now().Add(slow)
+		next = min(next, slow)
+		go l.renew(l.pending)
 	}
 	l.timer.Reset(next)
 }
 
-func (l *Lock) renew(validUntil time.Time) {
+func (l *Lock) renew(own *renewal) {
 	defer l.tick()
-	fields, sent, left := l.wish.held(), time.Now(), until(validUntil)
-	fields.Lease, fields.ValidFor, fields.Receipt = l.wish.Lease, left.Milliseconds(), l.grant.Receipt
-	// The other half is for another proxy.
-	r := l.client.post(l.ctx, "extend", fields, min(max(left/2, 5*minPause), responseTimeout))
+	fields, sent, left := l.wish.held(), time.Now(), until(own.validUntil)
+	fields.Lease, fields.ValidFor, fields.Receipt = l.wish.Lease, max(left.Milliseconds(), 1), l.grant.Receipt
+	r := l.client.post(l.ctx, "extend", fields, min(left, responseTimeout))
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.isRenewing = false
 	switch left = l.remaining(); {
 	case left == 0: // A late success does not bring it back.
 	case r.err == nil:
@@ -153,17 +162,19 @@ func (l *Lock) renew(validUntil time.Time) {
 	case r.isGone():
 		l.isRevoked = r.Code == "revoked"
 		l.lose(r.err.Error())
-	default:
-		l.failure, l.renewAt = r.err, sent.Add(min(max(left/8, minPause), maxPause))
+	case l.pending == own:
+		l.pending, l.failure, l.renewAt = nil, r.err, sent.Add(min(max(left/8, minPause), maxPause))
 	}
 }
 
 // The callers of the following methods hold the mutex.
 
 func (l *Lock) accept(r *reply) {
-	// A minimum hold makes the validity longer, but must not put off the next renewal.
-	l.validUntil = r.validUntil.Add(-max(until(r.validUntil)-l.wish.lease, 0))
-	l.renewAt, l.failure = l.validUntil.Add(-l.wish.lease*2/3), nil
+	// No more than a lease counts, and responses may arrive out of order.
+	if end := r.validUntil.Add(-max(until(r.validUntil)-l.wish.lease, 0)); end.After(l.validUntil) {
+		l.validUntil, l.renewAt = end, end.Add(-l.wish.lease*2/3)
+		l.pending, l.failure = nil, nil
+	}
 }
 
 func (l *Lock) remaining() time.Duration {

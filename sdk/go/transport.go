@@ -105,10 +105,13 @@ func (c *Client) post(ctx context.Context, operation string, fields request, tim
 		r.body, r.err = body{}, fmt.Errorf("%s answers with status %d, but not as everlock: check URLs", url, r.status)
 	}
 	if r.isUnknown() && !errors.Is(ctx.Err(), context.Canceled) {
-		c.current.CompareAndSwap(index, (index+1)%int32(len(c.urls)))
+		c.avoid(index)
 	}
 	return r
 }
+
+// avoid moves on from a proxy, unless another request has done so.
+func (c *Client) avoid(index int32) { c.current.CompareAndSwap(index, (index+1)%int32(len(c.urls))) }
 
 func (c *Client) exchange(ctx context.Context, url string, fields request, r *reply) error {
 	text, err := json.Marshal(fields)

@@ -38,9 +38,14 @@ public final class Held implements AutoCloseable {
     private Moment renewAt;
     private Future<?> timer = CompletableFuture.completedFuture(null);
     private Future<?> renewal = timer;
+    /** The latest renewal, until it fails or any succeeds. */
+    private Renewal pending;
     private String failure;
     private boolean isRevoked;
     private boolean isClosed;
+
+    private record Renewal(int proxy, Moment sent) {
+    }
 
     private Held(Everlock client, JsonObject request, JsonObject grant, long maxHold, Moment end) {
         this.client = client;
@@ -137,16 +142,16 @@ public final class Held implements AutoCloseable {
 
     /** Ends the renewals. Returns false if that has been done before. */
     private boolean stop() {
-        Future<?> pending;
+        Future<?> latest;
         synchronized (state) {
             if (isClosed) {
                 return false;
             }
             isClosed = true;
             timer.cancel(false);
-            pending = renewal;
+            latest = renewal;
         }
-        pending.cancel(false);
+        latest.cancel(false);
         return true;
     }
 
@@ -182,22 +187,26 @@ public final class Held implements AutoCloseable {
     private JsonObject extension() {
         JsonObject fields = Json.held(request, Json.number(request, "minHold"));
         fields.addProperty("lease", end == null ? lease : Math.min(lease, Math.max(end.left(), Lock.MIN_LEASE)));
-        fields.addProperty("validFor", left());
+        fields.addProperty("validFor", Math.max(left(), 1));
         fields.add("receipt", grant.get("receipt"));
         return fields;
     }
 
     private void renew(long left) {
-        renewAt = null;
-        Moment sent = Moment.now();
-        // The other half is for another proxy.
-        long timeout = Math.min(Math.max(left / 2, 5 * MIN_PAUSE), Transport.RESPONSE_TIMEOUT);
+        // A slow renewal may still succeed. So it goes on, beside one on the next proxy.
+        if (pending != null) {
+            client.transport().avoid(pending.proxy);
+        }
+        var own = new Renewal(client.transport().current(), Moment.now());
+        long timeout = Math.min(left, Transport.RESPONSE_TIMEOUT);
+        pending = own;
+        renewAt = own.sent.plus(Math.max(timeout / 3, 2 * MIN_PAUSE));
         CompletableFuture<Reply> reply = client.transport().postAsync("extend", extension(), timeout);
         renewal = reply;
-        reply.thenAccept(result -> renewed(result, sent));
+        reply.thenAccept(result -> renewed(result, own));
     }
 
-    private void renewed(Reply reply, Moment sent) {
+    private void renewed(Reply reply, Renewal own) {
         synchronized (state) {
             long left = left();
             if (left == 0) {
@@ -209,17 +218,20 @@ public final class Held implements AutoCloseable {
             } else if (reply.isGone()) {
                 isRevoked = reply.is("revoked");
                 lost.complete(reply.failure());
-            } else {
+            } else if (pending == own) {
+                pending = null;
                 failure = reply.failure();
-                renewAt = sent.plus(Math.min(Math.max(left / 8, MIN_PAUSE), MAX_PAUSE));
+                renewAt = own.sent.plus(Math.min(Math.max(left / 8, MIN_PAUSE), MAX_PAUSE));
             }
             tick();
         }
     }
 
     private void accept(Reply reply) {
-        // A minimum hold makes the validity longer, but must not put off the next renewal.
-        validUntil = reply.validUntil().plus(-Math.max(reply.validUntil().left() - lease, 0));
+        // No more than a lease counts, and responses may arrive out of order.
+        Moment until = reply.validUntil().plus(-Math.max(reply.validUntil().left() - lease, 0));
+        validUntil = validUntil == null || until.left() > validUntil.left() ? until : validUntil;
+        pending = null;
         boolean isLast = end != null && end.left() <= lease;
         renewAt = isLast ? null : validUntil.plus(-lease * 2 / 3);
         failure = isLast ? "lockAtMostFor is over" : "no renewal has succeeded in time";

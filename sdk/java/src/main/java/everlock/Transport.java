@@ -42,6 +42,15 @@ final class Transport {
         return urls.size();
     }
 
+    int current() {
+        return current.get();
+    }
+
+    /** Moves on from a proxy, unless another request has done so. */
+    void avoid(int index) {
+        current.compareAndSet(index, (index + 1) % urls.size());
+    }
+
     Reply post(String operation, JsonObject fields, long timeout) throws InterruptedException {
         var exchange = new Exchange(operation, fields, timeout);
         try {
@@ -105,7 +114,7 @@ final class Transport {
 
         private void end(Reply result) {
             if (result.isUnknown()) {
-                current.compareAndSet(index, (index + 1) % urls.size());
+                avoid(index);
             }
             reply.complete(result);
         }

@@ -94,6 +94,32 @@ class ClientTest {
     }
 
     @Test
+    void slowRenewalsCount() throws Exception {
+        var relay = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+        try (var servers = new Servers(1)) {
+            var proxy = servers.proxy();
+            relay.createContext("/", exchange -> inThread(() -> {
+                String operation = exchange.getRequestURI().getPath().split("/")[2];
+                String answer = proxy.post(operation, new String(exchange.getRequestBody().readAllBytes(), UTF_8));
+                Thread.sleep(operation.equals("extend") ? 5_500 : 0);
+                try (exchange) {
+                    exchange.sendResponseHeaders(200, 0);
+                    exchange.getResponseBody().write(answer.getBytes(UTF_8));
+                }
+                return null;
+            }));
+            relay.start();
+            Everlock locks = Everlock.builder().urls("http://127.0.0.1:" + relay.getAddress().getPort()).build();
+            try (Held held = locks.mutex("a").lease(Duration.ofSeconds(15)).acquire()) {
+                Thread.sleep(16_000);
+                assertTrue(held.isValid());
+            }
+        } finally {
+            relay.stop(0);
+        }
+    }
+
+    @Test
     void apiKeys(@TempDir Path folder) throws Exception {
         String flag = "--api-key-secret-file=" + Files.writeString(folder.resolve("a"), "0123456789abcdef".repeat(4));
         String key = Servers.run(Servers.PROGRAM, "keys", "issue", "--identity=acme", flag);
