@@ -78,7 +78,7 @@ fn cases() -> Vec<Case> {
             [640, 2_240],
             // Each lock has its own plain commands. This costs the client more than one script call for
             // many locks, and the nodes less.
-            130_000,
+            120_000,
             Of::This(many),
         ),
         case("a server, a cycle", [200, 700], 65_619, Of::Node(1)),
