@@ -250,6 +250,10 @@ impl LockClient {
         Ok(extended)
     }
 
+    pub(super) const fn uses_proxy(&self) -> bool {
+        matches!(self.server, Server::Proxy(_))
+    }
+
     /// Adds time to the lease. A repetition adds the time again.
     pub(super) async fn extend_by(&self, by: Duration, within: Duration) -> Result<Extended> {
         match &self.server {

@@ -3,6 +3,7 @@
 //! Invariant: the command starts under a valid lock, and `supervise` ends it before the lock expires.
 
 mod descendants;
+mod held;
 mod job;
 mod leftovers;
 mod link;
@@ -22,8 +23,9 @@ use everlock::cluster::LONGEST_MAX_LEASE;
 use everlock::config::MAX_MIN_HOLD;
 use everlock::{Error, OwnerId};
 
+use self::held::HeldLock;
 use self::processes::Program;
-use self::supervise::{HeldLock, supervise};
+use self::supervise::supervise;
 pub(super) use self::warden::{STAGE, WARDEN, run as warden, stage};
 use super::client::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, Options, Owner, RetryArgs, note};
 use super::nesting;

@@ -4,147 +4,22 @@
 //! remaining validity is `kill_after`, and SIGKILL when the validity ends. After a signal, the lock is kept
 //! until all of them have ended.
 
-use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
-use std::pin::Pin;
 use std::process::ExitStatus;
-use std::task::Poll;
 use std::time::Duration;
 
-use everlock::LossReason;
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock::renewing::{Renewal, Renewed};
 use rustix::process::Signal;
 
+use super::held::HeldLock;
 use super::job::Job;
 use super::leftovers::Leftovers;
 use super::processes::{Processes, Program, TERMINATE};
 use super::warden::{KILL_EVERY, KILLED_WITHIN, READ_CLOCK_EVERY};
-use crate::cli::client::{Acquired, LockClient};
 use crate::cli::output::{Failure, Result};
 use crate::cli::signals::{ENDING, OF_COMMAND, Signals};
-use crate::config::shown;
 
 /// After a longer time between two readings, everlock or the machine was suspended.
 const SUSPENDED: Duration = Duration::from_secs(1);
-
-/// The longest timeout of a renewal, which is also at most half of the remaining validity. The next
-/// renewal may reach another proxy behind the load balancer.
-const LONGEST_RENEWAL: Duration = Duration::from_secs(3);
-/// The command is ended `kill_after` before the end of the validity. The lock is renewed this often within the rest of
-/// the lease, so that an outage may take most of it.
-const RENEWALS: u32 = 5;
-/// After a failure, it is tried this often within that time.
-const RETRIES: u32 = 40;
-/// How long the release waits for a renewal in progress.
-const FINISH_RENEWAL_WITHIN: Duration = Duration::from_millis(500);
-
-/// A lock that is renewed while its command runs. Its validity follows from the last successful renewal. A
-/// failed renewal does not end it, and a renewal that succeeds after its end does not restore it.
-pub(super) struct HeldLock<'a> {
-    client: &'a LockClient,
-    lease: Duration,
-    min_hold: Duration,
-    /// `--max-hold`, and its end.
-    max_hold: Option<(Duration, Moment)>,
-    renewal: Renewal,
-    /// The failure of the last renewal.
-    failure: RefCell<Option<Failure>>,
-    is_renewing: Cell<bool>,
-    has_started: Cell<bool>,
-}
-
-impl<'a> HeldLock<'a> {
-    pub(super) fn new(
-        client: &'a LockClient,
-        acquired: &Acquired,
-        max_hold: Option<Duration>,
-        kill_after: Duration,
-    ) -> Self {
-        let max_hold = max_hold.map(|time| (time, SystemClock.now() + time));
-        // The first lease may cover a minimum hold. That must not delay the news of a revocation or a loss.
-        let usable = acquired.lease.saturating_sub(kill_after);
-        let renewal = Renewal::new(acquired.valid_until)
-            .not_after(max_hold.map(|(_, end)| end))
-            .interval(usable / RENEWALS)
-            .retry_within(usable / RETRIES);
-        Self {
-            client,
-            lease: acquired.lease,
-            min_hold: acquired.min_hold,
-            max_hold,
-            renewal,
-            failure: RefCell::default(),
-            is_renewing: Cell::new(false),
-            has_started: Cell::new(false),
-        }
-    }
-
-    fn valid_until(&self) -> Moment {
-        self.renewal.valid_until()
-    }
-
-    /// Whether the command was started.
-    pub(super) fn has_started(&self) -> bool {
-        self.has_started.get()
-    }
-
-    /// Whether the last renewal has found the lock revoked.
-    pub(super) fn is_revoked(&self) -> bool {
-        self.failure.borrow().as_ref().is_some_and(|it| it.code() == "revoked")
-    }
-
-    /// Renews the lock until it is lost.
-    async fn until_lost(&self) -> LossReason {
-        self.renewal.until_lost(&SystemClock, || self.renew()).await
-    }
-
-    async fn renew(&self) -> Renewed {
-        let end = self.valid_until();
-        let within = LONGEST_RENEWAL.min(end.saturating_since(SystemClock.now()) / 2);
-        self.is_renewing.set(true);
-        let extended = self.client.renew(self.lease, self.min_hold, Some(end), within).await;
-        self.is_renewing.set(false);
-        let renewed = match &extended {
-            Ok(extended) => Renewed::Until(extended.valid_until),
-            Err(failure) if failure.is_not_held() => Renewed::Gone,
-            Err(_) => Renewed::Unknown,
-        };
-        self.failure.replace(extended.err());
-        renewed
-    }
-
-    /// Gives a renewal in progress a moment to end, so that the release follows it and names its step.
-    async fn finish_renewal(&self, mut renewing: Pin<&mut impl Future<Output = LossReason>>) {
-        let finished = poll_fn(|context| {
-            let waits = self.is_renewing.get()
-                && renewing.as_mut().poll(context).is_pending()
-                && self.is_renewing.get();
-            if waits { Poll::Pending } else { Poll::Ready(()) }
-        });
-        let _ = tokio::time::timeout(FINISH_RENEWAL_WITHIN, finished).await;
-    }
-
-    /// The reason to end the command now, if there is one. Ending it takes up to `kill_after`.
-    fn why_to_stop(&self, kill_after: Duration, lost: Option<LossReason>) -> Option<String> {
-        let now = SystemClock.now();
-        let why = if lost == Some(LossReason::Gone) {
-            let why = if self.is_revoked() { "it was revoked" } else { "it is not held any more" };
-            return Some(why.to_owned());
-        } else if let Some((time, _)) = self.max_hold.filter(|(_, end)| now >= *end) {
-            return Some(format!("it was held for --max-hold, {}", shown(time)));
-        } else if now >= self.valid_until() {
-            "its validity ended"
-        } else if now + kill_after >= self.valid_until() {
-            "it can't be renewed"
-        } else {
-            return None;
-        };
-        let failure = self.failure.borrow();
-        let cause = failure.as_ref().map(|failure| format!(" ({failure})"));
-        Some(format!("{why}{}", cause.unwrap_or_default()))
-    }
-}
 
 /// Runs the command, and ends it if the lock is lost. Dropping the future kills the command.
 pub(super) async fn supervise(
@@ -168,7 +43,7 @@ pub(super) async fn supervise(
             reason = &mut renewing, if lost.is_none() => lost = Some(reason),
         }
     };
-    held.has_started.set(true);
+    held.note_start();
     let (mut was_signalled, mut was_terminated, mut leftovers) = (false, false, None);
     let grace = kill_after;
     let (mut checked, mut renews_until) = (SystemClock.now(), Moment::default());

@@ -1,5 +1,6 @@
 //! Hazard: a late request affects a later acquisition, or a release misses a renewal whose response was lost.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use everlock_testkit::{ProcessUnderTest, TempDir, eventually};
@@ -92,4 +93,19 @@ async fn a_lock_is_released_after_a_renewal_without_a_response() {
     );
     assert_eq!(named.seen("release")[0].response["code"], "step_outdated");
     assert_eq!(unnamed.seen("release").len(), 1);
+}
+
+#[tokio::test]
+async fn a_job_outlives_two_renewals_without_a_response() {
+    let (proxy, renewals) = (Local::start(&[]).await, AtomicUsize::new(0));
+    let decide = move |it: &Exchange| {
+        let hangs = it.operation == "extend" && renewals.fetch_add(1, Ordering::Relaxed) < 2;
+        if hangs { Fate::Withheld } else { Fate::Passed }
+    };
+    let relay = Relay::start(proxy.addr, &[], decide).await;
+    let line = format!("lock k --lease 6s --base-url {} -- sleep 5", relay.url);
+    let mut process = ProcessUnderTest::spawn(BINARY, &words(&line), &[]);
+    let status = process.wait_exit(SOON + Duration::from_secs(5)).await;
+    assert!(status.success(), "{}", process.output());
+    assert_eq!(proxy.client().try_acquire("k", "other").await.status, 200);
 }
