@@ -29,6 +29,7 @@ pub(crate) use opening::{Group, Opener};
 pub use options::{InitOptions, Limits};
 pub use overview::{NodeOverview, Overview, Recovery};
 pub use placement::{Placement, Primary, SlotMove, SlotNode};
+pub(crate) use rebuild::witness::Peers;
 pub(crate) use slot_groups::SlotGroups;
 pub use status::{NodeStatus, is_ready};
 pub use upgrade::{FORMAT, NEWEST_FORMAT, NodeUpgrade, Upgrade};

@@ -4,6 +4,7 @@ pub(crate) mod copies;
 pub(crate) mod extend;
 pub(crate) mod leftover;
 pub(crate) mod machine;
+pub(crate) mod missed;
 pub(crate) mod receipt;
 pub(crate) mod refill;
 pub(crate) mod release;

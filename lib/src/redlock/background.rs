@@ -3,5 +3,7 @@
 pub(crate) mod cleanup;
 pub(crate) mod copies;
 pub(crate) mod leftovers;
+mod missed;
 pub(crate) mod overdue;
+mod sweep;
 pub(crate) mod upkeep;

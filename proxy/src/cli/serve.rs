@@ -100,6 +100,7 @@ async fn serve(mut settings: Settings) -> Result<ExitCode> {
     };
     let (prefix, limits) = (&settings.global_prefix, settings.limits.clone());
     let app = App::new(redlock, prefix, limits, authenticator, recorders);
+    app.redlock.sweep_leftovers(&app.start_of_keys());
     let admin = admin.zip(AdminState::new(&app, &settings));
     let admin = admin.and_then(|(listener, state)| optional(admin::start(listener, state)));
     let stopped = async move {

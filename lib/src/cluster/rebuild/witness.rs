@@ -54,13 +54,13 @@ impl Rebuild<'_> {
     }
 }
 
-/// The nodes that a rebuild or a move reads.
-pub(in crate::cluster) struct Peers<'a> {
-    pub(in crate::cluster) clients: Vec<RecoveryClient<'a>>,
+/// The nodes that are read, such as by a rebuild or a move.
+pub(crate) struct Peers<'a> {
+    pub(crate) clients: Vec<RecoveryClient<'a>>,
     /// The number of all nodes of their cluster.
-    pub(in crate::cluster) nodes: usize,
+    pub(crate) nodes: usize,
     /// The node that is rebuilt. Releases since its loss have left their tombstones there.
-    pub(in crate::cluster) target: Option<RecoveryClient<'a>>,
+    pub(crate) target: Option<RecoveryClient<'a>>,
 }
 
 /// The index of a peer that has failed, with its fault.
@@ -68,10 +68,7 @@ type Failed = (usize, Fault);
 
 impl Peers<'_> {
     /// Reads one witness of each lock.
-    pub(in crate::cluster) async fn witness(
-        &self,
-        names: &Arc<[Resource]>,
-    ) -> Result<Vec<Witness>, Failed> {
+    pub(crate) async fn witness(&self, names: &Arc<[Resource]>) -> Result<Vec<Witness>, Failed> {
         let all = self.read_peers(names).await?;
         let of_lock = |index: usize| all.iter().map(|locks| locks[index].as_ref()).collect();
         let locks: Vec<Values<'_>> = (0..names.len()).map(of_lock).collect();

@@ -21,6 +21,7 @@ use smallvec::SmallVec;
 use self::round::{Round, verdict};
 use super::leftover::may_be_raised;
 use super::machine::{Client, Confirmation, Effect, Late, Machine, Request, Wait};
+use super::missed::Missed;
 use super::receipt::Acquisition;
 use super::refill::{Refill, to_fill};
 use super::release::Bounds;
@@ -258,6 +259,9 @@ impl Extend {
         };
         if why != HoldOutcome::Done {
             self.effects.extend(may_be_raised(round.replies.votes()).then_some(Effect::FindRaised));
+            if why == HoldOutcome::Unavailable {
+                self.effects.extend(Missed::by_rivals(&round.replies).map(Effect::PassOnReleases));
+            }
             return Outcome::Failed { why, replies: round.replies.into() };
         }
         let mut time = confirmed_for(round.replies.counted(), client.nodes()).unwrap_or_default();
@@ -339,6 +343,8 @@ impl Machine for Extend {
         let present = client.number();
         let step = self.step.map_or(0, |step| Bounds::of_step(step, present).first);
         let number = present.max(step).max(self.floor);
+        // The extension is a step of its own, so that a release with the last one is outdated.
+        let number = number + u64::from(client.step() == Some(number));
         (self.rounds, self.number, self.started) = (self.rounds + 1, number, now);
         self.unread.clear();
         let op = match &self.state {

@@ -4,11 +4,14 @@
 //! the release was so late that a rebuild has copied the value. The next rebuild would put it on a quorum, where it looks
 //! like a held lock.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{Hold, Op};
 use crate::core::quorum::hold_outcome::Counts;
+use crate::core::rebuild::StoredLock;
+use crate::core::rebuild::tombstone::holders;
 use crate::core::stored::codes::StoredOwner;
 use crate::core::time::Moment;
 use crate::core::vote::{Reply, Vote, majority};
@@ -95,6 +98,18 @@ impl Leftover {
             _ => return None,
         };
         Some(Self { lock: lock.clone(), owner: owner.clone(), entry })
+    }
+
+    /// The owners on a minority of the nodes, by the `values` of all nodes. Those with a number from `before` on are
+    /// left out, since their requests may be under way.
+    pub(crate) fn among(lock: &Resource, values: &[Option<&StoredLock>], before: u64) -> Vec<Self> {
+        let mut owners: BTreeMap<_, (usize, u64)> = BTreeMap::new();
+        for (holder, entry) in values.iter().flatten().flat_map(|value| holders(value)) {
+            let (nodes, highest) = owners.entry(holder).or_default();
+            (*nodes, *highest) = (*nodes + 1, entry.number().max(*highest));
+        }
+        owners.retain(|_, (nodes, highest)| *nodes < majority(values.len()) && *highest < before);
+        owners.keys().filter_map(|holder| Self::of_end(&holder.release(lock, before))).collect()
     }
 
     pub(crate) fn inspect(&self) -> Op {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::leftover::Leftover;
+use super::missed::Missed;
 use super::receipt::Acquisition;
 use crate::core::op::{Hold, Op};
 use crate::core::quorum::replies::{Details, Replies};
@@ -141,6 +142,8 @@ pub(crate) enum Effect {
     FindLeftover(Leftover, Vote),
     /// The same for a value whose number the operation [may have raised](super::leftover::may_be_raised).
     FindRaised,
+    /// Sends nodes the releases that they have missed.
+    PassOnReleases(Missed),
     /// Sets the token clock beyond this number.
     PassNumber(u64),
     /// Sets it beyond the cutoffs, by the nodes' time in a round that `started` then.

@@ -174,6 +174,12 @@ fn a_renewal_with_a_step_takes_one_round() {
 }
 
 #[test]
+fn a_renewal_is_a_new_step_although_its_clock_is_behind() {
+    let story = "extend at 21 if begun by 20: extended, extended, silent";
+    assert_eq!(extended(&mut renewal(caller(3, Some(20))), story), Ok(21));
+}
+
+#[test]
 fn a_renewal_leaves_the_next_acquisition_of_its_owner_alone() {
     let story = "
         extend at 10 if begun by 5: newer 7, newer 7, free

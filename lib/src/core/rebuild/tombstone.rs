@@ -114,7 +114,8 @@ fn of_whole(lock: &StoredLock) -> Option<(Holder<'_>, Entry)> {
     (!lock.may_have_shares()).then_some((Holder::of_lock(owner), entry))
 }
 
-fn holders(lock: &StoredLock) -> impl Iterator<Item = (Holder<'_>, Entry)> {
+/// The owners of a value or of its entries.
+pub(crate) fn holders(lock: &StoredLock) -> impl Iterator<Item = (Holder<'_>, Entry)> {
     lock.shares.iter().flatten().map(of_share).chain(of_whole(lock))
 }
 

@@ -83,6 +83,36 @@ async fn a_holder_survives_a_rebuild_beside_the_lock_that_was_released_before() 
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_survives_a_dead_node_beside_the_lock_that_was_released_before() {
+    let (cluster, client) = real(3).await;
+    let on = (cluster.servers(), "");
+    let grants = join_all(conflicts().map(|lock| after_missed_release(&client, on, lock))).await;
+    cluster.kill(1);
+    for grant in &grants {
+        let is_extended = async || client.extend(grant, MINUTE).await.is_ok();
+        assert!(eventually(SLOW_STEP, is_extended).await, "{}", grant.resource().as_str());
+        assert_contended(&client.acquire(grant.resource(), once()).await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_acquire_does_not_adopt_the_lock_that_its_owner_has_released() {
+    for kind in [once(), once().permits(1)] {
+        let (cluster, client) = real(3).await;
+        let kind = kind.owner(OwnerId::new("again").unwrap());
+        let released = renewed(&client, (cluster.servers(), ""), "r", kind.clone()).await;
+        copy_keys(&cluster[0], "r", "saved");
+        client.release(&released).await.unwrap();
+        assert!(eventually(SLOW_STEP, async || cluster[0].get("r").is_none()).await);
+        cluster.kill(1);
+        copy_keys(&cluster[0], "saved", "r");
+        let _grant = client.acquire("r", kind.lease(MINUTE).retries(20)).await.unwrap();
+        // An adoption would keep the longer lease.
+        assert!(cluster[0].ttl_ms("r") <= 61_000);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn memory_nodes_leave_tombstones_too() {
     for (name, first, next) in conflicts() {

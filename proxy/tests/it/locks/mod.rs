@@ -24,6 +24,7 @@ mod renewals;
 mod scenarios;
 mod steps;
 mod stuck;
+mod sweep;
 mod terminal;
 
 use std::path::{Path, PathBuf};
