@@ -12,6 +12,7 @@ use everlock::renewing::{Renewal, Renewed};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
+use super::warden::READ_CLOCK_EVERY;
 use crate::cli::client::{Acquired, LockClient};
 use crate::cli::output::Failure;
 use crate::config::shown;
@@ -37,6 +38,8 @@ pub(super) struct HeldLock<'a> {
     renewal: Renewal,
     /// The time between renewals.
     interval: Duration,
+    /// The time of the next one. It counts from the last request, since a slow response leaves less of the lease.
+    due: Cell<Moment>,
     /// The failure of the last renewal.
     failure: RefCell<Option<Failure>>,
     is_renewing: Cell<bool>,
@@ -56,8 +59,10 @@ impl<'a> HeldLock<'a> {
         let interval = usable / RENEWALS;
         let renewal = Renewal::new(acquired.valid_until)
             .not_after(max_hold.map(|(_, end)| end))
-            .interval(interval)
+            .interval(Duration::ZERO)
             .retry_within(usable / RETRIES);
+        let now = SystemClock.now();
+        let used = acquired.lease.saturating_sub(acquired.valid_until.saturating_since(now));
         Self {
             client,
             lease: acquired.lease,
@@ -65,6 +70,7 @@ impl<'a> HeldLock<'a> {
             max_hold,
             renewal,
             interval,
+            due: Cell::new(now + interval.saturating_sub(used)),
             failure: RefCell::default(),
             is_renewing: Cell::new(false),
             has_started: Cell::new(false),
@@ -97,6 +103,7 @@ impl<'a> HeldLock<'a> {
     /// A proxy that hangs must not use up the time. So a slow request stays open, while the next one may reach another
     /// proxy behind the load balancer.
     async fn renew(&self) -> Renewed {
+        self.until_due().await;
         self.is_renewing.set(true);
         let mut open = FuturesUnordered::from_iter([self.request()]);
         let mut next = pin!(tokio::time::sleep(self.interval));
@@ -117,12 +124,24 @@ impl<'a> HeldLock<'a> {
         renewed
     }
 
+    /// Timers don't run while the machine is suspended, so this reads the clock.
+    async fn until_due(&self) {
+        let left = || self.due.get().saturating_since(SystemClock.now());
+        while !left().is_zero() {
+            tokio::time::sleep(left().min(READ_CLOCK_EVERY)).await;
+        }
+    }
+
     async fn request(&self) -> Renewed {
-        let end = self.valid_until();
-        let within = LONGEST_RENEWAL.min(end.saturating_since(SystemClock.now()) / 2);
+        let (sent, end) = (SystemClock.now(), self.valid_until());
+        let within = LONGEST_RENEWAL.min(end.saturating_since(sent) / 2);
         let extended = self.client.renew(self.lease, self.min_hold, Some(end), within).await;
         let renewed = match &extended {
-            Ok(extended) => Renewed::Until(extended.valid_until),
+            Ok(extended) => {
+                let validity = extended.valid_until.saturating_since(sent);
+                self.due.set(sent + self.interval.min(validity / 2));
+                Renewed::Until(extended.valid_until)
+            }
             Err(failure) if failure.is_not_held() => Renewed::Gone,
             Err(_) => Renewed::Unknown,
         };

@@ -109,3 +109,16 @@ async fn a_job_outlives_two_renewals_without_a_response() {
     assert!(status.success(), "{}", process.output());
     assert_eq!(proxy.client().try_acquire("k", "other").await.status, 200);
 }
+
+#[tokio::test]
+async fn a_job_renews_at_once_after_a_late_grant() {
+    let proxy = Local::start(&[]).await;
+    // Less than the 2 s between renewals is left until the command would be ended.
+    let late = Fate::Delayed(Duration::from_secs(8));
+    let decide = move |it: &Exchange| if it.operation == "acquire" { late } else { Fate::Passed };
+    let relay = Relay::start(proxy.addr, &[], decide).await;
+    let line = format!("lock k --base-url {} -- sleep 3", relay.url);
+    let mut process = ProcessUnderTest::spawn(BINARY, &words(&line), &[]);
+    let status = process.wait_exit(SOON + Duration::from_secs(11)).await;
+    assert!(status.success(), "{}", process.output());
+}

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
@@ -23,6 +24,7 @@ pub(super) enum Fate {
     Replaced,
     /// The client gets no response.
     Withheld,
+    Delayed(Duration),
 }
 
 /// A request that the proxy has answered.
@@ -66,6 +68,10 @@ impl Relay {
                 exchanges.lock().unwrap().push(exchange.clone());
                 Ok::<_, Infallible>(match fate(&exchange) {
                     Fate::Passed => respond(answer.status, exchange.response.to_string()),
+                    Fate::Delayed(time) => {
+                        tokio::time::sleep(time).await;
+                        respond(answer.status, exchange.response.to_string())
+                    }
                     Fate::Replaced => respond(502, String::new()),
                     Fate::Withheld => std::future::pending().await,
                 })
