@@ -13,7 +13,6 @@ use super::gate::Pass;
 use super::grant::shared_validity::Validity;
 use super::request::{MAX_ROUNDS, Request};
 use super::{Grant, Inner, LockRef};
-use crate::core::holding::missed::Missed;
 use crate::core::quorum::adoption::{self, Adoption};
 use crate::core::quorum::stragglers::Keep;
 use crate::core::quorum::vote_count::{Failure, Won};
@@ -64,8 +63,9 @@ impl Request {
             self.learn(round.votes.replies(), reason);
             let must_adopt =
                 !round.adopts && adoption::is_needed(round.votes.replies()) == Some(true);
-            if must_adopt && let Some(missed) = Missed::by_owner(round.votes.replies()) {
-                Box::pin(self.inner.pass_on_releases(&self.key, &missed)).await;
+            if must_adopt {
+                Box::pin(self.inner.pass_on_own_release(round.undo.hold(), round.votes.replies()))
+                    .await;
             }
             if must_adopt && self.options.adoption == Adoption::Deferred {
                 return Some(self.adoptable(&round));

@@ -15,6 +15,7 @@ use super::shares::StoredShare;
 use super::{StoredLock, shared_value};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::Op;
+use crate::core::shared::Slots;
 use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::entry::{Call, Entry};
 
@@ -77,6 +78,11 @@ pub(crate) struct Holder<'a> {
 }
 
 impl<'a> Holder<'a> {
+    /// The owner of an entry with these slots, or else of the whole lock.
+    pub(crate) fn of(owner: &'a str, share: Option<&Slots>) -> Self {
+        share.map_or(Self::of_lock(owner), |slots| Self::of_entry(owner, slots.is_exclusive()))
+    }
+
     pub(crate) const fn of_lock(owner: &'a str) -> Self {
         Self { kind: 'w', owner }
     }
@@ -167,7 +173,6 @@ pub(crate) fn without_released(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::shared::Slots;
 
     const LAST: Entry = Entry::Held { number: 8, since: 5 };
     const DELETED: Tombstone = Tombstone { up_to: 8, since: Some(5) };

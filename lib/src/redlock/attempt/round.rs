@@ -452,7 +452,7 @@ impl Undo {
         self.send(node, Undone { is_expected, given_up: Some(self.started) }, publish);
     }
 
-    fn hold(&self) -> Hold<'_> {
+    pub(super) fn hold(&self) -> Hold<'_> {
         let (lock, owner) = (&self.request.key, &self.request.owner);
         Hold { lock, owner, share: self.share.as_ref(), min_hold: Duration::ZERO }
     }

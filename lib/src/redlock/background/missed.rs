@@ -4,15 +4,41 @@
 
 use std::sync::{Arc, Weak};
 
+use futures_util::future::join_all;
+
 use super::cleanup::RETRY_FOR;
 use crate::cluster::Peers;
 use crate::core::holding::missed::Missed;
 use crate::core::names::Resource;
+use crate::core::op::Hold;
+use crate::core::quorum::replies::Replies;
+use crate::core::rebuild::tombstone::{Holder, Tombstone};
+use crate::core::stored::entry::Entry;
+use crate::core::vote::Vote;
 use crate::redlock::Inner;
 
 impl Inner {
-    /// When this returns, the releases are sent. So they precede the next round.
-    pub(crate) async fn pass_on_releases(&self, lock: &Resource, missed: &Missed) {
+    /// For the owner's own values, which the `replies` to an acquire show. That takes one round trip. When this returns,
+    /// the releases are sent, so they precede the next round.
+    pub(crate) async fn pass_on_own_release(&self, hold: Hold<'_>, replies: &Replies) {
+        let Some(Missed { answered, suspects }) = Missed::by_owner(replies) else { return };
+        let holder = Holder::of(hold.owner.as_str(), hold.share.map(|slots| &**slots));
+        let (key, timeout) = (Arc::from([holder.key(hold.lock)]), self.settings.node_timeout);
+        let found =
+            join_all(answered.iter().map(|node| self.reader(*node, timeout).read(&key))).await;
+        let found = found.iter().flatten().flatten().flatten();
+        let tombstones: Vec<_> = found.filter_map(|it| Tombstone::read(&it.value)).collect();
+        for node in suspects {
+            if let Some(&Vote::Newer { number }) = replies.of(node).map(|reply| &reply.vote)
+                && tombstones.iter().any(|it| it.covers(Entry::Held { number, since: number }))
+            {
+                self.cleanup.send(node, holder.release(hold.lock, number), RETRY_FOR, None);
+            }
+        }
+    }
+
+    /// For the values of any owner.
+    async fn pass_on_releases(&self, lock: &Resource, missed: &Missed) {
         let reader = |node: &usize| self.reader(*node, self.settings.node_timeout);
         let clients = missed.answered.iter().map(reader).collect();
         let peers = Peers { clients, nodes: self.nodes.len(), target: None };

@@ -29,11 +29,7 @@ impl Inner {
         if !self.takes_copies(node) {
             return false;
         }
-        let owner = lock.owner.as_str();
-        let holder = match &lock.share {
-            None => Holder::of_lock(owner),
-            Some(slots) => Holder::of_entry(owner, slots.is_exclusive()),
-        };
+        let holder = Holder::of(lock.owner.as_str(), lock.share.as_deref());
         let timeout = self.settings.node_timeout;
         let client = RecoveryClient { node: &*self.nodes[node], timeout, run_id: None };
         let found = client.read(&Arc::from([holder.key(&lock.key)])).await.unwrap_or_default();
