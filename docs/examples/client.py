@@ -117,24 +117,29 @@ class Lock:
     def _renew(self) -> None:
         pause = self.remaining() / 3
         while not self._is_done.wait(pause) and (left := self.remaining()) > 0:
-            fields = {"lease": millis(self._lease), "validFor": millis(left), "step": self._step}
-            if self._receipt is not None:
-                fields["receipt"] = self._receipt
-            try:
-                answer, valid_until = self._send("extend", fields, left / 2)
-            except LockError as error:
-                if error.code in {"not_held", "held_by_another", "revoked", "not_a_lock"}:
-                    with self._validity:
-                        self._valid_until = 0.0
-                    return
-                pause = max(self.remaining() / 4, 0.01)
-            else:
-                self._step = answer.get("step")
+            before = self._valid_until
+            # A slow request stays open, while the next one may reach another proxy.
+            request = threading.Thread(target=self._extend, args=(left,), daemon=True)
+            request.start()
+            request.join(left / 2)
+            share = 3 if self._valid_until > before else 4
+            pause = 0.01 if request.is_alive() else max(self.remaining() / share, 0.01)
+
+    def _extend(self, left: float) -> None:
+        fields = {"lease": millis(self._lease), "validFor": millis(left), "step": self._step}
+        if self._receipt is not None:
+            fields["receipt"] = self._receipt
+        try:
+            answer, valid_until = self._send("extend", fields, left)
+        except LockError as error:
+            if error.code in {"not_held", "held_by_another", "revoked", "not_a_lock"}:
                 with self._validity:
-                    # The work may have seen the end of the validity already.
-                    if now() < self._valid_until:
-                        self._valid_until = max(self._valid_until, valid_until)
-                pause = self.remaining() / 3
+                    self._valid_until = 0.0
+            return
+        with self._validity:
+            # The work may have seen the end of the validity already.
+            if now() < self._valid_until < valid_until:
+                self._valid_until, self._step = valid_until, answer.get("step")
 
     def _release(self) -> None:
         deadline = now() + (RELEASE_WITHIN if self.token else UNDO_WITHIN)

@@ -103,6 +103,21 @@ class ClientTest(unittest.TestCase):
             self.assertEqual(lost, ["extend"])
         self.assertEqual(self.everlock("status", "k"), "free")
 
+    def test_a_slow_renewal_counts(self) -> None:
+        urlopen, delay = urllib.request.urlopen, 3.2
+
+        def slow(request: urllib.request.Request, timeout: float) -> Any:
+            if request.full_url.endswith("extend"):
+                time.sleep(min(delay, timeout))
+                if timeout < delay:
+                    raise TimeoutError
+            return urlopen(request, timeout=timeout)
+
+        with patch("urllib.request.urlopen", slow), hold(self.url, "k", lease=9) as lock:
+            time.sleep(9.5)
+            self.assertGreater(lock.remaining(), 0)
+        self.assertEqual(self.everlock("status", "k"), "free")
+
     def test_an_error_of_the_work_releases_the_lock(self) -> None:
         with self.assertRaises(KeyError), hold(self.url, "k", lease=PATIENCE):
             raise KeyError
