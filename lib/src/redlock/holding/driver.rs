@@ -143,7 +143,7 @@ impl<M: Machine + Send + 'static> Operation<M> {
                 Effect::FindLeftover(leftover, vote) => inner.delete_leftover(leftover, &vote),
                 Effect::FindRaised => inner.delete_raised(held.hold()),
                 Effect::PassOnReleases(missed) => {
-                    inner.pass_on_releases_later(held.resource.clone(), missed)
+                    inner.pass_on_releases_later(held.resource.clone(), missed);
                 }
                 Effect::PassNumber(number) => inner.tokens.lock().pass(inner.clock.now(), number),
                 Effect::PassCutoffs { median, started } => inner.pass_cutoffs(median, started),
