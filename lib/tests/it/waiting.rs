@@ -9,5 +9,6 @@ pub(crate) mod handing;
 pub(crate) mod line;
 pub(crate) mod relied_on;
 pub(crate) mod schedule;
+pub(crate) mod split_votes;
 pub(crate) mod waiters;
 pub(crate) mod wakeups;

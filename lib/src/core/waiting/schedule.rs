@@ -2,6 +2,7 @@
 //!
 //! Retries follow each other after the delay. In between, there are *prompted* attempts: when the holder's lease
 //! ends, after a split vote, or while no quorum of nodes responds. So a waiter tries as soon as the lock can be free.
+//! Only repeated split votes lengthen the delay: if it is short beside the time of an attempt, waiters always collide.
 //!
 //! Invariant: the plan ends with an attempt, after the time of all retries or at the deadline. That does not depend on
 //! the attempts in between, which may also be those of other waiters. A waiter behind others does not make the last
@@ -34,6 +35,8 @@ const EXPIRY_SPREAD: Duration = Duration::from_millis(10);
 /// After a split vote, the next attempt is made within twice this time. It doubles with each further split.
 const SPLIT_SPREAD: Duration = Duration::from_millis(10);
 const LONGEST_SPLIT_SPREAD: Duration = Duration::from_millis(320);
+/// Split votes lengthen the delay up to this time. Keys of dead clients may cause them, and expire without a release.
+const LONGEST_BACKOFF: Duration = Duration::from_secs(2);
 /// The time between attempts while a quorum is missing.
 const OUTAGE_PROMPT: Duration = Duration::from_millis(100);
 
@@ -42,6 +45,10 @@ const OUTAGE_PROMPT: Duration = Duration::from_millis(100);
 pub(crate) fn collision_pause(nth: u32, took: Duration, roll: f64) -> Duration {
     let longest = took.max(SHORTEST_DELAY).saturating_mul(2 << nth.min(4));
     longest.min(LONGEST_SPLIT_SPREAD).mul_f64(roll)
+}
+
+const fn is_split(reason: Failure) -> bool {
+    matches!(reason, Failure::Contended { split: true, .. })
 }
 
 /// An acquire request's progress in its plan.
@@ -58,6 +65,10 @@ pub struct Schedule {
     made: u32,
     /// The number of split votes since the last other result.
     splits: u32,
+    /// When the last attempt was sent.
+    sent: Moment,
+    /// After a split vote, the pause is at least a random part of this.
+    backoff: Duration,
 }
 
 impl Schedule {
@@ -66,13 +77,23 @@ impl Schedule {
         let delay = plan.delay.max(SHORTEST_DELAY);
         let end = now + delay.saturating_mul(plan.retries);
         let (plan, next) = (Plan { delay, ..plan }, Some(now));
-        Self { plan, end, began: None, next, made: 0, splits: 0 }
+        Self {
+            plan,
+            end,
+            began: None,
+            next,
+            made: 0,
+            splits: 0,
+            sent: now,
+            backoff: Duration::ZERO,
+        }
     }
 
     /// An attempt begins. It may be late, or a release may have caused it before it was due.
     pub fn begin(&mut self, now: Moment) {
         self.made = self.made.saturating_add(1);
         self.began = Some(self.next.take().unwrap_or(now));
+        self.sent = now;
     }
 
     /// The number of attempts to report: never more than 1 + retries.
@@ -85,6 +106,11 @@ impl Schedule {
         self.plan.deadline.map_or(self.end, |deadline| deadline.min(self.end))
     }
 
+    /// How long all waiters of the process leave the lock to others after this failure.
+    pub(super) fn backoff(&self, reason: Failure, roll: f64) -> Duration {
+        if is_split(reason) { self.backoff.mul_f64(roll) } else { Duration::ZERO }
+    }
+
     /// Others have made the attempts until now, so none of this plan is late.
     pub fn begin_turn(&mut self) {
         self.next = None;
@@ -94,7 +120,7 @@ impl Schedule {
     /// plan is over. `roll` is a random number in `0.0..1.0`. Further calls with the same arguments return the same.
     pub fn after(&mut self, reason: Failure, at: Moment, roll: f64) -> Option<Moment> {
         if let Some(began) = self.began.take() {
-            self.record(reason, at.saturating_since(began));
+            self.record(reason, began, at);
         }
         if reason == Failure::NotALock || at >= self.end() {
             return None;
@@ -102,18 +128,21 @@ impl Schedule {
         let delay = self.plan.delay + self.plan.jitter.mul_f64(roll);
         let prompted = self.prompt(reason, roll).map(|wait| wait.max(SHORTEST_PROMPT));
         let wait = prompted.map_or(delay, |wait| wait.min(delay));
-        let due = self.end.min(at + wait.min(self.plan.delay));
+        let backoff = self.backoff(reason, roll);
+        let due = self.end.min(at + wait.min(self.plan.delay).max(backoff));
         self.next = Some(due);
         let next = due + wait.saturating_sub(self.plan.delay);
         Some(self.plan.deadline.map_or(next, |deadline| deadline.min(next)))
     }
 
-    /// Records the result of an attempt of this plan, which came this long after the attempt was due.
-    fn record(&mut self, reason: Failure, took: Duration) {
+    /// Records the result of an attempt of this plan, which was `due` earlier.
+    fn record(&mut self, reason: Failure, due: Moment, at: Moment) {
         // The delay is the time from the end of an attempt to the next one. The jitter does not use up the plan.
-        self.end = self.end + took;
-        let is_split = matches!(reason, Failure::Contended { split: true, .. });
-        self.splits = if is_split { self.splits.saturating_add(1) } else { 0 };
+        self.end = self.end + at.saturating_since(due);
+        self.splits = if is_split(reason) { self.splits.saturating_add(1) } else { 0 };
+        // One split is no sign of a crowd. From the second on, this is 2, 6, 14 and 30.
+        let attempts = (1 << self.splits.clamp(1, 5)) - 2;
+        self.backoff = at.saturating_since(self.sent).saturating_mul(attempts).min(LONGEST_BACKOFF);
     }
 
     /// How soon to try before the delay is over, if there is a reason to.

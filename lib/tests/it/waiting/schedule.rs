@@ -100,3 +100,19 @@ fn a_late_first_attempt_uses_up_no_retries() {
     schedule.begin(late);
     assert_eq!(schedule.after(HELD, late, 0.5), Some(late + SHORTEST_DELAY));
 }
+
+#[test]
+fn slow_attempts_that_split_the_votes_lengthen_the_delay_but_not_the_wait() {
+    let mut now = Moment::default();
+    let deadline = now + 6 * SECOND;
+    let mut schedule = Schedule::new(Plan { deadline: Some(deadline), ..plan(1_000, ms(10)) }, now);
+    let mut pause_after = |reason| {
+        schedule.begin(now);
+        let failed = now + ms(100);
+        now = schedule.after(reason, failed, 1.0).unwrap();
+        now.saturating_since(failed).as_millis()
+    };
+    assert_eq!([SPLIT, SPLIT, HELD].map(&mut pause_after), [10, 200, 10]);
+    assert_eq!([SPLIT; 6].map(&mut pause_after), [10, 200, 600, 1_400, 2_000, 670]);
+    assert_eq!(now, deadline);
+}

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::core::quorum::vote_count::Failure;
 use crate::core::time::Moment;
-use crate::core::waiting::progress::Progress;
+use crate::core::waiting::progress::{FailedAttempt, Progress};
 
 /// A queue without waiters is kept for this long, in case a request waits again.
 const LINGER: Duration = Duration::from_secs(5);
@@ -164,11 +164,11 @@ impl<W: Clone, L> WaitQueue<W, L> {
         self.ahead = ahead;
         self.pause = (self.pause * 2).min(RENEW_EVERY);
         self.last = Some(progress.last_failure.clone());
+        let FailedAttempt { reason, roll, .. } = progress.last_failure;
+        let backoff = progress.schedule.backoff(reason, roll);
         // A lease that is too short for the distance to the nodes must not hold up the other waiters, and neither must a
         // conversion of a lock that has ended.
-        if matches!(progress.last_failure.reason, Failure::Late | Failure::NotALock)
-            && self.waiters.len() > 1
-        {
+        if matches!(reason, Failure::Late | Failure::NotALock) && self.waiters.len() > 1 {
             self.end_turn(position, Phase::Dismissed(None), now, out);
             self.try_by(Some(now));
         } else {
@@ -179,7 +179,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         }
         if self.attempts.is_empty() {
             let delays = self.waiters.waiting().map(|(_, waiter)| waiter.profile.longest_delay);
-            self.try_by(delays.min().map(|delay| now + delay));
+            self.try_by(delays.min().map(|delay| now + delay.max(backoff)));
         }
         // Waiters of other processes may try now.
         out.extend(self.withheld.take().map(Action::Publish));
