@@ -130,6 +130,12 @@ impl Owner<'_> {
         self.copies.iter().filter_map(|copy| copy.since())
     }
 
+    /// The number that most nodes have, or the lowest of those. A node that has missed a release keeps an older one.
+    pub(crate) fn since(&self) -> Option<u64> {
+        let others = |number: u64| self.numbers().filter(|other| *other != number).count();
+        self.numbers().min_by_key(|number| (others(*number), *number))
+    }
+
     /// The longest of its leases; `None` if one never ends.
     pub(crate) fn remaining(&self) -> Option<Duration> {
         self.copies.iter().try_fold(Duration::ZERO, |most, copy| Some(most.max(copy.remaining?)))
@@ -140,10 +146,10 @@ impl Owner<'_> {
     }
 }
 
-/// Whether these nodes have the same owners, so that other nodes can't change the result.
+/// Whether these nodes have the same acquisitions, so that other nodes can't change the result.
 pub(crate) fn is_unanimous(seen: &[&Seen]) -> bool {
     let is_same = |one: &SeenHolder, other: &SeenHolder| {
-        one.owner == other.owner && one.is_revoked == other.is_revoked
+        (&one.owner, one.since(), one.is_revoked) == (&other.owner, other.since(), other.is_revoked)
     };
     seen.windows(2).all(|pair| {
         let (one, other) = (&pair[0].holders, &pair[1].holders);
@@ -163,7 +169,7 @@ pub(crate) fn owners<'a>(seen: &[&'a Seen], nodes: usize) -> Vec<Owner<'a>> {
         .filter(|copies| copies.len() + unknown >= majority(nodes))
         .map(|copies| Owner { id: &copies[0].owner, copies: copies.to_vec() })
         .collect();
-    owners.sort_by_key(|owner| owner.numbers().min());
+    owners.sort_by_key(Owner::since);
     owners
 }
 
@@ -227,6 +233,17 @@ mod tests {
             let left: String = left.iter().flat_map(|it| &it.copies).map(|it| &*it.owner).collect();
             assert_eq!((&*left, is_blocked(&seen, 3)), (expected, blocks), "{read}");
         }
+    }
+
+    #[test]
+    fn a_node_that_has_missed_a_release_does_not_date_the_next_acquisition() {
+        let [old, new] = [11, 17].map(|since| {
+            let value = format!("{}owner", Entry::Held { number: 20, since }.head());
+            Seen::new(vec![SeenHolder::of(&value, None, false, 0)], 0)
+        });
+        assert!(!is_unanimous(&[&old, &new]));
+        assert_eq!(owners(&[&old, &new, &new], 3)[0].since(), Some(17));
+        assert_eq!(owners(&[&new, &old, &old], 3)[0].since(), Some(11));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use super::survey::{Leftover, ListedHolder, of_lock};
 use crate::core::names::{NodeId, OwnerId, Resource};
 use crate::core::operator::force::{Ending, Target};
-use crate::core::operator::survey::{Acquisition, ListedKind, Seen, leftovers, owners};
+use crate::core::operator::survey::{Acquisition, ListedKind, Owner, Seen, leftovers, owners};
 use crate::core::shared::{Access, MOST_OLD_PERMITS};
 use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::revocation;
@@ -198,7 +198,7 @@ impl Reading {
     fn occupants(&self, group: &Inner) -> Result<Occupants, Error> {
         let (nodes, now) = (group.nodes.len(), group.number());
         let mut holders: Vec<_> = self.locks().flat_map(|seen| owners(&seen, nodes)).collect();
-        holders.sort_by_key(|owner| owner.numbers().min());
+        holders.sort_by_key(Owner::since);
         let rest: Vec<_> = self.locks().flat_map(|seen| leftovers(&seen, nodes)).collect();
         let kind = match owners(&of_lock(&self.answers, 0), nodes).first() {
             Some(first) => first.copies[0].kind,

@@ -54,7 +54,7 @@ pub struct ListedHolder {
 impl ListedHolder {
     /// `now` is the token clock.
     pub(crate) fn of(owner: &Owner<'_>, now: u64) -> Self {
-        let since = owner.numbers().min().filter(|_| !owner.copies[0].is_placeholder());
+        let since = owner.since().filter(|_| !owner.copies[0].is_placeholder());
         Self {
             acquisition: since.map(Acquisition),
             // Other clients may use `#` in secrets.
