@@ -68,8 +68,8 @@ prepare_from_crates() {
 
 # Installs cargo-nextest, unless its version is new enough for .config/nextest.toml.
 prepare_nextest() {
-    # Most tests wait for servers, so more tests than cores run at once.
-    export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$(($(nproc) * 3))}
+    # Most tests wait for servers, so more tests than cores run at once. With too many, their requests time out.
+    export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$(($(nproc) * 2))}
     cargo nextest show-config version >/dev/null 2>&1 ||
         prepare_from_conda cargo-nextest cargo-nextest ||
         prepare_from_crates cargo-nextest@0.9.143
