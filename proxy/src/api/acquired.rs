@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use everlock::{Grant, Receipt, Redlock, Resource};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Config;
@@ -21,7 +21,7 @@ pub(crate) fn receipt(redlock: &Redlock, of: impl FnOnce() -> Option<Receipt>) -
 }
 
 /// The response to an acquire; `acquired` says whether the lock is acquired.
-#[derive(Debug, Default, Serialize, ToSchema)]
+#[derive(Debug, Default, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(example = json!({
     "acquired": true, "lockAcquisitionAttempts": 1, "message": null,

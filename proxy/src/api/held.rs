@@ -219,7 +219,7 @@ impl Held {
 }
 
 /// The response to an extension; `extended` says whether the lock is held for longer.
-#[derive(Debug, Default, Serialize, ToSchema)]
+#[derive(Debug, Default, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ExtendResponse {
     pub(crate) extended: bool,
@@ -245,7 +245,7 @@ pub(crate) struct ExtendResponse {
 }
 
 /// The response to a release; `released` says whether the lock was released.
-#[derive(Debug, Default, Serialize, ToSchema)]
+#[derive(Debug, Default, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ReleaseResponse {
     pub(crate) released: bool,

@@ -238,7 +238,7 @@ fn check_place(
 }
 
 /// The options that the acquire used.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = AcquireConfig)]
 #[allow(clippy::struct_excessive_bools, reason = "they are fields of the API")]
@@ -259,10 +259,14 @@ pub(crate) struct Config {
     /// The lock's owner, needed to extend and release it.
     pub(crate) uuid: String,
     /// In milliseconds.
+    #[serde(default)]
+    #[schema(required)]
     retry_jitter: u64,
+    #[serde(default)]
+    #[schema(required)]
     pub(crate) fifo: bool,
     /// The keys that were locked together with `key`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) also: Vec<String>,
     /// The number of permits; needed to extend and release the lock. Only if there are several.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -279,9 +283,9 @@ pub(crate) struct Config {
     #[schema(ignore)]
     pub(crate) is_downgrade: bool,
     /// Only if it is true.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
-    exclusive: bool,
+    pub(crate) exclusive: bool,
     /// In milliseconds; needed to extend and release the lock. Only if the nodes keep a minimum hold.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

@@ -12,6 +12,7 @@ mod owner;
 mod place;
 mod proxy;
 mod releasing;
+mod response;
 mod support;
 
 use std::time::Duration;
@@ -28,8 +29,9 @@ pub(super) use self::listing::ListClient;
 pub(super) use self::owner::{Owner, explain_step, step};
 use self::place::Place;
 use self::proxy::Proxy;
+use self::response::Granted;
 use super::output::{Failure, Result, print_stderr};
-use crate::api::StatusResponse;
+use crate::api::{AcquireResponse, StatusResponse};
 use crate::config::{duration, number};
 use crate::millis::{millis, millis_up};
 
@@ -133,7 +135,7 @@ impl Options {
 #[derive(Debug)]
 pub(super) struct Acquired {
     /// The response of the HTTP API, without `config`.
-    pub(super) answer: Value,
+    pub(super) answer: Granted,
     pub(super) lease: Duration,
     /// The minimum hold that the nodes keep. If it is zero, the lease covers the one that was asked for.
     pub(super) min_hold: Duration,
@@ -175,23 +177,19 @@ impl LockClient {
                     proxy.acquire(lock, options, left(), &mut place, &mut is_unclear).await
                 }
             };
-            let answer = match &acquired {
-                Ok(acquired) => &acquired.answer,
-                Err(failure) => &failure.0,
-            };
-            attempts += answer[ATTEMPTS].as_u64().unwrap_or(0);
             let failure = match acquired {
                 Ok(mut acquired) => {
-                    acquired.answer[ATTEMPTS] = attempts.into();
-                    lock.owner.set_step(owner::step_of(&acquired.answer));
-                    lock.owner
-                        .receipt
-                        .replace(acquired.answer["receipt"].as_str().map(str::to_owned));
-                    lock.remove_prefix(&mut acquired.answer);
+                    let granted = &mut acquired.answer.known;
+                    let all = attempts + u64::from(granted.lock_acquisition_attempts.unwrap_or(0));
+                    granted.lock_acquisition_attempts = Some(all.try_into().unwrap_or(u32::MAX));
+                    lock.owner.set_step(granted.step.clone());
+                    lock.owner.receipt.replace(granted.receipt.clone());
+                    lock.remove_prefix(granted);
                     return Ok(acquired);
                 }
                 Err(failure) => failure,
             };
+            attempts += failure.0[ATTEMPTS].as_u64().unwrap_or(0);
             // A request may end before the whole wait is over, for example if the queue is full.
             let left = left();
             let has_patience =
@@ -363,9 +361,8 @@ impl Lock {
     }
 
     /// Removes the client's prefix from the keys in a response.
-    fn remove_prefix(&self, answer: &mut Value) {
-        let tokens = answer.get_mut("fencingTokens");
-        if let Some(tokens) = tokens.and_then(Value::as_object_mut) {
+    fn remove_prefix(&self, granted: &mut AcquireResponse) {
+        if let Some(tokens) = &mut granted.fencing_tokens {
             let own = std::mem::take(tokens).into_iter();
             let own = own.filter_map(|(key, token)| Some((key.get(self.prefix..)?.into(), token)));
             *tokens = own.collect();

@@ -140,8 +140,9 @@ impl LockArgs {
             ("EVERLOCK_UUID", client.lock.owner.uuid.as_str().to_owned()),
             (nesting::VARIABLE, nesting::with(&client.lock)),
         ];
+        let answer = serde_json::json!(acquired.answer);
         for (variable, field) in VARIABLES {
-            if let Some(value) = acquired.answer.get(field) {
+            if let Some(value) = answer.get(field) {
                 variables.push((variable, value.to_string()));
             }
         }

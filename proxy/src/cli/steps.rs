@@ -115,15 +115,15 @@ impl AcquireArgs {
 async fn print_or_release(client: &LockClient, key: &str, acquired: Acquired) -> ExitCode {
     let uuid = client.lock.owner.uuid.as_str();
     let validity = left(acquired.valid_until);
-    let mut answer = acquired.answer;
     let text = if is_json() {
+        let mut answer = json!(acquired.answer);
         answer["key"] = key.into();
         answer["uuid"] = uuid.into();
         answer["validity"] = validity.into();
         answer.to_string()
     } else {
-        let tokens = answer.get("fencingTokens");
-        let token = tokens.unwrap_or(&answer["fencingToken"]);
+        let granted = acquired.answer.known;
+        let token = granted.fencing_tokens.map_or(json!(granted.fencing_token), |all| json!(all));
         format!("uuid {uuid}\ntoken {token}\nvalid for {validity} ms")
     };
     let Err(error) = print_exact(&text) else {

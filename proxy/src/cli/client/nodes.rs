@@ -8,9 +8,10 @@ use everlock::clock::Moment;
 use everlock::cluster::LONGEST_MAX_LEASE;
 use everlock::observer::{Event, Observer};
 use everlock::{Error, Extension, LockRef, Receipt, Redlock, Report, Resource, Step};
-use serde_json::json;
+use serde_json::Map;
 
 use super::releasing::follow_steps;
+use super::response::Granted;
 use super::{ATTEMPTS, Acquired, Extended, Failure, Lock, Options, Result};
 use crate::api::{AcquireRequest, AcquireResponse, receipt};
 use crate::cli::MAX_WAIT;
@@ -56,13 +57,13 @@ pub(super) async fn acquire(
     match acquired {
         Ok(grant) => {
             let prefix = (!lock.also.is_empty()).then_some(0);
-            let mut answer = json!(AcquireResponse::granted(&grant, prefix));
-            answer["step"] = grant.step().to_string().into();
-            if let Some(receipt) = receipt(redlock, || grant.receipt()) {
-                answer["receipt"] = receipt.into();
-            }
+            let known = AcquireResponse {
+                step: Some(grant.step().to_string()),
+                receipt: receipt(redlock, || grant.receipt()),
+                ..AcquireResponse::granted(&grant, prefix)
+            };
             Ok(Acquired {
-                answer,
+                answer: Granted { known, unknown: Map::new() },
                 lease: Duration::from_millis(config.lease),
                 min_hold: Duration::from_millis(config.min_hold.unwrap_or(0)),
                 valid_until: grant.valid_until(),

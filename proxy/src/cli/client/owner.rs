@@ -6,7 +6,6 @@
 use std::cell::RefCell;
 
 use everlock::{OwnerId, Step};
-use serde_json::Value;
 
 use super::Failure;
 
@@ -41,9 +40,9 @@ impl Owner {
     }
 }
 
-/// The step of a response. Proxies of earlier releases send none.
-pub(super) fn step_of(answer: &Value) -> Option<String> {
-    answer["step"].as_str().map(str::to_owned)
+/// The step in an error. Proxies of earlier releases send none.
+pub(super) fn step_of(failure: &Failure) -> Option<String> {
+    failure.0["step"].as_str().map(str::to_owned)
 }
 
 /// Checks `--step`.
@@ -54,7 +53,7 @@ pub(in crate::cli) fn step(text: &str) -> Result<String, &'static str> {
 
 /// Names the remedy if `--step` is outdated.
 pub(in crate::cli) fn explain_step(failure: Failure) -> Failure {
-    let Some(step) = step_of(&failure.0).filter(|_| failure.code() == "step_outdated") else {
+    let Some(step) = step_of(&failure).filter(|_| failure.code() == "step_outdated") else {
         return failure;
     };
     let message = format!(

@@ -18,8 +18,9 @@ use serde_json::{Value, json};
 
 use super::owner::step_of;
 use super::releasing::follow_steps;
+use super::response::{Done, Granted};
 use super::{Acquired, Extended, Failure, Lock, Options, Place, Result, support};
-use crate::api::StatusResponse;
+use crate::api::{ReleaseResponse, StatusResponse};
 use crate::cli::endpoints::{Endpoints, PROBE_WITHIN};
 use crate::cli::http::refusal;
 use crate::http_client::{HttpClient, HttpError, HttpResponse};
@@ -66,20 +67,6 @@ impl From<HttpError> for Refused {
     }
 }
 
-/// The response to a request that succeeded.
-struct Done {
-    /// Without `config`.
-    answer: Value,
-    config: Value,
-    valid_until: Moment,
-}
-
-impl From<Done> for Extended {
-    fn from(done: Done) -> Self {
-        Self { valid_until: done.valid_until, step: step_of(&done.answer) }
-    }
-}
-
 impl Proxy {
     /// Acquires the lock with one request that waits. It is sent again only after errors. Sets `is_unclear`
     /// if the lock may be held in spite of an error.
@@ -114,8 +101,7 @@ impl Proxy {
                 acquired = self.send(proxy, Operation::Acquire, &body, wait + RESPONSE_WITHIN) => match acquired {
                     Ok(done) => {
                         *is_unclear = true;
-                        support::check(&body, &done.config)?;
-                        return self.cover_minimum(lock, options, done).await;
+                        return self.accept(lock, options, done).await;
                     }
                     Err(refused) => refused,
                 },
@@ -152,19 +138,20 @@ impl Proxy {
         Err(failure)
     }
 
-    /// Makes the lease cover the minimum hold, if a proxy of an earlier release has ignored that.
-    async fn cover_minimum(&self, lock: &Lock, options: &Options, done: Done) -> Result<Acquired> {
-        let Done { mut answer, config, mut valid_until } = done;
-        let time = |field: &str| Duration::from_millis(config[field].as_u64().unwrap_or_default());
-        let (lease, min_hold) = (time("lease"), time("minHold"));
+    /// Checks a grant. Makes the lease cover the minimum hold, if a proxy of an earlier release has ignored that.
+    async fn accept(&self, lock: &Lock, options: &Options, done: Done) -> Result<Acquired> {
+        let mut answer: Granted = done.read()?;
+        let config = answer.known.config.take().expect("its uuid was checked");
+        support::check(lock, &options.retry, &config)?;
+        let mut valid_until = done.valid_until(answer.known.validity);
+        let lease = Duration::from_millis(config.lease);
+        let min_hold = Duration::from_millis(config.min_hold.unwrap_or_default());
         if min_hold.max(lease) < options.min_hold {
             let extending =
                 self.extend(lock, options.min_hold, Duration::ZERO, None, RELEASE_WITHIN);
             let extended = extending.await?;
             valid_until = extended.valid_until;
-            if let Some(step) = extended.step {
-                answer["step"] = step.into();
-            }
+            answer.known.step = extended.step.or(answer.known.step);
         }
         Ok(Acquired { answer, lease, min_hold, valid_until })
     }
@@ -190,7 +177,7 @@ impl Proxy {
             body
         };
         let until = SystemClock.now() + within;
-        self.repeat(Operation::Extend, body, until, &mut false).await.map(Extended::from)
+        self.repeat(Operation::Extend, body, until, &mut false).await?.extended()
     }
 
     /// Sends one request, since a second one could add the time twice.
@@ -203,7 +190,7 @@ impl Proxy {
         let mut body = lock.request();
         body["extendBy"] = json!(millis(by));
         let extended = self.send(self.0.ready().await, Operation::Extend, &body, within).await;
-        extended.map(Extended::from).map_err(|refused| refused.failure)
+        extended.map_err(|refused| refused.failure)?.extended()
     }
 
     pub(super) async fn release(&self, lock: &Lock, min_hold: Duration) -> Result<()> {
@@ -227,13 +214,13 @@ impl Proxy {
             }
             let released =
                 self.repeat(Operation::Release, || body.clone(), until, &mut may_be_released);
-            match released.await {
-                Ok(done) => (Ok(()), step_of(&done.answer)),
+            match released.await.and_then(|done| done.read()) {
+                Ok(ReleaseResponse { step, .. }) => (Ok(()), step),
                 // An earlier request released the lock.
                 Err(failure) if may_be_released && failure.is_not_held() => (Ok(()), None),
                 Err(failure) => {
                     let follows = lock.owner.is_own && failure.code() == "step_outdated";
-                    let step = step_of(&failure.0).filter(|_| follows);
+                    let step = step_of(&failure).filter(|_| follows);
                     (Err(failure), step)
                 }
             }
@@ -324,17 +311,18 @@ impl Proxy {
         let response = proxy.request(Method::POST, operation.path(), Some(body), within).await;
         let response = response.inspect_err(|_| self.0.avoid(proxy))?;
         let mut answer = response.json();
-        let config = answer.as_object_mut().and_then(|answer| answer.remove("config"));
-        let config = config.unwrap_or_default();
         remove_own_warnings(&mut answer);
         // A cache may repeat a response to another client.
-        let is_ours = operation != Operation::Acquire || config["uuid"] == body["uuid"];
+        let is_ours = operation != Operation::Acquire || answer["config"]["uuid"] == body["uuid"];
         let is_done = match operation.outcome_field() {
             Some(field) => answer[field] == true,
             None => answer.is_object(),
         };
         if response.status == StatusCode::OK && is_done && is_ours {
-            return Ok(Done { valid_until: valid_until(sent, &response, &answer), answer, config });
+            return Ok(Done::new(sent, &response.headers, answer));
+        }
+        if let Some(answer) = answer.as_object_mut() {
+            answer.remove("config");
         }
         let failure = refusal(proxy, &response, answer);
         let is_of_proxy = response.status.is_server_error()
@@ -384,8 +372,7 @@ async fn until_unresponsive(
 }
 
 fn read<T: DeserializeOwned>(response: Result<Done, Refused>) -> Result<T> {
-    let answer = response.map_err(|refused| refused.failure)?.answer;
-    serde_json::from_value(answer).map_err(|error| Failure::new("unexpected_response", error))
+    response.map_err(|refused| refused.failure)?.read()
 }
 
 /// Proxies of earlier releases warn of the field `step`.
@@ -395,44 +382,6 @@ fn remove_own_warnings(answer: &mut Value) {
         warnings.retain(|warning| !warning.as_str().is_some_and(|it| it.starts_with("'step' ")));
         if warnings.is_empty() {
             answer.remove("warnings");
-        }
-    }
-}
-
-/// The end of the validity. The proxy counts the validity from its response. The latency of the response
-/// is unknown. So it is counted from when the request was sent, plus the duration in the header
-/// `Server-Timing`.
-fn valid_until(sent: Moment, response: &HttpResponse, answer: &Value) -> Moment {
-    let timing = response.headers.get("server-timing");
-    let timing = timing.and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let took = timing
-        .split(',')
-        .find_map(|metric| metric.trim().strip_prefix("everlock;dur=")?.parse().ok())
-        .and_then(|millis: f64| Duration::try_from_secs_f64(millis / 1_000.0).ok());
-    let elapsed = SystemClock.now().saturating_since(sent);
-    let validity = Duration::from_millis(answer["validity"].as_u64().unwrap_or_default());
-    sent + took.unwrap_or_default().min(elapsed) + validity
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_lock_is_valid_from_the_response_at_the_latest() {
-        let sent = SystemClock.now();
-        let valid = |timing: &str| {
-            let mut headers = hyper::HeaderMap::new();
-            headers.insert("server-timing", timing.parse().unwrap());
-            let response =
-                HttpResponse { status: StatusCode::OK, headers, body: hyper::body::Bytes::new() };
-            valid_until(sent, &response, &json!({"validity": 4_000}))
-        };
-        let validity = Duration::from_secs(4);
-        assert!(valid("cdn;dur=9, everlock;dur=3600000") > sent + validity);
-        assert!(valid("everlock;dur=3600000") <= SystemClock.now() + validity);
-        for unusable in ["cdn;dur=9", "everlock;dur=-1", "everlock;dur=NaN", "everlock;dur=x"] {
-            assert_eq!(valid(unusable), sent + validity, "{unusable}");
         }
     }
 }

@@ -4,13 +4,14 @@
 //! Release bc491ef grants one permit in spite of `take`, an ordinary read lock in spite of `upgradable`, and for
 //! `upgrade` a lock that ignores the readers.
 
-use serde_json::Value;
+use everlock::config::MAX_PERMITS;
 
-use super::{Failure, Result};
+use super::{Failure, Lock, Result, RetryArgs};
+use crate::api::Config;
 
 /// Fails unless the `config` of a grant shows each option of its request.
-pub(super) fn check(request: &Value, config: &Value) -> Result<()> {
-    let Some(flag) = ignored(request, config) else {
+pub(super) fn check(lock: &Lock, asked: &RetryArgs, config: &Config) -> Result<()> {
+    let Some(flag) = ignored(lock, asked, config) else {
         return Ok(());
     };
     let message = format!(
@@ -21,20 +22,16 @@ pub(super) fn check(request: &Value, config: &Value) -> Result<()> {
 }
 
 /// The first field of the request that has had no effect.
-fn ignored(request: &Value, config: &Value) -> Option<&'static str> {
-    let keys = |object: &Value| object["also"].as_array().map_or(0, Vec::len);
-    let taken = |object: &Value| object["take"].as_u64().unwrap_or(1);
-    // No field of a response shows a conversion. But all proxies that know conversions also return `take`.
-    let lacks_conversion = |field: &str| request[field] == true && config["take"].is_null();
+fn ignored(lock: &Lock, asked: &RetryArgs, config: &Config) -> Option<&'static str> {
+    let is_reader = lock.permits == Some(MAX_PERMITS);
     let fields = [
-        ("also", keys(request) > keys(config)),
-        ("permits", !request["permits"].is_null() && request["permits"] != config["permits"]),
-        ("take", taken(request) != taken(config)),
-        ("upgradable", lacks_conversion("upgradable")),
-        ("upgrade", lacks_conversion("upgrade")),
-        ("downgrade", lacks_conversion("downgrade")),
-        ("shared", request["shared"] == true && config["permits"].is_null()),
-        ("exclusive", request["exclusive"] == true && config["exclusive"] != true),
+        ("also", lock.also.len() > config.also.len()),
+        ("permits", !is_reader && lock.permits.is_some() && lock.permits != config.permits),
+        ("take", asked.take.unwrap_or(1) != config.take.unwrap_or(1)),
+        // No field of a response shows a conversion. But all proxies that know conversions also return `take`.
+        (asked.conversion.unwrap_or_default(), asked.conversion.is_some() && config.take.is_none()),
+        ("shared", is_reader && config.permits.is_none()),
+        ("exclusive", asked.exclusive && !config.exclusive),
     ];
     fields.into_iter().find_map(|(field, is_ignored)| is_ignored.then_some(field))
 }
