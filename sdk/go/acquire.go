@@ -136,17 +136,20 @@ func (w *waiting) after(r *reply, asked time.Duration, isLast bool) (pause time.
 	return min(pause+rand.N(pause), w.left()), w.left() > 0 && !isOtherServer && !isSilent
 }
 
-// undo releases what an acquire may have taken. It does so twice, since the first release may overtake the acquire.
+// undo releases what an acquire may have taken. It does so three times, since releases may overtake the acquire.
 func (c *Client) undo(held request) {
 	held.MinHold = 0 // No work has run.
 	done := make(chan struct{})
-	c.undos.Store(done, nil)
+	c.undos.Store(done, time.AfterFunc(responseTimeout, func() {
+		_ = c.release(context.Background(), held, releaseTimeout)
+		<-done
+		c.undos.Delete(done)
+	}))
 	go func() {
-		// If both fail, the lock ends with its lease.
+		// If all fail, the lock ends with its lease.
 		_ = c.release(context.Background(), held, 0)
 		time.Sleep(disconnectNoticed)
 		_ = c.release(context.Background(), held, releaseTimeout)
-		c.undos.Delete(done)
 		close(done)
 	}()
 }

@@ -47,7 +47,7 @@ type Client struct {
 	current atomic.Int32
 	apiKey  string
 	http    http.Client
-	// undos has a channel for each release in the background, which is closed at its end.
+	// undos has a channel for each undo, which is closed after its second release, with the timer of the third.
 	undos sync.Map
 }
 
@@ -127,8 +127,10 @@ func (c *Client) Do(
 
 // Close waits some seconds for the clean-up after cancelled acquires, and closes idle connections. It releases no lock.
 func (c *Client) Close() {
-	for done := range c.undos.Range {
+	for done, last := range c.undos.Range {
+		last.(*time.Timer).Stop()
 		<-done.(chan struct{})
+		c.undos.Delete(done)
 	}
 	c.http.CloseIdleConnections()
 }

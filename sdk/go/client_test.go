@@ -67,6 +67,36 @@ func TestAThousandCancelledAcquiresLeaveNothing(t *testing.T) {
 	eventually(t, "no goroutine is left", func() bool { return runtime.NumGoroutine() <= before })
 }
 
+func TestACancelledAcquireThatArrivesLateLeavesNothing(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 1)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var delayed *http.Request
+	var releases atomic.Int64
+	delay := func(r *http.Request) (*http.Response, error) {
+		if strings.HasSuffix(r.URL.Path, "acquire") {
+			delayed = r.Clone(t.Context())
+			cancel()
+			return nil, ctx.Err()
+		}
+		defer releases.Add(1)
+		return http.DefaultTransport.RoundTrip(r)
+	}
+	client, err := everlock.New(everlock.Config{URLs: []string{nodes.startProxy(t).url()}, Transport: roundTripper(delay)})
+	is(t, err, nil)
+	_, err = client.Lock(ctx, "a", everlock.Lease(5*time.Minute))
+	is(t, err, context.Canceled)
+	eventually(t, "two releases have overtaken it", func() bool { return releases.Load() == 2 })
+	response, err := http.DefaultTransport.RoundTrip(delayed)
+	is(t, err, nil)
+	is(t, response.Body.Close(), nil)
+	if response.StatusCode != http.StatusOK {
+		t.Fatal(response.Status)
+	}
+	eventually(t, "no lock is left", func() bool { return nodes.nodes[0].redis(t, "KEYS", "Evermind:*") == "" })
+}
+
 func TestFiftyTakeTurnsThroughTwoProxiesWithADeadNodeAndLostResponses(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 3)

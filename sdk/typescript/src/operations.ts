@@ -34,6 +34,8 @@ import { waitFor } from "./waiting.js";
  * response to the earlier ones: a delayed acquire may reach the server after the first of them.
  */
 const UNDO_DELAYS = [0, 250, 1_000];
+/** The last release follows this many milliseconds after the wait. An acquire that is later stays for its lease. */
+const LONGEST_DELAY = 10_000;
 /** How often a release or a downgrade is repeated with the step of its response. */
 const MAX_LATER_STEPS = 4;
 
@@ -172,10 +174,17 @@ export class Operations {
       }
     };
     this.releases.track(lock, (stopped) => release(UNDO_DELAYS, true, stopped)).catch(() => {});
+    const releaseAfter = (delay: number): void => {
+      this.releases.track(lock, (stopped) => release([delay], false, stopped), false).catch(() => {});
+    };
     const left = unclearUntil - performance.now();
     if (left > 0) {
       // The server stops waiting when the client disconnects, but not all load balancers forward the disconnect.
-      this.releases.track(lock, (stopped) => release([left + 1_000], false, stopped), false).catch(() => {});
+      releaseAfter(left + 1_000);
+    }
+    if (unclearUntil > 0) {
+      // Releases on open connections overtake a request whose connection a busy server has yet to accept.
+      releaseAfter(Math.max(left, 0) + LONGEST_DELAY);
     }
   }
 

@@ -103,6 +103,14 @@ test("an acquire that is aborted at any moment leaves no lock behind", async () 
   }
 });
 
+test("an aborted acquire that arrives seconds after its first releases leaves no lock behind", async () => {
+  proxy.plan({ late: 4_000 });
+  const sent = () => eventually("the request is sent", () => proxy.seen.length > 0);
+  assert.ok(await aborted(sent, (signal) => everlock.acquire({ key: "delayed", lease: 60_000, wait: 0, signal })));
+  await eventually("the server grants the lock", async () => (await everlock.status({ key: "delayed" })).locked);
+  await eventually("the lock is free", () => isFree(server.url, "delayed"));
+});
+
 test("a lock is kept if an earlier acquire with the same uuid was aborted", async () => {
   const options = { key: "again", uuid: "mine", lease: 60_000 };
   proxy.plan({ late: 50 });

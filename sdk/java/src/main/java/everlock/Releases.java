@@ -4,10 +4,10 @@ import static java.lang.System.Logger.Level.WARNING;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import com.google.gson.JsonObject;
-import java.util.List;
-import java.util.Set;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Future;
 
 /** Repeats releases for some seconds. After that, a lock ends with its lease. Times are in milliseconds. */
 final class Releases {
@@ -18,7 +18,8 @@ final class Releases {
     private static final long DISCONNECT_NOTICED = 2_500;
 
     private final Transport transport;
-    private final Set<CompletableFuture<Void>> undos = ConcurrentHashMap.newKeySet();
+    /** The end of each undo's second release, with the timer of the third. */
+    private final Map<CompletableFuture<Void>, Future<?>> undos = new ConcurrentHashMap<>();
 
     Releases(Transport transport) {
         this.transport = transport;
@@ -50,18 +51,19 @@ final class Releases {
         return reply.isGone() && tries == 1 ? reply.failure() : null;
     }
 
-    /** Releases what an acquire may have taken. It does so twice, since the first release may overtake the acquire. */
+    /** Releases what an acquire may have taken. It does so three times, since releases may overtake the acquire. */
     void undo(JsonObject request) {
         var done = new CompletableFuture<Void>();
-        undos.add(done);
-        undo(Json.held(request, 0), Moment.now(), done);
+        JsonObject fields = Json.held(request, 0);
+        undos.put(done, Threads.after(Transport.RESPONSE_TIMEOUT,
+                () -> transport.postAsync("release", fields, TIMEOUT).runAfterBoth(done, () -> undos.remove(done))));
+        undo(fields, Moment.now(), done);
     }
 
     private void undo(JsonObject fields, Moment began, CompletableFuture<Void> done) {
         boolean isLateEnough = began.elapsed() >= DISCONNECT_NOTICED;
         transport.postAsync("release", fields, TIMEOUT).thenAccept(reply -> {
             if (isLateEnough && (!reply.isTransient() || began.elapsed() > WITHIN)) {
-                undos.remove(done);
                 done.complete(null);
             } else {
                 Threads.after(reply.isTransient() ? 500 : DISCONNECT_NOTICED, () -> undo(fields, began, done));
@@ -70,6 +72,10 @@ final class Releases {
     }
 
     void awaitUndos() {
-        List.copyOf(undos).forEach(CompletableFuture::join);
+        Map.copyOf(undos).forEach((done, last) -> {
+            last.cancel(false);
+            done.join();
+            undos.remove(done);
+        });
     }
 }

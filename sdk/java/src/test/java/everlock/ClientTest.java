@@ -1,5 +1,6 @@
 package everlock;
 
+import static everlock.Servers.eventually;
 import static everlock.Servers.PATIENCE;
 import static everlock.Servers.inThread;
 import static everlock.Servers.together;
@@ -90,6 +91,21 @@ class ClientTest {
                 assertEquals("1", primary.redis("EXISTS", "Evermind:anonymous:job"));
                 assertEquals(List.of(1, 2), held.permits());
             }
+        }
+    }
+
+    @Test
+    void anAcquireThatArrivesAfterItsFirstReleasesLeavesNothing() throws Exception {
+        try (var servers = new Servers(1)) {
+            var proxy = servers.proxy();
+            var request = new JsonObject();
+            request.addProperty("key", "a");
+            request.addProperty("uuid", "late");
+            request.addProperty("lease", 300_000);
+            proxy.client().releases().undo(request);
+            Thread.sleep(5_000);
+            assertTrue(proxy.post("acquire", request.toString()).contains("fencingToken"));
+            eventually("no lock is left", () -> servers.nodes.get(0).redis("KEYS", "Evermind:*").isEmpty());
         }
     }
 
