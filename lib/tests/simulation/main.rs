@@ -8,6 +8,7 @@ mod schedules;
 mod wire;
 
 mod support {
+    pub(crate) mod holds;
     pub(crate) mod prelude;
     pub(crate) mod sim;
     pub(crate) mod sim_clients;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 
-use everlock_testkit::history::{Event, Finding, Held, History, Hold, Kind, Order, Rule, check};
+use everlock_testkit::history::{Event, Finding, Held, History, Order, Rule, check};
 
 use crate::nemesis::Journal;
 use crate::order;
@@ -154,7 +154,11 @@ impl Notes {
         all.acquired.sort_unstable();
         let holds = history.holds().into_iter().zip(kinds);
         Self {
-            holds: holds.map(|(hold, (kind, permit))| specified(hold, kind, permit)).collect(),
+            holds: holds
+                .map(|(hold, (kind, permit))| {
+                    hold.specified(format!("chaos-{}", hold.resource), kind, permit)
+                })
+                .collect(),
             ..all
         }
     }
@@ -196,21 +200,6 @@ impl Notes {
             faults.push("no free name was acquired".to_owned());
         }
         faults
-    }
-}
-
-/// A hold in the terms of the specification. An extension is another hold with the same token.
-fn specified(hold: Hold, kind: Kind, permit: Option<u32>) -> Held {
-    Held {
-        key: format!("chaos-{}", hold.resource),
-        kind,
-        token: Some(hold.token),
-        asked: hold.asked,
-        from: hold.acquired,
-        until: hold.end(),
-        renewed: 0,
-        permits: permit.into_iter().collect(),
-        owner: hold.owner,
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use everlock_testkit::Dice;
 use everlock_testkit::history::{
-    History, Hold, Stood, Turn, Violation, Waiter, judge, judge_order,
+    Event, Held, History, Hold, Kind, Rule, Stood, Turn, Waiter, check, judge_order,
 };
 
 const NODES: usize = 5;
@@ -23,29 +23,34 @@ fn hold(resource: usize, owner: u64, token: u64, asked: u64, took: u64, valid: u
     }
 }
 
-/// Whether there is a violation of each kind, by its definition, over all pairs.
-fn expected_kinds(holds: &[Hold]) -> [bool; 3] {
-    let mut found = [false; 3];
+/// Whether holders overlap, and whether tokens are out of order: by the definitions, over all pairs.
+fn expected_kinds(holds: &[Hold]) -> [bool; 2] {
+    let mut found = [false; 2];
     let pairs = holds.iter().flat_map(|one| holds.iter().map(move |other| (one, other)));
     for (one, other) in pairs.filter(|(one, other)| one.resource == other.resource) {
         let owners_differ = one.owner != other.owner;
         let meet = one.acquired.max(other.acquired) < one.end().min(other.end());
         found[0] |= owners_differ && meet;
-        let lower = other.token < one.token || (other.token == one.token && owners_differ);
-        found[1] |= one.acquired < other.asked && lower;
-        found[2] |= owners_differ && one.token == other.token;
+        let is_excluded = one.acquired < other.acquired && other.acquired < other.end();
+        found[1] |= (one.acquired < other.asked || is_excluded) && other.token < one.token;
+        found[1] |= owners_differ && one.token == other.token;
     }
     found
 }
 
-fn kinds(holds: &[Hold]) -> [bool; 3] {
-    let found = judge(holds);
-    let any = |is: fn(&Violation) -> bool| found.iter().any(is);
-    [
-        any(|violation| matches!(violation, Violation::Overlap(..))),
-        any(|violation| matches!(violation, Violation::Inversion(..))),
-        any(|violation| matches!(violation, Violation::Shared(..))),
-    ]
+fn found_in(holds: impl Iterator<Item = Held>) -> [bool; 2] {
+    let found = check(&holds.map(Event::Held).collect::<Vec<_>>());
+    [Rule::Exclusion, Rule::TokenOrder].map(|rule| found.iter().any(|it| it.rule == rule))
+}
+
+fn kinds(holds: &[Hold]) -> [bool; 2] {
+    found_in(holds.iter().map(|it| it.specified(it.resource.to_string(), Kind::Write, None)))
+}
+
+/// The same if the resources are the permits of one lock.
+fn kinds_of_permits(holds: &[Hold]) -> [bool; 2] {
+    let kind = Kind::Permits { of: 5, take: 1 };
+    found_in(holds.iter().map(|it| it.specified("a".into(), kind, it.resource.try_into().ok())))
 }
 
 #[test]
@@ -54,28 +59,28 @@ fn one_violation_in_a_long_history_is_found() {
     let holds = (0..30).zip([0, 1, 2].into_iter().cycle());
     let holds = holds.map(|(n, resource)| hold(resource, n, 10 * n, 10 * n, 1, 5));
     let correct: Vec<_> = holds.collect();
-    assert_eq!(judge(&correct), []);
+    assert_eq!(kinds(&correct), [false; 2]);
     for first in 0..27 {
         let (next, one) = (first + 3, correct[first].clone());
         let mut overlap = correct.clone();
         overlap[next].acquired = one.end() - 1;
         overlap[next].asked = one.asked;
-        assert_eq!(kinds(&overlap), [true, false, false], "{first}");
+        assert_eq!(kinds(&overlap), [true, false], "{first}");
 
         let mut swapped = correct.clone();
         swapped[first].token = correct[next].token;
         swapped[next].token = one.token;
-        assert_eq!(kinds(&swapped), [false, true, false], "{first}");
+        assert_eq!(kinds(&swapped), [false, true], "{first}");
 
         let mut repeated = correct.clone();
         repeated[next].token = one.token;
-        assert_eq!(kinds(&repeated), [false, true, true], "{first}");
+        assert_eq!(kinds(&repeated), [false, true], "{first}");
     }
 }
 
 #[test]
 fn small_histories_are_judged_by_the_definitions() {
-    let mut seen = [0; 4];
+    let mut seen = [0; 3];
     for seed in 0..20_000 {
         let dice = Dice::new(seed);
         let any_hold = |_| {
@@ -88,7 +93,7 @@ fn small_histories_are_judged_by_the_definitions() {
         let history: Vec<_> = (0..2 + dice.below(6)).map(any_hold).collect();
         let expected = expected_kinds(&history);
         assert_eq!(kinds(&history), expected, "seed {seed}: {history:#?}");
-        let is_correct = expected == [false; 3];
+        let is_correct = expected == [false; 2];
         for (count, found) in seen.iter_mut().zip(expected.into_iter().chain([is_correct])) {
             *count += u32::from(found);
         }
@@ -99,10 +104,18 @@ fn small_histories_are_judged_by_the_definitions() {
 #[test]
 fn the_permits_of_a_lock_share_one_sequence_of_tokens() {
     let held = |resource, token| hold(resource, resource as u64, token, 10 * token, 1, 5);
-    assert_eq!(judge(&[held(101, 1), held(102, 2), held(201, 2)]), []);
-    let mut holds = [held(101, 2), held(102, 3)];
+    let mut holds = [held(1, 2), held(2, 3)];
+    assert_eq!(kinds_of_permits(&holds), [false; 2]);
     holds[1].token = 1;
-    assert_eq!(kinds(&holds), [false, true, false]);
+    assert_eq!(kinds_of_permits(&holds), [false, true]);
+}
+
+#[test]
+fn a_later_hold_does_not_hide_the_first_permit_of_its_owner() {
+    let beside =
+        |permit| [hold(1, 1, 1, 0, 1, 50), hold(2, 1, 1, 2, 1, 50), hold(permit, 2, 2, 9, 1, 5)];
+    assert_eq!(kinds_of_permits(&beside(3)), [false; 2]);
+    assert_eq!(kinds_of_permits(&beside(1)), [true, false]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ pub(crate) use everlock::{
     Vote,
 };
 pub(crate) use everlock_testkit::Dice;
-pub(crate) use everlock_testkit::history::{History, Hold, judge};
+pub(crate) use everlock_testkit::history::{History, Hold};
 pub(crate) use everlock_testkit::nodes::faulty::{FaultyNode, Mishap};
 pub(crate) use strum::VariantArray;
 pub(crate) use tokio::time::{Instant, sleep, timeout};

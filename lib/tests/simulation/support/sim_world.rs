@@ -2,9 +2,10 @@
 
 use everlock::cluster::{Cluster, InitOptions, Limits};
 use everlock::protocol::TICKET_LIFE;
-use everlock_testkit::history::Violation;
+use everlock_testkit::history;
 use tokio::task::JoinSet;
 
+use super::holds::breaches;
 use super::prelude::*;
 use super::sim::{LATEST, NODE_TIMEOUT, SILENCE};
 use super::sim_clients::Owners;
@@ -185,13 +186,9 @@ impl World {
     pub(crate) fn verdict(&self) {
         let notes = &self.notes;
         let holds = notes.history.lock().unwrap().holds();
-        for violation in judge(&holds) {
-            let what = match violation {
-                // Overlap is possible while clocks are wild.
-                Violation::Overlap(..) if notes.terms.wild_clocks => continue,
-                Violation::Overlap(..) => Wrong::Overlap,
-                Violation::Inversion(..) | Violation::Shared(..) => Wrong::Tokens,
-            };
+        for violation in breaches(&holds, notes.terms.wild_clocks) {
+            let is_overlap = violation.rule == history::Rule::Exclusion;
+            let what = if is_overlap { Wrong::Overlap } else { Wrong::Tokens };
             notes.wrong(what, violation.to_string());
         }
         let order = notes.lines.judged();

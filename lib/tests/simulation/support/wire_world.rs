@@ -7,6 +7,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, RedisConnectionInfo, RedisResult};
 use turmoil::Sim;
 
+use super::holds::breaches;
 use super::prelude::*;
 use super::wire_clock::{WireClock, elapsed};
 use super::wire_server::{PORT, Rule, Server};
@@ -135,7 +136,7 @@ pub(crate) fn run(seed: u64, without: Option<Rule>) -> Outcome {
     }
     weather(&mut sim, &dice, &servers, &clients, &notes);
     let holds = notes.history.lock().unwrap().holds();
-    let mut wrong: Vec<_> = judge(&holds).iter().map(ToString::to_string).collect();
+    let mut wrong: Vec<_> = breaches(&holds, false).iter().map(ToString::to_string).collect();
     let kept: BTreeSet<_> = holds
         .iter()
         .filter(|hold| hold.released.is_none())

@@ -3,6 +3,7 @@
 use super::*;
 use crate::pauses::Target;
 use everlock_testkit::TempDir;
+use everlock_testkit::history::{Hold, Kind};
 
 const SECOND: u64 = 1_000_000;
 

@@ -1,10 +1,9 @@
 //! The locks that clients held, as input for the checker.
 //!
-//! [`check`] is the specification of a whole deployment. [`judge`] and [`judge_order`] are for clients of the library.
+//! [`check`] is the specification. [`judge_order`] adds the order of waiters, for runs that can see the nodes' queues.
 //!
 //! All times are true times in microseconds, not the times of the clients' clocks.
 
-mod checker;
 mod event;
 mod excuse;
 mod finding;
@@ -19,7 +18,6 @@ mod ways;
 use std::collections::HashMap;
 use std::fmt;
 
-pub use checker::{Violation, judge};
 pub use event::{Event, Held, Kind, Response, Stopped};
 pub use excuse::Excuse;
 pub use finding::{Finding, Review, Rule};
@@ -53,6 +51,21 @@ impl Hold {
     pub fn end(&self) -> u64 {
         let released = self.released.unwrap_or(u64::MAX);
         self.valid_until.min(released)
+    }
+
+    /// The same in the terms of the specification.
+    pub fn specified(&self, key: String, kind: Kind, permit: Option<u32>) -> Held {
+        Held {
+            key,
+            owner: self.owner.clone(),
+            kind,
+            token: Some(self.token),
+            asked: self.asked,
+            from: self.acquired,
+            until: self.end(),
+            renewed: 0,
+            permits: permit.into_iter().collect(),
+        }
     }
 }
 

@@ -223,15 +223,15 @@ impl<'a> Lock<'a> {
             let Some(kind) = self.promised(held) else { continue };
             present.retain(|(other, _)| other.until > held.from);
             let others = present.iter().filter(|(other, _)| other.owner != held.owner);
-            let others: BTreeMap<_, _> = others.map(|it| (&it.0.owner, *it)).collect();
-            let all = || others.values().map(|(_, kind)| *kind).chain([kind]).map(permits);
+            let latest: BTreeMap<_, _> = others.clone().map(|it| (&it.0.owner, *it)).collect();
+            let all = || latest.values().map(|(_, kind)| *kind).chain([kind]).map(permits);
             let taken: u32 = all().map(|(_, take)| take).sum();
             let conflicts = |(other, its): &(&Held, Kind)| {
                 (kind, *its) == (Kind::Upgradable, Kind::Upgradable)
                     || other.permits.iter().any(|permit| held.permits.contains(permit))
             };
-            if all().any(|(allowed, _)| taken > allowed) || others.values().any(conflicts) {
-                let others: Vec<_> = others.values().map(|(other, _)| other.to_string()).collect();
+            if all().any(|(allowed, _)| taken > allowed) || others.clone().any(conflicts) {
+                let others: Vec<_> = others.map(|(other, _)| other.to_string()).collect();
                 report(
                     Rule::Exclusion,
                     held.from,
