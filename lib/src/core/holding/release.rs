@@ -89,6 +89,8 @@ pub(crate) struct Release {
     /// The time and the token clock when it began.
     started: Moment,
     present: u64,
+    /// The nodes' time then, for a minimum hold. Numbers never go back by less than a second, so they may be ahead.
+    pub(crate) nodes_time: u64,
     /// Whether nodes publish the release. They don't if a waiter of this process is next.
     pub(crate) publish: bool,
     /// The rounds of step 2 so far, and the number, the start and the replies of the last one.
@@ -119,6 +121,7 @@ impl Release {
             bounds,
             started: now,
             present,
+            nodes_time: present,
             publish: bounds.first != UNKNOWN,
             rounds: 0,
             up_to: bounds.first,
@@ -138,10 +141,12 @@ impl Release {
     /// The operation of step 2 with this number.
     pub(crate) fn op(&self, client: &impl Client, up_to: u64) -> Op {
         let mut hold = client.hold();
-        if !hold.min_hold.is_zero() && !client.has_grant() {
+        if !hold.min_hold.is_zero() {
             // The nodes take the number for the present time when they compute the rest of the minimum.
-            let age = Duration::from_micros(self.present.saturating_sub(up_to));
-            hold.min_hold = whole_millis(hold.min_hold.saturating_sub(age));
+            let ahead = Duration::from_millis(up_to.saturating_sub(self.nodes_time) / 1_000);
+            let age = if client.has_grant() { 0 } else { self.nodes_time.saturating_sub(up_to) };
+            let minimum = (hold.min_hold + ahead).saturating_sub(Duration::from_micros(age));
+            hold.min_hold = whole_millis(minimum);
         }
         hold.release(up_to, self.publish, true)
     }

@@ -9,8 +9,10 @@ use crate::clock::Moment;
 use crate::core::members::marker::stored::Marked;
 use crate::core::op::Op;
 use crate::core::time::{WallTime, median};
+use crate::core::vote::{Reply, Vote};
+use crate::error::Error;
 use crate::node::Checked;
-use crate::redlock::Inner;
+use crate::redlock::{Inner, quorum};
 
 impl Inner {
     /// Returns the markers. If all nodes vote, it uses the answers to their checks.
@@ -27,13 +29,29 @@ impl Inner {
         self.maintenance.round_after(Some(checked)).await
     }
 
-    async fn ping(&self) {
+    /// Whether the token clock follows the nodes. It does not if none has answered since the client began.
+    pub(in crate::redlock) fn knows_time(&self) -> bool {
+        self.tokens.lock().nodes_time(self.clock.now()).is_some()
+    }
+
+    /// Aligns the token clock after a first round without replies. Fails if there are none again.
+    pub(in crate::redlock) async fn learn_time(&self) -> Result<(), Error> {
+        let replies = self.ping().await;
+        if replies.iter().all(|reply| matches!(reply.vote, Vote::Failed(_))) {
+            let votes = replies.iter().map(|reply| Some(&reply.vote));
+            return Err(Error::unavailable(quorum::report(&self.nodes, votes)));
+        }
+        Ok(())
+    }
+
+    async fn ping(&self) -> Vec<Reply> {
         let started = self.clock.now();
         let replies = self.ask(&Op::Ping).await;
         let is_complete = !replies.iter().any(|reply| reply.vote.is_timeout());
         let distance = is_complete.then(|| self.clock.now().saturating_since(started));
-        let times = replies.into_iter().filter_map(|reply| Some(reply.clock?.time));
+        let times = replies.iter().filter_map(|reply| Some(reply.clock?.time));
         self.learn(started, distance, times.collect());
+        replies
     }
 
     fn learn(&self, started: Moment, distance: Option<Duration>, times: Vec<WallTime>) {

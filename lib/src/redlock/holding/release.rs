@@ -190,6 +190,11 @@ impl Inner {
         if !held.end(up_to) {
             return None;
         }
+        if !held.min_hold.is_zero()
+            && let Some(time) = self.tokens.lock().nodes_time(self.clock.now())
+        {
+            release.nodes_time = time.as_micros();
+        }
         self.freed_slots.record(held.hold());
         self.copies.cancel(held.hold(), held.follows);
         let mut after_release: AfterRelease = Box::new(|| ());

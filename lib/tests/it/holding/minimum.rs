@@ -238,3 +238,37 @@ async fn the_release_after_a_revocation_leaves_the_next_lock_of_the_owner() {
     assert_eq!(world.held_by("r", next.owner()), 3);
     assert_eq!(world.holders("s"), [None, None, None]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_with_a_wrong_clock_that_has_started_in_an_outage_keeps_the_minimum() {
+    for nodes in [1, 3] {
+        let (world, client) = in_format_3(nodes).await;
+        let (name, owner) = (Resource::new("r").unwrap(), OwnerId::fresh());
+        let _guard = client.lock("r", job(HOUR).owner(owner.clone())).await.unwrap();
+        world.always(Mishap::Refused(FaultKind::Refused));
+        let (ahead, _) = world.client_with_clock(2, 1_800).await;
+        let lock = LockRef::from((&name, &owner)).min_hold(HOUR);
+        assert_unavailable(&ahead.release(lock.clone()).await);
+        // One of three stays down.
+        world.faulty.iter().take(2).for_each(FaultyNode::heal);
+        sleep(SECOND).await;
+        ahead.release(lock).await.unwrap();
+        let holder = client.status("r").await.unwrap().holder.unwrap();
+        assert!(holder.finished && holder.remaining > Some(59 * MINUTE), "{holder:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_number_that_is_ahead_of_the_nodes_does_not_shorten_the_minimum() {
+    let (world, client) = in_format_3(1).await;
+    let (name, owner) = (Resource::new("r").unwrap(), OwnerId::fresh());
+    let _guard = client.lock("r", job(MINUTE).owner(owner.clone())).await.unwrap();
+    world.always(Mishap::Refused(FaultKind::Refused));
+    let (ahead, _) = world.client_with_clock(2, 1).await;
+    world.heal();
+    // It learns the time from this reply, but its numbers don't go back.
+    let _other = ahead.acquire("other", once()).await.unwrap();
+    ahead.release(LockRef::from((&name, &owner)).min_hold(MINUTE)).await.unwrap();
+    let holder = client.status("r").await.unwrap().holder.unwrap();
+    assert!(holder.finished && holder.remaining > Some(ms(59_900)), "{holder:?}");
+}
