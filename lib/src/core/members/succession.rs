@@ -3,7 +3,7 @@
 //! No other node can tell it that a server was replaced. The marker can't either: a flush deletes it, and an old
 //! server keeps its own.
 //!
-//! Invariant: after a promotion, the old primary counts as running until this client has seen the node vote again.
+//! Invariant: after a promotion, the old primary counts as running until this client knows that the node has voted again.
 
 use std::sync::Arc;
 
@@ -45,8 +45,10 @@ impl Succession {
         };
         let promotion = run.promotion.clone().or_else(|| recovery.promotion.clone());
         let last = self.last.take();
-        let is_known =
-            last.as_ref().is_some_and(|it| it.run_id == run.id && it.promotion == promotion);
+        let is_known = match &last {
+            Some(last) => last.run_id == run.id && last.promotion == promotion,
+            None => stored.has_voted_until_eviction(run),
+        };
         self.is_failing_over |= promotion.is_some() && !is_known;
         self.is_failing_over &= stored.not_voting(run, now).is_some();
         let (mut generation, is_lost) = (recovery.generations.own, recovery.numbered().is_none());
@@ -59,7 +61,7 @@ impl Succession {
         self.last = Some(Server { run_id, cluster, promotion, generation, is_lost });
     }
 
-    /// Whether the node waits since a promotion. A client that has not seen the server vote must assume that.
+    /// Whether the node waits since a promotion. In doubt, a client must assume that.
     pub(crate) const fn is_failing_over(&self) -> bool {
         self.is_failing_over
     }
@@ -116,6 +118,17 @@ mod tests {
             ("b p 1 votes, b q 2 waits", true),
         ] {
             assert_eq!(after(story).is_failing_over(), is_failing_over, "{story}");
+        }
+    }
+
+    #[test]
+    fn a_new_client_takes_the_record_of_an_eviction_only_from_the_same_server() {
+        let (mut stored, _) = server("b p 2 waits");
+        stored.recovery.as_mut().unwrap().reclaims_from = Some(WallTime::from_micros(1));
+        for (run, is_failing_over) in [("b p", false), ("b q", true), ("c p", true)] {
+            let mut succession = Succession::default();
+            succession.note(&stored, &server(&format!("{run} 2 waits")).1, NOW);
+            assert_eq!(succession.is_failing_over(), is_failing_over, "{run}");
         }
     }
 

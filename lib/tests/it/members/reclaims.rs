@@ -110,6 +110,35 @@ async fn each_kind_of_lock_outlives_restarts_and_an_eviction() {
 }
 
 #[tokio::test]
+async fn a_new_client_reclaims_after_an_eviction_only_if_the_last_failover_was_over() {
+    let evict_after_promotion = async |has_voted: bool| {
+        let server = RedisServer::builder().config("maxmemory-policy", "volatile-lru").start();
+        let (client, other) = (connect(server.url(), 4).await, RedisServer::start());
+        let mut grant = client.acquire("before", held()).await.unwrap();
+        // The server gets no data, but counts as promoted.
+        other.pause();
+        server.command(&["REPLICAOF", "127.0.0.1", &other.port().to_string()]);
+        server.command(&["REPLICAOF", "NO", "ONE"]);
+        let waits = async || client.acquire("probe", held().shared()).await.is_err();
+        assert!(eventually(MINUTE, waits).await);
+        if has_voted {
+            assert!(eventually(MINUTE, async || !waits().await).await);
+            grant = client.acquire("after", held()).await.unwrap();
+        }
+        server.command(&["CONFIG", "SET", "maxmemory", "1"]);
+        server.command(&["CONFIG", "SET", "maxmemory", "0"]);
+        assert_ne!(server.info("evicted_keys").unwrap(), "0");
+        let new = connect(server.url(), 4).await;
+        let lock = LockRef::from((grant.resource(), grant.owner())).valid_until(new.now() + LEASE);
+        new.extend(lock.with_receipt(&grant.receipt().unwrap()), LEASE).await
+    };
+    let (later, during) = tokio::join!(evict_after_promotion(true), evict_after_promotion(false));
+    later.unwrap();
+    let error = during.unwrap_err();
+    assert!(error.to_string().contains("failover=fenced"), "{error}");
+}
+
+#[tokio::test]
 async fn a_holder_replaces_a_released_lock_and_keeps_its_own_through_a_second_loss() {
     let server = RedisServer::start();
     let client = connect(server.url(), 4).await;

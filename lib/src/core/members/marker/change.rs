@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::evictions::EvictionRecord;
-use super::stored::{Claim, NO_POSITION, Phase, Recovery, ServerRun, StoredMarker};
+use super::stored::{AT_ONCE, Claim, NO_POSITION, Phase, Recovery, ServerRun, StoredMarker};
 use super::{Cause, DataLoss, HEADROOM, MarkerCommand, NotVoting};
 use crate::core::clocks::Baseline;
 use crate::core::members::generation::{Generations, generation_at};
@@ -275,15 +275,13 @@ impl Recovery {
 /// Begins the wait of a single node in the same write that records an eviction. The server is the same, so reclaims
 /// count as `before`, or at once if it voted. Separate steps would never finish while it keeps evicting.
 fn wait_again(stored: &mut StoredMarker, before: &Recovery, run: &ServerRun, now: WallTime) {
-    let Phase::VotesFrom { time, .. } = before.phase else { return };
+    let Phase::VotesFrom { .. } = before.phase else { return };
     let (position, generation) = (before.generations.position, before.generations.own + 1);
     let (wait, floor_base) = (before.wait_left(now), FencingToken::ZERO);
     Change::Number { position, generation }.apply_to_current(stored, run, now);
     Change::Wait { generation, wait, floor_base }.apply_to_current(stored, run, now);
     if let Some(recovery) = &mut stored.recovery {
-        // The marker has zero for a wait without reclaims.
-        let voted_from = wait.is_zero().then(|| time.max(WallTime::from_micros(1)));
-        recovery.reclaims_from = voted_from.or(before.reclaims_from);
+        recovery.reclaims_from = wait.is_zero().then_some(AT_ONCE).or(before.reclaims_from);
     }
 }
 

@@ -60,6 +60,8 @@ pub(crate) struct Recovery {
 
 /// The position of a server that does not know which node it is.
 pub(crate) const NO_POSITION: usize = usize::MAX;
+/// When reclaims count from, if a server that voted has evicted keys. The marker has zero for a wait without reclaims.
+pub(super) const AT_ONCE: WallTime = WallTime::from_micros(1);
 
 /// The steps from a loss of data to the next vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,6 +150,12 @@ impl StoredMarker {
             && self.has_evicted(run)
             && not_voting(Some(&self.marker), &run.id, now).is_none()
             && self.recovery.as_ref().is_some_and(|it| !it.is_promoted(run))
+    }
+
+    /// Whether the server has voted since its start and its last promotion, and only evictions have made it wait.
+    pub(crate) fn has_voted_until_eviction(&self, run: &ServerRun) -> bool {
+        let is_noted = |it: &Recovery| it.reclaims_from == Some(AT_ONCE) && !it.is_promoted(run);
+        *self.marker.run_id == *run.id && self.recovery.as_ref().is_some_and(is_noted)
     }
 
     /// The number of evictions that the server counts, if its statistics have shown its last loss of data. It is zero
