@@ -256,7 +256,10 @@ impl Run {
         for (key, token) in grant.tokens {
             let (owner, asked) = (job.owner.clone(), job.asked);
             if outcome == "lost" {
-                let (since, at) = job.renewals(from, last);
+                // A command that has done all of its work does not show when its lock was given up.
+                let is_done = last + micros(PRINT_EVERY) >= from + micros(job.work);
+                let is_outlasted = is_done && signal == Some("SIGSTOP");
+                let (since, at) = job.renewals(from, if is_outlasted { now() } else { last });
                 self.recorder.add(Event::Lost {
                     key: key.clone(),
                     owner: owner.clone(),
