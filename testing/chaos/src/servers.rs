@@ -65,7 +65,9 @@ impl Servers {
     pub(crate) fn start(options: &RunOptions) -> Self {
         match options.on {
             Some(Deployment::Sentinel) => {
-                Self::Sentinel((0..FEW_NODES).map(|_| Arc::new(Sentinels::start())).collect())
+                // Sentinel may need a second to connect to a new primary, and must not replace that one, too.
+                let node = Sentinels::builder().down_after(std::time::Duration::from_secs(2));
+                Self::Sentinel((0..FEW_NODES).map(|_| Arc::new(node.clone().start())).collect())
             }
             Some(Deployment::Cluster) => {
                 let cluster = Arc::new(ClusterMode::start(FEW_NODES, 1));
