@@ -27,6 +27,7 @@ impl Redlock {
     /// ends. With a grant, it is safe to retry.
     ///
     /// The release is repeated in the background on nodes that don't respond, also if the future is dropped.
+    /// But a client that has not yet learned the nodes' time does so before it sends one with a minimum hold.
     ///
     /// The grant and its clones are no longer valid as soon as the release is sent, even if it fails: another
     /// client may have acquired the lock.

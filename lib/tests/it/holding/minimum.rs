@@ -252,7 +252,10 @@ async fn a_client_with_a_wrong_clock_that_has_started_in_an_outage_keeps_the_min
         // One of three stays down.
         world.faulty.iter().take(2).for_each(FaultyNode::heal);
         sleep(SECOND).await;
-        ahead.release(lock).await.unwrap();
+        for released in join_all((0..50).map(|_| ahead.release(lock.clone()))).await {
+            released.unwrap();
+        }
+        assert_contended(&client.acquire("r", once()).await);
         let holder = client.status("r").await.unwrap().holder.unwrap();
         assert!(holder.finished && holder.remaining > Some(59 * MINUTE), "{holder:?}");
     }
