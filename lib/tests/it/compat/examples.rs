@@ -151,6 +151,29 @@ mod v599c39fc {
     }
 }
 
+/// Those that 599c39fc lacks.
+mod v29ca1033 {
+    use super::granted;
+
+    examples! { "29ca1033";
+        docs_lease,
+        docs_rust => {
+            let (_server, client, grant) = super::granted("import").await;
+            renew(&client, grant.owner(), grant.remaining(), &grant.receipt().unwrap()).await.unwrap()
+        },
+        lib_readme,
+    }
+}
+
+/// A single server of format 4, its client, and a lock with this name.
+async fn granted(name: &'static str) -> (RedisServer, Redlock, Grant) {
+    let server = RedisServer::start();
+    let url = format!("{}?init=test", server.url());
+    let client = bare().node_urls([url]).node_timeout(SLOW_STEP).connect().await.unwrap();
+    let grant = client.acquire(name, once().lease(MINUTE)).await.unwrap();
+    (server, client, grant)
+}
+
 /// Five Redis servers that are initialised.
 async fn servers() -> RedisCluster {
     real(5).await.0
