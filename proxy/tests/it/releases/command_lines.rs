@@ -37,6 +37,11 @@ async fn those_of_599c39fc_work() {
     replay("599c39fc").await;
 }
 
+#[tokio::test]
+async fn those_of_29ca1033_work() {
+    replay("29ca1033").await;
+}
+
 async fn replay(release: &str) {
     let fixture = |extension: &str| {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/command_lines");
