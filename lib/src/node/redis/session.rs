@@ -49,10 +49,20 @@ const TICK: Duration = Duration::from_millis(250);
 const CHECK_TICKS: u32 = 20;
 /// Unless the session is idle, it uses the connection this often, so that it soon notices a loss of data.
 const HEARTBEAT_TICKS: u32 = 4;
+/// A server that closes a connection sooner than this counts as down. The shortest `timeout` of Redis is a second.
+const SHORTEST_LIFE: Duration = Duration::from_secs(1);
 /// An idle session checks the server itself if the upkeep has not read the marker for this long.
 const MAX_MARKER_AGE: Duration = Duration::from_secs(7);
 /// The first vote after a rest may need a name look-up, a connection with TLS and a login, and then its own round trip.
 const WAKE_UP_ROUND_TRIPS: u32 = 8;
+
+/// Why a session has ended without a fault.
+pub(super) enum End {
+    /// The node was dropped.
+    Dropped,
+    /// The server has closed the connection between two commands, as after its `timeout`.
+    Closed,
+}
 
 pub(super) struct Session<'a> {
     task: &'a mut NodeTask,
@@ -142,7 +152,8 @@ impl<'a> Session<'a> {
     }
 
     /// Runs until the connection breaks, or the node was dropped.
-    pub(super) async fn run(mut self) -> Result<(), Fault> {
+    pub(super) async fn run(mut self) -> Result<End, Fault> {
+        let began = self.now();
         self.begin_check();
         let check = (&mut self.check).await?;
         self.checked(check);
@@ -150,6 +161,12 @@ impl<'a> Session<'a> {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
+            if self.connection.listener.is_closed()
+                && self.writes.is_empty()
+                && began + SHORTEST_LIFE <= self.now()
+            {
+                return Ok(End::Closed);
+            }
             let has_room = self.writes.len() < MAX_WRITES;
             let is_waiting = !self.task.waiting.is_empty();
             let mut delay = Duration::ZERO;
@@ -193,7 +210,7 @@ impl<'a> Session<'a> {
                         self.task.waiting.reserve(self.last_count);
                         self.task.waiting.push(request);
                     }
-                    None => return Ok(()),
+                    None => return Ok(End::Dropped),
                 },
             }
         }

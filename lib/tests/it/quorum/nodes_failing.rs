@@ -224,6 +224,31 @@ async fn requests_succeed_after_servers_closed_idle_connections() {
 }
 
 #[tokio::test]
+async fn single_tries_succeed_just_after_servers_closed_idle_connections() {
+    for (nodes, dead) in [(1, None), (3, None), (3, Some(0))] {
+        let (cluster, client) = real_for_a_crowd(nodes).await;
+        let rival = client_in_a_crowd(&cluster).await;
+        let held = client.acquire("held", once()).await.unwrap();
+        held_everywhere(&cluster, &held).await;
+        if let Some(node) = dead {
+            cluster.kill(node);
+        }
+        sleep(ms(1_400)).await;
+        for server in cluster.servers().iter().filter(|server| server.is_running()) {
+            server.command(&["CLIENT", "KILL", "TYPE", "normal"]);
+        }
+        sleep(ms(2)).await;
+        let turn = async |number| {
+            let grant = client.acquire(format!("r{number}"), once()).await.unwrap();
+            client.release(&grant).await.unwrap();
+        };
+        let (_, refused) = tokio::join!(join_all((0..50).map(turn)), rival.acquire("held", once()));
+        assert!(matches!(refused, Err(Error::Contended { .. })), "{refused:?}");
+        client.release(&held).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn an_acquire_right_after_all_connections_broke_succeeds() {
     let network = Network::of(5).await;
     for round in 0..10 {

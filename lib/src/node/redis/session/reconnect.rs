@@ -1,15 +1,15 @@
 //! The loop of the task that owns a node's connection.
 //!
 //! It connects, serves the connection until it breaks, and connects again, until the node is dropped. Before
-//! the first connection, commands wait. After a failure they fail at once, since a quorum must not wait for a
-//! node that is known to be down.
+//! the first connection, commands wait, and also after the server has closed an idle one. After a failure they fail
+//! at once, since a quorum must not wait for a node that is known to be down.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Session;
 use super::discovery::until_moved;
 use super::task::NodeTask;
+use super::{End, Session};
 use crate::clock::Moment;
 use crate::core::vote::Fault;
 use crate::node::Admission;
@@ -56,7 +56,17 @@ impl NodeTask {
                 }
                 Err(fault) => Err(fault),
             };
-            let Err(fault) = ended else { return };
+            let fault = match ended {
+                Ok(End::Dropped) => return,
+                Ok(End::Closed) => {
+                    // Only the next attempt to connect shows whether the server is down.
+                    self.context.disconnected(self.index);
+                    self.status.send_modify(|status| status.connection = None);
+                    last_fault = None;
+                    continue;
+                }
+                Err(fault) => fault,
+            };
             self.context.disconnected(self.index);
             self.context.environment.event(&Event::NodeDown { node: &self.id, fault: &fault });
             self.status.send_modify(|status| {
@@ -77,7 +87,7 @@ impl NodeTask {
         (connection, first): Opened,
         started: Moment,
         signals: &mut Signals,
-    ) -> Result<(), Fault> {
+    ) -> Result<End, Fault> {
         let moved = until_moved(self.connector.look_up(), Arc::clone(&connection.run_id), signals);
         let renewal = connection.renewal.clone().map(Renewal::run);
         let session = Session::new(self, connection, started, first).run();

@@ -32,7 +32,7 @@ pub(crate) struct QueuedOp {
 /// The state of the node's connection.
 #[derive(Default)]
 pub(crate) struct Status {
-    /// The present connection, or why the last one failed. `None` during the first attempt to connect.
+    /// The present connection, or why the last one failed. `None` while commands wait for a connection.
     pub(crate) connection: Option<Result<Connection, Fault>>,
     /// The result of the last check.
     pub(crate) admission: Option<Admission>,
