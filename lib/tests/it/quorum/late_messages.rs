@@ -8,7 +8,10 @@ use crate::support::prelude::*;
 #[tokio::test]
 async fn requests_of_closed_connections_leave_no_key() {
     let (cluster, failing) = real(5).await;
-    let other = client(&cluster, MAX_LEASE).await;
+    // The undos keep this thread busy. Like another process, the other client reads its replies on a thread of its own.
+    let elsewhere =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let other = elsewhere.spawn(builder(&cluster).connect()).await.unwrap().unwrap();
     for node in [0, 2, 4] {
         cluster.pause(node);
     }
@@ -25,11 +28,14 @@ async fn requests_of_closed_connections_leave_no_key() {
         cluster.resume(node);
     }
     // Other requests succeed while each of the three nodes gets a thousand undos.
-    for number in 0..10 {
-        let options = AcquireOptions::new().wait(SETTLED);
-        let grant = other.acquire(format!("other-{number}"), options).await;
-        other.release(&grant.unwrap()).await.unwrap();
-    }
+    let turns = elsewhere.spawn(async move {
+        for number in 0..10 {
+            let options = AcquireOptions::new().wait(SETTLED);
+            let grant = other.acquire(format!("other-{number}"), options).await;
+            other.release(&grant.unwrap()).await.unwrap();
+        }
+    });
+    turns.await.unwrap();
     // The leases end later than this.
     let left = || locks_left(&cluster).len();
     let cleared = eventually(30 * SECOND, async || left() == 0);
@@ -37,7 +43,9 @@ async fn requests_of_closed_connections_leave_no_key() {
     // No request may arrive later.
     sleep(SECOND).await;
     assert_eq!(left(), 0);
+    assert!(failing.drained(SLOW_STEP).await);
     full_turn(&failing, "r-0-0").await;
+    elsewhere.shutdown_background();
 }
 
 #[tokio::test(start_paused = true)]
