@@ -4,6 +4,7 @@
 
 use everlock::entropy::Entropy as _;
 use everlock_testkit::Dice;
+use everlock_testkit::history::Schedule;
 use everlock_testkit::workload::single::Incident;
 use everlock_testkit::workload::{Mix, Planner, Turn};
 
@@ -12,6 +13,9 @@ pub(crate) const START: u64 = 1_000;
 /// The length of a plan with a quorum.
 const LENGTH: u64 = 4_000;
 pub(crate) const CLIENTS: [&str; 7] = ["p", "q", "r", "s", "t", "v", "w"];
+pub(crate) const LONGEST_LEASE: u64 = 3_600_000;
+/// In a plan with long turns, the first clients take these.
+const LONG_CLIENTS: usize = 3;
 const MOST_TURNS: usize = 30;
 /// One of this many plans has a burst, since that takes as long as several others.
 const BURST_EVERY: u64 = 50;
@@ -73,7 +77,11 @@ pub(crate) struct Fault {
 }
 
 impl Fault {
-    fn draw(dice: &Dice, longest: u64, harm: Harm) -> Self {
+    pub(crate) const fn is_load(&self) -> bool {
+        matches!(self.harm, Harm::Burst { .. })
+    }
+
+    pub(crate) fn draw(dice: &Dice, longest: u64, harm: Harm) -> Self {
         let length = u64::try_from(dice.mostly_short(5, longest).as_millis()).unwrap();
         Self { at: dice.below(LENGTH), length, harm }
     }
@@ -118,11 +126,13 @@ pub(crate) struct Plan {
     pub(crate) delays: Vec<(Link, u64)>,
     pub(crate) turns: Vec<Planned>,
     pub(crate) faults: Vec<Fault>,
+    /// Whether each fault waits until the deployment has recovered from the last one.
+    pub(crate) separates_faults: bool,
     /// Whether released locks are checked at the end.
     pub(crate) looks_for_leftovers: bool,
 }
 
-fn pick<T: Copy>(dice: &Dice, all: &[T]) -> T {
+pub(crate) fn pick<T: Copy>(dice: &Dice, all: &[T]) -> T {
     all[dice.index(all.len())]
 }
 
@@ -159,13 +169,14 @@ impl Plan {
         let mut plan = Self {
             seed,
             length: LENGTH,
-            max_lease: 3_600_000,
+            max_lease: LONGEST_LEASE,
             is_fenced: false,
             nodes: skews(nodes, pick(dice, &[200, 2_000, 30_000, 300_000]), 200),
             proxies: skews(proxies, 1_000_000, 4_000),
             delays,
             turns,
             faults: Vec::new(),
+            separates_faults: false,
             looks_for_leftovers: true,
         };
         if !dice.one_in(5) {
@@ -181,6 +192,46 @@ impl Plan {
         plan
     }
 
+    pub(crate) fn schedule(&self) -> Schedule {
+        match self.faults.iter().filter(|fault| !fault.is_load()).count() {
+            0 => Schedule::NoFault,
+            2.. if !self.separates_faults => Schedule::Overlapping,
+            _ => Schedule::OneAtATime,
+        }
+    }
+
+    /// Draws new links to the proxies, for all [`CLIENTS`].
+    pub(crate) fn connect_all_clients(&mut self, dice: &Dice) {
+        self.delays.retain(|(link, _)| matches!(link, Link::Node { .. }));
+        for proxy in 0..self.proxies.len() {
+            let from_client = |client| (Link::Client { client, proxy }, dice.below(3));
+            self.delays.extend((0..CLIENTS.len()).map(from_client));
+        }
+    }
+
+    /// Replaces the turns. Some clients take long ones, and the others `count` short ones at each `busy` time.
+    pub(crate) fn draw_turns_around(&mut self, busy: &[u64], count: usize, dice: &Dice) {
+        let (mix, keys) = (Mix::draw(dice), ["a", "b", "c"].map(String::from));
+        self.turns.clear();
+        for (client, name) in CLIENTS.iter().enumerate() {
+            let mut planner = Planner::new(name, dice.bits());
+            if client < LONG_CLIENTS {
+                for at in (0..self.length).step_by(3_000) {
+                    let key = ["long", "long", "other"][dice.index(3)];
+                    let turn = planner.long_turn(key, dice.index(self.proxies.len()));
+                    self.turns.push(Planned { client, at, turn });
+                }
+            } else {
+                let times = busy.iter().flat_map(|at| std::iter::repeat_n(*at, count));
+                self.turns.extend(times.map(|at| Planned {
+                    client,
+                    at,
+                    turn: planner.turn(&mix, &keys),
+                }));
+            }
+        }
+    }
+
     /// The same plan with more faults of links and nodes, so that several often meet.
     pub(crate) fn with_many_faults(mut self) -> Self {
         let dice = &Dice::stream(self.seed, 1);
@@ -192,13 +243,13 @@ impl Plan {
         self.faults
             .extend(more.into_iter().map(|it| Fault { at: it.at * self.length / LENGTH, ..it }));
         if self.nodes.len() == 1 {
-            self.fit_faults_to_one_node();
+            self.fit_to_one_node();
         }
         self.faults.sort_by_key(|fault| fault.at);
         self
     }
 
-    fn draw_link(&self, dice: &Dice) -> Link {
+    pub(crate) fn draw_link(&self, dice: &Dice) -> Link {
         match pick(dice, &self.delays).0 {
             _ if dice.one_in(2) => Link::Node {
                 proxy: dice.index(self.proxies.len()),

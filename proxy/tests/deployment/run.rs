@@ -52,17 +52,22 @@ async fn play(plan: &Plan, is_traced: bool) -> Outcome {
         clients.spawn(take_turns(View { world: Arc::clone(&world), client }, turns, plan.length));
     }
     for &fault in &plan.faults {
-        let world = Arc::clone(&world);
+        let (world, is_alone) = (Arc::clone(&world), plan.separates_faults && !fault.is_load());
         weather.spawn(async move {
             world.notes.wait_until(|| (START + fault.at) * 1_000).await;
-            world.suffer(fault).await;
+            if is_alone {
+                world.suffer_alone(fault).await;
+            } else {
+                world.suffer(fault).await;
+            }
         });
     }
     let began = clients.join_all().await.into_iter().flatten().collect();
     weather.join_all().await;
     world.end_faults();
     if plan.looks_for_leftovers {
-        sleep(CLEAN_UP + Duration::from_millis(if plan.loses_data() { PAUSE } else { 0 })).await;
+        let may_be_paused = plan.loses_data() && !plan.separates_faults;
+        sleep(CLEAN_UP + Duration::from_millis(if may_be_paused { PAUSE } else { 0 })).await;
         look_for_leftovers(&world, plan).await;
     }
     let notes = &world.notes;

@@ -6,13 +6,13 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use everlock::node::Node;
-use everlock::{OwnerId, Redlock, Resource};
+use everlock::{Redlock, Resource};
 use everlock_proxy::config::{Limits, Settings, Sources};
 use everlock_proxy::{App, Authenticator, Recorders, serve_body};
 
 use everlock_testkit::Dice;
-use everlock_testkit::history::{Event, Response, Stopped};
-use everlock_testkit::workload::{Proxies, burst, keys_of};
+use everlock_testkit::history::{Event, Response, Schedule, Stopped};
+use everlock_testkit::workload::{Proxies, burst};
 use futures_util::future::join_all;
 use serde_json::Value;
 use tokio::sync::{Mutex, Notify, oneshot};
@@ -32,6 +32,8 @@ const PREFIX: &str = "e";
 const RECOVERY: Duration = Duration::from_mins(1);
 /// The Redis client has a new connection this many microseconds after a cut.
 const RECONNECT: u64 = 400_000;
+/// A stall that must be alone waits this long for its message, and then begins anyway.
+const STALL_WITHIN: Duration = Duration::from_millis(500);
 /// The simulated Redis server publishes no releases, so its waiters try again after this many milliseconds.
 const RETRY_DELAY: u64 = 300;
 
@@ -66,6 +68,8 @@ pub(crate) struct World {
     wires: Vec<(Link, Arc<Wire>)>,
     /// Nodes restart one at a time.
     restarting: Mutex<()>,
+    /// When a fault that must be alone may begin. It is locked during such a fault.
+    rested_at: Mutex<u64>,
 }
 
 impl World {
@@ -83,7 +87,7 @@ impl World {
             running: None.into(),
         };
         let proxies = plan.proxies.iter().copied().enumerate().map(proxy).collect();
-        let (negligent, closed, restarting) = Default::default();
+        let (negligent, closed, restarting, rested_at) = Default::default();
         let world = Self {
             notes,
             nodes: servers,
@@ -93,6 +97,7 @@ impl World {
             proxies,
             wires,
             restarting,
+            rested_at,
         };
         world.start_proxies().await;
         Arc::new(world)
@@ -131,6 +136,23 @@ impl World {
 
     fn wire(&self, link: Link) -> Arc<Wire> {
         Arc::clone(&self.wires.iter().find(|(of, _)| *of == link).unwrap().1)
+    }
+
+    /// Lets a fault happen once the deployment has rested from the last one, and waits until all nodes vote again.
+    pub(crate) async fn suffer_alone(self: &Arc<Self>, fault: Fault) {
+        let mut rested_at = self.rested_at.lock().await;
+        self.notes.wait_until(|| *rested_at).await;
+        self.suffer(fault).await;
+        if let Harm::Stall { proxy, .. } = fault.harm {
+            sleep(STALL_WITHIN).await;
+            self.proxies[proxy].process.stall_if(|_| true);
+        }
+        let end = self.notes.events.lock().iter().filter_map(end_of_fault).max();
+        self.notes.wait_until(|| end.unwrap_or(0)).await;
+        if let Nodes::Quorum(servers) = &self.nodes {
+            until_all_vote(servers).await;
+        }
+        *rested_at = self.notes.now() + Schedule::REST.as_secs() * 1_000_000;
     }
 
     /// Lets a fault happen now, and waits for its end.
@@ -211,39 +233,41 @@ impl World {
         for proxy in 0..self.proxies.len() {
             self.wire(Link::Node { proxy, node }).cut(until);
         }
-        self.record_values(servers);
         servers.restart(node);
         self.notes.wait_until(|| until).await;
         self.proxies.iter().for_each(Proxy::check_nodes_soon);
-        let rebuilding = async {
-            while !servers.all_vote() {
-                sleep(Duration::from_millis(50)).await;
-            }
-        };
-        let rebuilt = tokio::time::timeout(RECOVERY, rebuilding).await;
-        assert!(rebuilt.is_ok(), "node {node} does not vote again");
+        until_all_vote(servers).await;
         self.notes.record(Event::NodeLost { node, from, until: self.notes.now() });
         self.notes.say(format_args!("node {node} votes again"));
     }
 
     /// Whether any node has a value for this key.
     pub(crate) fn stores(&self, key: &str) -> bool {
+        let name = Resource::new(format!("{PREFIX}:anonymous:{key}")).unwrap();
         match &self.nodes {
-            Nodes::Quorum(servers) => !values(servers, key).is_empty(),
-            Nodes::Single(single) => single.has(stored_name(key).as_str()),
+            Nodes::Quorum(servers) => (servers.memory.iter())
+                .any(|node| node.read(|data, now| data.holder(&name, now).is_some())),
+            Nodes::Single(single) => single.has(name.as_str()),
         }
     }
 
-    /// Records the writers on each node.
-    fn record_values(&self, servers: &Servers) {
-        let keys = keys_of(&self.notes.events.lock());
-        for key in keys {
-            for (node, owner) in values(servers, &key) {
-                if let Some(owner) = owner.as_str().strip_prefix("u#") {
-                    let (key, owner, at) = (key.clone(), owner.to_owned(), self.notes.now());
-                    self.notes.record(Event::Stored { key, owner, node, at });
-                }
-            }
+    /// Records that an acquire has gone on until now, although its client has left.
+    fn record_unread_grant(&self, request: &Value, from: u64) {
+        let Some(owner) = request["uuid"].as_str().and_then(|it| it.strip_prefix("u#")) else {
+            return;
+        };
+        let (until, lease) = (self.notes.now(), request["lease"].as_u64().unwrap() * 1_000);
+        let keys = request["also"].as_array().into_iter().flatten().chain([&request["key"]]);
+        for key in keys.filter_map(Value::as_str) {
+            let (key, owner) = (key.to_owned(), owner.to_owned());
+            self.notes.record(Event::Acquiring {
+                key,
+                owner,
+                from,
+                until,
+                lease,
+                is_answered: false,
+            });
         }
     }
 
@@ -256,16 +280,26 @@ impl World {
     }
 }
 
-fn stored_name(key: &str) -> Resource {
-    Resource::new(format!("{PREFIX}:anonymous:{key}")).unwrap()
+async fn until_all_vote(servers: &Servers) {
+    let rebuilding = async {
+        while !servers.all_vote() {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(RECOVERY, rebuilding).await.expect("each node votes again");
 }
 
-/// The nodes that have a value for this key, each with its owner.
-fn values(servers: &Servers, key: &str) -> Vec<(usize, OwnerId)> {
-    let name = stored_name(key);
-    let owners =
-        servers.memory.iter().map(|node| node.read(|data, now| data.holder(&name, now).cloned()));
-    owners.enumerate().filter_map(|(node, owner)| Some((node, owner?))).collect()
+/// When the fault of this event is over, with the pause that it causes.
+const fn end_of_fault(event: &Event) -> Option<u64> {
+    match *event {
+        Event::Pause { until, .. }
+        | Event::LinkDown { until, .. }
+        | Event::NodeLost { until, .. }
+        | Event::DataLost { until, .. }
+        | Event::Refusing { until, .. }
+        | Event::Moved { until, .. } => Some(until),
+        _ => None,
+    }
 }
 
 /// The event for a link that carries nothing. A proxy needs the time to `reconnect`, too.
@@ -327,7 +361,12 @@ impl Proxies for View {
                         .is_unavailable
                         .store(!response.is_final(), Ordering::Relaxed);
                 }
-                let _ = sender.send(response);
+                if let Err(Some(unread)) = sender.send(response)
+                    && path == "/lock/acquire"
+                    && unread.is_success()
+                {
+                    world.record_unread_grant(&serde_json::from_str(&body).unwrap(), sent);
+                }
             }
         }));
         tokio::select! {

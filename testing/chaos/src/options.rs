@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use everlock::cluster::{InitOptions, Limits};
+use everlock_testkit::history::Schedule;
 use everlock_testkit::workload::single;
 
 use crate::programs::{Programs, built_sdk};
@@ -71,6 +72,9 @@ pub(crate) struct RunOptions {
     /// With --balanced: the number of nodes, 1 or 3. A single node has format 4, and faults of its own
     #[arg(long, value_name = "N", default_value_t = 3, requires = "balanced")]
     pub(crate) nodes: usize,
+    /// With --balanced: injects one fault at a time, in a fixed order. No lock may be lost or left
+    #[arg(long, requires = "balanced")]
+    pub(crate) one_at_a_time: bool,
     /// With --balanced: the directory of another version of the SDK, which must be built
     #[arg(long, value_name = "DIRECTORY", requires = "balanced", value_parser = built_sdk)]
     pub(crate) sdk: Option<PathBuf>,
@@ -96,6 +100,11 @@ pub(crate) struct RunOptions {
 impl RunOptions {
     pub(crate) fn format(&self) -> u32 {
         self.format.unwrap_or(self.programs.format())
+    }
+
+    /// The schedule of a run behind the load balancer.
+    pub(crate) const fn schedule(&self) -> Schedule {
+        if self.one_at_a_time { Schedule::OneAtATime } else { Schedule::Overlapping }
     }
 
     /// Checks the combinations that clap can't express.
@@ -168,8 +177,10 @@ impl fmt::Display for RunOptions {
         match self.on {
             Some(Deployment::Sentinel) => f.write_str(" on Sentinel"),
             Some(Deployment::Cluster) => f.write_str(" on Redis Cluster"),
-            None if self.nodes == 1 => f.write_str(" behind HAProxy, on one node"),
-            None if self.balanced => f.write_str(" behind HAProxy"),
+            None if self.nodes == 1 => {
+                write!(f, " behind HAProxy, on one node, {}", self.schedule())
+            }
+            None if self.balanced => write!(f, " behind HAProxy, {}", self.schedule()),
             None => write!(f, ", format {}", self.format()),
         }
     }

@@ -159,6 +159,68 @@ fn an_unanswered_acquire_excuses_only_its_own_value() {
     assert_eq!(left(&[("job", 8, 70_000)]), Err(Rule::KeyLeft), "it has a longer lease");
 }
 
+/// The result if the value of the grant is left until 80 s.
+#[track_caller]
+fn leftover(more: &[Event]) -> Result<Excuse, Rule> {
+    let listed = Event::Listed {
+        key: "k".into(),
+        owner: "job".into(),
+        acquisition: Some(7),
+        until: 80_000 * MS,
+    };
+    verdict(3, &[more, &[listed, Event::KeyLeft { key: "k".into(), at: 20_000 * MS }]].concat())
+}
+
+fn acquiring(owner: &str, at: u64, is_answered: bool) -> Event {
+    let (key, owner, from) = ("k".into(), owner.into(), at * MS);
+    Event::Acquiring { key, owner, from, until: from + MS, lease: 1_000 * MS, is_answered }
+}
+
+#[test]
+fn an_unanswered_acquire_may_keep_the_date_of_an_earlier_grant() {
+    let left = |acquire| {
+        let (key, owner) = ("k".into(), "job".into());
+        leftover(&[acquire, Event::MayStay { key, owner, until: 90_000 * MS, is_attempt: true }])
+    };
+    assert_eq!(left(acquiring("job", 9_500, false)), Ok(Excuse::UnansweredAcquire));
+    assert_eq!(left(acquiring("job", 0, false)), Err(Rule::KeyLeft), "it ended before the grant");
+    assert_eq!(left(acquiring("job", 9_500, true)), Err(Rule::KeyLeft));
+    assert_eq!(left(acquiring("rival", 9_500, false)), Err(Rule::KeyLeft));
+}
+
+#[test]
+fn a_uuid_that_is_used_again_after_an_unanswered_extension_may_stay_for_one_lease() {
+    let extension = |owner: &str, lease: u64| Event::UnansweredExtension {
+        key: "k".into(),
+        owner: owner.into(),
+        at: 8_000 * MS,
+        lease: lease * MS,
+    };
+    let again = || acquiring("job", 9_500, true);
+    assert_eq!(leftover(&[extension("job", 60_000), again()]), Ok(Excuse::ReusedUuid));
+    for events in [
+        [extension("job", 1_000), again()],
+        [extension("rival", 60_000), again()],
+        [extension("job", 60_000), acquiring("job", 0, true)],
+        [extension("job", 60_000), acquiring("rival", 9_500, true)],
+    ] {
+        assert_eq!(leftover(&events), Err(Rule::KeyLeft), "{events:?}");
+    }
+}
+
+#[test]
+fn a_uuid_that_is_used_again_after_an_unanswered_acquire_must_not_leave_a_grant() {
+    let left = |acquisition, is_answered| {
+        let (key, owner) = ("k".into(), "job".into());
+        let listed =
+            Event::Listed { key, owner, acquisition: Some(acquisition), until: 70_000 * MS };
+        let left = Event::KeyLeft { key: "k".into(), at: 20_000 * MS };
+        verdict(3, &[listed, left, acquiring("job", 0, is_answered), acquiring("job", 9_500, true)])
+    };
+    assert_eq!(left(8, false), Ok(Excuse::ReusedUuid));
+    assert_eq!([left(7, false), left(8, true)], [Err(Rule::KeyLeft); 2]);
+}
+
 #[test]
 fn a_busy_machine_must_take_half_of_the_time() {
     let busy = |from| {

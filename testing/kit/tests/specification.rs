@@ -1,6 +1,6 @@
 //! The specification accepts a correct history, and finds each mutation of it.
 
-use everlock_testkit::history::{Event, Held, Kind, Rule, Stopped, check};
+use everlock_testkit::history::{Ceiling, Event, Held, Kind, Rule, Schedule, Stopped, check};
 
 fn held(owner: &str, kind: Kind, from: u64, until: u64) -> Held {
     let (key, owner, token) = ("k".to_owned(), owner.to_owned(), Some(from));
@@ -183,158 +183,26 @@ fn a_released_lock_must_be_free() {
     assert_eq!(with(&[left()]), [Rule::KeyLeft]);
 }
 
-fn failed(owner: &str, proxy: usize, from: u64) -> Event {
-    Event::Failed {
-        key: "k".into(),
-        owner: owner.into(),
-        proxy: Some(proxy),
-        from,
-        until: from + 1,
-    }
-}
+#[test]
+fn only_overlapping_faults_may_lose_or_leave_locks() {
+    use Rule::*;
 
-const fn link_down(proxy: usize, node: usize, from: u64, until: u64) -> Event {
-    Event::LinkDown { proxy, node, from, until }
-}
-
-/// Checks that these events give a `limit`, and that each replacement gives a `breach`.
-#[track_caller]
-fn is_exactly(all: &[Event], limit: Rule, replacements: Vec<(usize, Event)>, breach: Rule) {
-    assert_eq!(with(all), [limit]);
-    for (index, other) in replacements {
-        let mut events = all.to_vec();
-        events[index] = other;
-        assert_eq!(with(&events), [breach], "{events:?}");
+    let counted = [LostHolder, FalseNotHeld, Blocked, BlockedAfterRestart, KeyLeft];
+    let others = [Exclusion, TokenOrder, MinimumHold, Revocation, WrongError, Starved];
+    for rule in counted.into_iter().chain(others) {
+        assert_eq!(Schedule::Overlapping.only_counts(rule), counted.contains(&rule), "{rule:?}");
+        assert!(!Schedule::OneAtATime.only_counts(rule) && !Schedule::NoFault.only_counts(rule));
     }
 }
 
 #[test]
-fn a_lock_may_stay_only_after_three_faults_at_once() {
-    let (key, job) = (|| "k".to_owned(), || "job".to_owned());
-    let all = [
-        Event::KeyLeft { key: key(), at: 300 },
-        Event::Listed { key: key(), acquisition: None, until: u64::MAX, owner: job() },
-        failed("job", 0, 115),
-        Event::Releasing { key: key(), owner: job(), proxy: Some(1), from: 120, until: 125 },
-        link_down(1, 0, 118, 140),
-        Event::NodeLost { node: 2, from: 130, until: 150 },
-        Event::Stored { key: key(), owner: job(), node: 0, at: 130 },
-    ];
-    let others = vec![
-        (6, Event::Stored { key: key(), owner: job(), node: 1, at: 130 }),
-        (1, Event::Listed { key: key(), acquisition: None, until: u64::MAX, owner: "one".into() }),
-        (2, failed("one", 0, 115)),
-        (2, failed("job", 0, 50)),
-        (2, failed("job", 0, 141)),
-        (4, link_down(1, 0, 126, 140)),
-        (4, link_down(1, 0, 100, 119)),
-        (4, link_down(0, 0, 118, 140)),
-        (4, link_down(1, 2, 118, 140)),
-        (5, Event::NodeLost { node: 2, from: 141, until: 150 }),
-        (5, Event::NodeLost { node: 2, from: 100, until: 119 }),
-    ];
-    is_exactly(&all, Rule::LeftByThreeFaults, others, Rule::KeyLeft);
-}
-
-#[test]
-fn a_lock_may_stay_if_its_late_release_meets_two_losses() {
-    let (key, job) = (|| "k".to_owned(), || "job".to_owned());
-    let all = [
-        Event::KeyLeft { key: key(), at: 900_000 },
-        Event::Listed { key: key(), acquisition: None, until: u64::MAX, owner: job() },
-        Event::Releasing { key: key(), owner: job(), proxy: Some(1), from: 120, until: 125 },
-        link_down(1, 0, 118, 124),
-        Event::NodeLost { node: 1, from: 100, until: 130 },
-        Event::NodeLost { node: 2, from: 130, until: 150 },
-    ];
-    let others = vec![
-        (3, link_down(0, 0, 118, 124)),
-        (3, link_down(1, 0, 100, 119)),
-        (4, Event::NodeLost { node: 1, from: 100, until: 119 }),
-        (5, Event::NodeLost { node: 1, from: 130, until: 150 }),
-        (5, Event::NodeLost { node: 2, from: 400_000, until: 500_000 }),
-    ];
-    is_exactly(&all, Rule::LeftByThreeFaults, others, Rule::KeyLeft);
-    for (kept, rule) in [(1, Rule::LeftByThreeFaults), (2, Rule::KeyLeft)] {
-        let stored =
-            (0..kept).map(|node| Event::Stored { key: key(), owner: job(), node, at: 130 });
-        let events = all.iter().cloned().chain(stored).chain([Event::Nodes { count: 3 }]);
-        assert_eq!(with(&events.collect::<Vec<_>>()), [rule]);
-    }
+fn a_short_run_may_have_twice_the_rate_of_a_long_one() {
+    assert_eq!([49, 1_000, 2_000, 5_000].map(|it| Ceiling::SEEDS.allowed(it)), [0, 20, 20, 50]);
+    assert_eq!([499, 1_000, 20_000, 75_870].map(|it| Ceiling::HOLDS.allowed(it)), [0, 2, 20, 75]);
 }
 
 fn lost() -> Event {
     Event::Lost { key: "k".into(), owner: "job".into(), since: 110, at: 120 }
-}
-
-#[test]
-fn a_holder_may_lose_its_lock_if_three_faults_leave_no_renewal_a_quorum() {
-    let all = [
-        lost(),
-        Event::Nodes { count: 3 },
-        failed("job", 0, 110),
-        failed("job", 1, 115),
-        link_down(0, 1, 105, 130),
-        link_down(1, 2, 105, 130),
-        Event::NodeLost { node: 0, from: 105, until: 130 },
-    ];
-    let others = vec![
-        (1, Event::Nodes { count: 5 }),
-        (1, Event::Fault { at: 105 }),
-        (3, failed("job", 2, 115)),
-        (4, link_down(0, 0, 105, 130)),
-        (4, link_down(0, 1, 112, 130)),
-        (5, link_down(1, 2, 105, 114)),
-        (6, Event::NodeLost { node: 0, from: 105, until: 114 }),
-    ];
-    is_exactly(&all, Rule::LostByThreeFaults, others, Rule::LostHolder);
-}
-
-#[test]
-fn a_renewal_without_a_known_proxy_needs_one_proxy_that_had_no_quorum() {
-    let unknown =
-        Event::Failed { key: "k".into(), owner: "job".into(), proxy: None, from: 110, until: 112 };
-    let all = [
-        lost(),
-        Event::Nodes { count: 3 },
-        unknown,
-        link_down(0, 1, 105, 130),
-        link_down(1, 2, 105, 130),
-        Event::NodeLost { node: 0, from: 105, until: 130 },
-    ];
-    let others = vec![(2, failed("job", 2, 110)), (5, link_down(2, 0, 105, 130))];
-    is_exactly(&all, Rule::LostByThreeFaults, others, Rule::LostHolder);
-}
-
-#[test]
-fn a_holder_may_lose_its_lock_if_a_node_fails_before_it_can_delete_a_stale_key() {
-    let stored =
-        |owner: &str, node| Event::Stored { key: "k".into(), owner: owner.into(), node, at: 105 };
-    let all = [
-        lost(),
-        Event::Nodes { count: 3 },
-        Event::Succeeded {
-            key: "k".into(),
-            owner: "job".into(),
-            proxy: Some(0),
-            sent: 95,
-            at: 100,
-        },
-        link_down(0, 1, 95, 108),
-        stored("two", 1),
-        Event::NodeLost { node: 0, from: 105, until: 109 },
-        failed("job", 1, 110),
-        failed("two", 1, 96),
-    ];
-    let others = vec![
-        (3, link_down(1, 1, 95, 108)),
-        (3, link_down(0, 1, 101, 108)),
-        (3, link_down(0, 1, 95, 104)),
-        (4, stored("job", 1)),
-        (4, stored("two", 2)),
-        (7, failed("two", 0, 96)),
-    ];
-    is_exactly(&all, Rule::LostByThreeFaults, others, Rule::LostHolder);
 }
 
 #[test]

@@ -196,6 +196,10 @@ impl Run {
         if signal != Signal::TERM && job.lease > Duration::from_millis(LONGEST) {
             return None;
         }
+        // It would be a second fault.
+        if signal != Signal::TERM && self.options.one_at_a_time {
+            return None;
+        }
         timeout(dice.mostly_short(10, 1_000), process.wait_exit(END_WITHIN)).await.err()?;
         self.recorder.fault(&format!("everlock lock: {name}"), &job.owner);
         let from = now();

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use everlock_testkit::history::Event;
-use everlock_testkit::{Dice, Door, FaultProxy, Flow, Signal};
-use futures_util::future::{join_all, join4};
+use everlock_testkit::{Dice, Door, Flow, Signal};
+use futures_util::future::{join, join_all, join4};
 use tokio::time::{sleep, timeout};
 
 use super::Run;
@@ -18,7 +18,7 @@ use crate::now;
 use crate::pauses::Target;
 
 /// The longest stall of a proxy and the longest cut of a link, in milliseconds. It outlasts the short leases.
-const LONGEST: u64 = 3_000;
+pub(super) const LONGEST: u64 = 3_000;
 /// The longest stall outside of the rough periods, in milliseconds. It is below the node timeout.
 const SHORT: u64 = 100;
 /// The length of a period, in microseconds.
@@ -37,6 +37,10 @@ impl Run {
     /// Injects faults until the run is over. Afterwards, all have healed, and the links have no delay.
     pub(super) async fn inject_faults(&self) {
         self.recorder.add(Event::Nodes { count: self.options.nodes });
+        if self.options.one_at_a_time {
+            join(self.inject_one_at_a_time(), self.send_bursts()).await;
+            return;
+        }
         let links = (0..PROXIES * self.options.nodes).map(|link| self.disturb_link(link));
         let proxies = (0..PROXIES).map(|proxy| self.disturb_proxy(proxy));
         join4(join_all(links), join_all(proxies), self.disturb_nodes(), self.send_bursts()).await;
@@ -67,12 +71,19 @@ impl Run {
                 return link.heal().await;
             }
             if self.is_rough() && !dice.one_in(3) {
-                self.cut(link, (proxy, node), &name, &dice).await;
+                self.cut((proxy, node), dice.mostly_short(50, LONGEST), &dice).await;
             }
         }
     }
 
-    async fn cut(&self, link: &FaultProxy, (proxy, node): (usize, usize), name: &str, dice: &Dice) {
+    /// Disturbs a link for this time. Returns how long the proxy may then need to use it again.
+    pub(super) async fn cut(
+        &self,
+        (proxy, node): (usize, usize),
+        length: Duration,
+        dice: &Dice,
+    ) -> Duration {
+        let link = &self.deployment.proxies[proxy].links[node];
         let choice = dice.index(6);
         let kinds = [
             "link: long delay",
@@ -83,7 +94,7 @@ impl Run {
             "link: refused",
         ];
         let from = now();
-        self.recorder.fault(kinds[choice], name);
+        self.recorder.fault(kinds[choice], &format!("proxy {proxy} to node {node}"));
         match choice {
             0 => link.both(Flow::Delay(dice.mostly_short(10, 400))),
             1 => link.requests(Flow::Stall),
@@ -95,7 +106,7 @@ impl Run {
                 link.reset_connections();
             }
         }
-        sleep(dice.mostly_short(50, LONGEST)).await;
+        sleep(length).await;
         link.heal().await;
         // These connections deliver nothing more. The proxy notices that after its timeout, or after a reset.
         let recovery = match choice {
@@ -108,34 +119,45 @@ impl Run {
             _ => 0,
         };
         self.recorder.add(Event::LinkDown { proxy, node, from, until: now() + recovery });
+        Duration::from_micros(recovery)
     }
 
-    async fn disturb_proxy(&self, number: usize) {
-        let (dice, name) = (self.dice(300 + number as u64), format!("proxy {number}"));
+    async fn disturb_proxy(&self, proxy: usize) {
+        let dice = self.dice(300 + proxy as u64);
         while self.rest(dice.millis(0, if self.is_rough() { LONGEST } else { 3 * SHORT })).await {
-            let from = now();
             if self.is_rough() && dice.one_in(10) {
-                self.recorder.fault("proxy: SIGKILL", &name);
-                self.deployment.replace(number, &self.recorder).await;
-                if self.options.nodes == 1 {
-                    // The server may refuse the connection of the new process.
-                    self.recorder.add(Event::LinkDown {
-                        proxy: number,
-                        node: 0,
-                        from,
-                        until: now(),
-                    });
-                }
+                self.kill_proxy(proxy).await;
             } else {
-                let mut process = self.deployment.proxies[number].process.lock().await;
-                self.recorder.fault("proxy: SIGSTOP", &name);
-                process.signal(Signal::STOP);
-                sleep(dice.mostly_short(5, if self.is_rough() { LONGEST } else { SHORT })).await;
-                process.signal(Signal::CONT);
+                let longest = if self.is_rough() { LONGEST } else { SHORT };
+                self.stop_proxy(proxy, dice.mostly_short(5, longest)).await;
             }
-            self.recorder.note(&format!("{name}: runs again"));
-            self.deployment.probes.injected(Target::Proxy(number), from);
         }
+    }
+
+    pub(super) async fn kill_proxy(&self, proxy: usize) {
+        let from = now();
+        self.recorder.fault("proxy: SIGKILL", &format!("proxy {proxy}"));
+        self.deployment.replace(proxy, &self.recorder).await;
+        if self.options.nodes == 1 {
+            // The server may refuse the connection of the new process.
+            self.recorder.add(Event::LinkDown { proxy, node: 0, from, until: now() });
+        }
+        self.runs_again(proxy, from);
+    }
+
+    pub(super) async fn stop_proxy(&self, proxy: usize, length: Duration) {
+        let from = now();
+        let mut process = self.deployment.proxies[proxy].process.lock().await;
+        self.recorder.fault("proxy: SIGSTOP", &format!("proxy {proxy}"));
+        process.signal(Signal::STOP);
+        sleep(length).await;
+        process.signal(Signal::CONT);
+        self.runs_again(proxy, from);
+    }
+
+    fn runs_again(&self, proxy: usize, stopped_at: u64) {
+        self.recorder.note(&format!("proxy {proxy}: runs again"));
+        self.deployment.probes.injected(Target::Proxy(proxy), stopped_at);
     }
 
     async fn disturb_nodes(&self) {

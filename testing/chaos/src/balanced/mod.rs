@@ -9,6 +9,7 @@ mod deployment;
 mod direct;
 mod driven;
 mod faults;
+mod one_at_a_time;
 mod recorder;
 mod relay;
 mod report;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use everlock_testkit::history::{Event, Finding, Review, Rule, Stopped, review};
+use everlock_testkit::history::{Ceiling, Event, Finding, Review, Schedule, Stopped, review};
 use serde_json::Value;
 
 use super::Run;
@@ -13,7 +13,7 @@ use super::recorder::{Counts, FAULTS, RESPONSES, WORKLOAD};
 use super::sdk::SDK;
 use crate::pauses::{Cause, Pause, Shares, Target};
 
-/// The number of findings of each rule that are printed, and of breaches whose events are.
+/// The number of breaches whose events are printed.
 const EXAMPLES: usize = 3;
 /// The events of a lock within this many microseconds before a breach are printed, up to a number of lines.
 const BEFORE: u64 = 4_000_000;
@@ -62,9 +62,9 @@ pub(super) fn judge(run: &Run, from: u64) -> Verdict {
     for (excuse, holds) in excused {
         println!("  {excuse}: {holds}");
     }
-    print_findings(&findings);
-
-    let breaches: Vec<_> = findings.iter().filter(|finding| finding.rule.fails()).collect();
+    let holds =
+        recorder.with_events(|all| all.iter().filter(|it| matches!(it, Event::Held(_))).count());
+    let breaches = breaches(&findings, run.options.schedule(), holds as u64);
     // Further breaches of a lock often have the same cause.
     let mut shown = BTreeSet::new();
     for breach in breaches.iter().filter(|it| shown.insert(&it.key)).take(EXAMPLES) {
@@ -133,22 +133,26 @@ fn print_history(events: &[Event]) {
     );
 }
 
-fn print_findings(findings: &[Finding]) {
-    let mut by_rule: BTreeMap<Rule, Vec<&Finding>> = BTreeMap::new();
-    for finding in findings {
-        by_rule.entry(finding.rule).or_default().push(finding);
-    }
+/// Prints the findings that are counted, and returns those that fail the run.
+fn breaches(findings: &[Finding], schedule: Schedule, holds: u64) -> Vec<&Finding> {
+    let (counted, mut breaches): (Vec<_>, Vec<_>) =
+        findings.iter().partition(|it| schedule.only_counts(it.rule));
     println!("\nfindings of the specification: {}", findings.len());
-    for (rule, findings) in by_rule {
-        println!(
-            "  {rule:?}: {}{}",
-            findings.len(),
-            if rule.fails() { "" } else { ", only counted" }
-        );
-        for finding in findings.iter().take(EXAMPLES) {
-            println!("    {finding}");
-        }
+    for finding in &counted {
+        println!("  counted: {finding}");
     }
+    // Each probe of a name finds the same leftover.
+    let left: BTreeSet<_> =
+        counted.iter().filter(|it| it.rule.is_leftover()).map(|it| &it.key).collect();
+    let (lost, left) = (counted.iter().filter(|it| it.rule.is_loss()).count(), left.len());
+    let allowed = Ceiling::HOLDS.allowed(holds);
+    if schedule == Schedule::Overlapping {
+        println!("  {lost} lost or denied, and {left} left; {holds} holds allow {allowed}");
+    }
+    if (lost + left) as u64 > allowed {
+        breaches.extend(counted);
+    }
+    breaches
 }
 
 /// The last calls for the lock and the last faults, each with its time in milliseconds from the breach.
@@ -180,7 +184,18 @@ fn events_before(breach: &Finding, history: impl Iterator<Item = String>) -> Vec
 
 #[cfg(test)]
 mod tests {
+    use everlock_testkit::history::Rule;
+
     use super::*;
+
+    #[test]
+    fn lost_and_left_locks_fail_a_run_after_single_faults_or_above_the_ceiling() {
+        let findings = [Rule::Exclusion, Rule::LostHolder, Rule::KeyLeft, Rule::Blocked]
+            .map(|rule| Finding { rule, key: "k".into(), at: 1, text: String::new() });
+        assert_eq!(breaches(&findings, Schedule::Overlapping, 1_000), [&findings[0]]);
+        assert_eq!(breaches(&findings, Schedule::Overlapping, 999).len(), 4);
+        assert_eq!(breaches(&findings, Schedule::OneAtATime, 1_000_000).len(), 4);
+    }
 
     #[test]
     fn a_run_fails_if_a_client_or_a_proxy_never_succeeds() {

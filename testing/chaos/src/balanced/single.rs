@@ -52,17 +52,17 @@ impl Run {
             if !self.rest(dice.millis(4_000, 14_000)).await {
                 return self.end_old_primary().await;
             }
-            self.recorder.fault(&format!("node: {}", incident.name()), "node 0");
             // A loss after one fault is a bug, and others would excuse it.
             self.is_calm.store(!dice.one_in(3), Ordering::Relaxed);
-            self.suffer(incident, Duration::from_millis(incident.length(&dice)), &dice).await;
+            self.suffer(incident, &dice).await;
             self.is_calm.store(false, Ordering::Relaxed);
-            self.recorder.note(&format!("node 0: end of {}", incident.name()));
             is_paused = incident.loses_data();
         }
     }
 
-    async fn suffer(&self, incident: Incident, length: Duration, dice: &Dice) {
+    pub(super) async fn suffer(&self, incident: Incident, dice: &Dice) {
+        let length = Duration::from_millis(incident.length(dice));
+        self.recorder.fault(&format!("node: {}", incident.name()), "node 0");
         self.end_old_primary().await;
         let (mut console, from) = (Console::open(self.primary()).await, now());
         match incident {
@@ -92,6 +92,7 @@ impl Run {
                 self.recorder.add(Event::Refusing { from, until: now() + LOOK_UP_RETRY * 1_000 });
             }
         }
+        self.recorder.note(&format!("node 0: end of {}", incident.name()));
     }
 
     fn lost(&self, from: u64, back: u64, has_reclaims: bool) {
@@ -115,7 +116,7 @@ impl Run {
         self.deployment.is_fenced.load(Ordering::Relaxed)
     }
 
-    async fn end_old_primary(&self) {
+    pub(super) async fn end_old_primary(&self) {
         self.deployment.kill_server(1 - self.position()).await;
     }
 

@@ -135,8 +135,11 @@ pub enum Event {
     Gathering { key: String, from: u64, until: u64 },
     /// An upgrade or a downgrade was under way.
     Converting { key: String, owner: String, from: u64, until: u64 },
-    /// A node had this owner's value when another one lost its data. Only the simulation can tell.
-    Stored { key: String, owner: String, node: usize, at: u64 },
+    /// The acquire of a new acquisition was under way. Its `lease` is in microseconds. The simulation adds a second event
+    /// if a proxy grants the lock after the client has left.
+    Acquiring { key: String, owner: String, from: u64, until: u64, lease: u64, is_answered: bool },
+    /// An extension without `step` was sent, and its result is unknown. Its `lease` is in microseconds.
+    UnansweredExtension { key: String, owner: String, at: u64, lease: u64 },
     /// A release was under way through this proxy.
     Releasing { key: String, owner: String, proxy: Option<usize>, from: u64, until: u64 },
     /// A link from a proxy to a node was cut, or has held back its messages.
@@ -199,7 +202,8 @@ impl Event {
             | Self::Refused { key, .. }
             | Self::Gathering { key, .. }
             | Self::Converting { key, .. }
-            | Self::Stored { key, .. }
+            | Self::Acquiring { key, .. }
+            | Self::UnansweredExtension { key, .. }
             | Self::Releasing { key, .. }
             | Self::KeyLeft { key, .. } => Some(key),
             Self::Pause { .. }

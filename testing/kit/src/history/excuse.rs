@@ -17,6 +17,7 @@ pub enum Excuse {
     Forgotten,
     UnansweredRelease,
     UnansweredAcquire,
+    ReusedUuid,
     NotReleased,
     UnknownOwner,
 }
@@ -35,6 +36,7 @@ impl fmt::Display for Excuse {
             Self::Forgotten => "released, converted or revoked while the only node lost its data",
             Self::UnansweredRelease => "held after an unanswered release without a step",
             Self::UnansweredAcquire => "left by an unanswered acquire",
+            Self::ReusedUuid => "left by a uuid that was used again after an unanswered request",
             Self::NotReleased => "left, since it was not released for certain",
             Self::UnknownOwner => "left without a known owner, beside a value that may stay",
         })

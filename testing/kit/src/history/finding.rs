@@ -33,22 +33,23 @@ pub enum Rule {
     Starved,
     /// A holder that renews lost its lock without an excuse.
     LostHolder,
-    /// The same after three faults at once, which is a stated limit.
-    LostByThreeFaults,
     /// A released lock is not free.
     Blocked,
     /// A released lock is not free after one more restart.
     BlockedAfterRestart,
     /// A node has the key of a released lock.
     KeyLeft,
-    /// One of the last three, after the three faults at once that are a stated limit.
-    LeftByThreeFaults,
 }
 
 impl Rule {
-    /// Whether a finding fails a run. The others are counted.
-    pub const fn fails(self) -> bool {
-        !matches!(self, Self::LostByThreeFaults | Self::LeftByThreeFaults)
+    /// Whether a holder was lost or denied.
+    pub const fn is_loss(self) -> bool {
+        matches!(self, Self::LostHolder | Self::FalseNotHeld)
+    }
+
+    /// Whether a released lock was left.
+    pub const fn is_leftover(self) -> bool {
+        matches!(self, Self::Blocked | Self::BlockedAfterRestart | Self::KeyLeft)
     }
 }
 

@@ -3,6 +3,9 @@
 use super::forgotten::may_forget;
 use super::{Event, Excuse, Held};
 
+/// A request without a response is executed within this many microseconds, or never.
+const LATEST: u64 = 60_000_000;
+
 /// The owner of each value that a lock has at this time, with its excuse. The name of an unknown owner is empty.
 pub(super) fn values<'a>(
     at: u64,
@@ -11,7 +14,11 @@ pub(super) fn values<'a>(
 ) -> Vec<(&'a str, Option<Excuse>)> {
     let excuse = |of: &str, acquisition: Option<u64>, end: u64| {
         let mut own = holds.iter().filter(|held| held.owner == of);
-        let was_granted = acquisition.is_some() && own.clone().any(|it| it.token == acquisition);
+        // An acquire that finds its owner's earlier value keeps the date of that acquisition.
+        let is_taken_over =
+            |grant: &Held| acquires(of, events).any(|it| !it.is_answered && it.until > grant.from);
+        let was_granted = acquisition.is_some()
+            && own.clone().any(|it| it.token == acquisition && !is_taken_over(it));
         let stays = events.iter().find_map(|event| match event {
             Event::MayStay { until, .. } if of.is_empty() => {
                 (*until > at).then_some(Excuse::UnknownOwner)
@@ -23,6 +30,8 @@ pub(super) fn values<'a>(
             }
             _ => None,
         });
+        let stays = stays
+            .or_else(|| is_reused(of, (end, was_granted), events).then_some(Excuse::ReusedUuid));
         // A late reclaim stores a released lock again.
         stays.or_else(|| {
             own.any(|it| may_forget(it.until, it.until, faults)).then_some(Excuse::Forgotten)
@@ -36,4 +45,38 @@ pub(super) fn values<'a>(
     });
     let values: Vec<_> = listed.collect();
     if values.is_empty() { vec![("", excuse("", None, at))] } else { values }
+}
+
+/// The fields of [`Event::Acquiring`].
+struct Acquire {
+    from: u64,
+    until: u64,
+    lease: u64,
+    is_answered: bool,
+}
+
+fn acquires(of: &str, events: &[&Event]) -> impl Iterator<Item = Acquire> {
+    events.iter().filter_map(move |event| match **event {
+        Event::Acquiring { ref owner, from, until, lease, is_answered, .. } if owner == of => {
+            Some(Acquire { from, until, lease, is_answered })
+        }
+        _ => None,
+    })
+}
+
+/// Whether this owner has sent an acquire after a request without `step` that got no response, and one of their leases
+/// lasts until this `end`. A late extension makes the call of that acquire held, and so does the copy of an unread grant.
+fn is_reused(of: &str, (end, was_granted): (u64, bool), events: &[&Event]) -> bool {
+    let extensions = events.iter().filter_map(|event| match event {
+        Event::UnansweredExtension { owner, at, lease, .. } if owner == of => Some((*at, *lease)),
+        _ => None,
+    });
+    // Most unanswered acquires are repeated and then granted, and the release of that grant must free the lock.
+    let attempts = acquires(of, events).filter(|it| !it.is_answered && !was_granted);
+    extensions.chain(attempts.map(|it| (it.from, it.lease))).any(|(sent, lease)| {
+        acquires(of, events).any(|next| {
+            (sent + 1..sent + LATEST).contains(&next.from)
+                && end <= next.until + LATEST + next.lease.max(lease)
+        })
+    })
 }

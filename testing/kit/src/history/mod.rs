@@ -9,8 +9,8 @@ mod excuse;
 mod finding;
 mod forgotten;
 mod leftovers;
-mod limits;
 mod refusals;
+mod schedule;
 mod specification;
 mod turns;
 mod ways;
@@ -21,6 +21,7 @@ use std::fmt;
 pub use event::{Event, Held, Kind, Response, Stopped};
 pub use excuse::Excuse;
 pub use finding::{Finding, Review, Rule};
+pub use schedule::{Ceiling, Schedule};
 pub use specification::{check, review};
 pub use turns::{Order, Overtaking, Stood, Turn, Waiter, judge_order};
 

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::limits::{is_left_by_three_faults, is_lost_by_three_faults};
 use super::ways::Ways;
 use super::{Event, Excuse, Finding, Held, Kind, Review, Rule, forgotten, leftovers, refusals};
 
@@ -45,7 +44,7 @@ pub fn review(events: &[Event]) -> Review {
     for lock in locks.values_mut() {
         lock.holds.sort_by_key(|held| held.from);
     }
-    let (verdicts, mut review) = (judge_losses(&locks, &faults), Review::default());
+    let (losses, mut review) = (excused_losses(&locks, &faults), Review::default());
     let has_faults =
         faults.iter().any(|it| matches!(it, Event::Fault { .. } | Event::Pause { .. }));
     for (key, lock) in &locks {
@@ -67,15 +66,15 @@ pub fn review(events: &[Event]) -> Review {
             else {
                 continue;
             };
-            let verdicts = match loss(event) {
-                Some(loss) => vec![(loss.0, verdicts.get(&loss).copied().unwrap_or(Err(rule)))],
-                None => lock.judge(event, (rule, at), &faults),
+            let owners = match loss(event) {
+                Some(loss) => vec![(loss.0, losses.get(&loss).copied())],
+                None => lock.excuses(event, at, &faults),
             };
-            if let Some(rule) = verdicts.iter().filter_map(|(_, verdict)| verdict.err()).min() {
+            if owners.iter().any(|(_, excuse)| excuse.is_none()) {
                 report(rule, at, text);
             }
-            excused.extend(verdicts.into_iter().filter_map(|(owner, verdict)| {
-                Some((verdict.ok()?, owner, lock.hold_at(owner, at).map_or(0, |held| held.from)))
+            excused.extend(owners.into_iter().filter_map(|(owner, excuse)| {
+                Some((excuse?, owner, lock.hold_at(owner, at).map_or(0, |held| held.from)))
             }));
         }
         for (excuse, ..) in excused {
@@ -86,24 +85,21 @@ pub fn review(events: &[Event]) -> Review {
     review
 }
 
-/// An excuse, or the rule under which a breach is reported.
-type Verdict = Result<Excuse, Rule>;
-
-/// The losses that have an excuse or are a limit, by owner and time. A request for several keys fails with any of them.
-fn judge_losses<'a>(
+/// The losses that have an excuse, by owner and time. A request for several keys fails with any of them.
+fn excused_losses<'a>(
     locks: &BTreeMap<&str, Lock<'a>>,
     faults: &[&Event],
-) -> HashMap<(&'a str, u64), Verdict> {
-    let (ways, mut verdicts) = (Ways::new(faults), HashMap::new());
+) -> HashMap<(&'a str, u64), Excuse> {
+    let (ways, mut excuses) = (Ways::new(faults), HashMap::new());
     for lock in locks.values() {
         for &event in &lock.events {
-            if let Some((loss, verdict)) = loss(event).zip(lock.judge_loss(event, &ways, faults)) {
-                let best = verdicts.entry(loss).or_insert(verdict);
-                *best = verdict.min(*best);
+            if let Some((loss, excuse)) = loss(event).zip(lock.excuse_loss(event, &ways, faults)) {
+                let best = excuses.entry(loss).or_insert(excuse);
+                *best = excuse.min(*best);
             }
         }
     }
-    verdicts
+    excuses
 }
 
 /// The owner and the time of an event that says that a lock is lost.
@@ -140,47 +136,34 @@ impl<'a> Lock<'a> {
     }
 
     /// `None` for a loss without an excuse, and for other events.
-    fn judge_loss(&self, event: &Event, ways: &Ways<'_>, faults: &[&Event]) -> Option<Verdict> {
+    fn excuse_loss(&self, event: &Event, ways: &Ways<'_>, faults: &[&Event]) -> Option<Excuse> {
         let ((owner, at), events) = (loss(event)?, &self.events);
         if self.is_exposed_at_all(owner, at) {
-            return Some(Ok(Excuse::UnansweredRelease));
+            return Some(Excuse::UnansweredRelease);
         }
         let forgotten = |is_denied| {
             forgotten::excuse((self.hold_at(owner, at)?, at), is_denied, events, faults)
         };
-        let Event::Lost { since, .. } = *event else { return forgotten(true).map(Ok) };
+        let Event::Lost { since, .. } = *event else { return forgotten(true) };
         let revoked = self.was_revoked(owner, at).then_some(Excuse::Revoked);
-        let excuse = revoked.or_else(|| forgotten(false));
-        if excuse.is_none() && is_lost_by_three_faults((owner, since, at), events, faults) {
-            return Some(Err(Rule::LostByThreeFaults));
-        }
-        excuse.or_else(|| ways.excuse(owner, since..at, events)).map(Ok)
+        revoked.or_else(|| forgotten(false)).or_else(|| ways.excuse(owner, since..at, events))
     }
 
-    /// The verdict on each owner that takes part in a breach other than a loss.
-    fn judge(
+    /// The excuse of each owner that takes part in a breach other than a loss.
+    fn excuses(
         &self,
         event: &'a Event,
-        (rule, at): (Rule, u64),
+        at: u64,
         faults: &[&Event],
-    ) -> Vec<(&'a str, Verdict)> {
-        let (holds, events) = (&self.holds[..], &self.events[..]);
+    ) -> Vec<(&'a str, Option<Excuse>)> {
         match event {
             Event::Revoked { owner, asked, .. } if forgotten::may_forget(*asked, at, faults) => {
-                vec![(owner, Ok(Excuse::Forgotten))]
+                vec![(owner, Some(Excuse::Forgotten))]
             }
             Event::Probed { .. } | Event::KeyLeft { .. } => {
-                let rule = |owner| {
-                    if is_left_by_three_faults(owner, holds, events, faults) {
-                        Rule::LeftByThreeFaults
-                    } else {
-                        rule
-                    }
-                };
-                let values = leftovers::values(at, (holds, events), faults).into_iter();
-                values.map(|(owner, excuse)| (owner, excuse.ok_or_else(|| rule(owner)))).collect()
+                leftovers::values(at, (&self.holds, &self.events), faults)
             }
-            _ => vec![("", Err(rule))],
+            _ => vec![("", None)],
         }
     }
 

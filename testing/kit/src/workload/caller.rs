@@ -149,15 +149,26 @@ struct Call<'a, P: Proxies> {
 impl<P: Proxies> Drop for Call<'_, P> {
     fn drop(&mut self) {
         let Self { caller, path, proxy: chosen, body, sent, .. } = *self;
-        if !self.response.as_ref().is_some_and(Response::is_final) {
+        let is_answered = self.response.as_ref().is_some_and(Response::is_final);
+        // Repetitions and conversions change the value of a grant.
+        let is_attempt = self.what.starts_with("acquire");
+        let millis = body["lease"].as_u64().or(body["extendBy"].as_u64()).unwrap_or(0);
+        let lease = millis * 1_000;
+        if !is_answered {
             let downgrade = body["downgrade"] == true;
             if (path == RELEASE || downgrade) && body["step"].is_null() {
                 caller.record(|key, owner| Event::Unanswered { key, owner, at: sent, downgrade });
             }
+            if path == EXTEND && body["step"].is_null() {
+                caller.record(|key, owner| Event::UnansweredExtension {
+                    key,
+                    owner,
+                    at: sent,
+                    lease,
+                });
+            }
             if path == ACQUIRE {
-                // Repetitions and conversions change the value of a grant.
-                let is_attempt = self.what.starts_with("acquire");
-                caller.record_stay(LATEST + body["lease"].as_u64().unwrap_or(0), is_attempt);
+                caller.record_stay(LATEST + millis, is_attempt);
             }
         }
         if path == RELEASE && ["shared", "permits"].iter().all(|it| body[it].is_null()) {
@@ -180,6 +191,16 @@ impl<P: Proxies> Drop for Call<'_, P> {
                 caller.record(|key, owner| Event::Failed { key, owner, proxy, from, until });
             }
             _ => {}
+        }
+        if is_attempt {
+            caller.record(|key, owner| Event::Acquiring {
+                key,
+                owner,
+                from,
+                until,
+                lease,
+                is_answered,
+            });
         }
         if path == ACQUIRE && caller.turn.keys.len() > 1 {
             caller.record(|key, _| Event::Gathering { key, from, until });
