@@ -1,14 +1,14 @@
 //! Counts the CPU instructions of frequent operations with valgrind. These counts hardly depend on the
 //! load of the machine.
 //!
-//!     cargo bench --config profile.dev.package.everlock.opt-level=3 --workspace --all-features --profile dev --bench instructions
+//!     cargo bench -p everlock --features test-util --bench instructions
 //!
 //! Each case runs twice under callgrind, with different numbers of operations. The difference is the cost
 //! of the additional operations. The benchmark fails if an operation needs 10 % more instructions than
 //! the expected number below.
 //!
-//! The numbers depend on the compiler, its options and the Redis version. With another Redis version, the
-//! results of the servers are printed but not checked.
+//! The numbers are those of a release build, and depend on the compiler and the Redis version. With another Redis
+//! version, the results of the servers are printed but not checked.
 
 #![allow(
     clippy::print_stdout,
@@ -68,17 +68,17 @@ const LEASE: Duration = Duration::from_secs(99);
 fn cases() -> Vec<Case> {
     let case = |name, runs, cost, of| Case { name, runs, cost, of };
     vec![
-        case("attempt won by 3 of 5", [1_000, 11_000], 2_027, Of::This(attempts)),
-        case("release settled by 3 of 5", [1_000, 11_000], 115, Of::This(settled)),
-        case("a node's rules, a lock and its release", [1_000, 11_000], 2_741, Of::This(rules)),
-        case("client and five nodes in memory, a cycle", [200, 1_200], 59_772, Of::This(memory)),
-        case("client over five servers, a cycle", [200, 700], 311_641, Of::This(one_client)),
+        case("attempt won by 3 of 5", [1_000, 11_000], 1_397, Of::This(attempts)),
+        case("release settled by 3 of 5", [1_000, 11_000], 84, Of::This(settled)),
+        case("a node's rules, a lock and its release", [1_000, 11_000], 2_500, Of::This(rules)),
+        case("client and five nodes in memory, a cycle", [200, 1_200], 48_639, Of::This(memory)),
+        case("client over five servers, a cycle", [200, 700], 216_769, Of::This(one_client)),
         case(
             "client over five servers, one of 16 cycles at once",
             [640, 2_240],
             // Each lock has its own plain commands. This costs the client more than one script call for
             // many locks, and the nodes less.
-            120_000,
+            80_364,
             Of::This(many),
         ),
         case("a server, a cycle", [200, 700], 65_619, Of::Node(1)),

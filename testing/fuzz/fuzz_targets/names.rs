@@ -1,5 +1,9 @@
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
+#[cfg(fuzzing)]
+libfuzzer_sys::fuzz_target!(|data: &[u8]| everlock_testkit::fuzz::names(data));
 
-fuzz_target!(|data: &[u8]| everlock_testkit::fuzz::names(data));
+#[cfg(not(fuzzing))]
+fn main() -> Result<(), &'static str> {
+    Err("start this target with cargo fuzz: see testing/fuzz/README.md")
+}

@@ -1,8 +1,13 @@
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
+#[cfg(fuzzing)]
 #[path = "../bodies/requests.rs"]
 mod requests;
 
-use libfuzzer_sys::fuzz_target;
+#[cfg(fuzzing)]
+libfuzzer_sys::fuzz_target!(|data: &[u8]| requests::requests(data));
 
-fuzz_target!(|data: &[u8]| requests::requests(data));
+#[cfg(not(fuzzing))]
+fn main() -> Result<(), &'static str> {
+    Err("start this target with cargo fuzz: see testing/fuzz/README.md")
+}
