@@ -22,6 +22,7 @@ prepare() {
             luacheck) packages+=(lua-check) ;;
             node) packages+=(nodejs) ;;
             promtool) packages+=(prometheus) ;;
+            systemd-analyze) packages+=(systemd) ;;
             musl-gcc) packages+=(musl-tools) ;;
             *) packages+=("$tool") ;;
         esac
@@ -47,9 +48,9 @@ prepare_from_conda() {
     hash -r
 }
 
-# prepare_from_pypi PACKAGE==VERSION: installs the program that has the name of the package.
+# prepare_from_pypi PACKAGE==VERSION [PROGRAM]: installs a program. By default, it has the name of the package.
 prepare_from_pypi() {
-    local program=${1%==*} venv=$tools/${1/==/-}
+    local program=${2:-${1%==*}} venv=$tools/${1/==/-}
     if [[ ! -x $venv/bin/$program ]]; then
         python3 -c 'import ensurepip' 2>/dev/null || install python3-venv
         python3 -m venv --clear "$venv"
@@ -125,6 +126,7 @@ usable() {
         # A compiler can't link without the development files of the C library.
         cc) have cc && echo 'int main(void) { return 0; }' | cc -x c -o /dev/null - 2>/dev/null ;;
         postgresql) have psql && { have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null; } ;;
+        python3-venv) python3 -c 'import ensurepip' 2>/dev/null ;;
         *) have "$1" ;;
     esac
 }

@@ -27,6 +27,8 @@ jobs:
       fail-fast: false
       matrix:
         command:
+          - scripts/test models mutants servers kubernetes packages advisories chaos instructions
+          - EVERLOCK_OPERATIONS=1000000 EVERLOCK_SINGLE_OPERATIONS=1000000 scripts/test seeds
           - testing/docs/installs
           - testing/platforms/windows
           - scripts/image

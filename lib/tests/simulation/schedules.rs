@@ -20,7 +20,7 @@ use crate::support::sim_rules::Rule;
 use crate::support::sim_terms::Terms;
 use crate::support::sim_weather::NodeFault;
 
-/// For a quick test. `scripts/test --all` runs as many, with an optimised library.
+/// For a quick test. `scripts/test seeds` runs more, with an optimised library.
 const SEEDS: u64 = 2_000;
 /// A broken rule must lead to a violation within this many of the schedules in which it matters.
 const TEETH: usize = 1_000;

@@ -23,7 +23,7 @@ use crate::schedules::hash;
 use crate::support::wire_server::Rule;
 use crate::support::wire_world::{HostFault, run};
 
-/// For a quick test. `scripts/test --all` runs 200.
+/// For CI. `scripts/test seeds` runs 200.
 const SEEDS: u64 = 40;
 const SEED: &str = "EVERLOCK_WIRE_SEED";
 /// The rule that the servers of a child process break.

@@ -62,10 +62,18 @@ fn follow<M: Explorable>(model: &M, steps: &[M::Action]) -> M::State {
     state
 }
 
-#[test]
-fn with_all_rules_every_promise_is_kept() {
-    for named in all().into_iter().filter(|named| named.short) {
+/// Explores the short configurations of the model `together`, or those of all others.
+fn keeps_promises(is_together: bool) {
+    let mut configs = all();
+    configs.retain(|named| named.short && named.name.starts_with("together") == is_together);
+    assert!(!configs.is_empty());
+    for named in configs {
         println!("{}:", named.name);
         (named.explore)();
     }
+}
+
+#[test]
+fn with_all_rules_every_promise_is_kept() {
+    keeps_promises(false);
 }

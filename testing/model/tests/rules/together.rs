@@ -14,6 +14,11 @@ fn breaks(setting: fn(&mut Config), promise: &'static str, change: impl FnOnce(&
 }
 
 #[test]
+fn with_all_rules_every_promise_is_kept() {
+    super::keeps_promises(true);
+}
+
+#[test]
 fn the_number_of_an_acquire_must_not_be_below_its_token() {
     breaks(again, KEPT, |rules| rules.number_follows_token = false);
 }
