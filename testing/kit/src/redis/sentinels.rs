@@ -233,13 +233,19 @@ impl Sentinels {
         agreed.ok_or_else(|| format!("the Sentinels name the ports {ports:?}"))
     }
 
-    /// Succeeds if each Sentinel knows all replicas and all other Sentinels.
+    /// Succeeds if each Sentinel knows all replicas, and is connected to all other Sentinels.
     fn check_discovery(&self) -> Result<(), String> {
         self.sentinels.iter().try_for_each(|sentinel| {
             let state = ask(sentinel, &["SENTINEL", "MASTER", Self::NAME])?.to_string();
             let knows_all = field(&state, "num-slaves") == self.options.replicas.to_string()
                 && field(&state, "num-other-sentinels") == (self.sentinels.len() - 1).to_string();
-            if knows_all { Ok(()) } else { Err(state) }
+            // It connects to another Sentinel only a moment after it has learnt of it.
+            let others = ask(sentinel, &["SENTINEL", "SENTINELS", Self::NAME])?.to_string();
+            if knows_all && !others.contains("disconnected") {
+                Ok(())
+            } else {
+                Err(state + &others)
+            }
         })
     }
 }
