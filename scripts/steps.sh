@@ -71,11 +71,11 @@ finish() {
     local passed failed skipped
     read -r passed failed skipped < <(sed 's/\x1b\[[0-9;]*m//g' "$log" | awk '
         function before(word) { return match($0, "[0-9]+ " word) ? substr($0, RSTART, RLENGTH) + 0 : 0 }
-        # cargo-nextest. A test that ran and did not pass has failed or timed out.
+        # cargo-nextest. A test that ran and did not pass has failed or timed out. Those that it calls skipped
+        # belong to other parts.
         /^ *Summary \[/ {
             passed += before("passed")
             failed += before("tests? run") - before("passed")
-            skipped += before("skipped")
         }
         # The examples in the documentation.
         /^test result: / { passed += before("passed"); failed += before("failed"); skipped += before("ignored") }
@@ -96,7 +96,7 @@ finish() {
         cat "$work/failed"
     fi
     cat "$work/skipped"
-    echo "$skipped skipped, $SECONDS s in all"
+    echo "$((skipped + $(wc -l <"$work/skipped"))) skipped, $SECONDS s in all"
     echo "$passed passed, $failed failed"
     [[ ! -s $work/failed ]]
 }
