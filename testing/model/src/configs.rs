@@ -343,6 +343,9 @@ fn of_new_servers() -> Vec<Named> {
         named::<crate::reclaims::Config>("reclaims", SHORT, |_| {}),
         named::<crate::reclaims::Config>("reclaims-upgraded", SHORT, |it| it.is_upgraded = true),
         named::<crate::reclaims::Config>("reclaims-unfenced", SHORT, |it| it.is_unfenced = true),
+        named::<crate::reclaims::Config>("reclaims-stale", SHORT, |it| {
+            (it.is_unfenced, it.stale_for) = (true, Some(crate::reclaims::HALF_WAIT));
+        }),
         named::<crate::reclaims::Config>("reclaims-return", SHORT, |it| it.has_one_proxy = true),
         named::<crate::reclaims::values::Config>("reclaims-values", SHORT, |_| {}),
         named("generations-four-servers", LONG, |config| *config = generations(3, 4, false)),

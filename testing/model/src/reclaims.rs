@@ -15,6 +15,8 @@ const LEASE: u8 = 3;
 /// How long an old primary takes writes after a promotion. The recovery wait exceeds the lease by as much.
 const MARGIN: u8 = 4;
 const DISCOVERY_TIME: u8 = 2;
+/// The longest time for which look-ups may be stale: half of the recovery wait.
+pub const HALF_WAIT: u8 = LEASE.midpoint(MARGIN);
 /// That of format 3.
 const OLD_DISCOVERY_TIME: u8 = 4;
 
@@ -35,6 +37,8 @@ rules! {
     needs_fence,
     /// Without a recent look-up, a renewal counts only if its lease ends before a successor's wait.
     limits_renewal,
+    /// With a replica, such a renewal gets half of the wait.
+    halves_renewal,
     /// An eviction does not let reclaims count sooner.
     keeps_reclaim_time,
     /// A server that the address returns to waits.
@@ -50,6 +54,8 @@ pub struct Config {
     pub is_upgraded: bool,
     /// Whether the new server is a promoted replica, and look-ups lead to either server until the old one stops.
     pub is_unfenced: bool,
+    /// After a promotion: for how long look-ups lead to an old primary that never stops. `None` if it stops.
+    pub stale_for: Option<u8>,
     /// Whether both clients use one proxy, whose address may return to the old server.
     pub has_one_proxy: bool,
 }
@@ -92,7 +98,7 @@ pub struct State {
     clients: [Client; 2],
     /// The time until clients of format 3 count no server any more.
     old_discovery: u8,
-    /// After a promotion, the time until the old primary stops.
+    /// After a promotion, the time until no look-up leads to the old primary.
     old_writes: Option<u8>,
 }
 
@@ -169,7 +175,8 @@ impl Config {
             client.is_on_old_server &= client.trust > 0 || client.request.is_some();
         }
         let is_used = self.has_one_proxy || state.clients.iter().any(|it| it.is_on_old_server);
-        if !state.old_writes.map_or(is_used, |left| left > 0) {
+        if !state.old_writes.map_or(is_used, |left| left > 0 || is_used && self.stale_for.is_some())
+        {
             state.servers[1] = Server::default();
         }
         if !self.is_upgraded && state.clients[0] > state.clients[1] {
@@ -195,7 +202,7 @@ impl Config {
 
     fn replace(self, state: &mut State) {
         state.servers = [self.emptied(state), state.servers[0]];
-        state.old_writes = self.is_unfenced.then_some(MARGIN);
+        state.old_writes = self.is_unfenced.then_some(self.stale_for.unwrap_or(MARGIN));
         for client in &mut state.clients {
             if std::mem::replace(&mut client.is_on_old_server, true) || self.has_one_proxy {
                 // The model has two servers, so the oldest one stops. A proxy has one connection.
@@ -207,7 +214,7 @@ impl Config {
 
     fn execute(self, state: &mut State, owner: usize) -> Option<()> {
         let client = &mut state.clients[owner];
-        if client.is_on_old_server && state.old_writes == Some(0) {
+        if client.is_on_old_server && state.old_writes == Some(0) && self.stale_for.is_none() {
             return None;
         }
         let server = &mut state.servers[usize::from(client.is_on_old_server)];
@@ -232,7 +239,9 @@ impl Config {
         let client = &mut state.clients[client];
         let request = client.request.take()?;
         let is_late = request.is_renewal && client.validity == 0 && self.rules.within_validity;
-        let ends_in_time = request.validity <= client.trust || !self.rules.limits_renewal;
+        let reserve =
+            if self.stale_for.is_some() && self.rules.halves_renewal { HALF_WAIT } else { 0 };
+        let ends_in_time = request.validity + reserve <= client.trust || !self.rules.limits_renewal;
         let counts = self.is_confirmed(*client)
             || !self.rules.limits_arrival && !request.is_renewal
             || request.is_renewal && !request.is_reclaim && ends_in_time;

@@ -1,7 +1,7 @@
 //! Holders that reclaim their locks on a single node.
 
 use everlock_model::reclaims::values::{self, STAYS, SUCCEEDS};
-use everlock_model::reclaims::{Config, ONE_HOLDER, Rules};
+use everlock_model::reclaims::{Config, HALF_WAIT, ONE_HOLDER, Rules};
 
 #[track_caller]
 fn gives_two_holders(change: impl FnOnce(&mut Rules)) {
@@ -63,6 +63,14 @@ fn a_server_that_returns_grants_a_lock_of_its_successor() {
 #[test]
 fn a_renewal_on_the_old_server_outlasts_the_wait() {
     gives_two_holders(|rules| rules.limits_renewal = false);
+}
+
+#[test]
+fn a_renewal_after_a_stale_look_up_outlasts_the_wait() {
+    let rules = Rules { halves_renewal: false, ..Rules::default() };
+    let config =
+        Config { rules, is_unfenced: true, stale_for: Some(HALF_WAIT), ..Config::default() };
+    super::breaks(config, ONE_HOLDER);
 }
 
 #[test]
