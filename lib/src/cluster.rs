@@ -35,7 +35,7 @@ pub use status::{NodeStatus, is_ready};
 pub use upgrade::{FORMAT, NEWEST_FORMAT, NodeUpgrade, Upgrade};
 
 use crate::clock::Clock;
-use crate::core::members::init::Init;
+use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::members::marker::stored::Marked;
 pub use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::core::vote::{Fault, FaultKind};
@@ -62,6 +62,7 @@ pub struct Cluster {
     refuses_eviction: bool,
     /// The parameter `init` of a single node's URL.
     url_init: Option<Init>,
+    prefix_mistake: Option<PrefixMistake>,
     /// The time for a node's first connection and its check.
     connect_time: Duration,
 }
@@ -86,6 +87,7 @@ impl Cluster {
             default_format,
             refuses_eviction: false,
             url_init: None,
+            prefix_mistake: None,
             connect_time: STEP_TIMEOUT,
         }
     }
@@ -122,6 +124,12 @@ impl Cluster {
 
     fn clock(&self) -> &dyn Clock {
         &*self.maintenance.clock
+    }
+
+    /// The policy of the only server, if that may evict any key.
+    async fn cache_policy(&self) -> Option<String> {
+        let [node] = self.nodes() else { return None };
+        within(STEP_TIMEOUT, node.facts()).await.ok()?.evicts_any_key().map(str::to_owned)
     }
 
     /// See [`Admissions::check`].

@@ -25,7 +25,7 @@ pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
 pub use self::place::QueuePlace;
 pub use self::tls::NodeTls;
 pub(crate) use self::tls::crypto_provider;
-use crate::core::members::init::Init;
+use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::OwnerId;
 use crate::core::quorum::adoption::Adoption;
 use crate::core::shared::{Access, MOST_PERMITS};
@@ -344,4 +344,7 @@ pub(crate) struct Settings {
     pub(crate) is_fenced: bool,
     /// The parameter `init` of a single node's URL.
     pub(crate) init: Option<Init>,
+    pub(crate) prefix_mistake: Option<PrefixMistake>,
+    /// Whether a proxy keeps deleted API keys and usage on the nodes.
+    pub(crate) stores_identities: bool,
 }

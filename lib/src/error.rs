@@ -285,7 +285,7 @@ pub enum ConfigError {
     /// [`RedlockBuilder::initialise`](crate::RedlockBuilder::initialise).
     #[error(
         "the nodes are not initialised: run `everlock cluster init` with all of them. If they have lost \
-         their data, repeat their --max-lease, --recovery-wait and --format, and add `--unattended`, so that they \
+         their data, or an `allkeys-` policy has evicted it, repeat their --max-lease, --recovery-wait and --format, and add `--unattended`, so that they \
          wait until earlier leases have ended. In Rust, the builder's `initialise` and `initialise_with` do the \
          same. With a single server, clients do it themselves if its URL has the maximum lease, as in `?init=30s`"
     )]

@@ -121,6 +121,8 @@ pub enum Event<'a> {
         /// Problems of its configuration.
         warnings: &'a [String],
     },
+    /// A lock was released within its minimum hold, but the nodes had lost it with their data.
+    MinHoldLost,
     /// This client has initialised an empty server, since its URL has `init`.
     #[non_exhaustive]
     Initialised {

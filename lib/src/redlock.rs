@@ -50,6 +50,7 @@ use crate::clock::{Clock, Moment, WallTime};
 use crate::cluster::{Admissions, Cluster, Maintenance, NodeStatus, within};
 use crate::config::Namespace;
 use crate::core::members::groups::group_of;
+use crate::core::members::init::{PrefixMistake, unprotected};
 use crate::core::members::marker::{Cause, MarkerCommand};
 use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::core::names::{InvalidName, NodeId, Resource};
@@ -99,6 +100,9 @@ pub(crate) struct Inner {
     attempts: Arc<Gate>,
     /// Bounds the renewals of tickets and marks. They would expire in the line of the attempts.
     reminders: Arc<Gate>,
+    /// Bound the extensions and the releases of callers without a grant, who can name any number of locks.
+    extensions: Arc<Gate>,
+    releases: Arc<Gate>,
     /// Whether a reply has shown an upgrade that the upkeep may not know yet.
     has_seen_format_3: AtomicBool,
 }
@@ -178,7 +182,8 @@ impl Redlock {
     }
 
     /// Problems of the configuration that don't prevent a quorum: nodes that can't be used, an even number
-    /// of nodes, and the use of a name that has the [prefix](RedlockBuilder::global_prefix) already. The
+    /// of nodes, a recovery wait of zero, a parameter inside a URL's prefix,
+    /// and the use of a name that has the [prefix](RedlockBuilder::global_prefix) already. The
     /// last one is also written to standard error, once.
     pub fn warnings(&self) -> Vec<String> {
         let nodes = self.node_count();
@@ -190,7 +195,11 @@ impl Redlock {
         });
         let unfit = self.groups.iter().flat_map(|group| Admissions::last(&group.nodes).unusable());
         let unfit = unfit.map(|(node, problem)| format!("node {node} is not used: {problem}"));
-        even.into_iter().chain(unfit).chain(self.inner.namespace.warning()).collect()
+        let (own, of_nodes) = (&self.inner.settings, self.inner.maintenance.settings());
+        let no_wait = of_nodes.and_then(|settings| unprotected(&settings, own.init));
+        let prefix = own.prefix_mistake.map(PrefixMistake::warning);
+        let others = [no_wait, prefix, self.inner.namespace.warning()];
+        even.into_iter().chain(unfit).chain(others.into_iter().flatten()).collect()
     }
 
     /// The longest lease that a request may have: the maximum of the cluster, or the lower one of this

@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::config::{Limits, Settings};
+use crate::config::{AuthMode, Limits, Settings};
 use crate::identity::{Authenticator, Identity, IdentityLimits, Storage};
 use crate::insights::Insights;
 use crate::metrics::Metrics;
@@ -23,6 +23,25 @@ use crate::telemetry::{Events, log_overload};
 
 /// Nodes in memory for development. A small cluster in production has as many.
 const DEV_NODES: usize = 5;
+
+/// Bounds the requests that only read locks, or that operators send. The others wait in their order.
+pub(crate) struct Turns {
+    /// Each takes the nodes as long as hundreds of locks.
+    pub(crate) lists: Semaphore,
+    pub(crate) reads: Semaphore,
+    /// Revocations and releases by force.
+    pub(crate) endings: Semaphore,
+}
+
+impl Turns {
+    const fn new() -> Self {
+        Self {
+            lists: Semaphore::const_new(2),
+            reads: Semaphore::const_new(64),
+            endings: Semaphore::const_new(32),
+        }
+    }
+}
 
 /// The recorders of a proxy. Both are off by default.
 #[derive(Clone, Default)]
@@ -45,6 +64,7 @@ pub struct App {
     pub(crate) insights: Arc<Insights>,
     /// One permit for each acquire in progress.
     waiters: Semaphore,
+    pub(crate) turns: Turns,
     /// Requests in progress.
     pub(crate) requests: TaskTracker,
     /// Open connections.
@@ -75,6 +95,7 @@ impl App {
             checked: Mutex::default(),
             redlock,
             waiters: Semaphore::new(limits.max_waiters),
+            turns: Turns::new(),
             limits,
             requests: TaskTracker::new(),
             connections: TaskTracker::new(),
@@ -209,6 +230,7 @@ pub async fn connect(settings: &Settings, recorders: &Recorders) -> Result<Redlo
         .nodes
         .builder()
         .global_prefix("")
+        .stores_identities(settings.auth.mode != AuthMode::None)
         .observer(Arc::new(Observers {
             events: Events::new(recorders.metrics.locks()),
             insights: Arc::clone(&recorders.insights),

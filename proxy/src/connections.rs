@@ -1,6 +1,6 @@
 //! The requests of a listener, and the limit on its connections.
 //!
-//! Up to [`MAX_EXTRA`] connections beyond the limit are accepted, so that health checks, extensions and
+//! [Some](most_extra) connections beyond the limit are accepted, so that health checks, extensions and
 //! releases get a response while the proxy is busy. Other requests on them are refused until a connection
 //! within the limit closes.
 
@@ -12,17 +12,25 @@ use std::time::Duration;
 use everlock::clock::Moment;
 use hyper::body::{Body, Bytes, Incoming};
 use hyper::{Request, Response};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 
-/// Connections beyond the limit that are open at once. The oldest is closed for a new one, so that
-/// silent clients don't keep health checks out.
-pub(crate) const MAX_EXTRA: usize = 32;
+/// The bounds of [`most_extra`].
+pub(crate) const FEWEST_EXTRA: usize = 32;
+const MOST_EXTRA: usize = 256;
+/// So many connections beyond the limit are a crowd.
+const CROWD: usize = 8;
 /// The request of a holder may take this long to end before its connection is closed for a new one.
 const HOLDER_TIME: Duration = Duration::from_secs(1);
 /// Clients whose acquires are refused leave one in this many connections to others.
 const SPARE_ONE_IN: usize = 12;
+
+/// The connections beyond a limit that are open at once. Their share decides how fast a busy proxy empties its accept
+/// queue. The oldest is closed for a new one, so that silent clients don't keep health checks out.
+pub(crate) fn most_extra(limit: usize) -> usize {
+    (limit / 6).clamp(FEWEST_EXTRA, MOST_EXTRA)
+}
 
 /// Responds to the requests of a listener.
 pub(crate) trait Service: Send + Sync + 'static {
@@ -44,8 +52,28 @@ pub(crate) trait Service: Send + Sync + 'static {
 pub(crate) struct ConnectionLimit {
     permits: Arc<Semaphore>,
     spare: usize,
+    most_extra: usize,
     /// Connections beyond the limit, the oldest first.
-    extra: Mutex<VecDeque<(Weak<ConnectionPermit>, JoinHandle<()>)>>,
+    extra: Mutex<VecDeque<Extra>>,
+}
+
+/// A connection that was beyond the limit when it was accepted.
+#[derive(Debug)]
+struct Extra {
+    permit: Weak<ConnectionPermit>,
+    task: JoinHandle<()>,
+    /// Whether its task has run since, so that a request that had arrived was read.
+    has_run: bool,
+}
+
+impl Extra {
+    fn is_beyond_limit(&self) -> bool {
+        self.permit.upgrade().is_some_and(|open| open.permit.get().is_none())
+    }
+
+    fn serves_holder(&self) -> bool {
+        self.permit.upgrade().is_some_and(|open| Arc::strong_count(&open.holders) > 1)
+    }
 }
 
 /// Held by a connection for as long as it is open.
@@ -58,6 +86,9 @@ pub(crate) struct ConnectionPermit {
     spare: usize,
     /// Cloned by each extension or release in progress, while the connection is beyond the limit.
     holders: Arc<()>,
+    /// Whether many connections were beyond the limit when it was accepted. While it is, too, it closes after a response.
+    /// That makes room for the next ones much faster than closing the oldest does.
+    pub(crate) is_in_crowd: bool,
     pub(crate) refusals: Mutex<Refusals>,
 }
 
@@ -74,8 +105,15 @@ impl ConnectionLimit {
         Self {
             permits: Arc::new(Semaphore::new(most)),
             spare: most / SPARE_ONE_IN,
+            most_extra: most_extra(most),
             extra: Mutex::default(),
         }
+    }
+
+    fn extra(&self) -> MutexGuard<'_, VecDeque<Extra>> {
+        let mut extra = self.extra.lock();
+        extra.retain(Extra::is_beyond_limit);
+        extra
     }
 
     /// Creates the permit of a connection that was just accepted.
@@ -85,6 +123,7 @@ impl ConnectionLimit {
             permit: OnceLock::new(),
             spare: self.spare,
             holders: Arc::default(),
+            is_in_crowd: self.extra().len() >= CROWD,
             refusals: Mutex::default(),
         };
         permit.is_within_limit();
@@ -95,32 +134,38 @@ impl ConnectionLimit {
     /// connections, aborts the oldest one that serves no holder, and waits until it has closed, so that file
     /// descriptors don't run out.
     pub(crate) async fn served_by(&self, permit: Weak<ConnectionPermit>, task: JoinHandle<()>) {
-        let is_extra = |permit: &Weak<ConnectionPermit>| {
-            let open = permit.upgrade();
-            open.is_some_and(|permit| permit.permit.get().is_none())
+        self.extra.lock().push_back(Extra { permit, task, has_run: false });
+        let mut oldest = loop {
+            {
+                let mut extra = self.extra();
+                if extra.len() <= self.most_extra {
+                    return;
+                }
+                // The request of a connection that is among the newest may not have arrived yet.
+                let index = extra
+                    .iter()
+                    .take(self.most_extra / 2)
+                    .position(|it| !it.serves_holder())
+                    .unwrap_or(0);
+                if extra[index].has_run
+                    && let Some(oldest) = extra.remove(index)
+                {
+                    break oldest;
+                }
+            }
+            // A new task runs after all that are ready, and after a yield also after those whose sockets are.
+            let _ = tokio::spawn(tokio::task::yield_now()).await;
+            self.extra().iter_mut().for_each(|it| it.has_run = true);
         };
-        if !is_extra(&permit) {
+        // The response closes the connection.
+        if oldest.serves_holder()
+            && tokio::time::timeout(HOLDER_TIME, &mut oldest.task).await.is_ok()
+        {
             return;
         }
-        let oldest = {
-            let mut extra = self.extra.lock();
-            extra.retain(|(permit, _)| is_extra(permit));
-            let is_unused = |open: Arc<ConnectionPermit>| Arc::strong_count(&open.holders) == 1;
-            // The request of a connection that is among the newest may not have arrived yet.
-            let mut older = extra.iter().take(MAX_EXTRA / 2);
-            let unused = older.position(|(permit, _)| permit.upgrade().is_none_or(is_unused));
-            extra.push_back((permit, task));
-            (extra.len() > MAX_EXTRA).then(|| (extra.remove(unused.unwrap_or(0)), unused.is_none()))
-        };
-        if let Some((Some((_, mut task)), serves_holder)) = oldest {
-            // The response closes the connection.
-            if serves_holder && tokio::time::timeout(HOLDER_TIME, &mut task).await.is_ok() {
-                return;
-            }
-            task.abort();
-            // The only error is that the task was aborted.
-            let _ = task.await;
-        }
+        oldest.task.abort();
+        // The only error is that the task was aborted.
+        let _ = oldest.task.await;
     }
 }
 

@@ -72,9 +72,12 @@ pub(crate) async fn release(app: &App, caller: &Caller, request: ReleaseRequest)
         }
         Err(_) => {}
     }
-    let (_, rest) = released.map_err(|error| failure(app, "release", &error, held.soft_fail))?;
+    let (released, rest) =
+        released.map_err(|error| failure(app, "release", &error, held.soft_fail))?;
     let step = rest.map(|step| step.to_string());
-    let body = ReleaseResponse { released: true, step, ..ReleaseResponse::default() };
+    let min_hold_lost = released.min_hold_lost.then_some(true);
+    let body =
+        ReleaseResponse { released: true, min_hold_lost, step, ..ReleaseResponse::default() };
     Ok(Answer::json(StatusCode::OK, &body))
 }
 

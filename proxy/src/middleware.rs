@@ -27,6 +27,7 @@ use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode, Version};
 use tracing::{Instrument as _, Span};
 
+use self::overload::in_turn;
 use crate::app::App;
 use crate::connections::{ConnectionPermit, Service};
 use crate::metrics::{Metrics, method_name};
@@ -85,8 +86,9 @@ impl Service for App {
             let valid_from = answer.valid_from;
             let timing = valid_from.map(|from| millis(from.saturating_since(log.started)));
             // The next request of a holder must not meet the end of a connection that is beyond the limit.
-            let is_extra =
-                route.is_some_and(|it| it.operation.is_of_holder()) && !permit.is_within_limit();
+            let is_extra = (permit.is_in_crowd
+                || route.is_some_and(|it| it.operation.is_of_holder()))
+                && !permit.is_within_limit();
             let close = answer.close || is_extra || self.leaving.is_cancelled();
             let mut response = answer.into_response();
             let added = response.headers_mut();
@@ -119,13 +121,7 @@ async fn respond(
         .filter(|route| !route.operation.needs_licences() || app.authenticator.has_licences());
     let route = route.ok_or_else(Problem::no_such_path)?;
     let is_of_holder = route.operation.is_of_holder();
-    if !is_of_holder && !route.operation.is_probe() && !permit.is_within_limit() {
-        let message = "overloaded: too many connections to this proxy are open: --max-connections";
-        if matches!(route.operation, Operation::Acquire) {
-            app.note_overload(message);
-        }
-        return Err(Problem::new(Code::TooManyRequests, message));
-    }
+    overload::check_connection(app, route.operation, permit)?;
     let origins = &app.limits.allow_origin;
     if let Some(answer) = headers::preflight(origins, parts, route) {
         return Ok(answer);
@@ -180,22 +176,25 @@ async fn respond(
         Operation::Status => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(handlers::status(app, &caller, request)).await
+            Box::pin(in_turn(&app.turns.reads, handlers::status(app, &caller, request))).await
         }
         Operation::List => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(handlers::listing::list(app, &caller, request)).await
+            Box::pin(in_turn(&app.turns.lists, handlers::listing::list(app, &caller, request)))
+                .await
         }
         Operation::Revoke => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(handlers::listing::revoke(app, &caller, request)).await
+            Box::pin(in_turn(&app.turns.endings, handlers::listing::revoke(app, &caller, request)))
+                .await
         }
         Operation::ForceRelease => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(handlers::force::release(app, &caller, request)).await
+            Box::pin(in_turn(&app.turns.endings, handlers::force::release(app, &caller, request)))
+                .await
         }
         Operation::CreateApiKey => {
             Box::pin(handlers::create_api_key(app, body::json(headers, body, limits).await?)).await
@@ -203,7 +202,9 @@ async fn respond(
         Operation::DeleteApiKey => {
             Box::pin(handlers::delete_api_key(app, body::json(headers, body, limits).await?)).await
         }
-        Operation::Usage => Box::pin(handlers::usage(app, &caller().await?)).await,
+        Operation::Usage => {
+            Box::pin(in_turn(&app.turns.reads, handlers::usage(app, &caller().await?))).await
+        }
         Operation::Healthz => Ok(handlers::health::alive()),
         Operation::Readyz => {
             Ok(Box::pin(handlers::health::ready(app, false, parts.uri.query())).await)

@@ -177,7 +177,7 @@ impl<S: Service> Server<S> {
             match listener.accept().await {
                 Ok(accepted) => {
                     let permit = self.limit.permit();
-                    let (open, are_scarce) = (Arc::downgrade(&permit), permit.are_scarce());
+                    let open = Arc::downgrade(&permit);
                     let server = Arc::clone(self);
                     let task = self.connections.spawn(async move {
                         tokio::select! {
@@ -187,8 +187,8 @@ impl<S: Service> Server<S> {
                         }
                     });
                     self.limit.served_by(open, task).await;
-                    // A busy listener must not delay the others, nor close connections that were never read.
-                    if are_scarce || in_a_row == ACCEPT_AT_ONCE {
+                    // A busy listener must not delay the others.
+                    if in_a_row == ACCEPT_AT_ONCE {
                         tokio::task::yield_now().await;
                     }
                 }

@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use crate::clock::Clock;
-use crate::core::members::admission::mismatch;
+use crate::core::members::admission::{IS_REPLICA, mismatch};
 use crate::core::members::marker::ClusterInfo;
 use crate::core::members::moving::AWAITS_MOVE;
 use crate::core::names::NodeId;
@@ -124,6 +124,13 @@ impl Admissions {
         let unfit = self.unusable().into_iter();
         let unfit = unfit.map(|(node, why)| (node, Fault::unsent(FaultKind::Unsuitable, why)));
         missing.into_iter().chain(unfit).collect()
+    }
+
+    /// Whether a quorum lacks only servers that are replicas, as it does during a failover.
+    pub(crate) fn awaits_primary(&self) -> bool {
+        let replicas = self.unfit.iter().filter(|(_, problem)| problem == IS_REPLICA).count();
+        let others = self.members.len() + self.missing.len();
+        others < self.quorum && others + replicas >= self.quorum
     }
 
     /// An error if so many nodes are unfit that no quorum is left.

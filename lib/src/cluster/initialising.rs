@@ -212,6 +212,9 @@ impl Cluster {
         cluster: &ClusterInfo,
         markers: &mut [Option<Marked>],
     ) -> Result<(), ConfigError> {
+        if let Some(mistake) = self.prefix_mistake {
+            return Err(ConfigError::BadUrl { index: 1, problem: mistake.refusal() });
+        }
         let prepare = |all: Markers<'_>, node: usize| {
             Some(Change::Command(MarkerCommand::Prepare {
                 cluster: cluster.clone(),
@@ -224,6 +227,13 @@ impl Cluster {
         let nodes: Vec<_> = refusals.map(|(node, fault)| (node, fault.to_string())).collect();
         let need = "new nodes are initialised only if all of them accept a marker";
         if nodes.is_empty() { Ok(()) } else { Err(ConfigError::UnfitNodes { need, nodes }) }
+    }
+
+    /// Whether the only server may look new because it is a cache. Its operator could not know that.
+    async fn may_have_evicted_marker(&self, markers: &[Option<Marked>]) -> bool {
+        let mut statistics = markers.iter().flatten().filter_map(|marked| marked.run.statistics);
+        statistics.any(|it| !it.is_allowed && it.counters.evicted_keys > 0)
+            && self.cache_policy().await.is_some()
     }
 
     /// Activates the nodes that still have these nonces. Returns the changes that can be repeated for that.
@@ -251,7 +261,7 @@ impl Cluster {
                 _ => new,
             });
         }
-        if options.unattended {
+        if options.unattended || self.may_have_evicted_marker(markers).await {
             self.guard(cluster, settings, markers).await;
             return Ok(Vec::new());
         }

@@ -122,6 +122,11 @@ impl Maintenance {
         self.max_lease.load(Ordering::Acquire) > 0 && self.token_lead().is_none()
     }
 
+    /// The newest settings that the rounds have shown.
+    pub(crate) fn settings(&self) -> Option<ClusterSettings> {
+        self.memory.lock().settings.clone()
+    }
+
     /// Whether the newest settings that the rounds have shown are of format 4.
     pub(crate) fn has_format_4(&self) -> bool {
         self.memory.lock().settings.as_ref().is_some_and(|settings| settings.format() == 4)

@@ -53,6 +53,7 @@ impl Opener {
         // An application's own nodes decide that themselves.
         cluster.refuses_eviction = !environment.settings.allow_eviction && self.format > 2;
         cluster.url_init = environment.settings.init;
+        cluster.prefix_mistake = environment.settings.prefix_mistake;
         cluster.connect_time = connect_time(environment.settings.node_timeout);
         Ok(Group { environment, tokens, cluster })
     }

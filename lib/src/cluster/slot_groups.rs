@@ -195,6 +195,7 @@ impl SlotGroups {
             seen.require_all("a quorum of the first group is needed")?;
         }
         let cluster = seen.largest.ok_or(ConfigError::NotInitialised)?;
+        let cluster = groups[0].with_present_limit(cluster).await;
         let nodes = groups.iter().flat_map(Cluster::nodes);
         let nodes = nodes.map(|node| (node.id().clone(), NodeUpgrade::Current)).collect();
         Ok(Upgrade { cluster, nodes, format: 3 })

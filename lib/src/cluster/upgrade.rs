@@ -169,7 +169,18 @@ impl Cluster {
         });
         let (cluster, faults) = plan::decide(&seen.collect::<Vec<_>>())?;
         let found = found.into_iter().zip(faults);
+        let cluster = self.with_present_limit(cluster).await;
         Ok((cluster, found.map(|(found, fault)| fault.map_or(found, Err)).collect()))
+    }
+
+    /// A marker names its cluster with the first maximum lease, which `cluster set` may have changed.
+    pub(super) async fn with_present_limit(&self, cluster: ClusterInfo) -> ClusterInfo {
+        let all: Vec<_> = self.nodes().iter().map(|node| node.id().clone()).collect();
+        let markers = self.maintenance.sample(&all).await.markers;
+        let stored = markers.iter().flatten().filter_map(|marked| marked.stored.as_ref());
+        let newest =
+            stored.filter_map(|it| it.settings().filter(|_| it.marker.cluster == cluster)).max();
+        ClusterInfo { max_lease: newest.map_or(cluster.max_lease, |it| it.max_lease), ..cluster }
     }
 
     fn outcome(

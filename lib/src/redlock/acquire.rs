@@ -97,6 +97,9 @@ impl Redlock {
         let group = &request.inner;
         let (options, waiting) = (&request.options, &group.waiting);
         let mut ticket = None;
+        if !group.knows_time() {
+            Box::pin(request.await_time()).await?;
+        }
         let pause = waiting.pause(&request);
         if options.most_retries() > 0 && !pause.is_zero() {
             request.report_waiting();

@@ -21,6 +21,7 @@ use crate::core::token::FencingToken;
 use crate::core::waiting::progress::FailedAttempt;
 use crate::core::waiting::token_range::TokenRange;
 use crate::entropy::roll;
+use crate::error::Error;
 
 impl Request {
     /// Makes one attempt, which begins with this `round`. Returns `None` if it failed.
@@ -102,7 +103,7 @@ impl Request {
                 reason => reason,
             };
         };
-        self.record_failure(reason, &round);
+        self.record_failure(reason, Some(&round));
         if reason == Failure::Unavailable && self.options.conversion.is_none() {
             let failure = self.progress.lock().last_failure.clone();
             pass.end_in_outage(failure);
@@ -110,15 +111,32 @@ impl Request {
         None
     }
 
+    /// Waits until the client knows the nodes' time. Each try that no node answers counts as an attempt.
+    pub(super) async fn await_time(&self) -> Result<(), Error> {
+        while let Err(Error::Unavailable { report, .. }) = self.inner.learn_time().await {
+            self.progress.lock().schedule.begin(self.inner.clock.now());
+            if let Some(counter) = &self.options.counter {
+                counter.raise(self.attempts());
+            }
+            self.record_failure(Failure::Unavailable, None);
+            let Some(next) = self.next_attempt() else {
+                return Err(Error::Unavailable { attempts: self.attempts(), report });
+            };
+            self.report_waiting();
+            tokio::time::sleep(self.inner.remaining(next)).await;
+        }
+        Ok(())
+    }
+
     fn is_too_short(&self, won: Won) -> bool {
         let least = self.options.min_validity;
         !least.is_zero() && self.inner.remaining(won.valid_until) <= least
     }
 
-    fn record_failure(&self, reason: Failure, round: &Round) {
+    fn record_failure(&self, reason: Failure, round: Option<&Round>) {
         let (at, roll) = (self.inner.clock.now(), roll(&*self.inner.entropy));
         let is_revoked = matches!(reason, Failure::Contended { .. })
-            && revocation::is_refused(round.votes.replies().votes());
+            && round.is_some_and(|it| revocation::is_refused(it.votes.replies().votes()));
         self.is_revoked.store(is_revoked, Ordering::Relaxed);
         let progress = &mut *self.progress.lock();
         // The time of the attempt uses up no retries.
@@ -126,8 +144,9 @@ impl Request {
         let last = &mut progress.last_failure;
         let is_away = reason == Failure::Unavailable && last.reason == reason;
         let since = if is_away { last.since } else { at };
-        let votes = Some(Arc::new(round.votes.clone()));
-        *last = FailedAttempt { reason, votes, at, since, proposed: round.proposed, roll };
+        let votes = round.map(|it| Arc::new(it.votes.clone()));
+        let proposed = round.map_or(0, |it| it.proposed);
+        *last = FailedAttempt { reason, votes, at, since, proposed, roll };
     }
 
     /// The result of a request that could adopt its owner's lock by this round. It holds nothing.

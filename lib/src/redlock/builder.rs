@@ -25,6 +25,7 @@ use crate::observer::Observer;
 #[debug("RedlockBuilder")]
 #[setters(strip_option)]
 #[must_use]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub struct RedlockBuilder {
     #[setters(skip)]
     sources: Vec<Source>,
@@ -41,14 +42,16 @@ pub struct RedlockBuilder {
     /// The fraction of each lease that is reserved for clock drift: 0 to 0.5.
     drift_factor: f64,
     /// How long an acquire request retries without a quorum before it fails. With `?init=` in the URL, the default is
-    /// longer by the server's pause.
+    /// longer by the server's pause. If it is set, `connect` also waits that long while an address leads to a replica.
     patience: Option<Duration>,
     /// A maximum lease for this client, below that of the cluster.
     max_lease: Option<Duration>,
     /// Whether evictions are ignored, although one can give a lock to a second holder. By default, a server with a
-    /// `volatile-` policy is rebuilt after each eviction, or waits. Those with an `allkeys-` policy are refused, and
-    /// in format 2 all whose `maxmemory-policy` is not `noeviction`.
+    /// `volatile-` policy is rebuilt after each eviction, or waits. Those with an `allkeys-` policy need `?init=` in
+    /// the URL, and format 2 needs `noeviction`.
     allow_eviction: bool,
+    #[setters(skip)]
+    stores_identities: bool,
     /// States that no client can write to the old primary of a single node after a failover, as `?failover=fenced` does
     /// in a URL. Only then, or with Sentinels, holders keep their locks through a failover. If the statement is wrong,
     /// a lock can get a second holder.
@@ -89,6 +92,7 @@ impl Default for RedlockBuilder {
             patience: None,
             max_lease: None,
             allow_eviction: false,
+            stores_identities: false,
             fenced_failover: false,
             global_prefix: DEFAULT_GLOBAL_PREFIX.to_owned(),
             identity: DEFAULT_IDENTITY.to_owned(),

@@ -1,7 +1,7 @@
 //! Bounds the requests that a client has on a group of nodes. The others wait here, in their order.
 //!
-//! Extensions, releases and undos pass no gate. They are submitted at once, and find at most one
-//! [window](crate::core::waiting::window) of attempts before them. No submitted command is reordered for that.
+//! Each kind of request has its own gate, and finds at most one [window](crate::core::waiting::window) of each other kind
+//! before it. Undos pass none, and neither do the extensions and releases of grants. No submitted command is reordered.
 //!
 //! Invariants:
 //! - A request that waits here has sent nothing, and neither its lease nor its node timeout has begun.
@@ -157,6 +157,14 @@ impl Gate {
         Err(InLine { gate: Arc::clone(self), position, receiver })
     }
 
+    /// Waits for a pass, like [`InLine::pass`].
+    pub(crate) async fn turn(self: &Arc<Self>) -> Option<Pass> {
+        match self.enter(Rank::Ordinary) {
+            Ok(pass) => Some(pass),
+            Err(place) => Box::pin(place.pass()).await,
+        }
+    }
+
     /// A pass, also if the window is full.
     pub(crate) fn force(self: &Arc<Self>) -> Pass {
         self.pass(self.state.lock().give())
@@ -196,6 +204,11 @@ async fn count_periods(gate: Weak<Gate>) {
 }
 
 impl Pass {
+    /// Ends a request that has taken this time.
+    pub(crate) fn end_after(mut self, took: Duration) {
+        self.took = Some(took);
+    }
+
     /// Ends an attempt that has found no quorum of nodes. Requests leave the line once their patience with that is over.
     pub(crate) fn end_in_outage(mut self, failure: FailedAttempt) {
         self.has_found_outage = true;

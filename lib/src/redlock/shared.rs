@@ -75,10 +75,7 @@ impl Redlock {
         let (token, follows) = (held.token.filter(|_| held.named), held.follows);
         let mut held = held.with_key(&self.inner.namespace)?;
         let group = self.group(&held.resource);
-        // The rest of a minimum hold is computed from the token clock.
-        if !held.min_hold.is_zero() && !group.knows_time() {
-            Box::pin(group.learn_time()).await?;
-        }
+        group.learn_time().await?;
         if let Some(count) = held.permits {
             let options = AcquireOptions::new().permits(count).checked(MIN_LEASE)?;
             held = if let Some(count) = options.old_permits().filter(|_| !group.knows_format_3()) {

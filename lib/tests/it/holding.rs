@@ -3,6 +3,7 @@
 pub(crate) mod aborted;
 mod applications;
 pub(crate) mod blocking;
+mod by_name;
 pub(crate) mod converting;
 pub(crate) mod copies;
 pub(crate) mod downgrades;

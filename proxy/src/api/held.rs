@@ -249,6 +249,10 @@ pub(crate) struct ExtendResponse {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ReleaseResponse {
     pub(crate) released: bool,
+    /// True if the request has `minHold`, but the nodes had lost the lock with their data. The job can then run again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) min_hold_lost: Option<bool>,
     /// Why the lock was not released.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

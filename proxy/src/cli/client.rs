@@ -292,11 +292,11 @@ impl LockClient {
     }
 
     /// Leaves a lock whose lease covers its minimum hold, unless it was revoked after the last renewal. An extension
-    /// to the shortest lease shows that, and changes nothing.
+    /// to the shortest lease shows that, and changes nothing. Fails unless the nodes confirm the lock.
     pub(super) async fn release_if_revoked(&self) -> Result<()> {
         match self.extend(MIN_LEASE, ASK_WITHIN).await {
             Err(failure) if failure.code() == "revoked" => self.release().await,
-            _ => Ok(()),
+            extended => extended.map(drop),
         }
     }
 

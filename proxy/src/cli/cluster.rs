@@ -79,6 +79,15 @@ fn notes(max_lease: Duration, recovery_wait: Duration) -> Vec<String> {
     notes
 }
 
+/// The risk of a recovery wait of zero, and the command that gives the nodes this maximum lease and its wait.
+fn no_wait(max_lease: Duration) -> String {
+    let time = shown(max_lease).replace(' ', "");
+    format!(
+        "the recovery wait is zero, as with ?init=test, so a loss of data can give a lock a second holder: \
+         unless this is for tests, run `everlock cluster set --max-lease {time} --recovery-wait {time}`"
+    )
+}
+
 /// Says that a shortened recovery wait does not apply in full yet, by the overview's `extra` wait.
 fn shortened(extra: Duration) -> Option<String> {
     (extra.as_secs() > 0).then(|| {

@@ -134,7 +134,7 @@ impl RevokeArgs {
         };
         // This checks that the URLs name all nodes of the cluster. A deletion on only some of them could
         // be lost.
-        let redlock = nodes.builder().connect().await?;
+        let redlock = nodes.builder().stores_identities(true).connect().await?;
         let prefix = &self.global_prefix;
         let (names, store) = (secrets.names(), Store::new(redlock.data_nodes()));
         let revocations = Arc::new(Revocations::new(prefix, &names, store.clone()));

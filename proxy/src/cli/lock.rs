@@ -154,9 +154,10 @@ impl LockArgs {
             Ok(status) => !matches!(status.code(), Some(126 | 127)),
             Err(_) => held.has_started(),
         };
+        let is_within_minimum = SystemClock.now().saturating_since(acquired_at) < min_hold;
+        let keeps_minimum = is_within_minimum && has_run && !held.is_revoked();
         // Only the lease covers a minimum that the nodes don't keep.
-        let must_stay = acquired.min_hold.is_zero()
-            && SystemClock.now().saturating_since(acquired_at) < min_hold;
+        let must_stay = keeps_minimum && acquired.min_hold.is_zero();
         let released = if !has_run || held.is_revoked() {
             client.release().await
         } else if must_stay {
@@ -165,11 +166,24 @@ impl LockArgs {
             client.finish(acquired.min_hold).await
         };
         let status = ended?;
-        if let Some(failure) = released.err().filter(|failure| !failure.is_not_held()) {
-            let lease = shown(acquired.lease.max(min_hold));
-            print_stderr(&format!(
-                "the lock could not be released, and ends within {lease}: {failure}"
-            ));
+        match released {
+            Err(failure) if !failure.is_not_held() && must_stay => {
+                print_stderr(&format!("warning: the minimum hold may be lost: {failure}"));
+            }
+            Err(failure) if !failure.is_not_held() => {
+                let lease = shown(acquired.lease.max(min_hold));
+                print_stderr(&format!(
+                    "the lock could not be released, and ends within {lease}: {failure}"
+                ));
+            }
+            _ if keeps_minimum
+                && (released.is_err() || client.lock.owner.has_lost_minimum.get()) =>
+            {
+                print_stderr(
+                    &"warning: the minimum hold is lost, since the nodes no longer have the lock: the job can run again",
+                );
+            }
+            _ => {}
         }
         if status.signal().is_none() {
             client.finish_rebuilds().await;

@@ -17,7 +17,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::output::{Failure, Result};
 use crate::admin::{self, AdminState};
 use crate::config::{AuthMode, Listen, Settings, Sources};
-use crate::connections::MAX_EXTRA;
+use crate::connections::{FEWEST_EXTRA, most_extra};
 use crate::server::starting::answer_during;
 use crate::server::{self, Listeners};
 use crate::telemetry::Telemetry;
@@ -28,8 +28,8 @@ const RETRY_EVERY: Duration = Duration::from_millis(500);
 /// The exit code for a signal is this plus the signal's number, as in shells.
 const SIGNAL_EXIT: i32 = 128;
 /// File descriptors for connections to nodes, the log and the runtime, and for connections beyond the
-/// limits of both listeners.
-const RESERVED: usize = 64 + 2 * MAX_EXTRA;
+/// limit of the admin listener.
+const RESERVED: usize = 64 + FEWEST_EXTRA;
 
 pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     // Most of the buffers of a connection are never written. In huge pages, they would take memory all the same.
@@ -227,7 +227,7 @@ fn notify(state: NotifyState<'_>) {
 fn allow_connections(connections: usize, admin_connections: usize) -> usize {
     let count = |connections| u64::try_from(connections).unwrap_or(u64::MAX);
     let reserved = count(admin_connections + RESERVED);
-    let wanted = count(connections).saturating_add(reserved);
+    let wanted = count(connections + most_extra(connections)).saturating_add(reserved);
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current.is_some_and(|current| current < wanted) {
         let current = Some(maximum.map_or(wanted, |maximum| maximum.min(wanted)));
@@ -239,7 +239,7 @@ fn allow_connections(connections: usize, admin_connections: usize) -> usize {
         return connections;
     }
     let room = usize::try_from(limit.saturating_sub(reserved)).unwrap_or(usize::MAX);
-    let room = room.clamp(1, connections);
+    let room = room.saturating_sub(most_extra(room)).clamp(1, connections);
     tracing::warn!(
         limit,
         wanted,

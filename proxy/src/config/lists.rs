@@ -58,6 +58,9 @@ fn continues(item: &str, words: &[(usize, &str)]) -> bool {
         Some((scheme, path)) if scheme.ends_with("unix") => {
             words.next().is_some_and(|word| path.contains('?') || !word.contains(':'))
         }
+        _ if item.rsplit(['?', '&']).next().is_some_and(|it| it.starts_with("password=")) => {
+            words.next().is_some()
+        }
         // A password ends with `@`.
         _ => item.contains("://") && words.any(|word| word.contains('@')),
     }

@@ -37,7 +37,7 @@ pub struct NodeAccess {
     /// Private key of --node-cert (PEM)
     #[arg(long, env = "EVERLOCK_NODE_KEY", value_name = "FILE")]
     node_key: Option<PathBuf>,
-    /// Ignore evictions, which can grant a lock twice. Only noeviction and volatile-* are accepted otherwise
+    /// Ignore evictions, which can grant a lock twice. For a single server with allkeys-*, ?init= is safe
     #[arg(long, env = "EVERLOCK_ALLOW_EVICTION")]
     pub allow_eviction: bool,
     /// The content of the files.

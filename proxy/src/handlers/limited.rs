@@ -16,7 +16,7 @@ use crate::problem::Problem;
 /// Keeps further requests that are over a limit from the nodes until it is dropped.
 pub(super) type Turn = Option<OwnedSemaphorePermit>;
 
-/// Lets a request pass in spite of a `refusal`, if its lock is held.
+/// Lets a request pass in spite of a `refusal`, if its lock is held, or a single node may have forgotten it.
 pub(super) async fn if_held(
     app: &App,
     caller: &Caller,
@@ -26,7 +26,11 @@ pub(super) async fn if_held(
     let Some(refusal) = refusal else { return Ok(None) };
     let turn = app.identity_limits.turn(caller).await;
     let presence = Box::pin(linked::presence(app, caller, held, false)).await;
-    if presence == Presence::Owned { Ok(Some(turn)) } else { Err(refusal) }
+    let may_be_held = presence == Presence::Owned
+        || held.receipt.is_some()
+            && app.redlock.has_reclaims()
+            && !Box::pin(app.redlock.readiness()).await.is_ready();
+    if may_be_held { Ok(Some(turn)) } else { Err(refusal) }
 }
 
 fn keys<'a>(key: &'a str, also: &'a [String]) -> impl Iterator<Item = &'a str> {

@@ -41,6 +41,7 @@ const EVENTS: &str = "stall after a command, stall after a response, late discon
     grant after a wait, grant of several after a wait, free after a restart, grant in a burst";
 /// The same on a single node, at least once.
 const SINGLE_EVENTS: &str = "restart, flush, evictions, promotion with a fence, promotion with two primaries, \
+    stale look-ups that then fail, start with a wrong clock, evicted marker, \
     refused connections, move, hold through a pause, hold through refused connections, hold through a move";
 
 #[test]

@@ -5,7 +5,7 @@
 //! same work after the stall.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use everlock::clock::{Clock, Moment, WallTime};
@@ -31,6 +31,8 @@ pub(crate) struct Process {
     pub(crate) number: usize,
     pub(crate) notes: Arc<Notes>,
     skew: Skew,
+    /// The error of its wall clock, in microseconds.
+    pub(crate) ahead: AtomicI64,
     /// The time of its last random number, and the source of the numbers at that time.
     dice: Mutex<(u64, Dice)>,
     stalled_until: AtomicU64,
@@ -48,6 +50,7 @@ impl Process {
             number,
             notes: Arc::clone(notes),
             skew,
+            ahead: skew.ahead.into(),
             dice,
             stalled_until,
             deaf_until,
@@ -101,7 +104,9 @@ impl Clock for Process {
     }
 
     fn wall(&self) -> WallTime {
-        WallTime::from_micros((EPOCH + self.elapsed()).saturating_add_signed(self.skew.ahead))
+        WallTime::from_micros(
+            (EPOCH + self.elapsed()).saturating_add_signed(self.ahead.load(Ordering::Relaxed)),
+        )
     }
 }
 

@@ -125,6 +125,19 @@ impl World {
         *running.lock() = Some((redlock, app));
     }
 
+    /// Sometimes replaces a proxy that can't reach the single node by one whose clock is wrong by a minute.
+    async fn start_in_outage(&self, proxy: usize, seed: u64) {
+        let (proxy, dice) = (&self.proxies[proxy], Dice::stream(seed, 1));
+        if matches!(&self.nodes, Nodes::Single(it) if it.init.is_some()) && dice.one_in(2) {
+            let seconds = if dice.one_in(2) { 60 } else { -60 };
+            self.notes.count("start with a wrong clock");
+            self.notes
+                .say(format_args!("proxy {} starts, {seconds} s ahead", proxy.process.number));
+            proxy.process.ahead.store(seconds * 1_000_000, Ordering::Relaxed);
+            self.start(proxy).await;
+        }
+    }
+
     /// Whether no proxy grants locks on the single node.
     pub(crate) fn is_paused(&self) -> bool {
         self.proxies.iter().all(|proxy| proxy.is_unavailable.load(Ordering::Relaxed))
@@ -188,7 +201,7 @@ impl World {
                     incident,
                     length,
                     &Dice::new(at),
-                    self.start_proxies(),
+                    (self.start_proxies(), self.start_in_outage(0, at)),
                 ))
                 .await;
             }
@@ -215,6 +228,11 @@ impl World {
             }
         }
         notes.say(format_args!("{harm:?} for {length} ms"));
+        if let Harm::Cut(Link::Node { proxy, .. }) = harm
+            && let Ok(_no_incident) = self.restarting.try_lock()
+        {
+            Box::pin(self.start_in_outage(proxy, at)).await;
+        }
         notes.wait_until(|| until).await;
         if let Harm::Cut(Link::Node { proxy, .. }) = harm
             && !self.is_single()

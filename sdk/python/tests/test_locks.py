@@ -41,6 +41,12 @@ def test_fifty_threads_take_turns_with_a_dead_node(caplog):
     assert any(it.name == "everlock" and servers[0].address[0] in it.getMessage() for it in caplog.records)
 
 
+def test_one_text_can_list_all_nodes(nodes, rival, name):
+    listed = everlock.Client(", ".join(node.url + "?db=0" for node in nodes), node_timeout=10)
+    with listed.lock(name):
+        assert not rival.lock(name).acquire(blocking=False)
+
+
 def test_fifty_threads_take_turns_in_memory():
     take_turns([everlock.Client.memory()])
 

@@ -157,7 +157,22 @@ impl Survey<'_> {
         self.old[0].failure("nothing was changed", 0, &unsuitable(&problem))
     }
 
+    /// Fails if a server could evict the marker that keeps it from voting.
+    async fn check_policies(&self) -> Result<(), ConfigError> {
+        for side in self.old.iter().chain(&self.new).filter(|side| side.cluster.refuses_eviction) {
+            if let Some(policy) = side.cluster.cache_policy().await {
+                let problem = format!(
+                    "maxmemory-policy is {policy}, which may evict the record of the move, so that both \
+                     servers would grant locks: set noeviction or volatile-lru"
+                );
+                return Err(side.failure("nothing was changed", 0, &unsuitable(&problem)));
+            }
+        }
+        Ok(())
+    }
+
     async fn check(&mut self) -> Result<(), ConfigError> {
+        self.check_policies().await?;
         let (first, peer) = (&self.old[0], self.sources()?[0].peers[0]);
         let page = first.client(peer).scan(0).await;
         let (names, _) = page.map_err(|fault| first.failure(NO_SOURCE, peer, &fault))?;
@@ -191,6 +206,9 @@ impl Survey<'_> {
 
 /// Fails unless clients could use a new node, and its user may use the keys of these locks.
 async fn try_node(side: &Side<'_>, node: usize, names: &Arc<[Resource]>) -> Result<(), Fault> {
+    if let Some(mistake) = side.cluster.prefix_mistake {
+        return Err(unsuitable(&mistake.refusal()));
+    }
     let checked = async { Ok(side.cluster.nodes()[node].check().await) };
     let is_empty = match within(side.cluster.connect_time, checked).await? {
         Admission::Uninitialised => true,

@@ -73,6 +73,8 @@ pub(crate) enum Outcome {
         rest: Option<u64>,
         /// Whether it has deleted a whole lock on a minority only, and another node has entries.
         has_met_shares: bool,
+        /// Whether no node had it, since they have lost their data.
+        was_forgotten: bool,
     },
     /// With the replies to the last round of step 2.
     Failed { why: HoldOutcome, since: Option<u64>, replies: Box<Replies> },
@@ -298,7 +300,8 @@ impl Release {
         let has_met_shares = client.hold().share.is_none()
             && deleted_since(&self.deletion).count() < majority(client.nodes())
             && self.deletion.votes().flatten().any(|it| it.blocker() == Some(Blocker::Shares));
-        Outcome::Released { since: self.first_since, rest, has_met_shares }
+        let was_forgotten = rest.is_none() && self.found.deletions() == 0;
+        Outcome::Released { since: self.first_since, rest, has_met_shares, was_forgotten }
     }
 }
 

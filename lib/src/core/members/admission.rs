@@ -10,6 +10,9 @@ use super::marker::{ClusterInfo, DataLoss, MarkerCommand, MarkerState, NotVoting
 use crate::core::time::WallTime;
 use crate::core::vote::Fault;
 
+/// The problem of a server that may be the primary soon, or whose address may lead to it soon.
+pub(crate) const IS_REPLICA: &str = "it is a replica: a node must be an independent server";
+
 /// A server's description of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ServerFacts {
@@ -53,12 +56,21 @@ impl ServerFacts {
         self.eviction.as_deref().filter(|policy| *policy != "noeviction")
     }
 
+    /// The eviction policy, if the server may also evict keys that never expire, such as its marker. This is not part of
+    /// the stable interface.
+    #[doc(hidden)]
+    pub fn evicts_any_key(&self) -> Option<&str> {
+        self.evicts().filter(|policy| !policy.starts_with("volatile-"))
+    }
+
     /// Problems that an operator should know of, but that don't stop the server from being a node.
     pub fn warnings(&self) -> Vec<String> {
         let eviction = match &self.eviction {
             Some(_) => self.evicts().map(|policy| {
+                let holders = self.evicts_any_key().map_or("", |_| "holders, ");
                 format!(
                     "maxmemory-policy is {policy}: each eviction and each restart is a loss of data; \
+                     a full server grants no locks, and may lose {holders}revocations and minimum holds; \
                      noeviction avoids that"
                 )
             }),
@@ -112,18 +124,34 @@ pub(crate) fn unfit(facts: &ServerFacts, allow_eviction: bool) -> Option<String>
         "its INFO response has no run id, or a fixed one such as 0, so a restart or a failover could \
          not be noticed: use a server that reports a random one, such as Redis or Valkey"
     } else if facts.replica {
-        "it is a replica: a node must be an independent server"
+        IS_REPLICA
     } else if facts.cluster_mode {
         "it runs in cluster mode: give its Redis Cluster as the only node, with redis+cluster://"
     } else {
-        // The other policies also evict markers, and the deleted API keys of a proxy.
-        let policy = facts.evicts().filter(|it| !allow_eviction && !it.starts_with("volatile-"))?;
+        let policy = facts.evicts_any_key().filter(|_| !allow_eviction)?;
         return Some(format!(
-            "maxmemory-policy is {policy}, which may evict any key: set noeviction or volatile-lru, \
-             or allow eviction"
+            "maxmemory-policy is {policy}, which may evict any key: set noeviction or volatile-lru; a \
+             single server can keep its policy if all URLs have the parameter init, as in redis://HOST?init=300s"
         ));
     };
     Some(problem.to_owned())
+}
+
+/// Why a client with `init` in its URL can't use a server that may evict any key. `None` if it can: an evicted marker
+/// then looks like a flush.
+pub(crate) fn unfit_as_cache(
+    facts: &ServerFacts,
+    state: &Marked,
+    stores_identities: bool,
+) -> Option<String> {
+    let policy = facts.evicts_any_key()?;
+    let problem = if stores_identities {
+        "which may evict deleted API keys and usage: set noeviction or volatile-lru, or use no API keys"
+    } else {
+        state.stored.as_ref().filter(|it| it.marker.nonce.is_none() && it.format() < 4)?;
+        "which needs format 4: set volatile-lru, at least until `everlock cluster upgrade --format 4` has run"
+    };
+    Some(format!("maxmemory-policy is {policy}, {problem}"))
 }
 
 /// Why a server can't be a node of format 2, which does not notice evictions. `None` if it can.

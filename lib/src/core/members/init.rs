@@ -27,11 +27,51 @@ impl fmt::Display for Init {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Test => f.write_str("init=test"),
-            Self::MaxLease(time) if time.subsec_nanos() == 0 => {
-                write!(f, "init={}s", time.as_secs())
-            }
-            Self::MaxLease(time) => write!(f, "init={}ms", time.as_millis()),
+            Self::MaxLease(time) => write!(f, "init={}", shown(*time)),
         }
+    }
+}
+
+/// A time as URLs and flags take it.
+fn shown(time: Duration) -> String {
+    if time.subsec_nanos() == 0 {
+        format!("{}s", time.as_secs())
+    } else {
+        format!("{}ms", time.as_millis())
+    }
+}
+
+/// The warning for a client of a cluster without a recovery wait, unless its URL asks for that.
+pub(crate) fn unprotected(settings: &ClusterSettings, init: Option<Init>) -> Option<String> {
+    (settings.recovery_wait.is_zero() && init != Some(Init::Test)).then(|| {
+        format!(
+            "the recovery wait is zero, so a loss of data can give a lock a second holder: unless this is \
+             for tests, run `everlock cluster set --recovery-wait {}`",
+            shown(settings.max_lease)
+        )
+    })
+}
+
+/// The name of a parameter that follows a second `?` in a URL, and so has become a part of its prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PrefixMistake(pub(crate) &'static str);
+
+impl PrefixMistake {
+    /// Why no cluster begins under this prefix.
+    pub(crate) fn refusal(self) -> String {
+        let name = self.0;
+        format!(
+            "the URL's prefix contains ?{name}=, which would begin a second deployment: write &{name}="
+        )
+    }
+
+    /// For the clients of a cluster that has this prefix.
+    pub(crate) fn warning(self) -> String {
+        let name = self.0;
+        format!(
+            "the URL's prefix contains ?{name}=, so that parameter has no effect, and clients without it \
+             have other locks: stop the clients with this URL, and then write &{name}="
+        )
     }
 }
 
@@ -62,13 +102,20 @@ impl Init {
         let loss = DataLoss { cluster, started: None, durable: false, nodes_time: None };
         match self {
             Self::Test => Change::VoteAtOnce(loss, settings),
-            Self::MaxLease(_) => Change::Guard(loss, settings),
+            Self::MaxLease(_) => Change::WaitAtOnce(loss, settings),
         }
     }
 
     /// The problem if the server has another recovery wait. After a loss of data, this client could shorten it.
     pub(crate) fn mismatch(self, stored: &StoredMarker) -> Option<String> {
         let wait = stored.settings().map_or_else(|| stored.max_lease(), |it| it.recovery_wait);
+        if let (Self::MaxLease(time), true) = (self, wait.is_zero()) {
+            let time = shown(time);
+            return Some(format!(
+                "the URL has {self}, but the server has no recovery wait, as after init=test: run \
+                 `everlock cluster set --max-lease {time} --recovery-wait {time}`, and give tests another prefix"
+            ));
+        }
         let right = if wait.is_zero() { Self::Test } else { Self::MaxLease(wait) };
         (right != self).then(|| {
             format!(

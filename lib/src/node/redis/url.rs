@@ -6,6 +6,7 @@
 mod parameters;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -17,8 +18,9 @@ use redis::{
 };
 
 use self::parameters::{PARAMETERS, decoded};
+use self::tls::TlsFiles;
 use crate::config::{Credentials, NodeTls, crypto_provider};
-use crate::core::members::init::Init;
+use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::NodeId;
 
 const SERVER_PORT: u16 = 6379;
@@ -27,8 +29,10 @@ const MAX_PREFIX_BYTES: usize = 64;
 
 const NOT_A_URL: &str = "not the URL of a Redis server: it takes \
      redis://[user:password@]host[:port][/db], redis+sentinel://host[:port],…/NAME, \
-     redis+cluster://host[:port],…, rediss for TLS, or redis+unix:///path; special characters of a \
+     redis+cluster://host[:port],…, rediss for TLS, or redis+unix:///path, with one text for each node; special characters of a \
      password are percent-encoded, # as %23, / as %2F and a comma as %2C";
+const OF_CELERY: &str = "sentinel:// does not name the primary: write all Sentinels into one URL, as \
+     redis+sentinel://[:password@]host:26379,host:26379/NAME[/db], where NAME is Celery's master_name";
 const PROTOCOL: &str = "the URL's protocol is not known: it takes resp2 or resp3";
 const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no client can write to \
      the old primary after a failover";
@@ -78,6 +82,7 @@ pub(crate) struct Access {
     pub(super) db: i64,
     /// Whether RESP3 is not even tried.
     pub(super) is_resp2: bool,
+    pub(super) files: TlsFiles,
 }
 
 impl Access {
@@ -95,7 +100,7 @@ impl Access {
         let settings = info.redis_settings();
         let user = settings.username().map(ToOwned::to_owned);
         let password = settings.password().map(ToOwned::to_owned);
-        Ok((address, Self { encryption, user, password, db: settings.db(), is_resp2: false }))
+        Ok((address, Self { encryption, user, password, db: settings.db(), ..Self::default() }))
     }
 
     /// `None` if there is no login. A user without a password can log in with any.
@@ -142,6 +147,10 @@ impl Target {
         self.states_fence || matches!(self.servers, Servers::Sentinel { .. })
     }
 
+    pub(crate) fn prefix_mistake(&self) -> Option<PrefixMistake> {
+        parameters::inside(&self.prefix)
+    }
+
     pub(crate) const fn is_cluster(&self) -> bool {
         matches!(self.servers, Servers::Cluster(_))
     }
@@ -152,6 +161,7 @@ impl Target {
         match scheme.to_ascii_lowercase().split_once('+') {
             Some((scheme, "sentinel")) => Self::sentinel(scheme, rest),
             Some((scheme, "cluster")) => Self::cluster(scheme, rest),
+            _ if scheme.eq_ignore_ascii_case("sentinel") => Err(OF_CELERY.to_owned()),
             _ => Server::parse(url, &[]).map(|it| it.target(Servers::One(it.address.clone()))),
         }
     }
@@ -164,7 +174,7 @@ impl Target {
             return Err(NO_NAME.to_owned());
         }
         let name = decoded(name).ok_or(NO_NAME)?;
-        let known = ["sentinel_username", "sentinel_password", "sentinel_tls"];
+        let known = parameters::OF_SENTINEL;
         let server = Server::parse(&list.with_path(db), &known)?;
         let [user, password, tls] = known.map(|name| server.parameters.get(name).cloned());
         let encryption = match (tls.as_deref(), server.access.encryption) {
@@ -173,7 +183,8 @@ impl Target {
             (Some("true") | None, same) => same,
             _ => return Err(SENTINEL_TLS.to_owned()),
         };
-        let access = Access { encryption, user, password, ..Access::default() };
+        let files = server.access.files.clone();
+        let access = Access { encryption, user, password, files, ..Access::default() };
         let sentinels = list.hosts.into_iter().map(|host| (host, access.clone())).collect();
         Ok(server.target(Servers::Sentinel { sentinels, name }))
     }
@@ -249,10 +260,14 @@ impl Server {
         if !parameters.get("prefix").is_none_or(fits) {
             return Err(PREFIX.to_owned());
         }
+        let has_database =
+            !url.scheme().ends_with("unix") && !url.path().trim_matches('/').is_empty();
         let info = url.into_connection_info().map_err(|_| NOT_A_URL)?;
+        let info = parameters::with_login(info, has_database, &parameters)?;
         let (address, access) = Access::of(&info)?;
+        let files = TlsFiles::of(&parameters, access.encryption)?;
         let init = parameters.get("init").map(|value| parameters::init(value)).transpose()?;
-        Ok(Self { info, address, access: Access { is_resp2, ..access }, parameters, init })
+        Ok(Self { info, address, access: Access { is_resp2, files, ..access }, parameters, init })
     }
 
     fn target(&self, servers: Servers) -> Target {
@@ -323,10 +338,11 @@ impl NodeTls {
             Client::open(info)
         } else {
             crypto_provider();
-            let identity = self.identity.clone();
+            let tls = access.files.added_to(self)?;
+            let identity = tls.identity.clone();
             let client_tls = identity
                 .map(|(client_cert, client_key)| ClientTlsConfig { client_cert, client_key });
-            let root_cert = Some(self.authorities());
+            let root_cert = Some(tls.authorities());
             Client::build_with_tls(info, TlsCertificates { client_tls, root_cert })
         };
         client.map_err(|error| error.category().to_owned())

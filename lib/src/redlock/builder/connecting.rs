@@ -38,6 +38,8 @@ use crate::redlock::{Inner, Redlock};
 
 /// `connect` waits for the nodes beyond a quorum for as long as the quorum took, plus this time.
 const EXTRA_TIME: Duration = Duration::from_millis(100);
+/// The pause between two checks while an address leads to a replica.
+const FAILOVER_PAUSE: Duration = Duration::from_millis(250);
 
 impl RedlockBuilder {
     /// Returns the nodes as a cluster, for its operator. Does not connect to them.
@@ -95,6 +97,11 @@ impl RedlockBuilder {
     ) -> Result<Arc<Inner>, ConfigError> {
         let nodes = cluster.nodes().to_vec();
         let mut seen = cluster.check(EXTRA_TIME).await;
+        let end = self.clock.now() + self.patience.unwrap_or_default();
+        while seen.awaits_primary() && self.clock.now() < end {
+            tokio::time::sleep(FAILOVER_PAUSE).await;
+            seen = cluster.check(EXTRA_TIME).await;
+        }
         let is_changed = match (options, seen.cluster()) {
             (None, Some(_)) => false,
             (None, None) => cluster.rejoin(&seen).await,
@@ -119,6 +126,8 @@ impl RedlockBuilder {
             maintenance: Arc::new(maintenance),
             attempts: Gate::new(&environment),
             reminders: Gate::new(&environment),
+            extensions: Gate::new(&environment),
+            releases: Gate::new(&environment),
             environment,
             nodes,
             namespace: Arc::clone(namespace),
@@ -173,6 +182,8 @@ impl RedlockBuilder {
                 allow_eviction: self.allow_eviction,
                 is_fenced: self.is_fenced(),
                 init,
+                prefix_mistake: self.prefix_mistake(),
+                stores_identities: self.stores_identities,
             },
             clock: Arc::clone(&self.clock),
             entropy: Arc::clone(&self.entropy),

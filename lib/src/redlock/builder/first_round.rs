@@ -35,9 +35,15 @@ impl Inner {
     }
 
     /// Aligns the token clock after a first round without replies. Fails if there are none again.
+    ///
+    /// This must come before each request with a number. One from a wrong clock would shorten a minimum hold, or block
+    /// the name.
     pub(in crate::redlock) async fn learn_time(&self) -> Result<(), Error> {
-        let replies = self.ping().await;
-        if replies.iter().all(|reply| matches!(reply.vote, Vote::Failed(_))) {
+        if self.knows_time() {
+            return Ok(());
+        }
+        let replies = Box::pin(self.ping()).await;
+        if !self.knows_time() && replies.iter().all(|reply| matches!(reply.vote, Vote::Failed(_))) {
             let votes = replies.iter().map(|reply| Some(&reply.vote));
             return Err(Error::unavailable(quorum::report(&self.nodes, votes)));
         }
@@ -56,8 +62,9 @@ impl Inner {
 
     fn learn(&self, started: Moment, distance: Option<Duration>, times: Vec<WallTime>) {
         if let Some(distance) = distance {
-            self.attempts.start_at(distance);
-            self.reminders.start_at(distance);
+            for gate in [&self.attempts, &self.reminders, &self.extensions, &self.releases] {
+                gate.start_at(distance);
+            }
         }
         if let Some(median) = median(times) {
             self.align(started, median);

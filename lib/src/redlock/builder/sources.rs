@@ -9,7 +9,7 @@ use redis::aio::MultiplexedConnection;
 
 use super::RedlockBuilder;
 use crate::config::{Credentials, Provider};
-use crate::core::members::init::Init;
+use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::NodeId;
 use crate::error::ConfigError;
 use crate::node::Node;
@@ -61,6 +61,8 @@ impl RedlockBuilder {
     /// | `init=test` | The same without any pause, so a restart can give a lock a second holder. |
     /// | `failover=fenced` | See [`fenced_failover`](Self::fenced_failover). |
     /// | `protocol=resp2` | RESP3 is not tried. Without it, the client changes to RESP2 if a server refuses RESP3. |
+    /// | `db=`, `username=`, `password=` | The same as the path and the login. |
+    /// | `ssl_ca_certs=`, `ssl_certfile=`, `ssl_keyfile=` | The paths of PEM files, in place of [`NodeTls`](crate::NodeTls). |
     /// | `sentinel_username=`, `sentinel_password=` | The login for the Sentinels. They never get that of the primary. |
     /// | `sentinel_tls=true` or `false` | Whether the Sentinels have TLS, if they differ from the primary. |
     pub fn node_urls<U: Into<String>>(mut self, urls: impl IntoIterator<Item = U>) -> Self {
@@ -221,6 +223,33 @@ impl RedlockBuilder {
     #[doc(hidden)]
     pub fn is_fenced(&self) -> bool {
         self.fenced_failover || self.only_target().is_some_and(Target::is_fenced)
+    }
+
+    /// States whether the nodes keep deleted API keys and usage. This is for the proxy, and not part of the stable
+    /// interface.
+    #[doc(hidden)]
+    pub const fn stores_identities(mut self, stores_them: bool) -> Self {
+        self.stores_identities = stores_them;
+        self
+    }
+
+    /// The recovery wait that `init` in the URL asks for. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn recovery_wait_of_url(&self) -> Option<std::time::Duration> {
+        Some(self.only_target()?.init?.limits().1)
+    }
+
+    /// The warning if a URL has a parameter inside its prefix. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn prefix_warning(&self) -> Option<String> {
+        self.prefix_mistake().map(PrefixMistake::warning)
+    }
+
+    pub(super) fn prefix_mistake(&self) -> Option<PrefixMistake> {
+        self.sources.iter().find_map(|source| match source {
+            Source::Target(Ok(target)) => target.prefix_mistake(),
+            _ => None,
+        })
     }
 
     /// The parameter `init` of the URL. Fails if there are other nodes, or options that contradict it.

@@ -140,6 +140,7 @@ impl Inner {
         held: &LockRef,
         lease: NewLease,
     ) -> Result<Extension, Error> {
+        let pass = if held.validity.is_none() { self.extensions.turn().await } else { None };
         let (started, floor) =
             (self.clock.now(), held.validity.as_ref().map_or(0, Validity::number));
         let operation = Operation::new(
@@ -148,6 +149,9 @@ impl Inner {
             Extend::new(held.follows, lease, floor, self.settings.drift),
         );
         let (outcome, now) = operation.run(started, || ()).await;
+        if let Some(pass) = pass {
+            pass.end_after(now.saturating_since(started));
+        }
         let report =
             |outcome| self.event(&Event::Extended { outcome, took: now.saturating_since(started) });
         match outcome {

@@ -27,7 +27,7 @@ impl Redlock {
     /// ends. With a grant, it is safe to retry.
     ///
     /// The release is repeated in the background on nodes that don't respond, also if the future is dropped.
-    /// But a client that has not yet learned the nodes' time does so before it sends one with a minimum hold.
+    /// But a client that has not yet learned the nodes' time does so before it sends one.
     ///
     /// The grant and its clones are no longer valid as soon as the release is sent, even if it fails: another
     /// client may have acquired the lock.
@@ -134,7 +134,8 @@ impl Redlock {
         let rest = released.iter().flatten().any(|ended| ended.rest.is_some()).then(step);
         let released: Vec<_> = released.into_iter().collect::<Result<_, _>>()?;
         let held_for = released.iter().filter_map(|one| one.held_for).max();
-        Ok(Ended { held_for, rest, has_met_shares: false })
+        let min_hold_lost = released.iter().any(|one| one.min_hold_lost);
+        Ok(Ended { held_for, rest, has_met_shares: false, min_hold_lost })
     }
 }
 
@@ -150,11 +151,12 @@ pub(crate) struct Ended {
     rest: Option<Step>,
     /// Whether it has deleted a whole lock on a minority only, and another node has entries.
     has_met_shares: bool,
+    min_hold_lost: bool,
 }
 
 impl Ended {
     const fn released(&self) -> Released {
-        Released { held_for: self.held_for }
+        Released { held_for: self.held_for, min_hold_lost: self.min_hold_lost }
     }
 }
 
@@ -167,6 +169,20 @@ pub struct Released {
     ///
     /// This is measured by the nodes' clocks, to a few milliseconds. Use it for statistics only.
     pub held_for: Option<Duration>,
+    /// Whether the release named a minimum hold, but the nodes had lost the lock with their data. Another owner can
+    /// then get it within that minimum.
+    pub min_hold_lost: bool,
+}
+
+/// A release that waits for its turn. If this is dropped, it is sent in the background.
+struct Unsent<'a>(&'a Inner, Option<&'a LockRef>);
+
+impl Drop for Unsent<'_> {
+    fn drop(&mut self) {
+        if let Some(held) = self.1 {
+            self.0.release_in_background(held);
+        }
+    }
 }
 
 impl Inner {
@@ -211,6 +227,12 @@ impl Inner {
         held: LockRef,
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
+        let (min_hold, mut pass) = (held.min_hold, None);
+        if held.validity.is_none() {
+            let mut unsent = Unsent(self, Some(&held));
+            pass = self.releases.turn().await;
+            unsent.1.take();
+        }
         let started = self.clock.now();
         let (operation, mut after_release) = {
             let present = self.tokens.lock().number(started);
@@ -223,6 +245,9 @@ impl Inner {
         };
         let sent = move || after_release.take().map_or((), |then| then());
         let (outcome, now) = operation.run(started, sent).await;
+        if let Some(pass) = pass {
+            pass.end_after(now.saturating_since(started));
+        }
         let report = |outcome, since: Option<u64>| {
             let held = since.map(|since| age.unwrap_or_else(|| self.age(since)));
             let took = now.saturating_since(started);
@@ -230,9 +255,13 @@ impl Inner {
             held
         };
         match outcome {
-            Outcome::Released { since, rest, has_met_shares } => {
+            Outcome::Released { since, rest, has_met_shares, was_forgotten } => {
                 let held_for = report(HoldOutcome::Done, since);
-                Ok(Ended { held_for, rest: rest.map(Step::one), has_met_shares })
+                let min_hold_lost = was_forgotten && age.unwrap_or_default() < min_hold;
+                if min_hold_lost {
+                    self.event(&Event::MinHoldLost);
+                }
+                Ok(Ended { held_for, rest: rest.map(Step::one), has_met_shares, min_hold_lost })
             }
             Outcome::Failed { why, since, replies } => {
                 report(why, since);

@@ -97,6 +97,7 @@ impl Redlock {
     {
         let key = self.inner.namespace.key(&resource.try_into().map_err(Into::into)?)?;
         let group = self.group(&key);
+        group.learn_time().await?;
         let present = group.number();
         let mut reading = group.read_all(&key).await?;
         let occupants = reading.occupants(group)?;

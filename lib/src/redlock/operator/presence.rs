@@ -60,7 +60,13 @@ impl Inner {
             *is_unused.lock() &= found == Presence::Unused;
             (found == Presence::Owned).then_some(()).ok_or(())
         };
+        // A thorough look stands in for a release, and the others mostly for extensions.
+        let pass = if is_thorough { &self.releases } else { &self.extensions }.turn().await;
+        let started = self.clock.now();
         let is_owned = select_ok(asked.iter().map(|one| Box::pin(look(one)))).await.is_ok();
+        if let Some(pass) = pass {
+            pass.end_after(self.clock.now().saturating_since(started));
+        }
         match (is_owned, is_unused.into_inner()) {
             (true, _) => Presence::Owned,
             (false, true) => Presence::Unused,

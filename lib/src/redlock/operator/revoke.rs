@@ -135,6 +135,7 @@ impl Redlock {
         let key = self.inner.namespace.key(name)?;
         let group = &**self.group(&key);
         let (voters, markers): (_, Vec<_>) = group.voters().await?.into_iter().unzip();
+        group.learn_time().await?;
         let longest_validity = minimum::longest_validity(&markers);
         Ok(Reading { longest_validity, ..Reading::of(group, key, voters).await? })
     }

@@ -87,6 +87,9 @@ pub(in crate::cli) struct ProxyArgs {
 
 #[derive(Args)]
 struct DirectArgs {
+    /// Whether the patience also covers nodes that another program may initialise, restore or activate.
+    #[arg(skip)]
+    awaits_set_up: bool,
     #[command(flatten)]
     nodes: NodeAccess,
     /// First part of all keys on the nodes, as `everlock serve` has it. With :none, KEY itself is
@@ -135,7 +138,7 @@ impl ClientArgs {
     /// Like [`ClientArgs::open`], before an acquire. An unreachable Redis Cluster is an outage like any other, so
     /// it uses up the wait in the options.
     pub(in crate::cli) async fn open_to_acquire(
-        self,
+        mut self,
         matches: &ArgMatches,
         keys: &KeyArgs,
         owner: Owner,
@@ -143,6 +146,7 @@ impl ClientArgs {
     ) -> Result<LockClient> {
         let patience = options.retry.patience();
         if options.retry.patience.is_some() {
+            self.direct.awaits_set_up = true;
             return self.open(matches, keys, owner, patience).await;
         }
         self.open_within(matches, keys, owner, patience, &mut options.wait).await
@@ -301,6 +305,14 @@ impl DirectArgs {
                     }
                     tokio::time::sleep(RECONNECT_EVERY).await;
                     *wait = whole_wait.saturating_sub(started.elapsed());
+                }
+                Err(error @ (ConfigError::NotInitialised | ConfigError::AwaitsMove))
+                    if self.awaits_set_up && started.elapsed() < patience =>
+                {
+                    if !std::mem::replace(&mut has_said, true) {
+                        print_stderr(&format!("{error}; still waiting (--patience limits this)"));
+                    }
+                    tokio::time::sleep(RECONNECT_EVERY).await;
                 }
                 connected => {
                     break connected.map_err(|error| Failure::new("unavailable", error))?;

@@ -103,7 +103,10 @@ pub(super) async fn release(redlock: &Redlock, lock: &Lock, min_hold: Duration) 
     let released = follow_steps(async |step| {
         let held = step.map_or_else(|| first.clone(), |step| held.clone().after(&step));
         match redlock.release_step(held.min_hold(min_hold)).await {
-            Ok((_, rest)) => (Ok(()), rest),
+            Ok((released, rest)) => {
+                lock.owner.has_lost_minimum.set(released.min_hold_lost);
+                (Ok(()), rest)
+            }
             Err(error) => (Err(error.into()), None),
         }
     })

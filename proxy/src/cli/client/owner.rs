@@ -3,7 +3,7 @@
 //! Invariant: a command ends more than the user has named only if it has generated the uuid. With a uuid of the
 //! user, an acquire may be a repetition or a conversion, or be followed by one.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use everlock::{OwnerId, Step};
 
@@ -18,17 +18,31 @@ pub(in crate::cli) struct Owner {
     step: RefCell<Option<String>>,
     /// The receipt of the acquisition, if its response had one.
     pub(super) receipt: RefCell<Option<String>>,
+    /// Whether the end of the job has found its lock gone, so that nothing keeps its minimum hold.
+    pub(in crate::cli) has_lost_minimum: Cell<bool>,
 }
 
 impl Owner {
     /// An owner with a uuid that this process has generated.
     pub(in crate::cli) const fn own(uuid: OwnerId) -> Self {
-        Self { uuid, is_own: true, step: RefCell::new(None), receipt: RefCell::new(None) }
+        Self {
+            uuid,
+            is_own: true,
+            step: RefCell::new(None),
+            receipt: RefCell::new(None),
+            has_lost_minimum: Cell::new(false),
+        }
     }
 
     /// An owner that the user has named.
     pub(in crate::cli) const fn given(uuid: OwnerId, step: Option<String>) -> Self {
-        Self { uuid, is_own: false, step: RefCell::new(step), receipt: RefCell::new(None) }
+        Self {
+            uuid,
+            is_own: false,
+            step: RefCell::new(step),
+            receipt: RefCell::new(None),
+            has_lost_minimum: Cell::new(false),
+        }
     }
 
     pub(in crate::cli) fn step(&self) -> Option<String> {

@@ -215,7 +215,10 @@ impl Proxy {
             let released =
                 self.repeat(Operation::Release, || body.clone(), until, &mut may_be_released);
             match released.await.and_then(|done| done.read()) {
-                Ok(ReleaseResponse { step, .. }) => (Ok(()), step),
+                Ok(ReleaseResponse { step, min_hold_lost, .. }) => {
+                    lock.owner.has_lost_minimum.set(min_hold_lost == Some(true));
+                    (Ok(()), step)
+                }
                 // An earlier request released the lock.
                 Err(failure) if may_be_released && failure.is_not_held() => (Ok(()), None),
                 Err(failure) => {

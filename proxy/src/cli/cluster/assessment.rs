@@ -1,12 +1,15 @@
 //! Says in plain words what a deployment survives, and what to change. It does no I/O.
 
+mod one_node;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use everlock::majority;
 use serde::Serialize;
 
-use super::shortened;
+pub(super) use self::one_node::{failover_note, old_primary_note};
+use super::{no_wait, shortened};
 use crate::config::shown;
 
 /// Clients need a quarter of the recovery wait, within these bounds, to notice that a server was replaced.
@@ -19,7 +22,7 @@ const LONG_PAUSE: Duration = Duration::from_mins(2);
 const LISTED_MOVES: usize = 8;
 
 /// A node, or a primary of a Redis Cluster.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(super) struct Server {
     pub(super) name: String,
     /// `None` if it does not answer.
@@ -28,8 +31,10 @@ pub(super) struct Server {
     pub(super) keeps_data: bool,
     /// Whether Sentinels name it.
     pub(super) has_sentinels: bool,
-    /// Whether they do, or its URL has `failover=fenced`.
-    pub(super) is_fenced: bool,
+    /// Its URL, unless they do, or that has `failover=fenced`.
+    pub(super) unfenced_url: Option<String>,
+    /// Whether it has a replica, or was one.
+    pub(super) replicates: bool,
     /// Whether Redis Cluster stops while a slot has no primary; `None` if that is not known.
     pub(super) requires_full_coverage: Option<bool>,
 }
@@ -53,7 +58,7 @@ pub(super) struct Slots {
     pub(super) moves: Vec<Move>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(super) struct Deployment {
     pub(super) servers: Vec<Server>,
     pub(super) slots: Option<Slots>,
@@ -62,6 +67,7 @@ pub(super) struct Deployment {
     pub(super) has_old_format: bool,
     /// Whether it is a single node that has format 4, or will get it.
     pub(super) has_reclaims: bool,
+    pub(super) max_lease: Duration,
     pub(super) recovery_wait: Duration,
     /// How much longer nodes still wait, because an operator has shortened the recovery wait.
     pub(super) extra_wait: Duration,
@@ -81,27 +87,26 @@ pub(super) struct Assessment {
     survives: Vec<String>,
     /// Failures that stop locks, with the length of the pause.
     pauses: Vec<String>,
+    /// Failures in which holders lose their locks.
+    ends: Vec<String>,
+    /// What must be true so that no lock gets a second holder.
+    needs: Vec<String>,
     change: Vec<String>,
 }
 
 impl Assessment {
     pub(super) fn lines(&self) -> Vec<String> {
-        let sections =
-            [("survives", &self.survives), ("pauses", &self.pauses), ("change", &self.change)];
+        let sections = [
+            ("survives", &self.survives),
+            ("pauses", &self.pauses),
+            ("ends", &self.ends),
+            ("needs", &self.needs),
+            ("change", &self.change),
+        ];
         let lines = sections
             .into_iter()
             .flat_map(|(title, texts)| texts.iter().map(move |text| format!("{title}: {text}")));
         std::iter::once(format!("set-up: {}", self.summary)).chain(lines).collect()
-    }
-}
-
-/// What a failover of a single node of format 4 does to its holders.
-pub(super) const fn failover_note(is_fenced: bool) -> &'static str {
-    if is_fenced {
-        "holders keep their locks through a restart and through a failover, if all clients have this URL"
-    } else {
-        "holders keep their locks through a restart, but lose them in a failover: use a Sentinel URL, or \
-         add ?failover=fenced to the URL if no client can write to an old primary"
     }
 }
 
@@ -128,7 +133,13 @@ impl Deployment {
                 format!("{missing} not vote, so one more failure stops locks: repair this first");
             said.change.insert(0, first);
         }
-        if tolerated == 0 && self.pause() > LONG_PAUSE && !self.has_old_format {
+        if self.recovery_wait.is_zero() {
+            said.change.insert(0, no_wait(self.max_lease));
+        }
+        // The pause also protects from an old primary.
+        let needs_pause =
+            matches!(&self.servers[..], [it] if it.replicates && it.unfenced_url.is_some());
+        if tolerated == 0 && self.pause() > LONG_PAUSE && !needs_pause && !self.has_old_format {
             let command = if self.is_initialised { "set" } else { "init" };
             said.change.push(format!(
                 "if your leases allow it, shorten the pause: `everlock cluster {command} --max-lease 30s`"
@@ -153,55 +164,7 @@ impl Deployment {
         Duration::from_secs(pause.as_secs())
     }
 
-    /// This and the next two functions return the number of servers that may fail.
-    fn one_node(&self, server: &Server, said: &mut Assessment) -> usize {
-        let pause = shown(self.pause());
-        if server.has_sentinels {
-            (said.kind, said.summary) =
-                ("sentinel", "one node, whose primary Sentinel chooses".to_owned());
-            said.survives
-                .push("the failure of a replica, or of a minority of the Sentinels".to_owned());
-            said.pauses.push(format!(
-                "for {pause} after each failover or restart, since the primary may lack locks"
-            ));
-            if server.replicas == Some(0) {
-                said.change.push("add a replica: Sentinel has none to promote".to_owned());
-            }
-        } else {
-            (said.kind, said.summary) = ("server", "one server".to_owned());
-            said.pauses.push("while the server is down".to_owned());
-            if server.keeps_data {
-                said.survives.push("a restart, with all locks".to_owned());
-                said.pauses.push(format!("for {pause} after it has lost its data"));
-            } else {
-                said.pauses
-                    .push(format!("for {pause} after a restart, a failover or a loss of data"));
-            }
-            if !server.keeps_data && server.replicas == Some(0) {
-                let sync = "for restarts without this pause, set `appendonly yes`, `appendfsync \
-                            always` and `maxmemory-policy noeviction`, and allow CONFIG GET";
-                said.change.push(sync.to_owned());
-            }
-        }
-        if self.has_reclaims {
-            said.survives
-                .push("a short outage that loses data, with the locks that are renewed".to_owned());
-            if server.is_fenced {
-                said.survives.push("a short failover, with the locks that are renewed".to_owned());
-            } else {
-                said.change.push(failover_note(false).to_owned());
-            }
-        } else if !self.has_old_format {
-            let upgrade = "so that holders keep their locks during the pause, run `everlock cluster upgrade \
-                           --format 4` once no program of release 0.3.0 is left";
-            said.change.push(upgrade.to_owned());
-        }
-        let more =
-            "for locks without a pause, use three nodes or a Redis Cluster of three primaries";
-        said.change.push(more.to_owned());
-        0
-    }
-
+    /// Each kind of deployment returns the number of servers that may fail.
     fn nodes(&self, said: &mut Assessment) -> usize {
         let (count, pause) = (self.servers.len(), shown(self.pause()));
         let tolerated = count - majority(count).min(count);
@@ -218,6 +181,11 @@ impl Deployment {
             .push(format!("for {pause} if {} of them {event} their data at once", tolerated + 1));
         if volatile <= tolerated {
             said.survives.push("a restart of all nodes at once, with all locks".to_owned());
+        }
+        if tolerated > 0 && volatile > tolerated {
+            let in_turn = "holders, in that pause. Restarts in turn cause it, too, unless `everlock cluster repair \
+                           --wait 5m` follows each";
+            said.ends.push(in_turn.to_owned());
         }
         if count.is_multiple_of(2) {
             let fewer = count - 1;

@@ -11,9 +11,9 @@ use everlock::{ConfigError, FaultKind, NodeId};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::assessment::{counted, failover_note};
-use super::{WaitArg, Waiting, notes};
-use crate::cli::output::{Failure, JsonArg, Result, show_result};
+use super::assessment::{counted, failover_note, old_primary_note};
+use super::{WaitArg, Waiting, no_wait, notes};
+use crate::cli::output::{Failure, JsonArg, Result, print_stderr, show_result};
 use crate::config::{NodeAccess, shown};
 use crate::millis::{millis, millis_up};
 
@@ -66,7 +66,7 @@ impl InitArgs {
         let options = options.keep_limits(self.keep_limits);
         let options = self.groups.into_iter().fold(options, InitOptions::groups);
         let options = self.group_size.into_iter().fold(options, InitOptions::group_size);
-        let access = self.nodes.checked()?;
+        let access = self.nodes.clone().checked()?;
         let cluster = access.for_operator().cluster()?;
         // An unattended run may find a node empty that programs of release 0.3.0 still use.
         let format = self.format.or((cluster.nodes().len() == 1 && !self.unattended).then_some(4));
@@ -79,6 +79,12 @@ impl InitArgs {
         {
             let object = json!({"new": false, "awaitsMove": true});
             return Ok(show_result(&object, &format!("nothing was changed: {reason}")));
+        }
+        if matches!(
+            done,
+            Ok(Initialised { is_new: false, .. }) | Err(ConfigError::OutOfBounds { .. })
+        ) {
+            self.require_wait(&cluster, &access).await?;
         }
         let done = done.map_err(Failure::internal)?;
         cluster.try_extensions().await.map_err(Failure::internal)?;
@@ -96,7 +102,7 @@ impl InitArgs {
             if done.cluster.nodes == 1 && format > Some(2) {
                 notes.push(pause_of_one_node(&overview));
                 if format == Some(4) {
-                    notes.push(failover_note(access.builder().is_fenced()).to_owned());
+                    notes.extend(notes_on_server(&cluster, &access, wait).await);
                 }
                 if format == Some(3) && groups.is_none() {
                     let remedy = "in format 3, holders lose their locks in that pause: `everlock cluster upgrade \
@@ -140,6 +146,37 @@ impl InitArgs {
         }
         Ok(show_result(&object, &lines.join("\n")))
     }
+
+    /// Fails or warns if the nodes have no recovery wait, and the operator has not asked for that.
+    async fn require_wait(&self, cluster: &Cluster, access: &NodeAccess) -> Result<()> {
+        let asked = self.recovery_wait.or_else(|| access.builder().recovery_wait_of_url());
+        let is_unasked =
+            |it: &Overview| it.recovery_wait.is_zero() && asked != Some(Duration::ZERO);
+        let Some(overview) = cluster.overview().await.ok().filter(is_unasked) else {
+            return Ok(());
+        };
+        let problem = no_wait(self.max_lease.unwrap_or(overview.max_lease));
+        if !(self.unattended || self.keep_limits) {
+            return Err(Failure::internal(format!(
+                "the nodes are initialised already, and {problem}"
+            )));
+        }
+        print_stderr(&format!("warning: {problem}"));
+        Ok(())
+    }
+}
+
+/// What a failover and an eviction do to a single server of format 4.
+async fn notes_on_server(cluster: &Cluster, access: &NodeAccess, wait: Duration) -> Vec<String> {
+    let unfenced_url = access.node.first().filter(|_| !access.builder().is_fenced());
+    let mut notes = vec![failover_note(unfenced_url.map(String::as_str))];
+    for (facts, _) in cluster.status().await.into_iter().flat_map(|node| node.answer) {
+        notes.extend(unfenced_url.filter(|_| facts.replicas > 0).map(|_| old_primary_note(wait)));
+        notes.extend(facts.evicts_any_key().map(|policy| {
+            format!("with {policy}, a full server grants no locks, and may lose holders, revocations and minimum holds")
+        }));
+    }
+    notes
 }
 
 fn other_wait(present: Duration, wanted: Duration) -> Failure {

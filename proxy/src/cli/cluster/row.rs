@@ -104,6 +104,11 @@ impl Row {
             (row.state, row.votes_in) = ("refused", None);
             row.why.clone_from(&status.refused);
         }
+        if let Some(policy) = facts.evicts_any_key().filter(|_| row.state == NEW) {
+            row.why = Some(format!(
+                "if it was in use, {policy} has evicted its marker, and `cluster init` needs --unattended"
+            ));
+        }
         row.describe(facts);
         if let Some(marker) = &state.marker {
             let cause = marker.cause.filter(|_| row.state == GUARDED);
@@ -172,6 +177,8 @@ impl Row {
         if node.format.is_some() {
             self.max_lease = Some(millis(overview.max_lease));
             self.recovery_wait = Some(millis(overview.recovery_wait));
+            let no_wait = "the recovery wait is zero, so a lock can get a second holder";
+            self.warnings.extend(overview.recovery_wait.is_zero().then(|| no_wait.to_owned()));
         }
         if node.recovery == Recovery::Votes || ![VOTES, GUARDED, SILENT].contains(&self.state) {
             return;

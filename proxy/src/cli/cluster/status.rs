@@ -31,6 +31,7 @@ impl StatusArgs {
         let cluster = nodes.for_operator().cluster()?;
         // Without an overview, the status of each node has the reason.
         let mut state = State::read(&cluster, cluster.overview().await.ok()).await;
+        state.rows.iter_mut().for_each(|row| row.warnings.extend(nodes.builder().prefix_warning()));
         let assessment = state.deployment(&nodes.node).map(|deployment| deployment.assess());
         if is_json() {
             state.rows.iter_mut().for_each(|row| row.deployment.clone_from(&assessment));
@@ -123,7 +124,12 @@ impl State {
             has_sentinels: url
                 .split_once("://")
                 .is_some_and(|(scheme, _)| scheme.ends_with("+sentinel")),
-            is_fenced: everlock::Redlock::builder().node_urls([url]).is_fenced(),
+            unfenced_url: (!everlock::Redlock::builder().node_urls([url]).is_fenced())
+                .then(|| url.clone()),
+            replicates: node
+                .answer
+                .as_ref()
+                .is_ok_and(|(facts, _)| facts.replicas > 0 || facts.promoted),
             requires_full_coverage: None,
         };
         let servers = match &self.placement {
@@ -131,6 +137,7 @@ impl State {
             None => self.nodes.iter().zip(&self.rows).zip(urls).map(node).collect(),
         };
         let overview = self.overview.as_ref();
+        let first_wait = everlock::Redlock::builder().node_urls(urls).recovery_wait_of_url();
         Some(Deployment {
             servers,
             slots: self.placement.as_ref().map(slots),
@@ -138,7 +145,9 @@ impl State {
             has_old_format: self.rows.iter().any(|row| row.format == Some(2)),
             has_reclaims: self.placement.is_none()
                 && matches!(&self.rows[..], [row] if matches!(row.format, None | Some(4))),
-            recovery_wait: overview.map_or(DEFAULT_MAX_LEASE, |overview| overview.recovery_wait),
+            max_lease: overview.map_or(DEFAULT_MAX_LEASE, |overview| overview.max_lease),
+            recovery_wait: overview
+                .map_or(first_wait.unwrap_or(DEFAULT_MAX_LEASE), |overview| overview.recovery_wait),
             extra_wait: overview.map_or(Duration::ZERO, |overview| overview.extra_wait),
             spare: self.spare.iter().copied().min().flatten(),
             missing: self.silent,

@@ -10,7 +10,15 @@ use tokio_util::sync::CancellationToken;
 use super::wire_data::{Answer, Data};
 use super::wire_scripts::Scripts;
 
+/// What a server has in common with its successors.
+#[derive(Clone, Copy)]
+pub(super) struct Setup {
+    pub(super) policy: &'static str,
+    pub(super) has_replica: bool,
+}
+
 pub(super) struct Host {
+    pub(super) setup: Setup,
     pub(super) number: u64,
     clock: Arc<TokioClock>,
     started: WallTime,
@@ -23,7 +31,6 @@ pub(super) struct Host {
 pub(super) struct State {
     pub(super) data: Data,
     pub(super) is_promoted: bool,
-    pub(super) may_evict: bool,
     pub(super) is_refusing: bool,
     scripts: Scripts,
     evicted_keys: usize,
@@ -33,16 +40,14 @@ pub(super) struct State {
 }
 
 impl Host {
-    pub(super) fn start(number: u64, clock: Arc<TokioClock>, may_evict: bool) -> Arc<Self> {
+    pub(super) fn start(number: u64, clock: Arc<TokioClock>, setup: Setup) -> Arc<Self> {
         let (started, end) = (clock.wall(), CancellationToken::new());
-        let state = Mutex::new(State { may_evict, ..State::default() });
-        Arc::new(Self { number, clock, started, end, state })
+        Arc::new(Self { setup, number, clock, started, end, state: Mutex::default() })
     }
 
     /// Another server with the same settings, and with this data.
     pub(super) fn successor(&self, data: Data) -> Arc<Self> {
-        let next =
-            Self::start(self.number + 1, Arc::clone(&self.clock), self.state.lock().may_evict);
+        let next = Self::start(self.number + 1, Arc::clone(&self.clock), self.setup);
         next.state.lock().data = data;
         next
     }
@@ -60,7 +65,7 @@ impl Host {
         })
     }
 
-    /// Evicts a key of another application, and some of those that have an expiry.
+    /// Evicts a key of another application, and some of those that the policy allows.
     pub(super) fn evict(&self, dice: &Dice) {
         let (mut state, share, now) = (self.state.lock(), dice.below(4), self.clock.wall());
         state.evicted_keys += 1;
@@ -68,7 +73,8 @@ impl Host {
         let Answer::All(keys) = &page[1] else { unreachable!() };
         for key in keys {
             let Answer::Text(key) = key else { unreachable!() };
-            if state.data.execute(&["PTTL", key], now) != Answer::Int(-1) && dice.below(3) < share {
+            let expires = state.data.execute(&["PTTL", key], now) != Answer::Int(-1);
+            if (expires || self.setup.policy.starts_with("allkeys")) && dice.below(3) < share {
                 state.data.execute(&["DEL", key], now);
                 state.evicted_keys += 1;
             }
@@ -108,10 +114,10 @@ impl Host {
     fn info(&self, state: &State, now: WallTime) -> String {
         let (number, uptime) = (self.number, now.saturating_since(self.started).as_secs());
         let (former, offset) = if state.is_promoted { (1, 1) } else { (0, -1) };
-        let policy = if state.may_evict { "volatile-lru" } else { "noeviction" };
+        let (policy, replicas) = (self.setup.policy, u8::from(self.setup.has_replica));
         format!(
             "redis_version:7.0.15\r\nrun_id:a{number:016}\r\nuptime_in_seconds:{uptime}\r\nrole:master\r\n\
-             connected_slaves:1\r\nmaster_replid:b{number}\r\nmaster_replid2:{former}\r\n\
+             connected_slaves:{replicas}\r\nmaster_replid:b{number}\r\nmaster_replid2:{former}\r\n\
              second_repl_offset:{offset}\r\nmaxmemory_policy:{policy}\r\nevicted_keys:{}\r\n\
              total_commands_processed:{}\r\ntotal_connections_received:{}\r\n",
             state.evicted_keys,

@@ -17,7 +17,9 @@ use std::time::Duration;
 use everlock::cluster::Cluster;
 use everlock::{Redlock, RedlockBuilder};
 use everlock_testkit::history::Event;
-use everlock_testkit::workload::single::{DISCOVERY, Incident, LOOK_UP_RETRY, PAUSE, init_options};
+use everlock_testkit::workload::single::{
+    DISCOVERY, Incident, LOOK_UP_RETRY, PAUSE, init_options, refusal,
+};
 use everlock_testkit::{Dice, TokioClock};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -33,10 +35,14 @@ use crate::wire::Wire;
 
 /// The number of the operator's process, which is that of no proxy.
 const OPERATOR: usize = 9;
+/// The pause is longer by this many milliseconds if a new proxy initialises the server.
+const OLD_DISCOVERY: u64 = 7_500;
 
 pub(crate) struct Single {
     notes: Arc<Notes>,
     is_fenced: bool,
+    /// The milliseconds of `init` in the URL.
+    pub(crate) init: Option<u64>,
     primary: Mutex<Arc<Host>>,
     /// An old primary that still runs, although no address leads to it.
     deposed: Mutex<Option<Arc<Host>>>,
@@ -48,11 +54,12 @@ impl Single {
     pub(crate) async fn open(plan: &Plan, notes: &Arc<Notes>) -> Self {
         let clock = Arc::new(TokioClock::drifting(notes.origin, plan.nodes[0].fast));
         clock.jump(plan.nodes[0].ahead);
-        let primary = Mutex::new(Host::start(0, clock, plan.has(Incident::Evictions)));
+        let primary = Mutex::new(Host::start(0, clock, plan.setup()));
         let (deposed, addresses) = Default::default();
         let single = Self {
             notes: Arc::clone(notes),
             is_fenced: plan.is_fenced,
+            init: plan.has_init().then_some(2 * plan.max_lease),
             primary,
             deposed,
             addresses,
@@ -66,8 +73,9 @@ impl Single {
     }
 
     fn builder(&self, address: Arc<Address>) -> RedlockBuilder {
-        let parameters = if self.is_fenced { "?failover=fenced" } else { "" };
-        let url = format!("redis://server-{}.invalid/{parameters}", address.host.lock().number);
+        let fence = if self.is_fenced { "failover=fenced" } else { "" };
+        let init = self.init.map(|time| format!("&init={time}ms")).unwrap_or_default();
+        let url = format!("redis://server-{}.invalid/?{fence}{init}", address.host.lock().number);
         let builder =
             Redlock::builder().clock(address.process.clone()).entropy(address.process.clone());
         builder.node_urls([url]).simulated_network(move || Arc::clone(&address).connect())
@@ -75,7 +83,12 @@ impl Single {
 
     fn operator(&self, host: Arc<Host>) -> Cluster {
         let process = Process::new(OPERATOR, Skew::default(), &self.notes);
-        let address = Address { process, wire: Wire::new(1, &self.notes), host: Mutex::new(host) };
+        let address = Address {
+            process,
+            wire: Wire::new(1, &self.notes),
+            host: Mutex::new(host),
+            unreachable_until: 0.into(),
+        };
         self.builder(Arc::new(address)).cluster().unwrap()
     }
 
@@ -85,6 +98,7 @@ impl Single {
             process: Arc::clone(process),
             wire,
             host: Mutex::new(self.primary()),
+            unreachable_until: 0.into(),
         });
         self.addresses.lock().push(Arc::clone(&address));
         self.builder(address)
@@ -100,34 +114,41 @@ impl Single {
         }
     }
 
-    /// Lets an incident happen now, and waits for its end. A move needs `new_proxies`.
+    /// Lets an incident happen now, and waits for its end. A move needs `new_proxies`. A `newcomer` may start
+    /// while the server restarts.
     pub(crate) async fn suffer(
         &self,
         incident: Incident,
         length: u64,
         dice: &Dice,
-        new_proxies: impl Future,
+        (new_proxies, newcomer): (impl Future, impl Future),
     ) {
         let (notes, host, from) = (&self.notes, self.primary(), self.notes.now());
         notes.count(incident.name());
         notes.say(format_args!("{} for {length} ms", incident.name()));
         match incident {
-            Incident::Restart => self.restart(length, dice).await,
+            Incident::Restart => self.restart(length, dice, newcomer).await,
             Incident::Promotion => self.promote(length, dice).await,
             Incident::Flush => {
                 host.state.lock().data = Data::default();
                 self.lost(from, from, true);
             }
             Incident::Evictions => {
+                let mut back = from;
                 while notes.now() <= from + length * 1_000 {
                     host.evict(dice);
+                    if !host.has("everlock~marker") {
+                        // That is like a flush.
+                        notes.count("evicted marker");
+                        back = notes.now();
+                    }
                     sleep(dice.millis(200, 1_000)).await;
                 }
-                self.lost(from, from, true);
+                self.lost(from, back, true);
             }
             Incident::Refusal => {
                 host.state.lock().is_refusing = true;
-                sleep(Duration::from_millis(length)).await;
+                sleep(refusal(Duration::from_millis(length), host.setup.has_replica)).await;
                 host.state.lock().is_refusing = false;
                 notes.record(Event::Refusing { from, until: notes.now() + LOOK_UP_RETRY * 1_000 });
             }
@@ -136,7 +157,7 @@ impl Single {
     }
 
     fn lost(&self, from: u64, back: u64, has_reclaims: bool) {
-        let until = self.notes.now() + PAUSE * 1_000;
+        let until = self.notes.now() + (PAUSE + self.init.map_or(0, |_| OLD_DISCOVERY)) * 1_000;
         self.notes.record(Event::DataLost { from, back, until, has_reclaims });
     }
 
@@ -156,13 +177,14 @@ impl Single {
     }
 
     /// The server returns empty, or with a snapshot that lacks its last writes.
-    async fn restart(&self, length: u64, dice: &Dice) {
+    async fn restart(&self, length: u64, dice: &Dice, newcomer: impl Future) {
         self.end_old_primary();
         let old = self.primary();
         let data = if dice.one_in(2) { old.snapshot() } else { Data::default() };
         sleep(dice.mostly_short(1, 2_000)).await;
         let from = self.notes.now();
         old.end.cancel();
+        newcomer.await;
         self.announce(&old.successor(data), || Duration::from_millis(length)).await;
         self.lost(from, self.notes.now(), true);
     }
@@ -180,6 +202,9 @@ impl Single {
             self.notes.count("promotion with a fence");
             old.end.cancel();
             self.announce(&new, || dice.millis(0, length / 5)).await;
+        } else if dice.one_in(3) {
+            self.cut_off_with_old_primary(&new, length, dice).await;
+            old.end.cancel();
         } else if dice.one_in(4) {
             self.announce(&new, || Duration::ZERO).await;
             *self.deposed.lock() = Some(old);
@@ -193,6 +218,28 @@ impl Single {
             old.end.cancel();
         }
         self.lost(from, self.notes.now(), self.is_fenced);
+    }
+
+    /// One proxy finds the old primary for `length`. Then its look-ups fail until long after the pause, while it keeps
+    /// its connection.
+    async fn cut_off_with_old_primary(&self, new: &Arc<Host>, length: u64, dice: &Dice) {
+        self.notes.count("stale look-ups that then fail");
+        let all = self.addresses.lock().clone();
+        let proxy = all[dice.index(all.len())].process.number;
+        let (cut_off, others): (Vec<_>, _) =
+            all.into_iter().partition(|it| it.process.number == proxy);
+        *self.primary.lock() = Arc::clone(new);
+        for address in others {
+            *address.host.lock() = Arc::clone(new);
+        }
+        sleep(Duration::from_millis(length)).await;
+        let until = self.notes.now() + PAUSE * 1_000;
+        self.notes.say(format_args!("the look-ups of proxy {proxy} fail"));
+        for address in cut_off {
+            *address.host.lock() = Arc::clone(new);
+            *address.unreachable_until.lock() = until;
+        }
+        self.notes.wait_until(|| until).await;
     }
 
     /// Moves the deployment to another server, after any pause. The old proxies are under load meanwhile.

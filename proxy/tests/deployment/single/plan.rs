@@ -3,8 +3,10 @@
 //! Times are in milliseconds.
 
 use everlock_testkit::Dice;
+use everlock_testkit::workload::Verb;
 use everlock_testkit::workload::single::{Incident, MAX_LEASE};
 
+use super::host::Setup;
 use crate::plan::{Fault, Harm, LONGEST_LEASE, Link, Message, Plan};
 
 const LENGTH: u64 = 52_000;
@@ -37,6 +39,10 @@ impl Plan {
             fault.at += busy[dice.index(busy.len())];
         }
         plan.faults.extend(incidents);
+        if plan.has(Incident::Promotion) && !plan.is_fenced {
+            // Only a holder that works through the whole pause can meet the first one of the new primary.
+            plan.turns[0].turn.actions[0].verb = Verb::Work(LENGTH);
+        }
         plan.fit_to_one_node();
         plan
     }
@@ -59,6 +65,20 @@ impl Plan {
         self.faults.sort_by_key(|fault| fault.at);
         // With long leases, a released lock that stays has not expired at the end.
         self.max_lease = if self.loses_data() { MAX_LEASE } else { LONGEST_LEASE };
+    }
+
+    /// Whether the URL of a single node has `init`. Proxies can then start at any time.
+    pub(crate) const fn has_init(&self) -> bool {
+        self.nodes.len() == 1 && !self.seed.is_multiple_of(3)
+    }
+
+    pub(super) fn setup(&self) -> Setup {
+        let policy = match self.has(Incident::Evictions) {
+            true if self.has_init() && !self.has(Incident::Move) => "allkeys-random",
+            true => "volatile-lru",
+            false => "noeviction",
+        };
+        Setup { policy, has_replica: self.has(Incident::Promotion) }
     }
 
     pub(crate) fn has(&self, incident: Incident) -> bool {

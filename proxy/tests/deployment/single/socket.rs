@@ -25,6 +25,8 @@ pub(super) struct Address {
     pub(super) process: Arc<Process>,
     pub(super) wire: Arc<Wire>,
     pub(super) host: Mutex<Arc<Host>>,
+    /// Until then, it names a server that the process can't reach. Open connections stay.
+    pub(super) unreachable_until: Mutex<u64>,
 }
 
 struct Socket {
@@ -39,7 +41,9 @@ impl Address {
         let notes = &self.process.notes;
         notes.wait_until(|| self.process.time()).await;
         let host = Arc::clone(&self.host.lock());
-        let accepted = self.wire.carries(notes.now()).await.then(|| host.accept()).flatten();
+        let arrives =
+            self.wire.carries(notes.now()).await && *self.unreachable_until.lock() <= notes.now();
+        let accepted = arrives.then(|| host.accept()).flatten();
         let (id, closed) = accepted.ok_or(io::Error::from(ErrorKind::ConnectionRefused))?;
         let (near, far) = tokio::io::duplex(BUFFER);
         tokio::spawn(Arc::new(Socket { address: self, host, id, closed }).carry(far));

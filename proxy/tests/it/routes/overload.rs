@@ -135,3 +135,21 @@ async fn a_connection_that_ignores_retry_after_waits_for_its_refusals() {
     }
     assert!(started.elapsed().as_secs() >= 2);
 }
+
+#[tokio::test]
+async fn clients_of_the_load_balancer_share_no_connection_and_so_no_delay() {
+    let (proxy, admin) = dev(&ADMIN, &[]).await;
+    let balancer = HaProxy::start(&[proxy.addr]);
+    holder_gets_through(proxy.addr, "/lock/acquire").await;
+    let mut clients = Vec::new();
+    for _ in 0..4 {
+        let mut wire = send(balancer.addr(), "/lock/extend", HELD).await;
+        wire.read_until(r#""extended":true"#).await;
+        clients.push(wire);
+    }
+    assert!(shows(&admin, "everlock_connections", 4).await);
+    // Otherwise the balancer would keep them for other clients, longer than this.
+    clients.truncate(1);
+    let is_alone = async || Exposition::of(&admin).await.sum("everlock_connections", &[]) < 1.5;
+    assert!(eventually(SOON / 5, is_alone).await);
+}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable
 
@@ -12,6 +13,9 @@ from ._once import Once
 from ._process import Connection
 from ._reports import Holder, ListedLock, Status
 from ._waiting import block, suspend
+
+# Other commas belong to a password, or to the hosts of one URL.
+_BETWEEN_URLS = re.compile(r"[,\s]+(?=[A-Za-z+]+://)")
 
 
 class Client:
@@ -33,7 +37,7 @@ class Client:
         cert_file: File | None = None,
         key_file: File | None = None,
     ) -> None:
-        if not (nodes := [url.strip() for url in texts("urls", urls)]):
+        if not (nodes := [url for listed in texts("urls", urls) for url in _BETWEEN_URLS.split(listed.strip())]):
             raise ValueError("urls must have at least one URL, such as redis://127.0.0.1:6379")
         has_certificate = cert_file is not None or key_file is not None
         self._configure(

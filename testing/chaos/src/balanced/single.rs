@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use everlock_testkit::history::Event;
-use everlock_testkit::workload::single::{DISCOVERY, Incident, LOOK_UP_RETRY, PAUSE};
+use everlock_testkit::workload::single::{DISCOVERY, Incident, LOOK_UP_RETRY, PAUSE, refusal};
 use everlock_testkit::{Dice, RedisServer};
 use futures_util::future::join_all;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -86,8 +86,9 @@ impl Run {
                 self.lost(from, back, true);
             }
             Incident::Refusal => {
+                let replicates = self.primary().info("repl_backlog_active").as_deref() == Some("1");
                 console.send(&["CONFIG SET maxclients 1"]).await;
-                self.rest(length).await;
+                self.rest(refusal(length, replicates)).await;
                 console.send(&["CONFIG SET maxclients 1000"]).await;
                 self.recorder.add(Event::Refusing { from, until: now() + LOOK_UP_RETRY * 1_000 });
             }

@@ -30,6 +30,11 @@ pub fn init_options(longest_lease: u64) -> InitOptions {
         .limits(Limits::new().max_lease(Duration::from_millis(2 * longest_lease)))
 }
 
+/// How long a server refuses connections. With a replica, the design tolerates half of the length that was drawn.
+pub fn refusal(length: Duration, replicates: bool) -> Duration {
+    if replicates { length / 2 } else { length }
+}
+
 /// What happens to the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Incident {

@@ -12,8 +12,7 @@ use crate::core::vote::{FaultKind, Vote};
 /// The clocks of two clients differ by less than this many microseconds.
 const MOST_APART: u64 = 1_000_000;
 
-/// A reply to a release is slow after this time. With the default timeout, that is when the next holder may begin to
-/// delete values.
+/// A reply to a release is slow after this time. That is when the next holder may begin to delete values.
 pub(crate) fn slow_after(node_timeout: Duration) -> Duration {
     FIRST_PAUSE.max(node_timeout / 60)
 }

@@ -11,7 +11,7 @@ use super::stored::{AT_ONCE, Claim, NO_POSITION, Phase, Recovery, ServerRun, Sto
 use super::{Cause, DataLoss, HEADROOM, MarkerCommand, NotVoting};
 use crate::core::clocks::Baseline;
 use crate::core::members::generation::{Generations, generation_at};
-use crate::core::members::settings::{ClusterSettings, TOKEN_LEAD};
+use crate::core::members::settings::{ClusterSettings, SHORT_DISCOVERY, TOKEN_LEAD};
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 
@@ -33,6 +33,8 @@ pub(crate) enum Change {
     Guard(DataLoss, ClusterSettings),
     /// The same, but a single node without a recovery wait then votes at once, with a floor above its earlier tokens.
     VoteAtOnce(DataLoss, ClusterSettings),
+    /// Like [`Change::Guard`], but an empty single server also begins its wait.
+    WaitAtOnce(DataLoss, ClusterSettings),
     /// Gives an emptied server its earlier marker, if [`StoredMarker::may_restore`] allows that.
     Restore(Box<StoredMarker>),
     /// Activates a prepared node with format 3.
@@ -83,6 +85,13 @@ impl Change {
                 Self::Guard(loss, settings).apply(stored, run, now);
                 if let Some(stored) = stored.as_mut().filter(|it| it.may_skip_wait(run, now)) {
                     skip_wait(stored, now);
+                }
+            }
+            Self::WaitAtOnce(loss, settings) => {
+                let was_empty = stored.is_none() && loss.cluster.nodes == 1;
+                Self::Guard(loss, settings).apply(stored, run, now);
+                if let Some(stored) = stored.as_mut().filter(|_| was_empty) {
+                    begin_first_wait(stored, run, now);
                 }
             }
             Self::Restore(mut earlier) if stored.is_none() => {
@@ -285,15 +294,32 @@ fn wait_again(stored: &mut StoredMarker, before: &Recovery, run: &ServerRun, now
     }
 }
 
-/// Lets a single node vote now. Its tokens from before were not further ahead than the lead.
-fn skip_wait(stored: &mut StoredMarker, now: WallTime) {
-    let StoredMarker { marker, recovery: Some(recovery) } = stored else { return };
+/// Gives a single node its baseline and a new generation, which need no other node. Returns the generation.
+fn number_alone(stored: &mut StoredMarker, phase: Phase, now: WallTime) -> Option<u64> {
+    let StoredMarker { marker, recovery: Some(recovery) } = stored else { return None };
     let baseline = Some(Baseline { offset: 0, width: 0, at: now });
     (marker.clock.first, marker.clock.baseline) = (baseline, baseline);
-    (marker.cause, marker.floor_base) = (None, token_at(now.plus(TOKEN_LEAD)));
     let own = (recovery.generations.own + 1).max(generation_at(now));
     recovery.generations = Arc::new(Generations { position: 0, own, known: vec![own] });
-    recovery.phase = Phase::VotesFrom { time: WallTime::default(), claim: None };
+    recovery.phase = phase;
+    Some(own)
+}
+
+/// Lets a single node vote now. Its tokens from before were not further ahead than the lead.
+fn skip_wait(stored: &mut StoredMarker, now: WallTime) {
+    number_alone(stored, Phase::VotesFrom { time: WallTime::default(), claim: None }, now);
+    (stored.marker.cause, stored.marker.floor_base) = (None, token_at(now.plus(TOKEN_LEAD)));
+}
+
+/// Begins the wait of a server that `?init=` has found empty. The wait and the floor base allow for clients of format 3.
+/// Reclaims don't, since the holders would end meanwhile.
+fn begin_first_wait(stored: &mut StoredMarker, run: &ServerRun, now: WallTime) {
+    let Some(generation) = number_alone(stored, Phase::Numbered, now) else { return };
+    let (wait, floor_base) = (Duration::ZERO, FencingToken::ZERO);
+    Change::Wait { generation, wait, floor_base }.apply_to_current(stored, run, now);
+    if let Some(from) = stored.recovery.as_mut().and_then(|it| it.reclaims_from.as_mut()) {
+        *from = now.plus(SHORT_DISCOVERY);
+    }
 }
 
 fn token_at(time: WallTime) -> FencingToken {
@@ -391,6 +417,18 @@ mod tests {
     #[test]
     fn a_wait_that_was_computed_from_older_settings_lasts_for_those_of_the_node() {
         assert!(waits_long(ClusterSettings::new(LONG, LONG, vec![0]), None));
+    }
+
+    #[test]
+    fn after_init_only_reclaims_ignore_the_discovery_time_of_format_3() {
+        let (init, mut stored) = (crate::core::members::init::Init::MaxLease(SHORT), None);
+        let cluster = ClusterInfo { id: "cluster".to_owned(), nodes: 1, max_lease: SHORT };
+        init.change(cluster, init.settings(0, NOW)).apply(&mut stored, &ServerRun::new("run"), NOW);
+        let (StoredMarker { marker, recovery }, old) = (stored.unwrap(), Duration::from_secs(17));
+        let recovery = recovery.unwrap();
+        assert_eq!(recovery.reclaims_from, Some(NOW.plus(SHORT_DISCOVERY)));
+        assert_eq!(recovery.wait_left(NOW), SHORT + old);
+        assert!(marker.floor_base >= token_at(NOW.plus(old + TOKEN_LEAD)));
     }
 
     #[test]

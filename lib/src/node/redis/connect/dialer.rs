@@ -55,7 +55,9 @@ impl Dialer {
     ) -> Result<Self, String> {
         let settings = match access.encryption {
             Encryption::None => None,
-            encryption => Some(tls.settings(encryption == Encryption::Insecure, hosts)),
+            encryption => Some(
+                access.files.added_to(tls)?.settings(encryption == Encryption::Insecure, hosts),
+            ),
         };
         let settings = settings.transpose().map_err(|error| format!("TLS: {error}"))?;
         Ok(Self {

@@ -14,7 +14,9 @@ use futures_util::future::{OptionFuture, join};
 use super::first::Findings;
 use super::marker::Found;
 use crate::clock::{Moment, WallTime};
-use crate::core::members::admission::{ServerFacts, admit_marked, unfit, unfit_by_eviction};
+use crate::core::members::admission::{
+    ServerFacts, admit_marked, unfit, unfit_as_cache, unfit_by_eviction,
+};
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::{Marked, StoredMarker};
 use crate::core::members::marker::{DataLoss, MarkerCommand};
@@ -120,7 +122,9 @@ impl Checker {
         // Slots may share a server.
         let is_own = !connection.is_slot && !facts.run_id.is_empty();
         let twin = is_own.then(|| context.claim(self.node, &facts.run_id)).flatten();
-        if let Some(problem) = twin.or_else(|| unfit(facts, connection.allows_eviction)) {
+        let settings = &context.environment.settings;
+        let takes_any_policy = connection.allows_eviction || settings.init.is_some();
+        if let Some(problem) = twin.or_else(|| unfit(facts, takes_any_policy)) {
             return Ok(Err(problem));
         }
         let (lacking, found) = if let Some(findings) = findings {
@@ -149,7 +153,8 @@ impl Checker {
         }
         let joins_format_2 = context.cluster().is_some_and(|known| known.settings.is_none());
         let problem =
-            unfit_by_eviction(facts, &found.marked, joins_format_2, connection.latest().may_evict);
+            unfit_by_eviction(facts, &found.marked, joins_format_2, connection.latest().may_evict)
+                .or_else(|| unfit_as_cache(facts, &found.marked, settings.stores_identities));
         match problem.filter(|_| !connection.allows_eviction) {
             Some(problem) => Ok(Err(problem)),
             None => Box::pin(self.apply_init(found)).await,

@@ -8,6 +8,7 @@ use futures_util::future::{FusedFuture, FutureExt};
 use super::Session;
 use super::task::QueuedOp;
 use crate::clock::Moment;
+use crate::core::members::init::unprotected;
 use crate::core::members::marker::NotVoting;
 use crate::core::members::marker::stored::Marked;
 use crate::core::members::moving::is_retired;
@@ -65,6 +66,7 @@ impl Session<'_> {
         self.task.hints.lock().checked.clone_from(&state);
         let state = state.map(|checked| checked.marked);
         self.changes = changes;
+        self.discovery.replicates = self.connection.latest().replicates;
         self.has_commands = !matches!(admission, Admission::Refused(_));
         if facts.replica {
             self.task.moves.signal();
@@ -79,6 +81,8 @@ impl Session<'_> {
             facts.warnings().into_iter().chain(self.discovery.warning()).chain(evicted).collect();
         let stored = state.as_ref().and_then(|state| state.stored.as_ref());
         warnings.extend(environment.settings.init.zip(stored).and_then(|(it, of)| it.mismatch(of)));
+        warnings
+            .extend(stored.and_then(|it| unprotected(it.settings()?, environment.settings.init)));
         if stored.is_some_and(|it| it.format() == 4) && self.task.context.forbids_reclaims() {
             warnings.push(UNFENCED.to_owned());
         }

@@ -58,6 +58,8 @@ pub(crate) struct Discovery {
     pub(crate) time: Duration,
     /// A successor of a single node grants no lock for this long after that time. Zero for other nodes.
     pub(crate) recovery_wait: Duration,
+    /// Whether the server has or had a replica, which may be promoted while it runs.
+    pub(crate) replicates: bool,
     confirmed_at: Moment,
     started: Moment,
     /// Whether a vote was asked for since the last look-up began.
@@ -81,6 +83,7 @@ impl Discovery {
             run_id,
             time: discovery_time(Duration::MAX),
             recovery_wait: Duration::ZERO,
+            replicates: false,
             confirmed_at: started,
             started,
             is_used: false,
@@ -141,7 +144,9 @@ impl Discovery {
 
     /// The time until a successor could grant a lock.
     fn protected_for(&self, now: Moment) -> Duration {
-        (self.confirmed_at + self.time + self.recovery_wait).saturating_since(now)
+        // The last look-up may have come from a stale cache, during the successor's wait. The other half is for that.
+        let wait = if self.replicates { self.recovery_wait / 2 } else { self.recovery_wait };
+        (self.confirmed_at + self.time + wait).saturating_since(now)
     }
 
     /// Whether this is a renewal that needs no recent look-up.

@@ -4,19 +4,28 @@
 
 use std::collections::HashMap;
 
-use crate::core::members::init::Init;
+use redis::ConnectionInfo;
+
+use super::tls;
+use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::members::marker::MIN_MAX_LEASE;
 use crate::core::members::settings::LONGEST_MAX_LEASE;
 
 pub(super) const PARAMETERS: &str = "the URL has a parameter or a fragment that is not known: it takes \
-     ?prefix=, init=, failover= and protocol=, for a socket also db=, user= and pass=, for Sentinel also \
-     sentinel_username=, sentinel_password= and sentinel_tls=, and with TLS #insecure; a #, ? or & \
+     ?prefix=, init=, failover=, protocol=, db=, username= and password=; for Sentinel also \
+     sentinel_username=, sentinel_password= and sentinel_tls=; with TLS, which is rediss://, also \
+     ssl_ca_certs=, ssl_certfile=, ssl_keyfile= and #insecure; a #, ? or & \
      of a password is percent-encoded, as %23, %3F or %26";
 pub(super) const INIT: &str = "the URL's init can't be used: it takes test, or the maximum lease from \
      100ms to 7d, such as 30s; join further parameters with &";
 pub(super) const INIT_TWICE: &str = "the URL has init with two values: remove one";
 
-const COMMON: [&str; 4] = ["protocol", "prefix", "failover", "init"];
+pub(super) const CONFLICT: &str = "the URL has two databases, users or passwords: remove one";
+const DATABASE: &str = "the URL's db is no number: write it as in redis://host/2";
+
+const COMMON: [&str; 7] = ["protocol", "prefix", "failover", "init", "db", "username", "password"];
+pub(super) const OF_SENTINEL: [&str; 3] =
+    ["sentinel_username", "sentinel_password", "sentinel_tls"];
 /// The parameters of other clients that choose neither the server nor the database, the login or the encryption. They
 /// are in lower case and without underscores.
 const IGNORED: &str = "clientname commandtimeout connectionname connecttimeout decoderesponses dialtimeout \
@@ -34,11 +43,16 @@ pub(super) fn read(
     let mut parameters = HashMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        if COMMON.contains(&name) || extra.contains(&name) {
+        if COMMON.contains(&name) || tls::PARAMETERS.contains(&name) || extra.contains(&name) {
             let value = decoded(value).ok_or(PARAMETERS)?;
             let earlier = parameters.insert(name.to_owned(), value.clone());
-            if name == "init" && earlier.is_some_and(|earlier| earlier != value) {
-                return Err(INIT_TWICE.to_owned());
+            if earlier.is_some_and(|earlier| earlier != value) {
+                match name {
+                    "init" => return Err(INIT_TWICE.to_owned()),
+                    // In the URL of a socket, the last one counts.
+                    "db" if !extra.contains(&name) => return Err(CONFLICT.to_owned()),
+                    _ => {}
+                }
             }
             may_be_secret |= name.contains("pass");
         } else if !is_ignored(name) || value.contains(['@', '?']) {
@@ -57,6 +71,35 @@ pub(super) fn read(
 fn is_ignored(name: &str) -> bool {
     let name = name.replace('_', "").to_ascii_lowercase();
     IGNORED.split(' ').any(|ignored| ignored == name)
+}
+
+/// Applies `db`, `username` and `password`. `has_database` says whether the path has one.
+pub(super) fn with_login(
+    info: ConnectionInfo,
+    has_database: bool,
+    all: &HashMap<String, String>,
+) -> Result<ConnectionInfo, &'static str> {
+    let mut settings = info.redis_settings().clone();
+    let given = |name: &str, other: Option<&str>| match all.get(name).filter(|it| !it.is_empty()) {
+        Some(value) if other.is_some_and(|other| other != value) => Err(CONFLICT),
+        value => Ok(value),
+    };
+    if let Some(db) = given("db", has_database.then(|| settings.db().to_string()).as_deref())? {
+        settings = settings.set_db(db.parse().map_err(|_| DATABASE)?);
+    }
+    if let Some(user) = given("username", settings.username())? {
+        settings = settings.set_username(user);
+    }
+    if let Some(password) = given("password", settings.password())? {
+        settings = settings.set_password(password);
+    }
+    Ok(info.set_redis_settings(settings))
+}
+
+/// The parameter that a second `?` has made a part of this prefix.
+pub(super) fn inside(prefix: &str) -> Option<PrefixMistake> {
+    let mut names = COMMON.into_iter().chain(OF_SENTINEL).chain(tls::PARAMETERS);
+    names.find(|name| prefix.contains(&format!("?{name}="))).map(PrefixMistake)
 }
 
 /// Reads the value of `init`.

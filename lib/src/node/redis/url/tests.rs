@@ -23,6 +23,8 @@ fn a_password_is_never_part_of_an_address() {
             "redis+unix:///run/redis.sock?pass=12Xsecret",
             "redis+sentinel://user:12Xsecret@a,b/name",
             "redis+sentinel://user:12Xsecret@a",
+            "redis://host?password=12Xsecret",
+            "sentinel://:12Xsecret@a",
             "redis+sentinel://a/name?sentinel_password=12Xsecret",
             "redis+cluster://user:12Xsecret@a,b",
         ] {
@@ -40,7 +42,11 @@ fn a_password_is_never_part_of_an_address() {
 #[test]
 fn every_form_of_a_url_leads_to_its_address_and_its_credentials() {
     type Seen<'a> = (&'a str, Option<&'a str>, Option<&'a str>);
-    let urls: [(&str, Seen<'_>); 16] = [
+    let urls: [(&str, Seen<'_>); 20] = [
+        ("redis://host?db=2&username=me&password=a%26b", ("host:6379/2", Some("me"), Some("a&b"))),
+        ("unix:///r.sock?db=1&password=x", ("/r.sock/1", None, Some("x"))),
+        ("rediss://host/1?db=1&ssl_cert_reqs=CERT_REQUIRED", ("host:6379/1", None, None)),
+        ("rediss://host?ssl_cert_reqs=none#insecure", ("host:6379", None, None)),
         ("redis://host", ("host:6379", None, None)),
         ("redis://host:7001/", ("host:7001", None, None)),
         ("valkey://host/2?protocol=resp3", ("host:6379/2", None, None)),
@@ -70,10 +76,10 @@ fn every_form_of_a_url_leads_to_its_address_and_its_credentials() {
 #[test]
 fn what_would_be_ignored_is_refused() {
     for url in [
-        "redis://host?db=2",
+        "redis://host?database=2",
         "redis://host/#insecure",
         "rediss://host/#other",
-        "unix:///r.sock?password=x",
+        "unix:///r.sock?auth=x",
     ] {
         assert!(address(url).unwrap_err().ends_with(PARAMETERS), "{url}");
     }
@@ -123,6 +129,15 @@ fn each_mistake_has_its_own_error() {
         ("redis://a?family=0?init=30s", &format!("family: {PARAMETERS}")),
         ("redis://user:12?secret=x@a", PARAMETERS),
         ("unix:///r.sock?pass=a&secret=x", PARAMETERS),
+        ("sentinel://a:26379/0;sentinel://b:26379/0", OF_CELERY),
+        ("redis://a/0?db=2", parameters::CONFLICT),
+        ("redis://a?db=1&db=2", parameters::CONFLICT),
+        ("redis://:x@a?password=y", parameters::CONFLICT),
+        ("redis+cluster://a?db=1", NO_DATABASE),
+        ("redis://a?ssl_cert_reqs=required", tls::NO_TLS),
+        ("rediss://a?ssl_cert_reqs=CERT_NONE", tls::UNCHECKED),
+        ("rediss://a?ssl_check_hostname=False", tls::UNCHECKED),
+        ("rediss://a?ssl_cert_reqs=required#insecure", tls::CHECKED),
         ("redis://a?init=30", parameters::INIT),
         ("redis://a?init=0s", parameters::INIT),
         ("redis://a?init=1M", parameters::INIT),

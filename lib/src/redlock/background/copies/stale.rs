@@ -9,6 +9,8 @@ use futures_util::stream::FuturesUnordered;
 
 use super::HeldLock;
 use crate::clock::{Moment, WallTime};
+use crate::core::holding::copies::FIRST_PAUSE;
+use crate::core::holding::release::slow_after;
 use crate::core::holding::stale_writer::Blocked;
 use crate::core::op::Op;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
@@ -25,6 +27,11 @@ impl Inner {
     /// Deletes the stale values on the `blocked` nodes.
     pub(super) async fn delete_stale(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
         if !(blocked.is_empty() || self.has_format_2()) {
+            // A release that is under way would be denied if it found its values gone before it counts as slow.
+            let rest = slow_after(self.settings.node_timeout).saturating_sub(FIRST_PAUSE);
+            if !rest.is_zero() {
+                tokio::time::sleep(rest).await;
+            }
             self.delete_overtaken(lock, blocked);
             self.delete_up_to_a_cutoff(lock, blocked).await;
         }

@@ -157,6 +157,7 @@ impl Steps {
             ])),
             C::Guard => Change::Guard(loss, settings),
             C::VoteAtOnce => Change::VoteAtOnce(loss, settings),
+            C::WaitAtOnce => Change::WaitAtOnce(loss, settings),
             C::Restore => Change::Restore(Box::new(self.marker())),
             C::Activate => Change::Activate { nonce: "nonce".to_owned(), position, settings },
             C::Upgrade => Change::Upgrade { position, settings },

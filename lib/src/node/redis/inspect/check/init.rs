@@ -26,6 +26,11 @@ impl Checker {
             // A client that knows the cluster guards the server with the settings that it remembers.
             None => init == Init::Test || known.is_none(),
         };
+        if let (None, None, Some(mistake)) =
+            (stored, &known, self.context.environment.settings.prefix_mistake)
+        {
+            return Ok(Err(mistake.refusal()));
+        }
         if is_due {
             found = self.initialise(init).await?;
         }

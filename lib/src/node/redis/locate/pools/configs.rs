@@ -40,7 +40,7 @@ impl Target {
         };
         let login = primary.redis_connection_info.unwrap_or_default();
         let (user, password, db) = (login.username, login.password, login.db);
-        let access = Access { encryption, user, password, db, is_resp2: false };
+        let access = Access { encryption, user, password, db, ..Access::default() };
         Ok(Self::new(servers, access, prefix))
     }
 

@@ -1,0 +1,79 @@
+//! The parameters for TLS that redis-py and Celery have.
+//!
+//! Invariant: none of them turns a check off, or is ignored if it asks for one.
+
+use std::collections::HashMap;
+
+use super::Encryption;
+use crate::config::NodeTls;
+
+pub(super) const PARAMETERS: [&str; 5] =
+    ["ssl_cert_reqs", "ssl_check_hostname", "ssl_ca_certs", "ssl_certfile", "ssl_keyfile"];
+
+pub(super) const NO_TLS: &str =
+    "the URL has a parameter for TLS, but no TLS: begin it with rediss://";
+pub(super) const UNCHECKED: &str = "the URL's ssl_cert_reqs or ssl_check_hostname does not ask for a check: remove it, \
+     and give a private authority as ssl_ca_certs=FILE; to accept any certificate, write rediss://host:port#insecure";
+pub(super) const CHECKED: &str =
+    "the URL asks for a check of the certificate, which #insecure turns off: remove one of the two";
+const NO_CERTIFICATE: &str = "the URL's ssl_keyfile needs ssl_certfile";
+const TWO_AUTHORITIES: &str = "the URL's ssl_ca_certs differs from the authorities in the other settings: remove one of the two";
+
+/// The paths of PEM files.
+#[derive(Clone, Default)]
+pub(crate) struct TlsFiles {
+    ca: Option<String>,
+    certificate: Option<String>,
+    key: Option<String>,
+}
+
+impl TlsFiles {
+    pub(super) fn of(
+        all: &HashMap<String, String>,
+        encryption: Encryption,
+    ) -> Result<Self, &'static str> {
+        let [of_chain, of_name, ca, certificate, key] =
+            PARAMETERS.map(|name| all.get(name).cloned());
+        // A server always sends a certificate, so `optional` checks it, too.
+        let asks_for_check = |value: &String| {
+            let value = value.to_ascii_lowercase();
+            let value = value.trim_start_matches("ssl.").trim_start_matches("cert_");
+            ["required", "optional", "true", "yes", "1", "2"].contains(&value)
+        };
+        let mut checks = of_chain.iter().chain(&of_name);
+        match encryption {
+            Encryption::None if PARAMETERS.iter().any(|name| all.contains_key(*name)) => {
+                Err(NO_TLS)
+            }
+            Encryption::Tls if !checks.all(asks_for_check) => Err(UNCHECKED),
+            Encryption::Insecure if ca.is_some() || checks.any(asks_for_check) => Err(CHECKED),
+            _ if key.is_some() && certificate.is_none() => Err(NO_CERTIFICATE),
+            _ => Ok(Self { ca, certificate, key }),
+        }
+    }
+
+    /// Reads the files, and adds them to the certificates that all nodes have.
+    pub(crate) fn added_to(&self, common: &NodeTls) -> Result<NodeTls, String> {
+        let read = |name: &str, path: &String| {
+            std::fs::read(path).map_err(|error| format!("the URL's {name} can't be read: {error}"))
+        };
+        let mut tls = common.clone();
+        if let Some(path) = &self.ca {
+            tls = tls.ca(read("ssl_ca_certs", path)?);
+            if common.ca.is_some() && common.ca != tls.ca {
+                return Err(TWO_AUTHORITIES.to_owned());
+            }
+        }
+        if let Some(path) = &self.certificate {
+            // One file may have both.
+            tls = tls.identity(
+                read("ssl_certfile", path)?,
+                read("ssl_keyfile", self.key.as_ref().unwrap_or(path))?,
+            );
+        }
+        if self.ca.is_some() || self.certificate.is_some() {
+            tls.check().map_err(|error| error.to_string())?;
+        }
+        Ok(tls)
+    }
+}

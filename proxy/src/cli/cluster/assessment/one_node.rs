@@ -1,0 +1,119 @@
+//! What a single node survives.
+
+use std::time::Duration;
+
+use super::{Assessment, Deployment, Server};
+use crate::config::{shown, url_with};
+
+/// DNS caches and load balancers may lead clients to an old primary for this long.
+const STALE_ADDRESS: Duration = Duration::from_mins(2);
+
+/// What a failover of a single node of format 4 does to its holders, by its URL if that has no fence.
+pub(in crate::cli::cluster) fn failover_note(unfenced_url: Option<&str>) -> String {
+    let Some(url) = unfenced_url else {
+        let fenced = "holders keep their locks through a restart and through a failover, if all clients have this URL";
+        return fenced.to_owned();
+    };
+    let separator = if url.contains('?') { '&' } else { '?' };
+    format!(
+        "holders lose their locks in a failover: use a Sentinel URL, or add {separator}failover=fenced if no \
+         client can write to an old primary: '{}'",
+        url_with(url, "failover=fenced")
+    )
+}
+
+/// For how long clients may reach an old primary that has shown its replica.
+pub(in crate::cli::cluster) fn old_primary_note(recovery_wait: Duration) -> String {
+    let (half, whole) = (shown(recovery_wait / 2), shown(recovery_wait));
+    format!(
+        "after a failover, clients must leave the old primary within {half}, and within {whole} minus their \
+         lease, or a lock can get a second holder"
+    )
+}
+
+impl Deployment {
+    pub(super) fn one_node(&self, server: &Server, said: &mut Assessment) -> usize {
+        if server.has_sentinels {
+            (said.kind, said.summary) =
+                ("sentinel", "one node, whose primary Sentinel chooses".to_owned());
+            said.survives
+                .push("the failure of a replica, or of a minority of the Sentinels".to_owned());
+            if server.replicas == Some(0) {
+                said.change.push("add a replica: Sentinel has none to promote".to_owned());
+            }
+        } else {
+            (said.kind, said.summary) = ("server", "one server".to_owned());
+            said.pauses.push("while the server is down".to_owned());
+            if server.keeps_data {
+                said.survives.push("a restart, with all locks".to_owned());
+            }
+        }
+        // Without a wait, nothing protects a forgotten lock.
+        if !self.recovery_wait.is_zero() {
+            self.pauses(server, said);
+            self.holders(server, said);
+            self.old_primary(server, said);
+            let more =
+                "for locks without a pause, use three nodes or a Redis Cluster of three primaries";
+            said.change.push(more.to_owned());
+        }
+        0
+    }
+
+    fn pauses(&self, server: &Server, said: &mut Assessment) {
+        let after = if server.has_sentinels {
+            "each failover or restart, since the primary may lack locks"
+        } else if server.keeps_data {
+            "it has lost its data"
+        } else {
+            "a restart, a failover or a loss of data"
+        };
+        said.pauses.push(format!("for {} after {after}", shown(self.pause())));
+        if !server.has_sentinels && !server.keeps_data && server.replicas == Some(0) {
+            let sync = "for restarts without this pause, set `appendonly yes`, `appendfsync always` and \
+                        `maxmemory-policy noeviction`, and allow CONFIG GET";
+            said.change.push(sync.to_owned());
+        }
+    }
+
+    fn holders(&self, server: &Server, said: &mut Assessment) {
+        if !self.has_reclaims {
+            let upgrade = "so that holders keep their locks during the pause, run `everlock cluster upgrade \
+                           --format 4` once no program of release 0.3.0 is left";
+            said.change.extend((!self.has_old_format).then(|| upgrade.to_owned()));
+            return;
+        }
+        let mut survives =
+            |event: &str| said.survives.push(format!("{event}, with the locks that are renewed"));
+        let Some(url) = &server.unfenced_url else {
+            survives("a short outage that loses data");
+            return survives("a short failover");
+        };
+        // After a restart from a snapshot with a replication id, the server looks like a promoted replica.
+        let ends = if server.replicates {
+            survives("a flush, or a short restart that loads no snapshot");
+            "holders, in a failover, and in a restart from a snapshot; `appendonly yes` avoids the latter"
+        } else {
+            survives("a short outage that loses data, except as under `ends`");
+            "holders, in a restart from a snapshot if the server has served a replica or `redis-cli --rdb` \
+             before; `appendonly yes` avoids that"
+        };
+        said.ends.push(ends.to_owned());
+        said.change.push(failover_note(Some(url)));
+    }
+
+    fn old_primary(&self, server: &Server, said: &mut Assessment) {
+        if server.has_sentinels || self.has_old_format {
+            return;
+        }
+        if server.unfenced_url.is_none() {
+            let fence = "no client may write to an old primary once its successor takes writes, as the URL states";
+            said.needs.push(fence.to_owned());
+        } else if server.replicates {
+            said.needs.push(old_primary_note(self.recovery_wait));
+            let longer = "a DNS cache can keep the old primary for longer: run `everlock cluster set --max-lease \
+                          5m --recovery-wait 5m`, and write init=300s into URLs that have init";
+            said.change.extend((self.recovery_wait / 2 < STALE_ADDRESS).then(|| longer.to_owned()));
+        }
+    }
+}
