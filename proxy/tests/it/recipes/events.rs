@@ -1,0 +1,203 @@
+//! Takes each row of "Settings" in `docs/redis.md` through the events under "What holders outlive".
+//!
+//! The URLs and the promises are read from the page. Its times are scaled down.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use everlock_testkit::{FaultProxy, RedisCluster, RedisServer};
+use serde_json::Value;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{Holder, JOB, evict, fail_over, finished, lock, replica_of, succeeds};
+
+const PAGE: &str = include_str!("../../../../docs/redis.md");
+const LEASE: Duration = Duration::from_secs(12);
+const SCALED: [(&str, &str); 3] =
+    [("init=30s", "init=12s"), ("init=300s", "init=24s"), ("--max-lease 1m", "--max-lease 12s")];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Event {
+    RestartFromSnapshot,
+    RestartFromLog,
+    /// The same as the first, after `redis-cli --rdb`.
+    RestartAfterBackup,
+    Crash,
+    Flush,
+    Evictions,
+    Failover,
+}
+
+/// Each event, whether the server has a replica, and the beginning of its row on the page.
+const EVENTS: [(Event, bool, &str); 9] = [
+    (Event::RestartFromSnapshot, false, "a restart from a snapshot"),
+    (Event::RestartFromSnapshot, true, "the same with a replica"),
+    (Event::RestartAfterBackup, false, "the same with a replica"),
+    (Event::RestartFromLog, false, "a restart from an append-only file"),
+    (Event::RestartFromLog, true, "a restart from an append-only file"),
+    (Event::Crash, false, "an empty restart"),
+    (Event::Flush, false, "an empty restart"),
+    (Event::Evictions, false, "evictions"),
+    (Event::Failover, true, "a failover"),
+];
+
+/// The cells of the first table under a heading.
+fn table(heading: &str) -> Vec<Vec<&'static str>> {
+    let lines = PAGE.split_once(heading).unwrap().1.lines().skip_while(|it| !it.starts_with('|'));
+    let rows = lines.take_while(|line| line.starts_with('|')).skip(2);
+    rows.map(|row| row.split('|').skip(1).map(str::trim).collect()).collect()
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Recipe {
+    nodes: usize,
+    query: String,
+    set_up: String,
+}
+
+impl Recipe {
+    fn all() -> BTreeSet<Self> {
+        let code = |cell: &str| {
+            let text = cell.split('`').nth(1)?.to_owned();
+            Some(SCALED.iter().fold(text, |text, (from, to)| text.replace(from, to)))
+        };
+        let of_row = |row: Vec<&str>| {
+            let url = code(row[1]).unwrap();
+            Self {
+                nodes: url.split(',').count(),
+                query: url[url.find('?').unwrap_or(url.len())..].to_owned(),
+                // With `init` in the URL, this only skips the first pause.
+                set_up: code(row[2])
+                    .map_or_else(|| "cluster init".to_owned(), |it| it.replace("everlock ", "")),
+            }
+        };
+        table("## Settings").into_iter().map(of_row).collect()
+    }
+
+    /// Whether the page says that holders continue. `None` if it promises nothing.
+    fn keeps_holders(&self, row: &str) -> Option<bool> {
+        let column =
+            if self.nodes > 1 { 3 } else { 1 + usize::from(self.query.contains("fenced")) };
+        let row =
+            table("## What holders outlive").into_iter().find(|it| it[0].starts_with(row)).unwrap();
+        (!self.query.contains("init=test")).then(|| row[column] == "continue")
+    }
+}
+
+/// The same by `cluster status`.
+fn status_keeps_holders(status: &Value, event: Event) -> Option<bool> {
+    let says = |part: &str, text| status[0]["deployment"][part].to_string().contains(text);
+    if says("change", "second holder") && !says("survives", "outage") {
+        return None;
+    }
+    let outlives_loss = says("survives", "a short outage that loses data");
+    Some(
+        says("survives", "any 1 node")
+            || match event {
+                Event::Failover => says("survives", "a short failover"),
+                Event::RestartFromSnapshot => outlives_loss,
+                Event::RestartAfterBackup => outlives_loss && !says("ends", "--rdb"),
+                _ => {
+                    outlives_loss
+                        || says("survives", "a flush, or a short restart that loads no snapshot")
+                }
+            },
+    )
+}
+
+impl Event {
+    async fn begin(self, server: &RedisServer, replica: Option<&RedisServer>) {
+        match self {
+            Self::Crash => server.kill(),
+            Self::Flush => drop(server.command(&["FLUSHALL"])),
+            Self::Evictions => evict(server),
+            Self::Failover => fail_over(server, replica.unwrap()).await,
+            _ => drop(server.try_command(&[b"SHUTDOWN"])),
+        }
+    }
+
+    const fn is_restart(self) -> bool {
+        !matches!(self, Self::Flush | Self::Evictions | Self::Failover)
+    }
+
+    fn servers(self, count: usize) -> RedisCluster {
+        RedisCluster::start_with(count, |_, server| match self {
+            Self::RestartFromSnapshot | Self::RestartAfterBackup => {
+                server.config("save", "3600 1").config("repl-diskless-sync-delay", "0")
+            }
+            Self::RestartFromLog => server.config("appendonly", "yes"),
+            Self::Evictions => server.config("maxmemory-policy", "volatile-lru"),
+            _ => server,
+        })
+    }
+}
+
+fn back_up(server: &RedisServer) {
+    let mut command = std::process::Command::new("redis-cli");
+    command.args(["-u", &server.url(), "--rdb"]).arg(server.dir().join("backup"));
+    assert!(command.output().unwrap().status.success());
+}
+
+#[tokio::main(flavor = "multi_thread", worker_threads = 1)]
+async fn check(recipe: &Recipe, (event, has_replica, row): (Event, bool, &str)) {
+    let servers = event.servers(recipe.nodes);
+    let (first, address) = (&servers[0], FaultProxy::in_front_of(&servers[0]).await);
+    let replica = if has_replica { Some(replica_of(first).await) } else { None };
+    if event == Event::RestartAfterBackup {
+        back_up(first);
+    }
+    let mut urls = servers.urls();
+    urls[0] = address.url() + &recipe.query;
+    let nodes = format!("--node {}", urls.join(","));
+    succeeds(&format!("{} {nodes}", recipe.set_up)).await;
+    let status =
+        serde_json::from_str(&succeeds(&format!("cluster status --json {nodes}")).await).unwrap();
+    let keeps_holders = recipe.keeps_holders(row);
+    assert_eq!(status_keeps_holders(&status, event), keeps_holders, "{status:#}");
+
+    let flags = format!("{nodes} --lease {LEASE:?} --kill-after 1s");
+    let holder = Holder::start(&format!("held {flags}")).await;
+    let began = Instant::now();
+    event.begin(first, replica.as_ref()).await;
+    let rival = keeps_holders.map(|_| holder.rival(&format!("held {flags} {JOB}")));
+    let jobs = [(); 2].map(|()| lock(&format!("nightly {flags} {JOB}"), "echo $EVERLOCK_TOKEN"));
+    sleep(Duration::from_millis(500)).await;
+    if event == Event::Failover {
+        address.move_to(replica.as_ref().unwrap());
+    } else if event.is_restart() {
+        first.restart();
+    }
+    let mut tokens = Vec::new();
+    for job in jobs {
+        tokens.extend(finished(job).await.lines().map(|line| line.parse::<u64>().unwrap()));
+    }
+    assert!(tokens.len() == 1 && tokens[0] > holder.token, "{tokens:?}");
+    // The runbook for planned restarts of several nodes.
+    for server in servers.servers().iter().skip(1).filter(|_| event.is_restart()) {
+        succeeds(&format!("cluster repair --wait 15s {nodes}")).await;
+        event.begin(server, None).await;
+        succeeds(&format!("lock other --wait 5s {flags} -- true")).await;
+        server.restart();
+    }
+    if let Some(rival) = rival {
+        finished(rival).await;
+        sleep_until(began + LEASE).await;
+        if keeps_holders == Some(true) {
+            holder.assert_running();
+        }
+    }
+}
+
+#[test]
+fn each_recipe_keeps_its_promises_through_ordinary_events() {
+    let recipes = Recipe::all();
+    assert_eq!(recipes.len(), 5, "{recipes:?}");
+    std::thread::scope(|scope| {
+        for (recipe, event) in recipes.iter().flat_map(|recipe| EVENTS.map(|it| (recipe, it))) {
+            let thread = std::thread::Builder::new().name(format!("{recipe:?} {event:?}"));
+            thread.spawn_scoped(scope, move || check(recipe, event)).unwrap();
+            // Each case mostly waits, after a busy start.
+            std::thread::sleep(Duration::from_secs(1));
+        }
+    });
+}
