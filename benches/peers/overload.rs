@@ -4,6 +4,7 @@
 
 mod crowd;
 mod holders;
+mod pressure;
 
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
@@ -34,6 +35,11 @@ enum Load {
     Permits,
     Fifo,
     NoReleases,
+    FewDescriptors,
+    UnknownReleases,
+    UnknownExtensions,
+    Statuses,
+    Lists,
 }
 
 const LOADS: [(&str, Load); 7] = [
@@ -44,6 +50,15 @@ const LOADS: [(&str, Load); 7] = [
     ("everlock, permits", Load::Permits),
     ("everlock, FIFO", Load::Fifo),
     ("everlock, no releases", Load::NoReleases),
+];
+
+/// The loads that only a proxy has, each with its number of connections.
+const PRESSURES: [(&str, Load, usize); 5] = [
+    ("everlock, few descriptors", Load::FewDescriptors, 2_000),
+    ("everlock, unknown releases", Load::UnknownReleases, 6_000),
+    ("everlock, unknown extensions", Load::UnknownExtensions, 6_000),
+    ("everlock, statuses", Load::Statuses, 6_000),
+    ("everlock, lists", Load::Lists, pressure::LISTERS),
 ];
 
 #[derive(Clone, Deserialize, Serialize)]
@@ -97,12 +112,30 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
             rows.extend(runs.into_iter().map(|(row, _)| row));
         }
     }
+    for (name, load, clients) in PRESSURES {
+        let mut row = Row::of(&count(clients, "connection"), name);
+        if format!("{}: {name}.", row.load).contains(&wanted) {
+            let order = Order {
+                load,
+                clients,
+                urls: Vec::new(),
+                server: None,
+                time: LEASE,
+                has_holders: true,
+            };
+            row.add(figures(&measure(order, true), None));
+            rows.push(row);
+        }
+    }
     vec![Table {
         title: TITLE,
         about: "Each task of the library, or each connection to one proxy, acquires and releases its own name \
                 without a pause, on three nodes. Connections make single attempts, and ignore `Retry-After`. With \
                 *readers*, *permits* (10) and *FIFO*, 50 clients share a name and wait for it. With *no releases*, \
-                each acquire has a new name. The largest loads last 11 s, beside 100 holders with leases of 10 s. \
+                each acquire has a new name. With *few descriptors*, the proxy has `ulimit -n 1024`, and two busy \
+                threads run for each CPU. With *unknown* locks, *statuses* and *lists* (of 1,000 locks), the \
+                connections send only these requests, and the rates are those of eight others. \
+                The largest loads last 11 s, beside 100 holders with leases of 10 s. \
                 These share the tasks' client and thread, or open a new connection for each renewal. \
                 Without load, their validity falls to 6.6 s. Over HTTP, rslock is behind hyper. The rows for \
                 *everlock* alone are medians of three runs, each compared with its own peak. The others are one run.",
@@ -131,6 +164,7 @@ fn measure(mut order: Order, is_http: bool) -> Outcome {
         match order.load {
             _ if !is_http => None,
             Load::Rslock => Some(http_peers::own(Some(nodes.urls())).await),
+            Load::FewDescriptors => Some(pressure::proxy_with_few_descriptors(&nodes).await),
             _ => Some(Server::everlock(&nodes, &[], &[]).await),
         }
     });

@@ -13,7 +13,8 @@ use uuid::Uuid;
 /// A keep-alive connection.
 #[derive(Debug)]
 pub struct Connection {
-    stream: BufReader<TcpStream>,
+    stream: Box<BufReader<TcpStream>>,
+    addr: SocketAddr,
     /// The `Authorization` header line, or an empty string.
     authorization: String,
     /// The last line of a response.
@@ -25,7 +26,12 @@ impl Connection {
     pub async fn open(addr: SocketAddr) -> Self {
         let stream = TcpStream::connect(addr).await.expect("a server listens");
         stream.set_nodelay(true).expect("TCP has the option");
-        Self { stream: BufReader::new(stream), authorization: String::new(), line: String::new() }
+        Self {
+            stream: Box::new(BufReader::new(stream)),
+            addr,
+            authorization: String::new(),
+            line: String::new(),
+        }
     }
 
     /// Sends an API key with every request.
@@ -51,35 +57,49 @@ impl Connection {
         self.exchange(path, body).await.is_ok_and(|it: Outcome| it.acquired || it.released)
     }
 
+    /// If the server has closed the connection, the request fails, and the next one gets a new connection.
     async fn exchange<T: DeserializeOwned>(&mut self, path: &str, body: &str) -> Result<T, String> {
+        match self.try_exchange(path, body).await {
+            Ok(response) => response,
+            Err(error) => {
+                self.stream = Self::open(self.addr).await.stream;
+                Err(format!("no response: {error}"))
+            }
+        }
+    }
+
+    async fn try_exchange<T: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        body: &str,
+    ) -> std::io::Result<Result<T, String>> {
         let (length, authorization) = (body.len(), &self.authorization);
         let request = format!(
             "POST {path} HTTP/1.1\r\nHost: bench\r\nContent-Type: application/json\r\n\
              {authorization}Content-Length: {length}\r\n\r\n{body}"
         );
-        let sent = self.stream.get_mut().write_all(request.as_bytes()).await;
-        sent.expect("a server reads");
-        let status = self.line().await;
+        self.stream.get_mut().write_all(request.as_bytes()).await?;
+        let status = self.line().await?;
         let (failure, mut length) = ((!status.contains(" 200 ")).then(|| status.to_owned()), 0);
-        while let Some((name, value)) = self.line().await.split_once(':') {
+        while let Some((name, value)) = self.line().await?.split_once(':') {
             if name.eq_ignore_ascii_case("content-length") {
                 length = value.trim().parse().expect("a length");
             }
         }
         let mut body = vec![0; length];
-        let read = self.stream.read_exact(&mut body).await;
-        read.expect("the body is complete");
-        match failure {
+        self.stream.read_exact(&mut body).await?;
+        Ok(match failure {
             Some(status) => Err(format!("{status} {}", String::from_utf8_lossy(&body))),
             None => Ok(serde_json::from_slice(&body).expect("the body is JSON")),
-        }
+        })
     }
 
-    async fn line(&mut self) -> &str {
+    async fn line(&mut self) -> std::io::Result<&str> {
         self.line.clear();
-        let read = self.stream.read_line(&mut self.line).await;
-        assert!(read.is_ok_and(|read| read > 0), "no response");
-        &self.line
+        match self.stream.read_line(&mut self.line).await? {
+            0 => Err(std::io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(&self.line),
+        }
     }
 }
 

@@ -11,10 +11,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::holders::Holders;
-use super::{Load, Order, Outcome};
+use super::{Load, Order, Outcome, pressure};
 
 pub(super) const WARM_UP: Duration = Duration::from_secs(1);
 const CLIENTS_OF_A_SHARED_NAME: usize = 50;
+/// The connections that take locks beside a load of other requests.
+const BYSTANDERS: usize = 8;
 
 static GRANTED: AtomicU64 = AtomicU64::new(0);
 static FAILED: AtomicU64 = AtomicU64::new(0);
@@ -25,13 +27,37 @@ fn count(has_worked: bool) {
 
 pub(super) async fn run(order: &Order) -> Outcome {
     let (load, mut clients) = (order.load, JoinSet::new());
+    if let (Load::Lists, Some(addr)) = (load, order.server) {
+        pressure::hold_locks_to_list(addr).await;
+    }
     let holders = Holders::new(if order.has_holders { 100 } else { 0 });
     let is_shared = matches!(load, Load::Readers | Load::Permits | Load::Fifo);
     let names = order.clients / if is_shared { CLIENTS_OF_A_SHARED_NAME } else { 1 };
     let names = (0..order.clients).map(|number| (number, format!("crowd:{}", number % names)));
     if let Some(addr) = order.server {
         holders.over_http(addr);
-        clients.extend(names.map(|(number, name)| over_http(addr, load, number, name)));
+        let others = match load {
+            Load::UnknownReleases => Some(("/lock/release", r#""uuid":"u","key":"NAME""#)),
+            Load::UnknownExtensions => {
+                Some(("/lock/extend", r#""uuid":"u","lease":10000,"key":"NAME""#))
+            }
+            Load::Statuses => Some(("/lock/status", r#""key":"NAME""#)),
+            Load::Lists => Some(("/lock/list", r#""prefix":"listed:""#)),
+            _ => None,
+        };
+        let lockers = names.clone().take(others.map_or(order.clients, |_| BYSTANDERS));
+        clients.extend(lockers.map(|(number, name)| over_http(addr, load, number, name)));
+        if let Some((path, fields)) = others {
+            let body = move |name: &str, turn| {
+                format!("{{{}}}", fields.replace("NAME", &format!("{name}:{turn}")))
+            };
+            clients.extend(
+                names.map(|(_, name)| pressure::repeat(addr, path, move |turn| body(&name, turn))),
+            );
+        }
+        if load == Load::FewDescriptors {
+            pressure::occupy_cpus();
+        }
     } else if load == Load::Rslock {
         let manager = LockManager::new(order.urls.clone());
         holders.with_rslock(&manager).await;
