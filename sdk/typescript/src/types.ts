@@ -266,6 +266,8 @@ export type ExtendResponse = Extended | NotExtended;
 export interface Released {
   released: true;
   message: null;
+  /** True if the request has `minHold`, but the nodes had lost the lock with their data. The job can then run again. */
+  minHoldLost?: boolean;
 }
 
 /** The lock was not released. */
