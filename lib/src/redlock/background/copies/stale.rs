@@ -22,13 +22,20 @@ use crate::redlock::Inner;
 
 /// Clients that are next to the nodes estimate their time less exactly than a round trip.
 const LEAST_LEAD: Duration = Duration::from_millis(1);
+/// A new holder waits at most this long for the last release, since another fault could cost its lock meanwhile.
+const LONGEST_WAIT: Duration = Duration::from_millis(50);
 
 impl Inner {
     /// Deletes the stale values on the `blocked` nodes.
     pub(super) async fn delete_stale(self: &Arc<Self>, lock: &HeldLock, blocked: &[usize]) {
         if !(blocked.is_empty() || self.has_format_2()) {
             // A release that is under way would be denied if it found its values gone before it counts as slow.
-            let rest = slow_after(self.settings.node_timeout).saturating_sub(FIRST_PAUSE);
+            let slow = slow_after(self.settings.node_timeout).min(LONGEST_WAIT);
+            let rest = if slow > FIRST_PAUSE {
+                slow.saturating_sub(self.age(lock.since).max(FIRST_PAUSE))
+            } else {
+                Duration::ZERO
+            };
             if !rest.is_zero() {
                 tokio::time::sleep(rest).await;
             }
