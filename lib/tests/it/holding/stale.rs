@@ -327,11 +327,21 @@ async fn a_holder_without_a_quorum_deletes_only_the_attempts_that_it_has_overtak
     cluster[0].command(&["ZADD", "everlock~tokens", "9000000000000000", ahead]);
     // A cutoff fails on this node, but the acquire and the inspections don't.
     cluster[2].command(&["ACL", "SETUSER", "default", "-evalsha"]);
-    let grant = client.acquire("attempt", once()).await.unwrap();
+    // If its reply is late, the round is undone and repeated, and both need scripts.
+    let acquire = async |name: &str| {
+        for _ in 0..5 {
+            if let Ok(grant) = client.acquire(name, once()).await {
+                return grant;
+            }
+            cluster[2].command(&["DEL", name]);
+        }
+        panic!("no first round has acquired {name}");
+    };
+    let grant = acquire("attempt").await;
     assert!(is_on(&cluster, &grant, &[0]).await);
     let mut grants = Vec::new();
     for (name, value) in [("ahead", attempt), ("held", held)] {
-        grants.push(client.acquire(name, once()).await.unwrap());
+        grants.push(acquire(name).await);
         cut_off_twice(&cluster[1], name).await;
         assert_eq!(cluster[0].get(name).as_deref(), Some(value));
     }
