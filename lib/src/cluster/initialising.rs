@@ -229,11 +229,11 @@ impl Cluster {
         if nodes.is_empty() { Ok(()) } else { Err(ConfigError::UnfitNodes { need, nodes }) }
     }
 
-    /// Whether the only server may look new because it is a cache. Its operator could not know that.
+    /// Whether the only server may look new because it is a cache. Its operator could not know that, and a restart or
+    /// `CONFIG RESETSTAT` hides the evictions.
     async fn may_have_evicted_marker(&self, markers: &[Option<Marked>]) -> bool {
         let mut statistics = markers.iter().flatten().filter_map(|marked| marked.run.statistics);
-        statistics.any(|it| !it.is_allowed && it.counters.evicted_keys > 0)
-            && self.cache_policy().await.is_some()
+        statistics.any(|it| !it.is_allowed) && self.cache_policy().await.is_some()
     }
 
     /// Activates the nodes that still have these nonces. Returns the changes that can be repeated for that.

@@ -64,7 +64,12 @@ impl Single {
             deposed,
             addresses,
         };
-        single.operator(single.primary()).init_with(init_options(plan.max_lease)).await.unwrap();
+        let operator = single.operator(single.primary());
+        operator.init_with(init_options(plan.max_lease)).await.unwrap();
+        if plan.setup().policy.starts_with("allkeys") {
+            // A cache begins with the pause.
+            operator.resume().await.unwrap();
+        }
         single
     }
 

@@ -56,6 +56,7 @@ async fn job(url: &str, name: usize, last: &Cell<Option<Grant>>) -> Option<Fenci
 async fn fifty_jobs_meet_pressure_and_room_in_turn(policy: &str) {
     let server = cache(policy);
     let url = initialised(&server.url(), "4s").await;
+    succeeds(&format!("cluster resume --node {url}")).await;
     let (holders, newest): ([Cell<_>; 10], Cell<Option<FencingToken>>) = Default::default();
     let machines = join_all((0..50).map(async |number| {
         loop {
@@ -97,6 +98,7 @@ async fn each_command_says_what_a_cache_can_not_keep() {
             &succeeds(&format!("cluster {command} --node {url}")).await,
             "may lose holders, revocations",
         );
+        succeeds(&format!("cluster resume --node {url}")).await;
     }
     succeeds(&format!("lock k --node {url} -- true")).await;
     succeeds(&format!("lock k --node {plain}?init=test&prefix=test: -- true")).await;
@@ -122,5 +124,6 @@ async fn each_command_says_what_a_cache_can_not_keep() {
             "has evicted",
         );
     }
+    server.command(&["CONFIG", "RESETSTAT"]);
     assert_says(&succeeds(&format!("cluster init --node {url}")).await, "may have lost grants");
 }
