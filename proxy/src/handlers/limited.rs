@@ -4,8 +4,9 @@
 
 use std::time::Duration;
 
-use everlock::{Error, Presence, Report};
-use tokio::sync::OwnedSemaphorePermit;
+use everlock::{Error, LockRef, Presence, Redlock, Report};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::linked;
 use crate::api::{Config, Held};
@@ -86,6 +87,29 @@ pub(super) fn extended(app: &App, caller: &Caller, held: &Held, time: Duration) 
     app.storage.add(caller, &all, app.redlock.now(), time);
 }
 
+/// A release that waits for a look at the nodes. If its client disconnects, both go on in the background.
+struct Unsent<'a>(&'a Redlock, Vec<LockRef>);
+
+impl Drop for Unsent<'_> {
+    fn drop(&mut self) {
+        /// The limit on connections does not bound these tasks.
+        static ROOM: Semaphore = Semaphore::const_new(10_000);
+        for lock in self.1.drain(..) {
+            let (Ok(room), Ok(runtime)) = (ROOM.try_acquire(), Handle::try_current()) else {
+                return;
+            };
+            let redlock = self.0.clone();
+            runtime.spawn(async move {
+                if redlock.presence(&lock, true).await == Presence::Owned {
+                    // After a failure, the library repeats it.
+                    let _ = redlock.release(lock).await;
+                }
+                drop(room);
+            });
+        }
+    }
+}
+
 /// Releases a lock, unless that would only store more than the identity may.
 ///
 /// A release that finds nothing leaves records, which stop an acquire that it has overtaken. After many of these, the
@@ -100,12 +124,19 @@ pub(super) async fn release(
         keys(&held.key, &held.also).map(|key| Stored::Release { key, owner }).collect();
     let may_record = app.identity_limits.request(caller, true);
     let may_record = may_record.and_then(|()| app.storage.may_record(caller, &records, now));
+    let mut unsent = Unsent(&app.redlock, Vec::new());
+    if !matches!(may_record, Ok(true)) {
+        unsent.1 = Box::pin(linked::locks(app, caller, held)).await;
+    }
     if matches!(may_record, Ok(false))
         && Box::pin(linked::presence(app, caller, held, true)).await == Presence::Unused
     {
+        unsent.1.clear();
         return Ok(Err(Error::NotHeld { report: Report::default() }));
     }
-    let _turn = if_held(app, caller, held, may_record.err()).await?;
+    let turn = if_held(app, caller, held, may_record.err()).await;
+    unsent.1.clear();
+    let _turn = turn?;
     let released = linked::release(app, caller, held).await;
     match &released {
         Ok(_) if held.permits.is_some() => {

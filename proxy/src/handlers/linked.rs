@@ -21,7 +21,7 @@ use everlock::{
     AcquireOptions, Error, Extension, Grant, LockRef, LockStatus, Presence, Receipt, Released,
     Step, Tentative,
 };
-use futures_util::future::{Either, TryFutureExt as _};
+use futures_util::future::{Either, TryFutureExt as _, join_all};
 
 use crate::api::{Config, Held, receipt};
 use crate::app::App;
@@ -292,6 +292,19 @@ async fn release_both(customer: Names<'_>, user: Names<'_>, held: &Held) -> Resu
     Ok((released, rest))
 }
 
+/// A lock under each name that it has.
+pub(super) async fn locks(app: &App, caller: &Caller, held: &Held) -> Vec<LockRef> {
+    let own = Names::of_held(app, &caller.identity, held);
+    let Namespaces::Two { customer, user } = app.authenticator.namespaces(caller).await else {
+        return vec![own.lock(held, held.step.as_ref())];
+    };
+    let [first, second] = own.split(held.step.as_ref());
+    vec![
+        own.under(&customer).lock(held, first.as_ref()),
+        own.under(&user).lock(held, second.as_ref()),
+    ]
+}
+
 /// What the nodes have of a lock, under any of its names.
 pub(super) async fn presence(
     app: &App,
@@ -299,19 +312,12 @@ pub(super) async fn presence(
     held: &Held,
     is_thorough: bool,
 ) -> Presence {
-    let own = Names::of_held(app, &caller.identity, held);
-    let Namespaces::Two { customer, user } = app.authenticator.namespaces(caller).await else {
-        return app.redlock.presence(&own.lock(held, held.step.as_ref()), is_thorough).await;
-    };
-    let [first, second] = own.split(held.step.as_ref());
-    let first = own.under(&customer).lock(held, first.as_ref());
-    let second = own.under(&user).lock(held, second.as_ref());
-    let look = |lock| app.redlock.presence(lock, is_thorough);
-    match tokio::join!(look(&first), look(&second)) {
-        (Presence::Owned, _) | (_, Presence::Owned) => Presence::Owned,
-        (Presence::Unused, Presence::Unused) => Presence::Unused,
-        _ => Presence::Other,
-    }
+    let locks = locks(app, caller, held).await;
+    let found = join_all(locks.iter().map(|lock| app.redlock.presence(lock, is_thorough))).await;
+    [Presence::Owned, Presence::Other]
+        .into_iter()
+        .find(|it| found.contains(it))
+        .unwrap_or(Presence::Unused)
 }
 
 /// The state of a lock: that of the customer's name, unless only the user's name is held.

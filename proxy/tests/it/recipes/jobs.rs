@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use everlock_testkit::{Door, FaultProxy, RedisServer, eventually};
+use everlock_testkit::{Door, FaultProxy, Flow, RedisServer, eventually};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::sleep;
@@ -155,4 +155,28 @@ async fn holders_of_an_identity_that_is_over_its_limit_reclaim_their_locks() {
     assert!(
         eventually(SOON, async || client.extend("unknown", "u", 1_000).await.status == 429).await
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn releases_over_a_limit_take_effect_although_their_clients_disconnect() {
+    let server = RedisServer::start();
+    let link = FaultProxy::in_front_of(&server).await;
+    let urls = [initialised(&link.url(), "300s").await];
+    let limited = Proxy::over_urls(&urls, &["--identity-rate", "1", "--node-timeout", "20s"])
+        .await
+        .ready()
+        .await;
+    let free = Proxy::over_urls(&urls, &[]).await.ready().await;
+    let (keys, client) = (["a", "b", "c", "d", "e"], limited.client());
+    for key in keys {
+        let body = json!({"key": key, "uuid": "u", "lease": 300_000});
+        assert_eq!(free.client().acquire(body).await.status, 200);
+    }
+    link.replies(Flow::Stall);
+    let releases = futures_util::future::join_all(keys.map(|key| client.release(key, "u")));
+    assert!(tokio::time::timeout(Duration::from_secs(1), releases).await.is_err());
+    sleep(Duration::from_millis(300)).await;
+    link.replies(Flow::Pass);
+    let is_free = |key| server.command(&["EXISTS", &format!("Evermind:anonymous:{key}")]) == "0";
+    assert!(eventually(SOON, async || keys.into_iter().all(is_free)).await);
 }
