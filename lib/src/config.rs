@@ -31,6 +31,7 @@ use crate::core::quorum::adoption::Adoption;
 use crate::core::shared::{Access, MOST_PERMITS};
 pub use crate::core::stored::minimum::MAX_MIN_HOLD;
 use crate::core::validity::Drift;
+use crate::core::waiting::persistence::Outlasts;
 use crate::core::waiting::schedule::SHORTEST_DELAY;
 use crate::error::ConfigError;
 
@@ -183,7 +184,12 @@ pub struct AcquireOptions {
     /// Counts the attempts while they are made, for callers that may drop the future.
     #[setters(rename = "count_attempts")]
     pub(crate) counter: Option<AttemptCounter>,
-    /// With `fifo`: the waiter's place from an earlier request, or for a later one.
+    #[setters(skip)]
+    pub(crate) outlasts: Outlasts,
+    /// Whether the caller has asked for one attempt. The parts of its request may have other plans.
+    #[setters(skip)]
+    pub(crate) is_single_try: bool,
+    /// The waiter's place from an earlier request, or for a later one.
     #[setters(skip)]
     pub(crate) place: Option<QueuePlace>,
     /// The caller's retries, if the request waits without a limit on them.
@@ -220,6 +226,8 @@ impl Default for AcquireOptions {
             adoption: Adoption::IfNeeded,
             access: None,
             counter: None,
+            outlasts: Outlasts::Outages,
+            is_single_try: false,
             place: None,
             reported_retries: None,
             has_waited: None,
@@ -240,6 +248,27 @@ impl AcquireOptions {
         Self { fifo: true, place: Some(place), ..self }
     }
 
+    /// The same with `fifo`. Without it, the place keeps the waiter's precedence over later readers and permits.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_place(self, place: QueuePlace) -> Self {
+        Self { place: Some(place), ..self }
+    }
+
+    /// Leaves it to the caller to go on after an outage. This is not part of the stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn repeated_by_caller(self) -> Self {
+        Self { outlasts: Outlasts::Nothing, ..self }
+    }
+
+    /// Lets the request outlast a full queue and a broken connection. This is not part of the stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn like_handle(self) -> Self {
+        Self { outlasts: Outlasts::Everything, ..self }
+    }
+
     /// The lease to request.
     pub(crate) fn lease_time(&self) -> Duration {
         self.lease.unwrap_or(DEFAULT_LEASE)
@@ -247,7 +276,12 @@ impl AcquireOptions {
 
     /// The default options for another lock of the same request.
     pub(crate) fn of_part(&self) -> Self {
-        Self { has_waited: self.has_waited.clone(), holds_part: true, ..Self::default() }
+        Self {
+            has_waited: self.has_waited.clone(),
+            holds_part: true,
+            outlasts: self.outlasts,
+            ..Self::default()
+        }
     }
 
     /// Waits for the lock for this time, with any number of retries.
@@ -296,6 +330,7 @@ impl AcquireOptions {
         self.delay = self.delay.max(SHORTEST_DELAY);
         ConfigError::check("jitter", self.jitter, Duration::ZERO..=MAX_DELAY)?;
         ConfigError::check_number("retries", self.retries.unwrap_or(0), 0..=MAX_RETRIES)?;
+        self.is_single_try = self.most_retries() == 0;
         self.check_kind()?;
         self.check_min_validity(lease)?;
         Ok(self)
@@ -337,6 +372,8 @@ pub(crate) struct Settings {
     pub(crate) drift: Drift,
     /// How long an acquire goes on without a quorum of nodes before it fails.
     pub(crate) patience: Duration,
+    /// The same if the user has set it.
+    pub(crate) given_patience: Option<Duration>,
     /// A maximum lease below that of the cluster; `None` for the cluster's.
     pub(crate) max_lease: Option<Duration>,
     pub(crate) allow_eviction: bool,

@@ -58,6 +58,7 @@ use crate::core::op::Op;
 use crate::core::quorum::replies::Replies;
 use crate::core::token::TokenClock;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
+use crate::core::waiting::persistence::Rests;
 use crate::entropy::Entropy;
 use crate::environment::Environment;
 use crate::error::Error;
@@ -96,6 +97,7 @@ pub(crate) struct Inner {
     first_quorum: FirstQuorum,
     freed_slots: FreedSlots,
     pace: Pace,
+    rests: Mutex<Rests>,
     /// Bounds the attempts to acquire locks.
     attempts: Arc<Gate>,
     /// Bounds the renewals of tickets and marks. They would expire in the line of the attempts.

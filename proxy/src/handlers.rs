@@ -280,7 +280,8 @@ fn failed(config: Config, attempts: u32, problem: &Problem, position: Option<u32
     let body = AcquireResponse {
         // The first attempt may have been dropped before it was counted.
         lock_acquisition_attempts: Some(attempts.max(1)),
-        place: config.place.as_ref().and_then(QueuePlace::text),
+        place: config.place.as_ref().filter(|_| config.fifo).and_then(QueuePlace::text),
+        precedence: config.place.as_ref().filter(|_| !config.fifo).and_then(QueuePlace::text),
         config: Some(config),
         code: Some(problem.code),
         message: Some(problem.message.clone()),

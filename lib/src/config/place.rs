@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use crate::core::op::Turn;
 use crate::core::token::FencingToken;
 
-/// The ticket of a waiter, from one request to the next. Clones share it. This is not part of the stable interface.
+/// The ticket or the priority of a waiter, from one request to the next. Clones share it. This is not part of the stable
+/// interface.
 #[derive(Clone, Debug, Default)]
 pub struct QueuePlace(Arc<Mutex<State>>);
 
@@ -18,7 +19,7 @@ impl RefUnwindSafe for QueuePlace {}
 
 #[derive(Debug, Default)]
 struct State {
-    /// A ticket that a quorum has accepted.
+    /// A ticket that a quorum has accepted. Without FIFO, the priority and the id of the first request.
     turn: Option<Turn>,
     /// Whether another request will follow if the wait ends.
     continues: bool,
@@ -45,6 +46,16 @@ impl QueuePlace {
 
     pub(crate) fn turn(&self) -> Option<Turn> {
         self.0.lock().turn
+    }
+
+    pub(crate) fn continues(&self) -> bool {
+        self.0.lock().continues
+    }
+
+    /// The priority of a waiter without a ticket. Its first request decides.
+    pub(crate) fn priority_or(&self, priority: u64, request: u64) -> u64 {
+        let first = Turn { request, ticket: FencingToken::new(priority.max(1)), accepted: true };
+        self.0.lock().turn.get_or_insert(first).ticket.as_u64()
     }
 
     pub(crate) fn accept(&self, turn: Turn) {

@@ -91,7 +91,7 @@ impl RedlockBackend {
         let is_ours = |holder: &str| note(holder) == Some(self.options.owner());
         for round in 1..=MAX_ROUNDS {
             let options = AcquireOptions::new().retries(0).owner(id.clone());
-            let options = options.lease(self.options.ttl());
+            let options = options.lease(self.options.ttl()).repeated_by_caller();
             match self.redlock.acquire(&resource, options).await {
                 Ok(grant) => {
                     return Ok(AcquireResult::Won(Won {

@@ -9,6 +9,7 @@
 //! result, `Place` leaves the queue, `Acquired` undoes a lock that was not taken, and `Ticket` leaves the
 //! nodes' queues. An attempt that the queue has begun for the request ends first, and is undone if it was won.
 
+mod persisting;
 pub(crate) mod several;
 
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use super::attempt::Acquired;
 use super::attempt::round::Round;
 use super::attempt::ticket::Ticket;
 use super::request::Request;
-use super::waiting::wait;
+use super::waiting::{EarlierMark, wait};
 use super::{Grant, Inner, Redlock, Tentative};
 use crate::clock::Moment;
 use crate::config::{AcquireOptions, AttemptCounter};
@@ -94,13 +95,24 @@ impl Redlock {
     }
 
     async fn run_request(&self, request: Arc<Request>) -> Result<Acquired, Error> {
+        let _mark = EarlierMark::of(&request);
+        let persisting = match self.follow_plan(&request).await {
+            Err(error) if request.obstacle(&error).is_some() => {
+                Box::pin(self.persist(&request, error))
+            }
+            decided => return decided,
+        };
+        persisting.await
+    }
+
+    async fn follow_plan(&self, request: &Arc<Request>) -> Result<Acquired, Error> {
         let group = &request.inner;
         let (options, waiting) = (&request.options, &group.waiting);
         let mut ticket = None;
         if !group.knows_time() {
             Box::pin(request.await_time()).await?;
         }
-        let pause = waiting.pause(&request);
+        let pause = waiting.pause(request);
         if options.most_retries() > 0 && !pause.is_zero() {
             request.report_waiting();
             tokio::time::sleep(pause.min(self.inner.remaining(request.end()))).await;
@@ -124,12 +136,12 @@ impl Redlock {
                     },
                 };
                 if options.fifo && ticket.is_none() {
-                    ticket = Some(Ticket::new(&request));
+                    ticket = Some(Ticket::new(request));
                 }
                 let started = group.clock.now();
                 // A request that waits does not need the memory of an attempt.
                 let attempt = Box::pin(request.run_attempt(
-                    Round::send(&request, None, ticket.as_ref()),
+                    Round::send(request, None, ticket.as_ref()),
                     pass,
                     || false,
                 ));
@@ -137,7 +149,7 @@ impl Redlock {
                 if let Some(turn) = turn {
                     group.pace.end(turn, group.clock.now().saturating_since(started));
                 }
-                waiting.tried(&request, acquired.is_some());
+                waiting.tried(request, acquired.is_some());
                 if let Some(acquired) = acquired {
                     return Ok(acquired);
                 }
@@ -160,7 +172,7 @@ impl Redlock {
                 }
             }
             request.report_waiting();
-            if let Some(result) = wait(&request, ticket.as_ref()).await {
+            if let Some(result) = wait(request, ticket.as_ref()).await {
                 return result;
             }
             must_try = options.fifo || !waiting.has_waiters(&request.key);

@@ -41,8 +41,10 @@ pub struct RedlockBuilder {
     node_timeout: Duration,
     /// The fraction of each lease that is reserved for clock drift: 0 to 0.5.
     drift_factor: f64,
-    /// How long an acquire request retries without a quorum before it fails. With `?init=` in the URL, the default is
-    /// longer by the server's pause. If it is set, `connect` also waits that long while an address leads to a replica.
+    /// How long an acquire request retries without a quorum before it fails, within its wait. By default for a second,
+    /// or for one pause of nodes that have lost data. With `?init=` in the URL, the default is the sum of both.
+    ///
+    /// If it is set, a single try also retries for that long, and `connect` waits while an address leads to a replica.
     patience: Option<Duration>,
     /// A maximum lease for this client, below that of the cluster.
     max_lease: Option<Duration>,

@@ -42,6 +42,7 @@ pub(super) struct Request {
     pub(super) key: Resource,
     pub(super) owner: OwnerId,
     pub(super) options: AcquireOptions,
+    pub(super) began: Moment,
     /// A random number.
     pub(super) id: u64,
     /// The number of its last round, if a node's highest token has put that ahead of the clock.
@@ -55,6 +56,8 @@ pub(super) struct Request {
     pub(super) is_revoked: AtomicBool,
     /// Whether an attempt has got no turn on the nodes in time.
     pub(super) has_missed_turn: AtomicBool,
+    /// Whether it has ended, and leaves its mark to the next request of its waiter.
+    pub(super) leaves_mark: AtomicBool,
     /// Notified when the request may have the lock, or has left the queue.
     pub(super) changed: Notify,
     /// Its place among the waiters, unless it has a ticket.
@@ -79,6 +82,7 @@ impl Request {
     ) -> Arc<Self> {
         options.has_waited.get_or_insert_default();
         let now = inner.clock.now();
+        inner.rests.lock().note_request(now);
         let plan = Plan {
             retries: options.most_retries(),
             delay: options.delay,
@@ -89,6 +93,7 @@ impl Request {
             inner: Arc::clone(inner),
             name,
             key,
+            began: now,
             owner: inner.owner_id(&options),
             id: options.renews.unwrap_or_else(|| inner.entropy.bits()),
             last_number: AtomicU64::new(0),
@@ -108,6 +113,7 @@ impl Request {
             }),
             is_revoked: AtomicBool::new(false),
             has_missed_turn: AtomicBool::new(false),
+            leaves_mark: AtomicBool::new(false),
             changed: Notify::new(),
             priority: OnceLock::new(),
             limit_for_others: OnceLock::new(),
@@ -195,6 +201,9 @@ impl Request {
             Failure::Contended { free_in, .. } => {
                 if let Some(place) = &self.options.place {
                     place.time_out();
+                    // A request for several locks tries each once, and then waits.
+                    let goes_on = self.tries_once() && !self.options.is_single_try;
+                    self.leaves_mark.store(place.continues() || goes_on, Ordering::Relaxed);
                 }
                 let age = inner.clock.now().saturating_since(at);
                 let retry_after = free_in.map(|left| left.saturating_sub(age));

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+pub(super) use self::mark::EarlierMark;
 use self::mark::Mark;
 pub(super) use self::queue::AfterRelease;
 use self::queue::{Action, Event, WaitQueue};

@@ -49,7 +49,7 @@ impl Handle {
             redlock: redlock.clone(),
             name: name.try_into().map_err(Into::into),
             also: Vec::new(),
-            options: AcquireOptions::new().wait(Duration::MAX),
+            options: AcquireOptions::new().wait(Duration::MAX).like_handle(),
         }
     }
 

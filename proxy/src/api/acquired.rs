@@ -90,6 +90,10 @@ pub(crate) struct AcquireResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) place: Option<String>,
+    /// With `keepPrecedence`, if the request has waited: send it with the next request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) precedence: Option<String>,
 }
 
 impl AcquireResponse {

@@ -26,6 +26,7 @@ const ATTEMPTS_TIME: Duration = Duration::from_secs(5);
 /// The defaults of Evermind's documentation.
 const RETRY_ATTEMPTS: u64 = 10;
 const RETRY_DELAY: u64 = 500;
+const MAX_PRECEDENCE_BYTES: usize = 64;
 
 /// A request to acquire a lock.
 #[derive(Deserialize, ToSchema)]
@@ -102,6 +103,13 @@ pub(crate) struct AcquireRequest {
     /// With `fifo`: wait in this `place` of an earlier response for the same key.
     #[schema(min_length = 32, max_length = 32)]
     place: Option<String>,
+    /// Without `fifo`: if the wait ends, keep later readers and permits out for up to three seconds, and return a
+    /// `precedence` for the next request.
+    #[schema(default = false)]
+    keep_precedence: Option<bool>,
+    /// Without `fifo`: continue the wait that has returned this `precedence`. Any other text begins a new one.
+    #[schema(min_length = 1, max_length = 64)]
+    precedence: Option<String>,
     /// With `upgrade` or `downgrade`: `step` in the last response to an acquire or an extension. With it, a late
     /// request can't convert a later acquisition of the uuid.
     #[schema(pattern = r"^[0-9]{1,16}(\.[0-9]{1,16})*$")]
@@ -158,11 +166,12 @@ impl AcquireRequest {
         let take = integer("take", self.take, 1..=MAX_PERMITS.into())?;
         let is_reader = self.shared == Some(true) || upgradable || downgrade;
         let place = check_place(self.fifo, self.keep_place, self.place.as_deref())?;
+        let precedence = check_precedence(self.keep_precedence, self.precedence.as_deref())?;
         let mut config = Config {
             min_hold: None,
             step: check_step(self.step.as_deref(), self.acquired, self.extended)?
                 .filter(|_| upgrade || downgrade),
-            place: place.clone(),
+            place: if self.fifo == Some(true) { place } else { precedence },
             take: take.and_then(|take| take.try_into().ok()),
             is_reader,
             is_downgrade: downgrade,
@@ -190,6 +199,7 @@ impl AcquireRequest {
             .jitter(Duration::from_millis(config.retry_jitter))
             .wait(wait.map_or(max_wait + ATTEMPTS_TIME, Duration::from_millis))
             .owner(owner)
+            .repeated_by_caller()
             .fifo(config.fifo);
         if let Some(permits) = config.permits {
             options = options.permits(permits);
@@ -209,8 +219,8 @@ impl AcquireRequest {
         if let Some(min_hold) = config.min_hold {
             options = options.kept_by_nodes(Duration::from_millis(min_hold));
         }
-        if let Some(place) = place {
-            options = options.in_place(place);
+        if let Some(place) = config.place.clone() {
+            options = options.with_place(place);
         }
         if let Some(retries) = config.retry_attempts {
             options = options.retries(u32::try_from(retries).unwrap_or(MAX_RETRIES));
@@ -235,6 +245,20 @@ fn check_place(
     let invalid =
         || Problem::invalid("place is not valid: it takes the place of an earlier response");
     QueuePlace::new(text, keeps).map(Some).ok_or_else(invalid)
+}
+
+/// The same without `fifo`. It has fields of its own, since proxies of earlier releases refuse a place without `fifo`.
+fn check_precedence(
+    keeps: Option<bool>,
+    text: Option<&str>,
+) -> Result<Option<QueuePlace>, Problem> {
+    let keeps = keeps.unwrap_or(false);
+    match text {
+        Some(text) => check_length("precedence", text, MAX_PRECEDENCE_BYTES)?,
+        None if !keeps => return Ok(None),
+        None => {}
+    }
+    Ok(QueuePlace::new(text, keeps).or_else(|| QueuePlace::new(None, keeps)))
 }
 
 /// The options that the acquire used.

@@ -64,6 +64,8 @@ pub(super) struct Options {
     pub(super) lease: Duration,
     /// Whether a shorter lease will do if this one is not allowed.
     pub(super) is_default_lease: bool,
+    /// Whether this process relies on the validity of the grant.
+    pub(super) needs_validity: bool,
     pub(super) min_hold: Duration,
     /// How long to wait while another owner holds the lock.
     pub(super) wait: Duration,
@@ -206,7 +208,8 @@ impl LockClient {
                     self.abandon().await;
                 }
                 let failure = messages::of_conversion(failure, options.retry.conversion);
-                return Err(messages::with_flags(failure).with(ATTEMPTS, attempts));
+                let failure = messages::with_key(messages::with_flags(failure), &lock.key);
+                return Err(failure.with(ATTEMPTS, attempts));
             }
             if is_outage && !was_outage {
                 print_stderr(&format!("{failure}; still waiting (--patience limits this)"));

@@ -111,6 +111,7 @@ impl LockArgs {
         let no_wait = self.if_held.map(|_| Duration::ZERO);
         let mut options = Options {
             lease,
+            needs_validity: true,
             is_default_lease: self.lease.is_none(),
             min_hold,
             wait: self.wait.or(no_wait).unwrap_or(Duration::MAX),
@@ -165,23 +166,25 @@ impl LockArgs {
         } else {
             client.finish(acquired.min_hold).await
         };
-        let status = ended?;
+        let (status, key) = (ended?, &client.lock.key);
         match released {
             Err(failure) if !failure.is_not_held() && must_stay => {
-                print_stderr(&format!("warning: the minimum hold may be lost: {failure}"));
+                print_stderr(&format!(
+                    "warning: the minimum hold may be lost: {failure} (key {key:?})"
+                ));
             }
             Err(failure) if !failure.is_not_held() => {
                 let lease = shown(acquired.lease.max(min_hold));
                 print_stderr(&format!(
-                    "the lock could not be released, and ends within {lease}: {failure}"
+                    "the lock could not be released, and ends within {lease}: {failure} (key {key:?})"
                 ));
             }
             _ if keeps_minimum
                 && (released.is_err() || client.lock.owner.has_lost_minimum.get()) =>
             {
-                print_stderr(
-                    &"warning: the minimum hold is lost, since the nodes no longer have the lock: the job can run again",
-                );
+                print_stderr(&format!(
+                    "warning: the minimum hold is lost, since the nodes no longer have the lock: the job {key:?} can run again"
+                ));
             }
             _ => {}
         }

@@ -1,12 +1,14 @@
 /** Acquires a lock for `lock` and `withLock`, with enough validity to begin the work. */
 
-import { type EverlockError, InvalidRequestError, UnavailableError } from "./errors.js";
+import { elapsedSince, now } from "./clock.js";
+import { ContendedError, type EverlockError, InvalidRequestError, NotHeldError, RateLimitedError, UnavailableError } from "./errors.js";
 import { Hold } from "./hold.js";
 import { isGiven } from "./names.js";
 import type { Operations } from "./operations.js";
 import type { Reply } from "./transport.js";
 import type { Acquired, LockOptions } from "./types.js";
 import { remaining, validityOf } from "./validity.js";
+import { longestWaitOf } from "./waiting.js";
 
 /** The server's default for `lease`, in milliseconds. */
 const DEFAULT_LEASE = 10_000;
@@ -18,12 +20,13 @@ export async function acquireHold(
   uuid: string,
   onReleaseFailure: ((error: EverlockError) => void) | undefined,
 ): Promise<Hold> {
+  const started = now();
   const first = await operations.acquire(options, uuid);
   const { renew = true, minHold = 0 } = options;
   // Renewals need not cover `minHold` again.
   const lease = Math.min(first.body.config.lease, options.lease ?? DEFAULT_LEASE);
   try {
-    const fresh = await refreshed(operations, options, first);
+    const fresh = await valid(operations, options, first, () => Math.floor(longestWaitOf(options) - elapsedSince(started)));
     const granted = renew ? fresh : await coveringMinimum(operations, options, fresh);
     return new Hold(operations, granted, { renew, lease, minHold, maxHold: options.maxHold ?? Infinity, onReleaseFailure });
   } catch (error) {
@@ -32,6 +35,31 @@ export async function acquireHold(
     }
     throw error;
   }
+}
+
+/** If a grant has expired on its way, or can't be renewed, the rest of the wait goes on. */
+async function valid(
+  operations: Operations,
+  options: LockOptions,
+  first: Reply<Acquired>,
+  left: () => number,
+): Promise<Reply<Acquired>> {
+  const { lease, uuid } = first.body.config;
+  let granted: Reply<Acquired>;
+  try {
+    granted = await refreshed(operations, options, first);
+  } catch (error) {
+    const wait = left();
+    if (wait <= 0 || ![ContendedError, NotHeldError, UnavailableError, RateLimitedError].some((kind) => error instanceof kind)) {
+      throw error;
+    }
+    return valid(operations, options, await operations.acquire({ ...options, wait }, uuid), left);
+  }
+  if (remaining(validityOf(granted, lease)) === 0) {
+    const key = JSON.stringify(String(options.key));
+    throw new UnavailableError("unavailable", `the response took longer than the lease: choose a longer one (key ${key})`);
+  }
+  return granted;
 }
 
 /** Renews the lease if the response was slow, or did not say how long the server waited. */
@@ -43,12 +71,7 @@ async function refreshed(operations: Operations, options: LockOptions, first: Re
   // A second acquire with the same uuid renews the lease. With permits, it would wait behind other clients.
   const again = { ...options, uuid, lease, wait: undefined, retryAttempts: 0 };
   const isAlone = first.body.permit === undefined;
-  const granted = await (isAlone ? operations.acquire(again, uuid) : operations.prolong(first, lease, options.signal));
-  if (remaining(validityOf(granted, lease)) === 0) {
-    const key = JSON.stringify(String(options.key));
-    throw new UnavailableError("unavailable", `the response took longer than the lease: choose a longer one (key ${key})`);
-  }
-  return granted;
+  return isAlone ? operations.acquire(again, uuid) : operations.prolong(first, lease, options.signal);
 }
 
 /** Makes a lock that is not renewed valid for its `minHold`, unless that is longer than the maximum lease. */

@@ -87,8 +87,8 @@ export class Everlock {
     }
     const endpoints = new Endpoints(options.endpoint);
     const target = { endpoints, fetch: fetcher(options.fetch), headers: headers(options) };
-    this.#operations = new Operations(target, policy, timeoutMs, prefixOf(options));
-    this.#onReleaseFailure = options.onReleaseFailure;
+    this.#operations = new Operations(target, policy, timeoutMs, prefixOf(options), this.#warnings);
+    this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }: EverlockError): void => this.#warnings.report(message));
   }
 
   /**

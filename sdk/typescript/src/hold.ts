@@ -13,8 +13,9 @@
 
 import { elapsedSince, timer, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, LockLostError, NotHeldError } from "./errors.js";
-import type { Operations } from "./operations.js";
+import { type Operations, endsWithin } from "./operations.js";
 import { Renewals } from "./renewals.js";
+import { isTransient } from "./retry.js";
 import type { Reply } from "./transport.js";
 import type { Abortable, AcquireOptions, Acquired, Extended, HeldLock } from "./types.js";
 import { type Validity, remaining, validityOf } from "./validity.js";
@@ -316,6 +317,10 @@ export class Hold {
     const error = failure ?? (outcomes.includes(undefined) ? undefined : outcomes[0]);
     this.#loseIfGone(error);
     this.#lost.signal.throwIfAborted();
+    if (error instanceof EverlockError) {
+      const rest = Math.max(this.#options.lease, remaining(term.validity), this.#staysUntil - performance.now());
+      error.message += `. The release has failed, and the lock ${endsWithin(rest)}`;
+    }
     if (error !== undefined) {
       throw error;
     }
@@ -334,6 +339,9 @@ export class Hold {
         : this.#operations.releaseLatest(held).then(() => undefined, (error: unknown) => error);
     // In this order, a delayed conversion either finds no lock, or precedes the second release.
     const first = await send({ ...lock, minHold, step });
+    if (isTransient(first) && minHold !== lock.minHold && step !== undefined) {
+      this.#operations.repeatRelease({ ...lock, minHold, step }, this.#staysUntil - performance.now());
+    }
     return perhaps === undefined ? [first] : [first, await send({ ...perhaps, step: NO_STEP })];
   }
 

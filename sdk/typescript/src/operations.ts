@@ -7,6 +7,7 @@
  * `extendBy` is added only once.
  */
 
+import { Backlog } from "./backlog.js";
 import { sleep, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
@@ -27,7 +28,8 @@ import type {
   StatusOptions,
   StatusResponse,
 } from "./types.js";
-import { waitFor } from "./waiting.js";
+import { longestWaitOf, waitFor } from "./waiting.js";
+import type { Warnings } from "./warnings.js";
 
 /**
  * The delays before the releases that undo an acquire, in milliseconds. All are sent, whatever the
@@ -56,8 +58,11 @@ export class Operations {
   readonly #retry: RetryPolicy;
   readonly #timeoutMs: number;
   readonly #prefix: string;
+  readonly #warnings: Warnings;
+  readonly #backlog = new Backlog();
 
-  constructor(target: Target, retry: RetryPolicy, timeoutMs: number, prefix: string) {
+  constructor(target: Target, retry: RetryPolicy, timeoutMs: number, prefix: string, warnings: Warnings) {
+    this.#warnings = warnings;
     this.#target = target;
     this.#retry = retry;
     this.#timeoutMs = timeoutMs;
@@ -83,7 +88,7 @@ export class Operations {
       return await this.#checked(options, granted, isOwn);
     } catch (error) {
       if (isOwn && (granted !== undefined || unclearUntil !== undefined)) {
-        this.undo(granted?.body.config ?? lock, unclearUntil);
+        this.undo(granted?.body.config ?? { ...lock, minHold: options.minHold }, unclearUntil);
       }
       throw error;
     }
@@ -133,8 +138,11 @@ export class Operations {
   }
 
   /** Releases a lock, also if the owner has a later step. The caller must have it tracked in `releases`. */
-  releaseLatest(lock: HeldLock): Promise<Released> {
-    return this.#release(heldLock(lock), true);
+  async releaseLatest(lock: HeldLock): Promise<void> {
+    if ((await this.#release(heldLock(lock), true)).minHoldLost) {
+      const key = JSON.stringify(String(lock.key));
+      this.#warnings.report(`the minimum hold is lost with the data of the nodes, so the job ${key} can run again`);
+    }
   }
 
   /** Reads the state of a lock. */
@@ -167,10 +175,17 @@ export class Operations {
   undo(held: HeldLock, unclearUntil: number = 0): void {
     // No job has run, so the lock must not stay.
     const lock = heldLock({ ...held, minHold: undefined });
+    let isRepeated = false;
     const release = async (delays: readonly number[], keepsAlive: boolean, stopped: AbortSignal): Promise<void> => {
       for (const delay of delays) {
         await sleep(delay, stopped, keepsAlive);
-        await this.#release(lock, false, stopped).catch(() => {});
+        await this.#release(lock, false, stopped).catch((error: unknown) => {
+          if (held.minHold && isTransient(error) && !isRepeated) {
+            isRepeated = true;
+            this.repeatRelease(lock, held.minHold);
+            this.#warnings.report(`a failed request may have taken the lock, which ${endsWithin(held.minHold)}: ${error.message}`);
+          }
+        });
       }
     };
     this.releases.track(lock, (stopped) => release(UNDO_DELAYS, true, stopped)).catch(() => {});
@@ -188,6 +203,15 @@ export class Operations {
     }
   }
 
+  /** Repeats a release in the background, for up to this time. It must have a step, or a uuid of this client. */
+  repeatRelease(lock: HeldLock, withinMs: number): void {
+    const [end, isAcquiredAgain] = [performance.now() + withinMs, this.releases.watch(lock)];
+    const send = (): Promise<unknown> => this.#post("release", { ...lock }, this.#timeoutMs);
+    this.#backlog.add(async () =>
+      performance.now() > end || isAcquiredAgain() ||
+      this.releases.track(lock, send, false).then(() => true, (error: unknown) => !isTransient(error)));
+  }
+
   /** Sends the requests of an acquire. Reports each one whose outcome is unknown, with the end of its wait. */
   async #request(
     options: AcquireOptions,
@@ -196,15 +220,19 @@ export class Operations {
     onUnclear: (until: number) => void,
   ): Promise<Reply<Acquired>> {
     const { key, also, exclusive, upgradable, upgrade, downgrade, lease, minHold, signal } = options;
-    const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place } = options;
+    const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence } = options;
     const kind = { exclusive, take: takeOf(options), upgradable, upgrade, downgrade };
-    const waiting = { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place };
+    const waiting = { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence };
     const fields = { ...lock, ...kind, lease, minHold, ...waiting };
-    const { body, ...reply } = await waitFor(options, this.#retry, this.#target.endpoints.count, async (part, waitMs) => {
+    const proxies = this.#target.endpoints.count;
+    const end = isGiven(wait ?? retryAttempts) ? performance.now() + longestWaitOf(options) : Infinity;
+    const { body, ...reply } = await waitFor(options, this.#retry, proxies, async (part, waitMs) => {
       signal?.throwIfAborted();
       const until = performance.now() + waitMs;
+      // After the wait, the proxies share one timeout.
+      const timeoutMs = Math.min((Math.max(end - until, 0) + this.#timeoutMs) / proxies, this.#timeoutMs);
       try {
-        return await this.#post("acquire", { ...fields, ...part, step: step() }, waitMs + this.#timeoutMs, signal);
+        return await this.#post("acquire", { ...fields, ...part, step: step() }, waitMs + timeoutMs, signal);
       } catch (error) {
         // The reason of the signal may be an error of another lock.
         if (signal?.aborted === true || (error instanceof EverlockError && error.ambiguous)) {
@@ -263,7 +291,7 @@ export class Operations {
         mayBeReleased = true;
       }
       if (released !== undefined && (step === undefined || round === MAX_LATER_STEPS || stopped?.aborted)) {
-        return { released: true, message: null };
+        return { released: true, message: null, ...(released.minHoldLost && { minHoldLost: true }) };
       }
     }
   }
@@ -288,6 +316,11 @@ export class Operations {
   #withoutPrefix(tokens: Readonly<Record<string, number>>): Record<string, number> {
     return Object.fromEntries(Object.entries(tokens).map(([key, token]) => [key.slice(this.#prefix.length), token]));
   }
+}
+
+/** Says how long a lock may stay. */
+export function endsWithin(millis: number): string {
+  return `ends within ${Math.ceil(millis / 1_000)} s`;
 }
 
 /** Without the other options, which may contain the `config` of an acquire. */

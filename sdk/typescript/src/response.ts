@@ -89,13 +89,13 @@ function parse(text: string): Body | undefined {
   }
 }
 
-/** Servers of earlier releases warn of the field `step`. */
+/** Servers of earlier releases warn of the fields that this client adds by itself. */
 function withoutOwnWarnings(body: Body | undefined): Body | undefined {
   const { warnings, ...rest } = body ?? {};
   if (!Array.isArray(warnings)) {
     return body;
   }
-  const others = warnings.filter((warning) => !String(warning).startsWith("'step' "));
+  const others = warnings.filter((warning) => !/^'(step|keepPrecedence|precedence)' /.test(String(warning)));
   return others.length > 0 ? { ...rest, warnings: others } : rest;
 }
 

@@ -1,9 +1,12 @@
 /** Sends one request to the lock API and waits for its response. */
 
-import { type Moment, now, timer, untilAborted } from "./clock.js";
+import { type Moment, elapsedSince, now, timer, untilAborted } from "./clock.js";
 import type { Endpoints } from "./endpoints.js";
 import { EverlockError, TimeoutError, UnavailableError } from "./errors.js";
 import { type Operation, read } from "./response.js";
+
+/** No gateway has a shorter timeout, in milliseconds. */
+const SHORTEST_CUT = 1_000;
 
 /** A function like the global `fetch`. */
 export type Fetch = (input: string, init: RequestInit) => Promise<Response>;
@@ -80,7 +83,8 @@ export async function post<T>(
   } catch (error) {
     signal?.throwIfAborted();
     const isAnswer = error instanceof EverlockError && !error.ambiguous && !(error instanceof UnavailableError);
-    if (!isAnswer && !isControlFlow(error)) {
+    const isGatewayTimeout = isCut(error, sentAt, Number(fields["wait"])) && error.status !== undefined;
+    if (!isAnswer && !isControlFlow(error) && !isGatewayTimeout) {
       target.endpoints.avoid(endpoint);
     }
     if (controller.signal.aborted) {
@@ -96,6 +100,12 @@ export async function post<T>(
     cancelSlow();
     signal?.removeEventListener("abort", abort);
   }
+}
+
+/** Whether a request has waited, and has ended early without an answer, as at the timeout of a gateway. */
+export function isCut(error: unknown, sentAt: Moment, waitMs: number): error is EverlockError {
+  const took = elapsedSince(sentAt);
+  return error instanceof UnavailableError && error.body === undefined && SHORTEST_CUT <= took && took < waitMs;
 }
 
 /**

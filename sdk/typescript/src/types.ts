@@ -28,7 +28,7 @@ export interface ClientOptions {
   readonly retry?: RetryOptions | false | undefined;
   /**
    * Called if the release at the end of `withLock` or `await using` fails. These don't throw the
-   * error: the work is done, and the lock ends with its lease.
+   * error: the work is done, and the lock ends with its lease. By default, it is a warning.
    */
   readonly onReleaseFailure?: ((error: EverlockError) => void) | undefined;
   /** Called once for each warning, such as one about an unknown option. Default `console.warn`. */
@@ -102,6 +102,10 @@ export interface AcquireOptions extends Abortable {
   readonly keepPlace?: boolean | undefined;
   /** With `fifo`: wait in this `place` of an earlier result for the same key. */
   readonly place?: string | undefined;
+  /** Like `keepPlace`, without `fifo`: a writer keeps later readers out. A long `wait` does this by itself. */
+  readonly keepPrecedence?: boolean | undefined;
+  /** Without `fifo`: continue the wait of the result with this `precedence`. */
+  readonly precedence?: string | undefined;
 }
 
 /** A lock and its owner. The `config` of an acquire is one. */
@@ -239,6 +243,8 @@ export interface NotAcquired extends Failure {
   position?: number;
   /** With `keepPlace`: the place in the queue, for the next acquire. */
   place?: string;
+  /** With `keepPrecedence`: for the next acquire. */
+  precedence?: string;
 }
 
 /** The result of `acquire` with `softFail`. */

@@ -2,14 +2,14 @@
  * Waits for a lock: decides which requests make up one acquire.
  *
  * An acquire with `wait`, and without `retryAttempts`, lasts through outages. It is split into requests that
- * load balancers and the server accept. With `fifo`, each continues in the place of the last one.
+ * load balancers and the server accept. Each continues in the place of the last one.
  */
 
 import { elapsedSince, now, sleep } from "./clock.js";
 import { ContendedError, InvalidRequestError, RateLimitedError, UnavailableError } from "./errors.js";
 import { isGiven } from "./names.js";
 import { type Deadline, type RetryPolicy, isTransient, retrying } from "./retry.js";
-import type { Reply } from "./transport.js";
+import { type Reply, isCut } from "./transport.js";
 import type { AcquireOptions, Acquired } from "./types.js";
 
 /** The longest wait of one request. Many load balancers have a timeout of a minute. */
@@ -26,7 +26,7 @@ const SHORTEST_PAUSE = 20;
 const OUTAGE_PAUSE = 1_000;
 
 /** The fields of a request that differ from the options. */
-export type Part = Pick<AcquireOptions, "wait" | "keepPlace" | "place">;
+export type Part = Pick<AcquireOptions, "wait" | "keepPlace" | "place" | "keepPrecedence" | "precedence">;
 
 /** Sends one request, which waits for up to `waitMs`. */
 export type Send = (part: Part, waitMs: number) => Promise<Reply<Acquired>>;
@@ -57,13 +57,16 @@ class Wait {
   readonly #policy: RetryPolicy;
   readonly #send: Send;
   readonly #deadline: Deadline;
+  /** The latest `place`, or without `fifo` the latest `precedence`. */
   #place: string | undefined;
-  /** The longest wait that the server is not known to refuse. */
+  /** The longest wait that neither the server nor a gateway is known to refuse. */
   #allowed = Infinity;
   /** The wait of the last request, if there was one. */
   #asked: number | undefined;
   /** Whether that request covered the rest of the wait. */
   #isLast = false;
+  /** Whether it has ended early without an answer. */
+  #isCut = false;
   /** The attempts of the requests that have ended without the lock. */
   #attempts = 0;
 
@@ -72,7 +75,7 @@ class Wait {
     this.#policy = policy;
     this.#send = send;
     this.#deadline = deadline;
-    this.#place = options.place;
+    this.#place = options.fifo === true ? options.place : options.precedence;
   }
 
   /** Continues the wait with the next request. */
@@ -93,18 +96,31 @@ class Wait {
     return Math.max(this.#deadline.left(), 0);
   }
 
-  #request(): Promise<Reply<Acquired>> {
+  async #request(): Promise<Reply<Acquired>> {
     const left = this.#asked === undefined ? (this.#options.wait ?? 0) : this.#left();
     const wait = Math.min(left, this.#allowed, this.#longestRequest(left));
     this.#asked = wait;
     this.#isLast = wait === left;
-    const keepsPlace = this.#options.fifo === true && !this.#isLast;
-    return this.#send({ wait, place: this.#place, ...(keepsPlace && { keepPlace: true }) }, wait);
+    const place: Part = this.#options.fifo === true
+      ? { place: this.#place, ...(!this.#isLast && { keepPlace: true }) }
+      : { precedence: this.#place, ...(!this.#isLast && { keepPrecedence: true }) };
+    const sentAt = now();
+    try {
+      return await this.#send({ wait, ...place }, wait);
+    } catch (error) {
+      const wasCut = this.#isCut;
+      this.#isCut = isCut(error, sentAt, wait);
+      // One broken connection may be the crash of a proxy.
+      if (isCut(error, sentAt, wait) && (wasCut || error.status === 504)) {
+        this.#allowed = Math.ceil(elapsedSince(sentAt) / 2);
+      }
+      throw error;
+    }
   }
 
   #longestRequest(left: number): number {
     const { fifo, exclusive, upgrade } = this.#options;
-    if (exclusive === true || upgrade === true) {
+    if ((exclusive === true || upgrade === true) && (fifo === true || !isGiven(this.#place))) {
       return LONGEST_QUEUED_REQUEST;
     }
     if (fifo !== true || isGiven(this.#place) || left <= LONGEST_REQUEST) {
@@ -122,7 +138,7 @@ class Wait {
       return 0;
     }
     if (error instanceof ContendedError && error.code === "contended" && !this.#isLast) {
-      const place = error.body?.["place"];
+      const place = error.body?.["place"] ?? error.body?.["precedence"];
       this.#place = typeof place === "string" ? place : this.#place;
       this.#attempts += Math.max(error.attempts, 1);
       return SHORTEST_PAUSE;
@@ -150,7 +166,7 @@ function refusesWait(error: unknown): boolean {
 }
 
 /** The longest time that an acquire waits for its lock, by the server's defaults. */
-function longestWaitOf({ wait, retryAttempts, retryDelay = 500, retryJitter = 0 }: AcquireOptions): number {
+export function longestWaitOf({ wait, retryAttempts, retryDelay = 500, retryJitter = 0 }: AcquireOptions): number {
   const retries = retryAttempts ?? (isGiven(wait) ? Infinity : 10);
   return Math.min(retries * Math.max(retryDelay + retryJitter, 1), wait ?? Infinity);
 }

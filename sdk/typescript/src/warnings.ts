@@ -48,6 +48,8 @@ const ACQUIRE: Synonyms<AcquireOptions> = {
   note: "description comment",
   keepPlace: "",
   place: "ticket",
+  keepPrecedence: "",
+  precedence: "",
 };
 const LOCK: Synonyms<LockOptions> = { ...ACQUIRE, renew: "autorenew autoextend", maxHold: "holdatmost maxduration" };
 const CLIENT: Synonyms<ClientOptions> = {
@@ -100,7 +102,7 @@ const MAX_WARNINGS = 100;
 /** Longer names are cut off. */
 const MAX_NAME = 40;
 
-/** Reports each warning of a client once. */
+/** Reports the warnings of a client, those about options once. */
 export class Warnings {
   readonly #report: (message: string) => void;
   readonly #reported = new Set<string>();
@@ -118,6 +120,11 @@ export class Warnings {
         this.#warn(`${quoted(name)} is not an option of ${call}, and is ignored${remedy(call, name)}`);
       }
     }
+  }
+
+  /** Reports an event, which may happen again. */
+  report(message: string): void {
+    this.#report(message);
   }
 
   #warn(message: string): void {

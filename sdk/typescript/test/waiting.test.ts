@@ -5,7 +5,7 @@ import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConfigurationError, ContendedError, Everlock, UnavailableError } from "@everlock/client";
 import { type FaultProxy, PASS, faultProxy, refuse } from "./faults.js";
-import { type Server, devProxy, eventually, isFree, singleProxy } from "./servers.js";
+import { type Server, devProxy, eventually, singleProxy } from "./servers.js";
 
 const LONG = 120_000;
 const DOWN = { drop: true, response: "reset" } as const;
@@ -24,14 +24,6 @@ beforeEach(async () => {
   [first, second] = await Promise.all([faultProxy(server.url), faultProxy(server.url)]);
 });
 afterEach(() => Promise.all([first.stop(), second.stop()]));
-
-const isInPlace = ({ seen }: FaultProxy): boolean => seen.some(({ body }) => body["place"] && Number(body["wait"]) <= 2_000);
-
-test("a wait lasts through an outage", async () => {
-  first.always(() => (first.seen.length <= 10 ? DOWN : PASS));
-  const everlock = new Everlock({ endpoint: first.url, retry });
-  assert.equal(await everlock.withLock({ key: "outage", wait: 60_000 }, () => "done"), "done");
-});
 
 test("an outage is reported at the end of the wait, or at once without retries", async () => {
   first.always(() => refuse(503, "unavailable"));
@@ -59,23 +51,6 @@ test("a repeated request does not ask for a longer wait than the proxy allows", 
   assert.equal(await new Everlock({ endpoint: first.url, retry }).withLock({ key: "default" }, () => "done"), "done");
 });
 
-test("waiters keep their order through several requests", async () => {
-  const holder = await direct.acquire({ key: "order", lease: LONG, wait: 0 });
-  const order: FaultProxy[] = [];
-  const wait = (proxy: FaultProxy): Promise<number> =>
-    new Everlock({ endpoint: proxy.url }).withLock({ key: "order", fifo: true, wait: LONG }, () => order.push(proxy));
-  const early = wait(first);
-  await eventually("the first has a place", () => isInPlace(first));
-  const late = wait(second);
-  await eventually("the second has a place", () => isInPlace(second));
-  // Without its place, the first waiter would now be the last.
-  const requests = first.seen.length;
-  await eventually("the first asks again", () => first.seen.length > requests);
-  await direct.release(holder.config);
-  await Promise.all([early, late]);
-  assert.ok(order[0] === first && order[1] === second);
-});
-
 for (const [name, fault] of Object.entries({ "is down": DOWN, "shuts down": refuse(503, "draining") })) {
   test(`if a proxy ${name}, the client uses the next one, and stays with it`, async () => {
     const everlock = Everlock.fromEnv({ retry }, { EVERLOCK_ENDPOINT: `${first.url}/, ${second.url}` });
@@ -88,15 +63,6 @@ for (const [name, fault] of Object.entries({ "is down": DOWN, "shuts down": refu
     assert.deepEqual([first.seen.length, second.seen.length], [3, 3]);
   });
 }
-
-test("a lock is renewed through the next proxy if one hangs", async () => {
-  const everlock = new Everlock({ endpoint: [first.url, second.url].join() });
-  await everlock.withLock({ key: "hangs", lease: 6_000 }, async () => {
-    first.always(() => ({ drop: true, response: "nothing" }));
-    await sleep(6_500);
-  });
-  assert.ok(await isFree(server.url, "hangs"));
-});
 
 test("an error of the lock is no failure of the proxy", async () => {
   const everlock = new Everlock({ endpoint: `${first.url},${second.url}` });

@@ -459,7 +459,7 @@ impl Undo {
 
     fn send(&self, node: usize, undone: Undone, publish: bool) {
         let (request, op) = (&self.request, self.hold().undo(self.call, publish));
-        let retry_for = RETRY_FOR + request.options.lease_time();
+        let retry_for = RETRY_FOR + request.options.lease_time().max(request.min_hold());
         request.inner.cleanup.undo((node, undone), op, retry_for, request.trace.as_ref());
     }
 }

@@ -20,6 +20,7 @@ use crate::config::{
 use crate::core::members::init::Init;
 use crate::core::members::recovery::Markers;
 use crate::core::validity::{DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR};
+use crate::core::waiting::persistence::Rests;
 use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::node::memory::MemoryNode;
@@ -138,6 +139,7 @@ impl RedlockBuilder {
             waiting: Waiting::default(),
             first_quorum: FirstQuorum::default(),
             freed_slots: FreedSlots::default(),
+            rests: Rests::new(self.clock.now()).into(),
             pace: Pace::default(),
             has_seen_format_3: false.into(),
         });
@@ -178,6 +180,7 @@ impl RedlockBuilder {
                 patience: self
                     .patience
                     .unwrap_or(DEFAULT_PATIENCE + init.map_or(Duration::ZERO, Init::pause)),
+                given_patience: self.patience,
                 max_lease: self.max_lease,
                 allow_eviction: self.allow_eviction,
                 is_fenced: self.is_fenced(),

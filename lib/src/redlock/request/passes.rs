@@ -26,7 +26,11 @@ impl Request {
         }
         let is_urgent = options.holds_part
             || options.conversion.is_some()
-            || options.place.as_ref().is_some_and(|it| it.turn().is_some() && self.attempts() == 0);
+            || options.fifo
+                && options
+                    .place
+                    .as_ref()
+                    .is_some_and(|it| it.turn().is_some() && self.attempts() == 0);
         gate.enter(if is_urgent { Rank::Urgent } else { Rank::Ordinary })
     }
 

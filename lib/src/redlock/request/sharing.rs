@@ -33,7 +33,11 @@ impl Request {
             Some(_) => self.id % UPGRADE_PRIORITIES,
             None => self.inner.number(),
         };
-        turn.map_or_else(|| *self.priority.get_or_init(first), |turn| turn.ticket.as_u64())
+        let kept = || match self.options.place.as_ref().filter(|_| !self.options.fifo) {
+            Some(place) => place.priority_or(first(), self.id),
+            None => first(),
+        };
+        turn.map_or_else(|| *self.priority.get_or_init(kept), |turn| turn.ticket.as_u64())
     }
 
     /// The entry that the next round asks for; `None` if the request is for the whole lock.

@@ -1,20 +1,23 @@
 //! A waiter's mark on the nodes, which keeps later readers and permits from starving it.
 //!
 //! It holds nothing, and no promise of safety depends on it. It expires like a ticket unless it is renewed.
+//! Over HTTP, a wait has several requests. They share one mark through their [`QueuePlace`].
 //!
 //! Invariant: marks restrict only requests with a higher priority number, which is also the order of the waiters in a
 //! process. So no two waiters wait for each other.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::clock::Moment;
+use crate::config::QueuePlace;
 use crate::core::op::{Op, Turn};
 use crate::core::token::FencingToken;
 use crate::core::waiting::wait_queue::RENEW_EVERY;
 use crate::redlock::background::cleanup::RETRY_FOR;
 use crate::redlock::request::Request;
 
-/// When it is dropped, it is removed from all nodes.
+/// When it is dropped, it is removed from all nodes, unless another request continues the wait.
 pub(super) struct Mark {
     request: Arc<Request>,
     limit: u16,
@@ -26,10 +29,11 @@ impl Mark {
     /// The mark of a waiter, if its attempts have shown that it needs one.
     pub(super) fn of(request: &Arc<Request>, priority: u64) -> Option<Self> {
         let limit = *request.limit_for_others.get()?;
+        let own = Turn { request: request.id, ticket: FencingToken::new(priority), accepted: true };
         Some(Self {
             request: Arc::clone(request),
             limit,
-            turn: Turn { request: request.id, ticket: FencingToken::new(priority), accepted: true },
+            turn: request.options.place.as_ref().and_then(QueuePlace::turn).unwrap_or(own),
             due: Moment::default(),
         })
     }
@@ -48,11 +52,33 @@ impl Mark {
 
 impl Drop for Mark {
     fn drop(&mut self) {
-        let inner = &self.request.inner;
-        let leave =
-            Op::RemoveMark { lock: self.request.key.clone(), turn: self.turn, limit: self.limit };
-        for node in 0..inner.nodes.len() {
-            inner.cleanup.send(node, leave.clone(), RETRY_FOR, None);
+        remove(&self.request, self.turn, self.limit);
+    }
+}
+
+/// The mark that the waiter's last request may have left. It ends with this request, also if that sets none.
+pub(in crate::redlock) struct EarlierMark<'a>(&'a Request, Turn);
+
+impl<'a> EarlierMark<'a> {
+    pub(in crate::redlock) fn of(request: &'a Request) -> Option<Self> {
+        let turn = request.options.place.as_ref()?.turn()?;
+        request.inner.knows_format_3().then(|| Self(request, turn))
+    }
+}
+
+impl Drop for EarlierMark<'_> {
+    fn drop(&mut self) {
+        if let Some(limit) = self.0.options.access.map_or(Some(0), |it| it.limit_for_others(true)) {
+            remove(self.0, self.1, limit);
+        }
+    }
+}
+
+fn remove(request: &Request, turn: Turn, limit: u16) {
+    if !request.leaves_mark.load(Ordering::Relaxed) {
+        let leave = Op::RemoveMark { lock: request.key.clone(), turn, limit };
+        for node in 0..request.inner.nodes.len() {
+            request.inner.cleanup.send(node, leave.clone(), RETRY_FOR, None);
         }
     }
 }

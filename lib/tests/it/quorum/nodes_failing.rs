@@ -273,3 +273,20 @@ async fn a_truncated_reply_is_a_fault_and_leaves_no_lock() {
         network.recovers().await;
     }
 }
+
+#[tokio::test]
+async fn a_single_try_after_a_rest_goes_on_with_a_new_connection() {
+    let network = Network::without_timeouts(1).await;
+    let link = &network.proxies[0];
+    sleep(2 * SECOND).await;
+    link.replies(Flow::Stall);
+    // The first attempt has taken the lock, which must not look busy to the second.
+    let closing = async {
+        sleep(SECOND / 5).await;
+        link.reset_connections();
+        link.replies(Flow::Pass);
+    };
+    let (grant, ()) = tokio::join!(network.client.acquire("r", once()), closing);
+    network.client.release(&grant.unwrap()).await.unwrap();
+    network.recovers().await;
+}

@@ -152,6 +152,9 @@ async fn a_full_queue_is_reported_as_an_error() {
     let is_full = matches!(error, Error::QueueFull { length: 1_000, .. });
     assert!(is_full, "{error}");
     assert_eq!(client.queue_length("r").await.unwrap(), 1_000);
+    let began = client.now();
+    client.mutex("r").fifo(true).max_wait(SECOND).lock().await.unwrap_err();
+    assert!(began + SECOND <= client.now(), "a handle waits for room");
     sleep(TICKET_LIFE).await;
     assert_eq!(client.queue_length("r").await.unwrap(), 0);
 }

@@ -26,6 +26,16 @@ pub(super) fn with_flags(failure: Failure) -> Failure {
     }
 }
 
+/// Names the lock that is busy or unavailable. A log may have the errors of many jobs.
+pub(super) fn with_key(failure: Failure, key: &str) -> Failure {
+    let message = format!("{failure} (key {key:?})");
+    if failure.is_contended() || failure.is_outage() {
+        failure.with("message", message)
+    } else {
+        failure
+    }
+}
+
 fn of_time(message: &str) -> Option<String> {
     let (field, rest) = message.split_once(" is ")?;
     let (_, flag) = TIMES.iter().find(|(name, _)| *name == field)?;

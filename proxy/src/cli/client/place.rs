@@ -1,4 +1,4 @@
-//! Splits a wait into requests to a proxy. With `--fifo`, each continues in the place of the last one.
+//! Splits a wait into requests to a proxy. Each continues in the place of the last one.
 
 use std::time::Duration;
 
@@ -10,48 +10,68 @@ use super::{Failure, RetryArgs};
 const LONGEST_WAIT: Duration = Duration::from_secs(25);
 /// The wait of the first request with `--fifo`, which returns the place. After that, a proxy may fail.
 const FIRST_QUEUED_WAIT: Duration = Duration::from_secs(1);
-/// The longest wait if each request starts at the end of the queue: with proxies of earlier releases, and for writers.
+/// The longest wait if each request may start at the end of the queue, as with proxies of earlier releases.
 const LONGEST_QUEUED_WAIT: Duration = Duration::from_mins(5);
+/// If a proxy refuses a wait, or a gateway ends it, it is halved, down to this.
+pub(super) const SHORTEST_WAIT: Duration = Duration::from_secs(1);
 
-/// A waiter's record of its place in the queue.
+/// A waiter's record of its place among the others.
 #[derive(Default)]
-pub(super) enum Place {
-    #[default]
-    NotAsked,
-    /// A request has waited, and its response had no place.
-    NotKept,
-    Kept(Value),
+pub(super) struct Place {
+    /// The latest `place` or `precedence`.
+    kept: Option<Value>,
+    has_waited: bool,
+    /// After how long a request has last ended without an answer.
+    last_cut: Duration,
+    /// Longer waits have failed.
+    allowed: Option<Duration>,
 }
 
 impl Place {
     pub(super) const fn is_kept(&self) -> bool {
-        matches!(self, Self::Kept(_))
+        self.kept.is_some()
     }
 
     /// The longest wait of the next request.
-    pub(super) const fn longest_wait(&self, retry: &RetryArgs) -> Duration {
-        match self {
-            _ if retry.exclusive => LONGEST_QUEUED_WAIT,
-            Self::NotAsked if retry.fifo => FIRST_QUEUED_WAIT,
-            Self::NotKept if retry.fifo => LONGEST_QUEUED_WAIT,
+    pub(super) fn longest_wait(&self, retry: &RetryArgs) -> Duration {
+        let longest = match self.kept {
+            None if retry.fifo && !self.has_waited && !retry.exclusive => FIRST_QUEUED_WAIT,
+            None if retry.fifo || retry.exclusive => LONGEST_QUEUED_WAIT,
             _ => LONGEST_WAIT,
-        }
+        };
+        longest.min(self.allowed.unwrap_or(longest))
     }
 
-    /// Adds the place to a request with `fifo`. After the last one, the waiter leaves the queue.
-    pub(super) fn add_to(&self, body: &mut Value, is_last: bool) {
-        body["keepPlace"] = json!(!is_last);
-        if let Self::Kept(place) = self {
-            body["place"] = place.clone();
+    /// Notes that a request can't wait this long. Returns the wait of the next one.
+    pub(super) fn shorten(&mut self, too_long: Duration) -> Duration {
+        *self.allowed.insert(too_long.max(SHORTEST_WAIT) / 2)
+    }
+
+    /// The same for a request that has ended without an answer. One broken connection may be the crash of a proxy, so
+    /// it takes a timeout, or two of the same length.
+    pub(super) fn note_cut(&mut self, took: Duration, is_timeout: bool) -> Option<Duration> {
+        let is_same = std::mem::replace(&mut self.last_cut, took).abs_diff(took) < SHORTEST_WAIT;
+        (is_timeout || is_same).then(|| self.shorten(took))
+    }
+
+    /// Adds the place to a request. After the last one, the waiter gives it up.
+    pub(super) fn add_to(&self, body: &mut Value, retry: &RetryArgs, is_last: bool) {
+        let (keep, field) =
+            if retry.fifo { ("keepPlace", "place") } else { ("keepPrecedence", "precedence") };
+        if !is_last {
+            body[keep] = json!(true);
+        }
+        if let Some(kept) = &self.kept {
+            body[field] = kept.clone();
         }
     }
 
     /// Takes the place from the response to a request that failed.
     pub(super) fn take_from(&mut self, failure: &mut Failure) {
-        match failure.0.as_object_mut().and_then(|answer| answer.remove("place")) {
-            Some(place) => *self = Self::Kept(place),
-            None if failure.code() == "contended" && !self.is_kept() => *self = Self::NotKept,
-            None => {}
+        self.has_waited |= failure.code() == "contended";
+        if let Some(answer) = failure.0.as_object_mut() {
+            self.kept =
+                answer.remove("place").or_else(|| answer.remove("precedence")).or(self.kept.take());
         }
     }
 }

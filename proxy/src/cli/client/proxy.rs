@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::owner::step_of;
+use super::place::SHORTEST_WAIT;
 use super::releasing::follow_steps;
 use super::response::{Done, Granted};
 use super::{Acquired, Extended, Failure, Lock, Options, Place, Result, support};
@@ -27,8 +28,6 @@ use crate::http_client::{HttpClient, HttpError, HttpResponse};
 use crate::millis::millis;
 use crate::routes::Operation;
 
-/// If a proxy refuses a wait, it is halved, down to this.
-const SHORTEST_WAIT: Duration = Duration::from_secs(1);
 /// The timeout of an acquire, in addition to its wait.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
 /// How often `/healthz` is requested while an acquire waits. Otherwise a proxy that hangs would look
@@ -45,6 +44,7 @@ const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
 
 pub(in crate::cli) struct Proxy(pub(super) Endpoints);
 
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Refused {
     failure: Failure,
     /// The pause before a retry. `None` if a retry can't succeed.
@@ -53,6 +53,24 @@ struct Refused {
     is_unclear: bool,
     /// Whether another proxy may serve the request at once.
     is_of_proxy: bool,
+    /// Whether it is the API's own response.
+    is_answer: bool,
+    /// Whether a gateway has reported its timeout.
+    is_timeout: bool,
+}
+
+impl Refused {
+    /// A grant has expired on its way, or can't be renewed.
+    const fn of_grant(failure: Failure) -> Self {
+        Self {
+            failure,
+            retry_after: Some(RETRY_AFTER),
+            is_unclear: true,
+            is_of_proxy: false,
+            is_answer: true,
+            is_timeout: false,
+        }
+    }
 }
 
 impl From<HttpError> for Refused {
@@ -63,6 +81,8 @@ impl From<HttpError> for Refused {
             retry_after: Some(RETRY_AFTER),
             is_unclear,
             is_of_proxy: true,
+            is_answer: false,
+            is_timeout: false,
         }
     }
 }
@@ -92,32 +112,38 @@ impl Proxy {
         let may_hang_for = if is_alone { retry.patience() } else { Duration::ZERO };
         let failure = loop {
             let proxy = self.0.current();
-            let left = wait_until.saturating_since(SystemClock.now());
-            let mut body = options.request(lock, lease, wait.min(left));
-            if retry.fifo {
-                place.add_to(&mut body, wait == whole_wait);
-            }
-            let mut refused = tokio::select! {
-                acquired = self.send(proxy, Operation::Acquire, &body, wait + RESPONSE_WITHIN) => match acquired {
-                    Ok(done) => {
-                        *is_unclear = true;
-                        return self.accept(lock, options, done).await;
-                    }
-                    Err(refused) => refused,
-                },
+            let sent = SystemClock.now();
+            let asked = wait.min(wait_until.saturating_since(sent));
+            let mut body = options.request(lock, lease, asked);
+            place.add_to(&mut body, retry, wait == whole_wait);
+            let answered = tokio::select! {
+                acquired = self.send(proxy, Operation::Acquire, &body, wait + RESPONSE_WITHIN) => acquired,
                 late = until_unresponsive(proxy, may_hang_for, &is_served) => {
                     *is_unclear = true;
                     if is_alone {
                         break late.into();
                     }
                     self.0.avoid(proxy);
-                    Refused::from(late)
+                    Err(Refused::from(late))
                 }
+            };
+            *is_unclear |= answered.is_ok();
+            let mut refused = match answered {
+                Ok(done) => match self.accept(lock, options, done).await {
+                    Err(failure) if failure.is_outage() => Refused::of_grant(failure),
+                    accepted => return accepted,
+                },
+                Err(refused) => refused,
             };
             place.take_from(&mut refused.failure);
             *is_unclear |= refused.is_unclear;
             let is_invalid = refused.failure.code() == "invalid_request";
+            let is_of_wait = refused.failure.to_string().starts_with("wait ");
             let now = SystemClock.now();
+            let took = now.saturating_since(sent);
+            if refused.is_of_proxy && !refused.is_answer && (SHORTEST_WAIT..asked).contains(&took) {
+                wait = place.note_cut(took, refused.is_timeout).unwrap_or(wait);
+            }
             if is_served.take() {
                 // The time without a proxy begins again. For example, proxies are restarted in turn.
                 give_up_at = None;
@@ -129,9 +155,15 @@ impl Proxy {
                     tokio::time::sleep(pause.min(left)).await;
                 }
                 // The proxy may have a lower maximum lease. Without `lease`, it uses its own default.
-                None if is_invalid && options.is_default_lease && lease.is_some() => lease = None,
+                None if is_invalid
+                    && !is_of_wait
+                    && options.is_default_lease
+                    && lease.is_some() =>
+                {
+                    lease = None;
+                }
                 // The proxy may have a lower `--max-wait`.
-                None if is_invalid && wait > SHORTEST_WAIT => wait /= 2,
+                None if is_invalid && wait > SHORTEST_WAIT => wait = place.shorten(wait),
                 _ => break refused.failure,
             }
         };
@@ -139,6 +171,7 @@ impl Proxy {
     }
 
     /// Checks a grant. Makes the lease cover the minimum hold, if a proxy of an earlier release has ignored that.
+    /// Renews it if the response was slow, or did not say how long the proxy waited.
     async fn accept(&self, lock: &Lock, options: &Options, done: Done) -> Result<Acquired> {
         let mut answer: Granted = done.read()?;
         let config = answer.known.config.take().expect("its uuid was checked");
@@ -146,10 +179,19 @@ impl Proxy {
         let mut valid_until = done.valid_until(answer.known.validity);
         let lease = Duration::from_millis(config.lease);
         let min_hold = Duration::from_millis(config.min_hold.unwrap_or_default());
-        if min_hold.max(lease) < options.min_hold {
-            let extending =
-                self.extend(lock, options.min_hold, Duration::ZERO, None, RELEASE_WITHIN);
-            let extended = extending.await?;
+        let lacks_minimum = min_hold.max(lease) < options.min_hold;
+        let is_late = options.needs_validity
+            && valid_until.saturating_since(SystemClock.now()) < lease * 2 / 3;
+        if lacks_minimum || is_late {
+            let time = if lacks_minimum { options.min_hold } else { lease };
+            let extended = match self.extend(lock, time, min_hold, None, RELEASE_WITHIN).await {
+                Err(failure) if is_late && failure.is_not_held() => {
+                    let message =
+                        "the lock has expired before its grant arrived: choose a longer --lease";
+                    return Err(Failure::new("unavailable", message));
+                }
+                extended => extended?,
+            };
             valid_until = extended.valid_until;
             answer.known.step = extended.step.or(answer.known.step);
         }
@@ -327,10 +369,20 @@ impl Proxy {
         if let Some(answer) = answer.as_object_mut() {
             answer.remove("config");
         }
-        let failure = refusal(proxy, &response, answer);
+        // The error of a gateway may have a code, too.
+        let is_passing =
+            response.status.is_server_error() || response.status == StatusCode::TOO_MANY_REQUESTS;
+        let is_answer = operation.outcome_field().is_none_or(|field| answer[field] == false);
+        let mut failure = refusal(proxy, &response, answer);
+        if is_passing && !is_answer && !failure.is_outage() {
+            failure = refusal(proxy, &response, Value::Null);
+        }
         let is_of_proxy = response.status.is_server_error()
             || matches!(failure.code(), "unexpected_response" | "request_timeout");
-        if is_of_proxy {
+        let asked = Duration::from_millis(body["wait"].as_u64().unwrap_or(0));
+        let is_cut = !is_answer
+            && (SHORTEST_WAIT..asked).contains(&SystemClock.now().saturating_since(sent));
+        if is_of_proxy && !is_cut {
             self.0.avoid(proxy);
         }
         let is_temporary = is_of_proxy || failure.code() == "too_many_requests";
@@ -343,7 +395,14 @@ impl Proxy {
         };
         let pause = pause.clamp(RETRY_AFTER, most);
         let retry_after = is_temporary.then_some(pause);
-        Err(Refused { failure, retry_after, is_unclear: is_temporary, is_of_proxy })
+        Err(Refused {
+            failure,
+            retry_after,
+            is_unclear: is_temporary,
+            is_of_proxy,
+            is_answer,
+            is_timeout: response.status == StatusCode::GATEWAY_TIMEOUT,
+        })
     }
 }
 
@@ -378,11 +437,14 @@ fn read<T: DeserializeOwned>(response: Result<Done, Refused>) -> Result<T> {
     response.map_err(|refused| refused.failure)?.read()
 }
 
-/// Proxies of earlier releases warn of the field `step`.
+/// Proxies of earlier releases warn of the fields that this client adds by itself.
 fn remove_own_warnings(answer: &mut Value) {
     let Some(answer) = answer.as_object_mut() else { return };
     if let Some(Value::Array(warnings)) = answer.get_mut("warnings") {
-        warnings.retain(|warning| !warning.as_str().is_some_and(|it| it.starts_with("'step' ")));
+        let is_own = |text: &str| {
+            ["'step' ", "'keepPrecedence' ", "'precedence' "].iter().any(|it| text.starts_with(it))
+        };
+        warnings.retain(|warning| !warning.as_str().is_some_and(is_own));
         if warnings.is_empty() {
             answer.remove("warnings");
         }
