@@ -55,12 +55,30 @@ def compare(title: str, urls: list[str], peer: Locks) -> None:
         print(f"{threads:2} threads: {own:.0f} locks/s, {statistics.median(ratios):.2f} ({spread}) times {title}")
 
 
+def crowd(lock: AbstractContextManager[object], threads: int) -> float:
+    """The seconds in which this many threads start, wait for one lock, and pass it."""
+
+    def turn(_: int) -> None:
+        with lock:
+            pass
+
+    start = time.monotonic()
+    with ThreadPoolExecutor(threads) as pool:
+        with lock:
+            turns = pool.map(turn, range(threads))
+        list(turns)
+    return time.monotonic() - start
+
+
 def main() -> None:
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         urls = [start_server(stack, folder) for _ in range(4)]
         single, *masters = map(redis.Redis.from_url, urls)
         compare("redis-py on one server", urls[:1], lambda name: single.lock(name, timeout=10))
         compare("pottery on three", urls[1:], lambda name: pottery.Redlock(key=name, masters=masters))
+        lock = everlock.Client(urls[0]).lock("crowd")
+        few, many = crowd(lock, 200), crowd(lock, 2000)
+        print(f"2000 threads pass one lock in {many:.1f} s, {many / few:.1f} times as long as 200")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 //! A future on the library's thread, whose result Python collects.
 
-use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use everlock::{ConfigError, Error};
@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
 use crate::bell::{Bell, Channel};
+use crate::hold::Hold;
 use crate::local::Local;
 use crate::locked;
 
@@ -66,9 +67,9 @@ impl Drop for Completion {
     }
 }
 
-/// A request in progress.
+/// A request in progress, and the lock that it has returned.
 #[pyclass(frozen)]
-pub(crate) struct Call(Local<(Arc<Slot>, AbortHandle)>);
+pub(crate) struct Call(Local<(Arc<Slot>, AbortHandle)>, OnceLock<Py<Hold>>);
 
 impl Call {
     pub(crate) fn spawn<T>(
@@ -85,7 +86,16 @@ impl Call {
             let result = work.await;
             completion.finish(Box::new(|py| result.map_err(|it| exception(&it))?.into_py_any(py)));
         });
-        Self(Local::new((slot, task.abort_handle())))
+        Self(Local::new((slot, task.abort_handle())), OnceLock::new())
+    }
+}
+
+/// Python may be interrupted before it has stored a new call.
+impl Drop for Call {
+    fn drop(&mut self) {
+        if let Some((_, task)) = self.0.get() {
+            task.abort();
+        }
     }
 }
 
@@ -114,11 +124,21 @@ impl Call {
 
     fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let outcome = locked(&self.0.require()?.0.state).outcome.take();
-        outcome.ok_or_else(|| PyRuntimeError::new_err("everlock has panicked: see stderr"))?(py)
+        let result = outcome
+            .ok_or_else(|| PyRuntimeError::new_err("everlock has panicked: see stderr"))?(
+            py
+        )?;
+        if let Ok(hold) = result.bind(py).cast::<Hold>() {
+            let _ = self.1.set(hold.clone().unbind());
+        }
+        Ok(result)
     }
 
-    /// Drops the future or its result. The library then undoes or releases what it has taken.
+    /// Drops the future or its result, also one that was collected. The library then releases what it has taken.
     fn cancel(&self) {
+        if let Some(hold) = self.1.get() {
+            hold.get().abandon();
+        }
         if let Some((slot, task)) = self.0.get() {
             task.abort();
             *locked(&slot.state) = State { is_done: true, ..State::default() };
@@ -143,6 +163,10 @@ fn exception(error: &Error) -> PyErr {
         }
         Error::Config(ConfigError::Name(_) | ConfigError::OutOfBounds { .. }) => {
             PyValueError::new_err(message)
+        }
+        Error::Config(ConfigError::NotInitialised) => {
+            let advice = message.split_inclusive(". ").filter(|it| !it.starts_with("In Rust"));
+            errors::ConfigurationError::new_err(advice.collect::<String>())
         }
         Error::Config(_) => errors::ConfigurationError::new_err(message),
         _ => errors::EverlockError::new_err(message),

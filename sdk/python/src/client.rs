@@ -10,13 +10,15 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
+use tokio::time::Instant;
 
 use crate::call::{Call, duration};
-use crate::hold::Request;
+use crate::hold::{Enclosing, Hold, Request};
 use crate::local::Local;
 use crate::reports::{Holder, Lock, Status};
 use crate::runtime::Runtime;
 
+const RECONNECT_EVERY: Duration = Duration::from_millis(250);
 const MEMORY_NODES: usize = 3;
 /// How long the end of a client waits for its releases, and then for its rebuilds.
 const DRAIN_WITHIN: Duration = Duration::from_secs(2);
@@ -83,13 +85,25 @@ struct Connection {
 }
 
 impl Connection {
-    async fn redlock(self: Arc<Self>) -> Result<Redlock, ConfigError> {
+    /// While a Redis Cluster is out of reach, it tries for the patience, but only `within` this time.
+    async fn redlock(self: Arc<Self>, within: Duration) -> Result<Redlock, ConfigError> {
         if let Some(redlock) = self.redlock.get() {
             return Ok(redlock.clone());
         }
         // A task of its own goes on if the request is cancelled, so the next one need not begin again.
         let task = tokio::spawn(async move {
-            self.redlock.get_or_try_init(|| Box::pin(self.connect())).await.cloned()
+            let (began, patience) =
+                (Instant::now(), duration(self.fields.patience.unwrap_or_default()));
+            loop {
+                match self.redlock.get_or_try_init(|| Box::pin(self.connect())).await {
+                    Err(ConfigError::Unreachable { .. })
+                        if began.elapsed() < patience.min(within) =>
+                    {
+                        tokio::time::sleep(RECONNECT_EVERY).await;
+                    }
+                    connected => return connected.cloned(),
+                }
+            }
         });
         task.await.expect("connecting does not panic")
     }
@@ -115,7 +129,7 @@ impl Client {
         F: Future<Output = Result<T, Error>> + Send,
     {
         let connection = self.0.require()?;
-        let redlock = Arc::clone(connection).redlock();
+        let redlock = Arc::clone(connection).redlock(Duration::ZERO);
         Ok(Call::spawn(&connection.runtime, async move { work(redlock.await?).await }))
     }
 }
@@ -128,9 +142,19 @@ impl Client {
         Ok(Self(Local::new(Arc::new(Connection { runtime, fields, redlock: OnceCell::new() }))))
     }
 
-    fn acquire(&self, request: &Request, wait: f64) -> PyResult<Call> {
-        let request = request.clone();
-        self.call(move |redlock| request.acquire(redlock, duration(wait)))
+    fn acquire(&self, request: &Request, wait: f64, own: Option<&Hold>) -> PyResult<Call> {
+        let (request, enclosing) = (request.clone(), own.and_then(Hold::enclosing));
+        let (connection, wait) = (self.0.require()?, duration(wait));
+        let redlock =
+            Arc::clone(connection).redlock(if wait.is_zero() { Duration::MAX } else { wait });
+        Ok(Call::spawn(&connection.runtime, async move {
+            let redlock = redlock.await?;
+            tokio::select! {
+                biased;
+                acquired = request.acquire(redlock, wait) => acquired,
+                never = Enclosing::watch(enclosing) => never,
+            }
+        }))
     }
 
     fn status(&self, name: String) -> PyResult<Call> {

@@ -1,8 +1,10 @@
 //! The request for a lock, and the guard that it gets.
 
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use everlock::config::DEFAULT_LEASE;
 use everlock::{AcquireOptions, Error, Guard, Held, Redlock, Resource};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -13,6 +15,9 @@ use crate::call::errors::LockLost;
 use crate::call::{Call, duration};
 use crate::local::Local;
 use crate::locked;
+
+/// A caller that has waited this long for a name that it holds gets a warning.
+const NESTED_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
@@ -36,6 +41,29 @@ enum Sharing {
 pub(crate) struct Request {
     names: Vec<Resource>,
     options: AcquireOptions,
+    lasts: f64,
+}
+
+/// A lock with the name of a request, which its caller has acquired before.
+pub(crate) struct Enclosing {
+    held: Held,
+    has_warned: Arc<AtomicBool>,
+}
+
+impl Enclosing {
+    /// Warns if the request lasts, and never ends.
+    pub(crate) async fn watch<T>(this: Option<Self>) -> T {
+        if let Some(Self { held, has_warned }) = this {
+            tokio::time::sleep(NESTED_AFTER).await;
+            if held.is_valid() && !has_warned.swap(true, Ordering::Relaxed) {
+                tracing::warn!(
+                    "'{}': this thread or task has the lock, and may wait for itself. Locks are not reentrant: remove the inner one, or set wait",
+                    held.resource().as_str().escape_debug()
+                );
+            }
+        }
+        std::future::pending().await
+    }
 }
 
 impl Request {
@@ -45,7 +73,7 @@ impl Request {
             Ok([name]) => redlock.lock(name, options).await?,
             Err(names) => Box::pin(redlock.lock_all(names, options)).await?,
         };
-        Ok(Hold::new(guard))
+        Ok(Hold::new(guard, self.lasts))
     }
 }
 
@@ -55,7 +83,7 @@ impl Request {
     fn new(names: Vec<String>, sharing: Option<Sharing>, fields: Fields) -> PyResult<Self> {
         let names = names.into_iter().map(Resource::new).collect::<Result<_, _>>();
         let names = names.map_err(|error| PyValueError::new_err(format!("name: {error}")))?;
-        let mut plain = AcquireOptions::new().fifo(fields.fifo);
+        let mut plain = AcquireOptions::new().fifo(fields.fifo).like_handle();
         if let Some(note) = fields.note.filter(|note| !note.is_empty()) {
             plain = plain.with_note(&note).map_err(|it| PyValueError::new_err(it.to_string()))?;
         }
@@ -68,7 +96,8 @@ impl Request {
         options = time(fields.lease).fold(options, AcquireOptions::lease);
         options = time(fields.min_hold).fold(options, AcquireOptions::min_hold);
         options = time(fields.max_hold).fold(options, AcquireOptions::max_hold);
-        Ok(Self { names, options })
+        let lease = fields.lease.unwrap_or(DEFAULT_LEASE.as_secs_f64());
+        Ok(Self { names, options, lasts: lease.max(fields.min_hold.unwrap_or_default()) })
     }
 }
 
@@ -78,11 +107,19 @@ struct Guarded {
     guard: Mutex<Option<Guard>>,
     /// Cancelled by a loss and by the release.
     ended: CancellationToken,
+    has_warned: Arc<AtomicBool>,
 }
 
 impl Drop for Guarded {
-    /// The release needs the library's thread.
     fn drop(&mut self) {
+        self.abandon();
+    }
+}
+
+impl Guarded {
+    /// The release needs the library's thread.
+    fn abandon(&self) {
+        self.ended.cancel();
         if let Some(guard) = locked(&self.guard).take() {
             self.runtime.spawn(async move { drop(guard) });
         }
@@ -98,11 +135,14 @@ pub(crate) struct Hold {
     tokens: Vec<(String, u64)>,
     #[pyo3(get)]
     permits: Vec<u32>,
+    /// The most seconds for which the lock stays without a release.
+    #[pyo3(get)]
+    lasts: f64,
     guarded: Local<Guarded>,
 }
 
 impl Hold {
-    fn new(guard: Guard) -> Self {
+    fn new(guard: Guard, lasts: f64) -> Self {
         let tokens = guard.tokens().into_iter();
         Self {
             token: guard.token().as_u64(),
@@ -110,13 +150,20 @@ impl Hold {
                 .map(|(name, token)| (name.as_str().to_owned(), token.as_u64()))
                 .collect(),
             permits: guard.permits(),
+            lasts,
             guarded: Local::new(Guarded {
+                has_warned: Arc::default(),
                 runtime: Handle::current(),
                 held: guard.held(),
                 ended: guard.lost_token(),
                 guard: Mutex::new(Some(guard)),
             }),
         }
+    }
+
+    pub(crate) fn enclosing(&self) -> Option<Enclosing> {
+        let Guarded { held, has_warned, .. } = self.guarded.get()?;
+        Some(Enclosing { held: held.clone(), has_warned: Arc::clone(has_warned) })
     }
 
     fn guarded(&self) -> PyResult<&Guarded> {
@@ -146,9 +193,16 @@ impl Hold {
         }))
     }
 
+    /// Releases the lock in the background.
+    pub(crate) fn abandon(&self) {
+        if let Some(guarded) = self.guarded.get() {
+            guarded.abandon();
+        }
+    }
+
     /// Only the first call has an effect.
     fn release(&self) -> PyResult<Call> {
-        let Guarded { runtime, held, guard, ended } = self.guarded()?;
+        let Guarded { runtime, held, guard, ended, .. } = self.guarded()?;
         let (guard, was_valid) = (locked(guard).take(), held.is_valid());
         ended.cancel();
         Ok(Call::spawn(runtime, async move {

@@ -11,6 +11,7 @@
 mod bell;
 mod call;
 mod client;
+mod exits;
 mod hold;
 mod local;
 mod log;
@@ -26,6 +27,7 @@ mod native {
         bell::Bell,
         call::Call,
         client::{Client, Settings},
+        exits::{HeldBase, LockBase},
         hold::{Hold, Request},
         runtime::Runtime,
     };

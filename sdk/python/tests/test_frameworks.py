@@ -49,6 +49,31 @@ def test_celery_prefork(nodes, rival, name, tmp_path):
             check(store, rival, name)
 
 
+def test_a_soft_time_limit_of_celery_leaves_no_lock(nodes, rival, name, tmp_path):
+    with Server() as store:
+        code = f"""
+            import celery, ctypes, redis
+            app = celery.Celery(broker={store.url!r})
+
+            @app.task(name="slow", soft_time_limit=3)
+            def slow():
+                # The last operator lasts until the signal, and runs no handler.
+                work = map(ctypes.CDLL(None).sleep, [{PATIENCE}])
+                try:
+                    with locks.lock({name!r}, lease=300):
+                        -1 in work
+                except celery.exceptions.SoftTimeLimitExceeded:
+                    redis.Redis.from_url({store.url!r}).set("interrupted", 1)
+        """
+        (tmp_path / "jobs.py").write_text(source(nodes, code))
+        options = ["--pool=prefork", "--concurrency=1", "--without-mingle"]
+        worker = running(sys.executable, "-m", "celery", "-A", "jobs", "worker", *options, cwd=tmp_path)
+        with worker, celery.Celery(broker=store.url) as app:
+            app.send_task("slow")
+            until(lambda: store.redis.exists("interrupted"))
+            rival.lock(name, wait=PATIENCE).hold().release()
+
+
 def test_gunicorn_with_preload(nodes, rival, name, tmp_path):
     def get(_):
         connection = http.client.HTTPConnection(*address, timeout=PATIENCE)
@@ -65,10 +90,23 @@ def test_gunicorn_with_preload(nodes, rival, name, tmp_path):
             check(store, rival, name)
 
 
+FIFTY_REQUESTS = """
+async def request():
+    scope = dict(type="http", method="POST", path="/accounts/7", query_string=b"", headers=[])
+    await api(scope, asyncio.Queue().get, (sent := asyncio.Queue()).put)
+    return sent.get_nowait()["status"]
+
+async def fifty():
+    assert await asyncio.gather(*(request() for _ in range(50))) == [200] * 50
+
+asyncio.run(fifty())
+"""
+
+
 def test_the_examples_of_the_readme():
     examples = re.findall(r"```python\n(.*?)```", (ROOT / "sdk/python/README.md").read_text(), re.DOTALL)
     with Server() as server:
-        code = "\n".join([*examples, "report(); report(); test_busy(); test_lost()"])
+        code = "\n".join([*examples, "report(); report(); test_busy(); test_lost()", FIFTY_REQUESTS])
         code = code.replace("redis://127.0.0.1:6379", server.url)
         printed = subprocess.check_output([sys.executable, "-c", code], text=True, timeout=PATIENCE)
     assert (printed.count("token "), printed.count("reporting")) == (2, 1)

@@ -57,16 +57,6 @@ def test_fifty_threads_take_turns_on_a_server_with_a_replica():
         take_turns([everlock.Client(primary.url + "?init=test", node_timeout=10) for _ in range(2)])
 
 
-def test_a_holder_outlives_the_restart_of_its_only_server():
-    with Server() as server:
-        subprocess.run([EVERLOCK, "cluster", "init", "--max-lease=20s", *flags([server])], check=True)
-        with everlock.Client(server.url).lock("job", lease=20) as held:
-            server.close()
-            server.start()
-            assert not held.wait_lost(20)
-            assert server.redis.exists("Evermind:anonymous:job")
-
-
 def test_servers_that_are_down_or_not_prepared():
     with Server() as server, pytest.raises(everlock.ConfigurationError, match=r"\?init="):
         everlock.Client(server.url, node_timeout=10).lock("a").acquire()

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from servers import PATIENCE, output, program, until
+from servers import PATIENCE, Server, output, program, until
 
 GEVENT = "from gevent import monkey; monkey.patch_all()"
 
@@ -113,3 +113,46 @@ def test_short_processes_exit_cleanly(nodes, rival, name):
     with rival.lock(name), ThreadPoolExecutor(2) as pool:
         assert list(pool.map(run, range(count))) == [["ran"]] * count
     assert not any(node.redis.keys(f"Evermind:anonymous:{name}-*") for node in nodes)
+
+
+def test_eventlet_tasks_run_while_others_wait(nodes, name):
+    code = f"""
+        import eventlet; eventlet.monkey_patch()
+        def turn(_):
+            with locks.lock({name!r}, wait={PATIENCE}) as held:
+                eventlet.sleep(0.001)
+                return held.token
+        print(len(set(eventlet.GreenPool().imap(turn, range(50)))))
+    """
+    assert output(nodes, code) == ["50"]
+
+
+@pytest.mark.parametrize(
+    "section", ["with lock: 7**size", "with lock.hold(): 7**size", "locks.once(str(number), lease=300)(pow)(7, size)"]
+)
+def test_a_thousand_signals_leave_no_lock(section):
+    code = f"""
+        import random, signal
+        def interrupt(*_):
+            raise TimeoutError
+        signal.signal(signal.SIGALRM, interrupt)
+        random.seed(1)
+        locks.list()
+        # Their tracebacks keep each object that the garbage collector could release.
+        errors = []
+        for number in range(1000):
+            lock, size = locks.lock(str(number), lease=300), random.choice([1, 20_000])
+            try:
+                signal.setitimer(signal.ITIMER_REAL, random.uniform(1e-6, 4e-3))
+                while True:
+                    {section}
+            except TimeoutError as error:
+                errors.append(error)
+        print(len(errors))
+        input()
+    """
+    with Server() as server:
+        server.url += "?init=test"
+        with program([server], code) as worker:
+            assert worker.stdout.readline() == "1000\n"
+            until(lambda: not server.redis.keys("Evermind:*"))

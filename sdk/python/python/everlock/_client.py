@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from . import _native, _reports
 from ._arguments import File, Seconds, content, count, flag, limit, optional_text, path, seconds, text, texts
@@ -52,6 +52,7 @@ class Client:
         )
 
     def _configure(self, **fields: object) -> None:
+        self._is_in_memory = not fields
         self._connection = Connection(_native.Settings(defaultdict(lambda: None, fields)))
 
     @classmethod
@@ -121,15 +122,32 @@ class Client:
 
     def once(
         self,
-        name: str,
+        name: str | Callable[..., str],
         *,
         lease: Seconds | None = None,
         min_hold: Seconds | None = None,
         max_hold: Seconds | None = None,
         note: str | None = None,
     ) -> Once:
-        """A decorator: the function runs under the lock, or returns `None` at once if another worker has it."""
-        return Once(self.lock(name, wait=0, lease=lease, min_hold=min_hold, max_hold=max_hold, note=note))
+        """A decorator: the function runs under the lock, or returns `None` at once if another worker has it.
+
+        `name` may be a function, which gets the arguments of each call and returns the name.
+        """
+        options = _options(lease, min_hold, max_hold, False, note)
+        if callable(name):
+            return Once(lambda *args, **kwargs: self._lock(name(*args, **kwargs), [], None, 0, options))
+        lock = self._lock(name, [], None, 0, options)
+        return Once(lambda *_, **__: lock)
+
+    def close(self) -> None:
+        """Waits some seconds for pending releases, and disconnects once no lock is held. A later call reconnects."""
+        if not self._is_in_memory and (call := self._connection.close()):
+            block(call)
+
+    async def close_async(self) -> None:
+        """`close` for asyncio."""
+        if not self._is_in_memory and (call := self._connection.close()):
+            await suspend(call)
 
     def _lock(
         self,
@@ -139,8 +157,8 @@ class Client:
         wait: object,
         options: dict[str, object],
     ) -> Lock:
-        request = _native.Request([text("name", name), *also], sharing, options)
-        return Lock(self._connection, name, request, limit("wait", wait))
+        names = [text("name", name), *also]
+        return Lock(self._connection, names, _native.Request(names, sharing, options), limit("wait", wait))
 
     def status(self, name: str) -> Status:
         """Who holds this name. It is for people and dashboards, not to decide whether to acquire a lock."""

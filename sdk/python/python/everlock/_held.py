@@ -10,15 +10,16 @@ from ._errors import LockLost, Unavailable
 from ._waiting import block, suspend
 
 
-class Held:
-    """A lock that this process has acquired. It is renewed until its release."""
+class Held(_native.HeldBase):
+    """A lock that this process has acquired. It is renewed until its release, or the end of a `with` for it."""
 
-    __slots__ = ("_hold", "_process")
+    __slots__ = ("_hold", "_holders", "_is_disowned", "_process")
 
-    def __init__(self, hold: _native.Hold) -> None:
+    def __init__(self, hold: _native.Hold, holders: list[object]) -> None:
         self._hold = hold
+        self._holders = holders
+        self._is_disowned = False
         self._process = _process.current()
-        self._process.holds.add(hold)
 
     @property
     def token(self) -> int:
@@ -68,16 +69,48 @@ class Held:
         except (LockLost, Unavailable) as error:
             self._report(error)
 
-    def _begin_release(self) -> _native.Call[object]:
+    async def __aenter__(self) -> Held:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        try:
+            await self.release_async()
+        except LockLost:
+            if kind is None:
+                raise
+
+    def _exit(self, kind: type[BaseException] | None) -> None:
+        try:
+            self.release()
+        except LockLost:
+            # A loss does not hide the exception of the work.
+            if kind is None:
+                raise
+
+    def _remember(self) -> None:
+        self._process.holds.add(self._hold)
+        for holder in self._holders:
+            self._process.holders.setdefault(holder, self._hold)
+
+    def _forget(self) -> None:
         self._process.holds.discard(self._hold)
-        return self._hold.release()
+        for holder in self._holders:
+            if self._process.holders.get(holder) is self._hold:
+                self._process.holders.pop(holder, None)
+
+    def _begin_release(self) -> _native.Call[object]:
+        try:
+            return self._hold.release()
+        finally:
+            self._forget()
 
     def _report(self, error: LockLost | Unavailable) -> None:
+        names = ", ".join(map(repr, self.tokens))
         if isinstance(error, LockLost):
-            cause = "the lock was revoked" if self._hold.is_revoked() else error
-            raise LockLost(f"{', '.join(map(repr, self.tokens))}: {cause}") from None
+            raise LockLost(f"{names}: {'the lock was revoked' if self._hold.is_revoked() else error}") from None
         # The work was protected to its end.
-        _process.log.warning("a release has failed, and is repeated in the background: %s", error)
+        message = "%s: the release has failed, and is repeated in the background. The lock ends within %d s: %s"
+        _process.log.warning(message, names, math.ceil(self._hold.lasts), error)
 
     def __repr__(self) -> str:
         return f"<everlock.Held {self.tokens} valid={self._hold.remaining() > 0}>"

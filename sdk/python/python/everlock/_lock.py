@@ -5,128 +5,157 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Coroutine
+from contextlib import AbstractAsyncContextManager
 from types import FrameType
-from typing import Any, NamedTuple
+from typing import Any
 
-from . import _arguments, _native
+from . import _arguments, _native, _process
 from ._arguments import Seconds
-from ._errors import Contended, LockLost
+from ._errors import Contended, EverlockError, Unavailable
 from ._held import Held
+from ._origins import Acquisitions, Origin, caller
 from ._process import Connection
 from ._waiting import block, suspend
 
 
-class _Origin(NamedTuple):
-    """Where a lock was acquired."""
-
-    # That of a `with` statement is the same at its end, even in a generator that another thread continues.
-    frame: FrameType | None
-    # The task, greenlet or thread.
-    caller: object
-
-
-def _caller() -> object:
-    try:
-        return sys.modules["asyncio"].current_task() or threading.get_ident()
-    except (KeyError, AttributeError, RuntimeError):
-        # asyncio is not imported yet, or does not run in this thread.
-        return threading.get_ident()
-
-
-class Lock:
+class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
     """A lock for `with` and `async with`, with the methods of `threading.Lock`. It is not reentrant."""
 
-    def __init__(self, connection: Connection, name: str, request: _native.Request, wait: float) -> None:
+    # For src/exits.rs, where an import could run Python code.
+    _present_frame = staticmethod(sys._getframe)
+
+    def __init__(self, connection: Connection, names: list[str], request: _native.Request, wait: float) -> None:
         self._connection = connection
-        self._name = name
+        self._name = names[0]
+        self._names = names
         self._request = request
         self._wait = wait
-        self._open: dict[Held, _Origin] = {}
+        self._open = Acquisitions()
 
     def hold(self) -> Held:
-        """Acquires the lock, or raises `Contended`. Any thread or task may release the result."""
-        return Held(block(self._ask(self._wait)))
+        """Acquires the lock, or raises `Contended`. Any thread or task may release the result, also by `with`."""
+        attempt = _Attempt(self, self._wait, caller())
+        try:
+            return attempt.take(block(attempt.call))
+        except BaseException as error:
+            attempt.call.cancel()
+            attempt.fail(error)
+            raise
 
     async def hold_async(self) -> Held:
         """`hold` for asyncio."""
-        return Held(await suspend(self._ask(self._wait)))
+        return await _Attempt(self, self._wait, caller()).take_async()
 
     def acquire(self, blocking: bool = True, timeout: Seconds | None = -1) -> bool:
         """Returns whether the lock was acquired. Without a timeout, the lock's `wait` applies."""
-        wait = self._wait if blocking else 0.0
-        if timeout not in (-1, None):
-            if not blocking:
-                raise ValueError("timeout needs blocking=True")
-            wait = _arguments.limit("timeout", timeout)
-            if wait > threading.TIMEOUT_MAX:
-                raise OverflowError("timeout is too large: use -1 for no limit")
-        origin = _Origin(None, _caller())
+        attempt = _Attempt(self, self._wait_for(blocking, timeout), who := caller())
         try:
-            self._open[Held(block(self._ask(wait)))] = origin
+            self._open.add_acquired(attempt.take(block(attempt.call)), who)
+        except Contended:
+            self._open.note_refusal(who)
+            return False
+        except BaseException as error:
+            attempt.call.cancel()
+            attempt.fail(error)
+            self._open.note_refusal(who)
+            raise
+        return True
+
+    async def acquire_async(self, blocking: bool = True, timeout: Seconds | None = -1) -> bool:
+        """`acquire` for asyncio."""
+        attempt = _Attempt(self, self._wait_for(blocking, timeout), who := caller())
+        try:
+            self._open.add_acquired(await attempt.take_async(), who)
         except Contended:
             return False
         return True
 
     def release(self) -> None:
-        """Releases the caller's acquisition, or else the only one of this object. May raise `LockLost`."""
-        self._close(None).release()
+        """Releases the caller's acquisition, or else an `acquire` of another caller. May raise `LockLost`."""
+        self._open.end_acquired(self._name).release()
+
+    async def release_async(self) -> None:
+        """`release` for asyncio."""
+        await self._open.end_acquired(self._name).release_async()
 
     def locked(self) -> bool:
         """Asks the servers whether any process holds the name."""
         return bool(block(self._connection.client().status(self._name))["holders"])
 
     def __enter__(self) -> Held:
-        origin = _Origin(sys._getframe(1), _caller())
-        held = self.hold()
-        self._open[held] = origin
-        return held
-
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        origin = Origin(sys._getframe(1), caller())
+        attempt = _Attempt(self, self._wait, origin.caller)
         try:
-            self._close(sys._getframe(1)).release()
-        except LockLost:
-            # A loss does not hide the exception of the work.
-            if kind is None:
-                raise
+            return attempt.take(block(attempt.call), origin)
+        except BaseException as error:
+            attempt.call.cancel()
+            attempt.fail(error)
+            raise
+
+    def _exit(self, frame: FrameType, kind: type[BaseException] | None) -> None:
+        self._open.end_with(frame)._exit(kind)
 
     def __aenter__(self) -> Coroutine[Any, Any, Held]:
-        return self._enter_async(_Origin(sys._getframe(1), _caller()))
+        return self._enter_async(Origin(sys._getframe(1), caller()))
 
     def __aexit__(self, kind: type[BaseException] | None, *_: object) -> Coroutine[Any, Any, None]:
-        return self._exit_async(self._close(sys._getframe(1)), kind)
+        return self._open.end_with(sys._getframe(1)).__aexit__(kind)
 
-    async def _enter_async(self, origin: _Origin) -> Held:
-        held = await self.hold_async()
-        self._open[held] = origin
-        return held
+    async def _enter_async(self, origin: Origin) -> Held:
+        return await _Attempt(self, self._wait, origin.caller).take_async(origin)
 
-    async def _exit_async(self, held: Held, kind: type[BaseException] | None) -> None:
-        try:
-            await held.release_async()
-        except LockLost:
-            if kind is None:
-                raise
-
-    def _ask(self, wait: float) -> _native.Call[_native.Hold]:
-        return self._connection.client().acquire(self._request, wait)
-
-    def _close(self, frame: FrameType | None) -> Held:
-        """Removes the acquisition that this frame, or else this caller, has made last."""
-        opened = self._open.copy()
-        if len(opened) == 1:
-            own = list(opened)
-        else:
-            caller = _caller()
-            own = [held for held, origin in opened.items() if frame and origin.frame is frame]
-            own = own or [held for held, origin in opened.items() if origin.caller == caller]
-        if own and self._open.pop(own[-1], None) is not None:
-            return own[-1]
-        if len(opened) > 1:
-            raise RuntimeError("several others hold this lock: to release in another thread or task, use hold()")
-        raise RuntimeError("release of a lock that this object has not acquired")
+    def _wait_for(self, blocking: bool, timeout: Seconds | None) -> float:
+        if timeout in (-1, None):
+            return self._wait if blocking else 0.0
+        if not blocking:
+            raise ValueError("timeout needs blocking=True")
+        wait = _arguments.limit("timeout", timeout)
+        if wait > threading.TIMEOUT_MAX:
+            raise OverflowError("timeout is too large: use -1 for no limit")
+        return wait
 
     def __repr__(self) -> str:
-        return f"<{'locked' if self._open else 'unlocked'} everlock.Lock object {self._name!r} at {id(self):#x}>"
+        state = "locked" if self._open.is_locked() else "unlocked"
+        return f"<{state} everlock.Lock object {self._name!r} at {id(self):#x}>"
+
+
+class _Attempt:
+    """One request for a lock.
+
+    A signal handler may raise after any call. So each blocking method has its own `try` up to its `return`, and cancels
+    the native call before it runs any Python function.
+    """
+
+    def __init__(self, lock: Lock, wait: float, who: object) -> None:
+        self._lock = lock
+        self._held: Held | None = None
+        self._holders: list[object] = [(id(lock._connection), who, name) for name in lock._names]
+        own = next(filter(None, map(_process.current().holders.get, self._holders)), None)
+        # This comes last: a traceback would keep the call, and so its lock.
+        self.call = lock._connection.client().acquire(lock._request, wait, own)
+
+    def take(self, hold: _native.Hold, origin: Origin | None = None) -> Held:
+        self._held = held = Held(hold, self._holders)
+        held._remember()
+        if origin:
+            self._lock._open[held] = origin
+        return held
+
+    async def take_async(self, origin: Origin | None = None) -> Held:
+        try:
+            return self.take(await suspend(self.call), origin)
+        except BaseException as error:
+            self.call.cancel()
+            self.fail(error)
+            raise
+
+    def fail(self, error: BaseException) -> None:
+        if self._held:
+            self._lock._open.pop(self._held, None)
+            self._held._forget()
+        if isinstance(error, EverlockError):
+            advice = ". To retry for longer, give the Client a patience" if isinstance(error, Unavailable) else ""
+            error.args = (f"{', '.join(map(repr, self._lock._names))}: {error}{advice}",)
 
 
 class RwLock:

@@ -3,19 +3,19 @@
 import functools
 import inspect
 from collections.abc import Callable, Coroutine
-from contextlib import AsyncExitStack, ExitStack
 from typing import Any, ParamSpec, TypeVar, overload
 
 from ._errors import Contended
 from ._lock import Lock
+from ._process import log
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
 class Once:
-    def __init__(self, lock: Lock) -> None:
-        self._lock = lock
+    def __init__(self, lock_for: Callable[..., Lock]) -> None:
+        self._lock_for = lock_for
 
     @overload
     def __call__(self, job: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T | None]]: ...
@@ -27,24 +27,30 @@ class Once:
         if not callable(job) or inspect.isgeneratorfunction(job) or inspect.isasyncgenfunction(job):
             raise TypeError("job must be a function, and no generator, which would run after the release")
 
+        # An `ExitStack` could be interrupted by a signal before it has released the lock.
         def run(*args: object, **kwargs: object) -> object:
-            with ExitStack() as stack:
-                try:
-                    stack.enter_context(self._lock)
-                except Contended:
-                    return None
-                result = job(*args, **kwargs)
-                if inspect.iscoroutine(result):
-                    result.close()
-                    raise TypeError("job returns a coroutine, which would run after the release: use `async def`")
-                return result
+            has_begun = False
+            try:
+                with self._lock_for(*args, **kwargs):
+                    has_begun = True
+                    result = job(*args, **kwargs)
+            except Contended as error:
+                if has_begun:
+                    raise
+                log.info("a job is skipped: %s", error)
+                return None
+            if inspect.iscoroutine(result):
+                result.close()
+                raise TypeError("job returns a coroutine, which would run after the release: use `async def`")
+            return result
 
         async def run_async(*args: object, **kwargs: object) -> object:
-            async with AsyncExitStack() as stack:
-                try:
-                    await stack.enter_async_context(self._lock)
-                except Contended:
-                    return None
+            try:
+                held = await self._lock_for(*args, **kwargs).hold_async()
+            except Contended as error:
+                log.info("a job is skipped: %s", error)
+                return None
+            async with held:
                 return await job(*args, **kwargs)
 
         return functools.wraps(job)(run_async if inspect.iscoroutinefunction(job) else run)

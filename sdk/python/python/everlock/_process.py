@@ -24,6 +24,8 @@ class Process:
         self.idle_bells: list[_native.Bell] = []
         # Only a release ends a lock. The garbage collector can't know whether the work goes on.
         self.holds: set[_native.Hold] = set()
+        # The first of them for each client, caller and name.
+        self.holders: dict[object, _native.Hold] = {}
         self.drains: set[_native.Call[object]] = set()
 
     def log_warnings(self) -> None:
@@ -51,11 +53,16 @@ class Connection:
         clients = process.clients
         return clients.get(settings) or clients.setdefault(settings, _native.Client(process.runtime, settings))
 
+    def close(self) -> _native.Call[object] | None:
+        return _disconnect(self._settings)
 
-def _disconnect(settings: _native.Settings) -> None:
+
+def _disconnect(settings: _native.Settings) -> _native.Call[object] | None:
     if (process := _processes.get(os.getpid())) and (client := process.clients.pop(settings, None)):
         process.drains -= {call for call in process.drains.copy() if call.wait(0)}
-        process.drains.add(client.drain())
+        process.drains.add(call := client.drain())
+        return call
+    return None
 
 
 def _before_fork() -> None:

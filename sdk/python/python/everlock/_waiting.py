@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import count
@@ -17,22 +18,31 @@ Watch = Callable[[int, Callback], Callback]
 
 # Python runs signal handlers between two waits of this many seconds.
 _SLICE = 0.05
+_LONGEST_SLICE = 10.0
 
 
 def block(call: _native.Call[T]) -> T:
     process = _process.current()
     try:
-        monkey = sys.modules.get("gevent.monkey")
-        if monkey is not None and monkey.is_module_patched("socket"):
-            _wait_in_greenlet(call)
-        else:
-            while not call.wait(_SLICE):
+        if (monkey := sys.modules.get("gevent.monkey")) and monkey.is_module_patched("socket"):
+            _wait_in_gevent(call)
+        elif (patcher := sys.modules.get("eventlet.patcher")) and patcher.is_monkey_patched("socket"):
+            _wait_in_eventlet(call)
+        elif not call.wait(_SLICE):
+            while not call.wait(_slice()):
                 process.log_warnings()
         process.log_warnings()
         return call.result()
     except BaseException:
         call.cancel()
         raise
+
+
+def _slice() -> float:
+    """Other threads wake only for warnings and for exceptions from outside, together as often as the main thread."""
+    if threading.get_ident() == threading.main_thread().ident:
+        return _SLICE
+    return min(_SLICE * threading.active_count(), _LONGEST_SLICE)
 
 
 async def suspend(call: _native.Call[T]) -> T:
@@ -53,7 +63,7 @@ async def suspend(call: _native.Call[T]) -> T:
         raise
 
 
-def _wait_in_greenlet(call: _native.Call[object]) -> None:
+def _wait_in_gevent(call: _native.Call[object]) -> None:
     import gevent.event
 
     def watch(descriptor: int, callback: Callback) -> Callback:
@@ -64,6 +74,19 @@ def _wait_in_greenlet(call: _native.Call[object]) -> None:
 
     hub, done = gevent.get_hub(), gevent.event.Event()
     with _listening(hub, watch, call, done.set):
+        done.wait()
+
+
+def _wait_in_eventlet(call: _native.Call[object]) -> None:
+    import eventlet.event
+    import eventlet.hubs
+
+    def watch(descriptor: int, callback: Callback) -> Callback:
+        listener = hub.add(hub.READ, descriptor, lambda _: eventlet.spawn_n(callback), lambda _: None, lambda: None)
+        return lambda: hub.remove(listener)
+
+    hub, done = eventlet.hubs.get_hub(), eventlet.event.Event()
+    with _listening(hub, watch, call, done.send):
         done.wait()
 
 

@@ -1,0 +1,110 @@
+"""Decides which acquisition of a shared lock object ends."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from types import FrameType
+from typing import NamedTuple
+
+from ._held import Held
+from ._process import log
+
+# `inspect.CO_GENERATOR`
+_GENERATOR = 0x20
+_MOST_RELEASED = 16
+
+
+def caller() -> object:
+    """The task, greenlet or thread."""
+    try:
+        return sys.modules["asyncio"].current_task() or threading.get_ident()
+    except (KeyError, AttributeError, RuntimeError):
+        # asyncio is not imported yet, or does not run in this thread.
+        return threading.get_ident()
+
+
+class Origin(NamedTuple):
+    """Where a lock was acquired."""
+
+    # That of a `with` statement is the same at its end, even in a generator that another thread continues.
+    # It is `None` for `acquire`. src/exits.rs reads this field by its position.
+    frame: FrameType | None
+    caller: object
+    # A `with` in which its caller has called `release`. Its end must not take another acquisition for its own.
+    is_released: bool = False
+
+    def is_suspended(self) -> bool:
+        """Whether it is in a generator, such as a `@contextmanager`, whose thread may work for others meanwhile."""
+        frame = self.frame
+        return bool(frame and frame.f_code.co_flags & _GENERATOR and not frame.f_back) and isinstance(self.caller, int)
+
+
+class Acquisitions(dict[Held, Origin]):
+    """Those of one lock object. Each change is one operation of a dict, so it needs no mutex."""
+
+    def add_acquired(self, held: Held, who: object) -> None:
+        """After `release` in a `with`, as in `threading.Condition.wait`, the `with` gets the lock back."""
+        for earlier, origin in reversed(self.copy().items()):
+            if origin.is_released and origin.caller == who:
+                self[held] = origin._replace(is_released=False)
+                self.pop(earlier, None)
+                return
+        self[held] = Origin(None, who)
+
+    def note_refusal(self, who: object) -> None:
+        """A thread that asks in vain is outside its suspended `with`. Its `finally` must not end that."""
+        for held, origin in self.copy().items():
+            if origin.caller == who and origin.is_suspended():
+                held._is_disowned = True
+
+    def end_with(self, frame: FrameType) -> Held:
+        """Removes that of a `with`. With an `ExitStack`, its frame is another one, and its caller may be, too."""
+        opened = self.copy()
+        own = [held for held, origin in opened.items() if origin.frame is frame]
+        if not own:
+            who = caller()
+            own = [held for held, origin in opened.items() if origin.caller == who]
+            own = own or (list(opened) if len(opened) == 1 else [])
+        if own and (ended := self.pop(own[-1], None)) and not ended.is_released:
+            return own[-1]
+        raise self._refusal()
+
+    def end_acquired(self, name: str) -> Held:
+        """Ends the caller's latest one, or else an `acquire` of another caller."""
+        who = caller()
+        while True:
+            opened = {held: origin for held, origin in self.copy().items() if not origin.is_released}
+            own = [held for held, origin in opened.items() if origin.caller == who and not held._is_disowned]
+            choices = own[-1:] + [held for held, origin in opened.items() if not origin.frame]
+            if not choices or (opened[choices[0]].is_suspended() and len(choices) > 1):
+                raise self._refusal()
+            lost = [held for held in choices if not held.valid]
+            chosen = (own[-1:] or lost or choices)[0]
+            if 0 < len(lost) < len(choices):
+                log.warning(
+                    "%r: release() has a lost and a valid acquisition to choose from, and ends the %s one. "
+                    "If a lock moves between threads or tasks, use hold()",
+                    name,
+                    "lost" if chosen in lost else "valid",
+                )
+            if opened[chosen].frame:
+                self._forget_unfinished(who)
+                self[chosen] = opened[chosen]._replace(is_released=True)
+                return chosen
+            if self.pop(chosen, None):
+                return chosen
+
+    def is_locked(self) -> bool:
+        return not all(origin.is_released for origin in self.copy().values())
+
+    def _forget_unfinished(self, who: object) -> None:
+        """After `ExitStack.pop_all` and `release`, a `with` has no end."""
+        released = [held for held, origin in self.copy().items() if origin.is_released and origin.caller == who]
+        for held in released[:-_MOST_RELEASED]:
+            self.pop(held, None)
+
+    def _refusal(self) -> RuntimeError:
+        if self.is_locked():
+            return RuntimeError("others hold this lock: to release in another thread or task, use hold()")
+        return RuntimeError("release of a lock that this object has not acquired")
