@@ -86,7 +86,7 @@
               junit.jupiter.execution.parallel.enabled = true
               junit.jupiter.execution.parallel.mode.default = concurrent
               junit.jupiter.execution.parallel.config.strategy = fixed
-              junit.jupiter.execution.parallel.config.fixed.parallelism = 8
+              junit.jupiter.execution.parallel.config.fixed.parallelism = 12
               junit.jupiter.execution.timeout.default = 5m
             </configurationParameters>
           </properties>
@@ -107,6 +107,39 @@
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
         <version>3.11.0</version>
+        <executions>
+          <execution>
+            <id>old-libraries</id>
+            <phase>process-test-resources</phase>
+            <goals><goal>copy</goal></goals>
+            <configuration>
+              <skip>${maven.test.skip}</skip>
+              <outputDirectory>target/old</outputDirectory>
+              <artifactItems>
+                <artifactItem>
+                  <groupId>com.google.code.gson</groupId>
+                  <artifactId>gson</artifactId>
+                  <version>2.9.1</version>
+                </artifactItem>
+                <artifactItem>
+                  <groupId>net.javacrumbs.shedlock</groupId>
+                  <artifactId>shedlock-core</artifactId>
+                  <version>4.48.0</version>
+                </artifactItem>
+                <artifactItem>
+                  <groupId>net.javacrumbs.shedlock</groupId>
+                  <artifactId>shedlock-core</artifactId>
+                  <version>5.16.0</version>
+                </artifactItem>
+                <artifactItem>
+                  <groupId>net.javacrumbs.shedlock</groupId>
+                  <artifactId>shedlock-core</artifactId>
+                  <version>6.3.1</version>
+                </artifactItem>
+              </artifactItems>
+            </configuration>
+          </execution>
+        </executions>
       </plugin>
     </plugins>
   </build>

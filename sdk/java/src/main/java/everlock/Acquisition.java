@@ -1,6 +1,7 @@
 package everlock;
 
 import com.google.gson.JsonObject;
+import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
 
 /** Sends requests with one uuid until the lock is granted or the wait is over. Times are in milliseconds. */
@@ -13,6 +14,7 @@ final class Acquisition {
     private static final long LONGEST_SILENCE = 30_000;
     private static final long GIVE_UP = -1;
 
+    private final Everlock client;
     private final Transport transport;
     private final JsonObject request;
     private final long wait;
@@ -23,24 +25,61 @@ final class Acquisition {
     private int failures;
     private boolean mayHold;
 
-    Acquisition(Transport transport, JsonObject request, long wait) {
-        this.transport = transport;
+    Acquisition(Everlock client, JsonObject request, long wait) {
+        this.client = client;
+        this.transport = client.transport();
         this.request = request;
         this.wait = wait;
     }
 
-    /** Whether a request may have been granted. */
-    boolean mayHold() {
-        return mayHold;
+    /** Returns the grant, and adds its lease to the request. After a failure, it releases what it may have taken. */
+    Reply run() throws InterruptedException {
+        try {
+            return ask();
+        } catch (InterruptedException | RuntimeException e) {
+            undo();
+            throw e;
+        }
     }
 
-    Reply run() throws InterruptedException {
+    /** After an interruption, it goes on with the same uuid and place, and sets the thread's flag in the end. */
+    Reply runUninterruptibly() {
+        boolean interrupted = false;
+        try {
+            while (true) {
+                try {
+                    return ask();
+                } catch (InterruptedException e) {
+                    interrupted = true;
+                }
+            }
+        } catch (RuntimeException e) {
+            undo();
+            throw e;
+        } finally {
+            if (interrupted) {
+                Thread.currentThread().interrupt();
+            }
+        }
+    }
+
+    private void undo() {
+        if (mayHold) {
+            client.releases().undo(request);
+        }
+    }
+
+    private Reply ask() throws InterruptedException {
         while (!Thread.interrupted()) {
             long left = left();
             long asked = Math.min(left, Math.min(next, allowed));
             Reply reply = send(asked, asked == left);
             if (reply.isSuccess()) {
-                checkOptions(Json.object(reply.body(), "config"));
+                JsonObject config = Json.object(reply.body(), "config");
+                checkOptions(config);
+                if (!request.has("lease")) {
+                    request.addProperty("lease", Json.number(config, "lease"));
+                }
                 if (reply.validUntil().left() > Json.number(request, "lease") / 4) {
                     return reply;
                 }
@@ -62,17 +101,32 @@ final class Acquisition {
 
     private Reply send(long asked, boolean isLast) throws InterruptedException {
         request.addProperty("wait", asked);
-        if (request.has("fifo")) {
-            request.addProperty("keepPlace", !isLast);
+        String keep = request.has("fifo") ? "keepPlace" : "keepPrecedence";
+        request.remove(keep);
+        if (!isLast) {
+            request.addProperty(keep, true);
         }
+        Moment sent = Moment.now();
         boolean before = mayHold;
         mayHold = true;
-        Reply reply = transport.post("acquire", request, asked + Transport.RESPONSE_TIMEOUT);
+        Reply reply = transport.post("acquire", request, Math.max(timeout(asked), 1));
         mayHold = before || reply.isSuccess() || reply.isUnknown();
-        if (reply.body().has("place")) {
-            request.add("place", reply.body().get("place"));
+        for (String field : List.of("place", "precedence")) {
+            if (reply.body().has(field)) {
+                request.add(field, reply.body().get(field));
+            }
+        }
+        // One broken connection may be the crash of a proxy.
+        if (reply.isCut(sent, asked) && (reply.status() == 504 || failures > 0)) {
+            allowed = sent.elapsed() / 2;
         }
         return reply;
+    }
+
+    /** The proxies share one timeout after the end of the wait. */
+    private long timeout(long asked) {
+        long spare = wait - began.elapsed() - asked + Transport.RESPONSE_TIMEOUT;
+        return asked + Math.min(spare / Math.max(transport.proxies() - failures, 1), Transport.RESPONSE_TIMEOUT);
     }
 
     /** A proxy of an earlier release ignores the fields that it does not know. */
@@ -90,6 +144,9 @@ final class Acquisition {
             answered = Moment.now();
         }
         if (reply.is("contended")) {
+            if (next == FIRST_REQUEST && asked > 0) {
+                client.holders().warnIfNested(request);
+            }
             failures = 0;
             next = LONGEST_REQUEST;
             return isLast ? GIVE_UP : 0;
@@ -99,18 +156,23 @@ final class Acquisition {
             allowed = asked / 2;
             return allowed < Lock.MIN_LEASE ? GIVE_UP : 0;
         }
-        if (reply.is("queue_full") || reply.is("too_many_requests")) {
+        if (reply.is("queue_full") || reply.isThrottled()) {
+            if (reply.is("") && failures + 1 < transport.proxies()) {
+                failures++;
+                return 0;
+            }
+            answered = Moment.now();
             long pause = Math.max(reply.retryAfter(), 1_000);
-            return pause < left() ? pause : GIVE_UP;
+            return pause < left() || reply.is("queue_full") && left() > 0 ? pause : GIVE_UP;
         }
-        if (!reply.isTransient()) {
+        if (!reply.isTransient() || timeout(0) < Lock.MIN_LEASE) {
             return GIVE_UP;
         }
-        // Each proxy gets a request, however late it is, and one gets a second: its connection may have been stale.
+        // Each proxy gets a request, also after the wait, and one gets a second: its connection may have been stale.
         if (++failures <= transport.proxies()) {
             return 0;
         }
-        boolean isOtherServer = reply.is("") && reply.status() != 0 && reply.status() < 500;
+        boolean isOtherServer = reply.is("") && reply.status() != 0 && reply.status() < 500 && reply.status() != 408;
         boolean isSilent = wait == Arguments.FOREVER && answered.elapsed() > LONGEST_SILENCE;
         return left() == 0 || isOtherServer || isSilent ? GIVE_UP : Math.min(failures * 50L, 600);
     }

@@ -2,12 +2,16 @@ package everlock;
 
 import java.util.Arrays;
 import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
 import javax.net.ssl.SSLContext;
 
 /** Takes distributed locks through everlock's proxy. Create one for each process; all threads may share it. */
 public final class Everlock implements AutoCloseable {
     private final Transport transport;
     private final Releases releases;
+    private final Holders holders = new Holders();
+    private final Map<ReentrantMutex.Owner, ReentrantMutex.Entry> entries = new ConcurrentHashMap<>();
 
     private Everlock(Transport transport) {
         this.transport = transport;
@@ -51,6 +55,14 @@ public final class Everlock implements AutoCloseable {
 
     Releases releases() {
         return releases;
+    }
+
+    Holders holders() {
+        return holders;
+    }
+
+    Map<ReentrantMutex.Owner, ReentrantMutex.Entry> entries() {
+        return entries;
     }
 
     /** The settings of a client. */

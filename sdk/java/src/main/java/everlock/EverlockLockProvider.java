@@ -1,7 +1,6 @@
 package everlock;
 
-import static java.lang.System.Logger.Level.WARNING;
-
+import com.google.gson.JsonObject;
 import java.time.Duration;
 import java.util.Optional;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
@@ -10,6 +9,7 @@ import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import net.javacrumbs.shedlock.support.LockException;
+import net.javacrumbs.shedlock.support.Utils;
 
 /**
  * Locks the jobs of ShedLock.
@@ -20,6 +20,8 @@ import net.javacrumbs.shedlock.support.LockException;
 public final class EverlockLockProvider implements ExtensibleLockProvider {
     /** A shorter lease could end before its response arrives, in milliseconds. */
     private static final long SHORTEST_LEASE = 50;
+    /** The status of a lock shows this note. */
+    private static final String HOST = String.format("%.64s", Utils.getHostname().replaceAll("[^ -~]", "_"));
 
     private final Everlock locks;
 
@@ -31,67 +33,66 @@ public final class EverlockLockProvider implements ExtensibleLockProvider {
 
     @Override
     public Optional<SimpleLock> lock(LockConfiguration job) {
-        Moment began = Moment.now();
-        long most = job.getLockAtMostFor().toMillis();
-        Lock lock = locks.mutex(job.getName()).lease(Duration.ofMillis(lease(most))).minHold(job.getLockAtMostFor());
-        return attempt(() -> Optional.of(new JobLock(job, lock.acquire(0, began.plus(most)), began, 0)));
-    }
-
-    private static long lease(long most) {
-        return Math.max(Math.min(most, Lock.DEFAULT_LEASE), SHORTEST_LEASE);
-    }
-
-    private static Optional<SimpleLock> attempt(Attempt attempt) {
         try {
-            return attempt.run();
+            return Optional.of(new JobLock(job, acquire(job), 0));
         } catch (ContendedException e) {
             return Optional.empty();
         } catch (EverlockException e) {
-            throw new LockException(e);
+            throw new LockException("a job is skipped on " + HOST + ": " + e.getMessage(), e);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
-            throw new LockException(e);
+            throw new LockException("the job " + job.getName() + " is interrupted on " + HOST, e);
         }
     }
 
-    private interface Attempt {
-        Optional<SimpleLock> run() throws InterruptedException;
+    private Job acquire(LockConfiguration job) throws InterruptedException {
+        Lock lock = locks.mutex(job.getName()).note(HOST).minHold(job.getLockAtMostFor());
+        long most = job.getLockAtMostFor().toMillis();
+        if (most < Lock.DEFAULT_LEASE) {
+            try {
+                return acquire(lock.lease(Duration.ofMillis(Math.max(most, SHORTEST_LEASE))));
+            } catch (IllegalArgumentException e) {
+                // The maximum lease may be shorter still. It is the default then.
+            }
+        }
+        return acquire(lock);
+    }
+
+    private Job acquire(Lock lock) throws InterruptedException {
+        JsonObject request = lock.request();
+        Moment began = Moment.now();
+        return new Job(locks, request, new Acquisition(locks, request, 0).run(), began);
     }
 
     private static final class JobLock extends AbstractSimpleLock {
-        private final Held held;
+        private final Job job;
         /** The nodes count a minimum from the first acquire, and ShedLock from the extension, which is later. */
-        private final Moment began;
         private final long extendedAfter;
 
-        JobLock(LockConfiguration job, Held held, Moment began, long extendedAfter) {
-            super(job);
-            this.held = held;
-            this.began = began;
+        JobLock(LockConfiguration configuration, Job job, long extendedAfter) {
+            super(configuration);
+            this.job = job;
             this.extendedAfter = extendedAfter;
         }
 
         @Override
         protected void doUnlock() {
             long least = lockConfiguration.getLockAtLeastFor().toMillis();
-            try {
-                held.close(least == 0 ? 0 : extendedAfter + least);
-            } catch (LockLostException e) {
-                System.getLogger("everlock").log(WARNING, "a job has outlasted its lock: {0}", e.getMessage());
-            }
+            job.unlock(least == 0 ? 0 : extendedAfter + least);
         }
 
         @Override
-        protected Optional<SimpleLock> doExtend(LockConfiguration job) {
+        protected Optional<SimpleLock> doExtend(LockConfiguration longer) {
             if (!ClockProvider.now().isBefore(lockConfiguration.getLockAtMostUntil())) {
                 doUnlock();
                 return Optional.empty();
             }
-            long age = began.elapsed();
-            long most = job.getLockAtMostFor().toMillis();
-            // After a failure, the job may still run. So what is left of its lock stays.
-            return attempt(() -> held.prolong(lease(most), age + most, Moment.now().plus(most))
-                    .map(longer -> new JobLock(job, longer, began, age)));
+            var next = new JobLock(longer, job, job.age());
+            try {
+                return job.extend(longer.getLockAtMostFor().toMillis()) ? Optional.of(next) : Optional.empty();
+            } catch (EverlockException e) {
+                throw new LockException("an extension is refused on " + HOST + ": " + e.getMessage(), e);
+            }
         }
     }
 }

@@ -7,9 +7,9 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
+import java.util.stream.StreamSupport;
 
 /** One acquisition of a lock. It is renewed until it is closed, without a thread of its own. Any thread may use it. */
 public final class Held implements AutoCloseable {
@@ -25,8 +25,6 @@ public final class Held implements AutoCloseable {
     private final JsonObject grant;
     private final long lease;
     private final long maxHold;
-    /** No renewal reaches beyond it. It may be null. */
-    private final Moment end;
     private final Moment since = Moment.now();
     /** Has the reason of a loss. */
     private final CompletableFuture<String> lost = new CompletableFuture<>();
@@ -47,17 +45,18 @@ public final class Held implements AutoCloseable {
     private record Renewal(int proxy, Moment sent) {
     }
 
-    private Held(Everlock client, JsonObject request, JsonObject grant, long maxHold, Moment end) {
+    private Held(Everlock client, JsonObject request, JsonObject grant, long maxHold) {
         this.client = client;
         this.request = request;
         this.grant = grant;
         this.lease = Json.number(request, "lease");
         this.maxHold = maxHold;
-        this.end = end;
     }
 
-    static Held begin(Everlock client, JsonObject request, Reply grant, long maxHold, Moment end) {
-        var held = new Held(client, request, grant.body(), maxHold, end);
+    static Held begin(Everlock client, JsonObject request, Reply grant, long maxHold) {
+        var held = new Held(client, request, grant.body(), maxHold);
+        client.holders().add(held);
+        held.lost.thenRun(() -> client.holders().remove(held));
         synchronized (held.state) {
             held.accept(grant);
             held.tick();
@@ -73,14 +72,15 @@ public final class Held implements AutoCloseable {
     /** The token of each name, for a mutex with several. */
     public Map<String, Long> tokens() {
         var tokens = new HashMap<>(Map.of(Json.text(request, "key"), token()));
-        Json.object(grant, "fencingTokens").asMap().forEach((name, token) -> tokens.put(name, token.getAsLong()));
+        Json.object(grant, "fencingTokens").entrySet()
+                .forEach(it -> tokens.put(it.getKey(), it.getValue().getAsLong()));
         return Map.copyOf(tokens);
     }
 
     /** The numbers of its permits, from 1 on. No other holder of the semaphore has them. */
     public List<Integer> permits() {
         if (grant.get("permitNumbers") instanceof JsonArray numbers) {
-            return numbers.asList().stream().map(JsonElement::getAsInt).toList();
+            return StreamSupport.stream(numbers.spliterator(), false).map(JsonElement::getAsInt).toList();
         }
         return request.has("permits") ? List.of((int) Json.number(grant, "permit")) : List.of();
     }
@@ -109,10 +109,7 @@ public final class Held implements AutoCloseable {
      */
     @Override
     public void close() {
-        close(Json.number(request, "minHold"));
-    }
-
-    void close(long minHold) {
+        long minHold = Json.number(request, "minHold");
         long within;
         JsonObject fields;
         synchronized (state) {
@@ -120,24 +117,15 @@ public final class Held implements AutoCloseable {
             fields = Json.held(request, isRevoked ? 0 : minHold);
         }
         if (stop()) {
+            client.holders().remove(this);
+            long rest = Math.max(lease, minHold - since.elapsed());
+            boolean shortens = Json.number(fields, "minHold") < minHold;
             // A lost lock may still be on the nodes.
-            String reason = lost.getNow(client.releases().release(fields, within));
+            String reason = lost.getNow(client.releases().release(fields, within, rest, shortens));
             if (reason != null) {
                 throw new LockLostException(request.get("key") + ": the lock is lost: " + reason);
             }
         }
-    }
-
-    /** Replaces this acquisition by one with a longer minimum. The result is empty if the lock was lost. */
-    Optional<Held> prolong(long newLease, long minHold, Moment newEnd) throws InterruptedException {
-        // A repeated acquire would also take a lock that has become free.
-        if (!isValid() || client.transport().post("extend", extension(), Transport.RESPONSE_TIMEOUT).isGone()) {
-            return Optional.empty();
-        }
-        JsonObject again = Json.held(request, minHold);
-        again.addProperty("lease", newLease);
-        Reply granted = new Acquisition(client.transport(), again, 0).run();
-        return isValid() && stop() ? Optional.of(begin(client, again, granted, maxHold, newEnd)) : Optional.empty();
     }
 
     /** Ends the renewals. Returns false if that has been done before. */
@@ -186,7 +174,7 @@ public final class Held implements AutoCloseable {
 
     private JsonObject extension() {
         JsonObject fields = Json.held(request, Json.number(request, "minHold"));
-        fields.addProperty("lease", end == null ? lease : Math.min(lease, Math.max(end.left(), Lock.MIN_LEASE)));
+        fields.addProperty("lease", lease);
         fields.addProperty("validFor", Math.max(left(), 1));
         fields.add("receipt", grant.get("receipt"));
         return fields;
@@ -195,7 +183,7 @@ public final class Held implements AutoCloseable {
     private void renew(long left) {
         // A slow renewal may still succeed. So it goes on, beside one on the next proxy.
         if (pending != null) {
-            client.transport().avoid(pending.proxy);
+            client.transport().leave(pending.proxy);
         }
         var own = new Renewal(client.transport().current(), Moment.now());
         long timeout = Math.min(left, Transport.RESPONSE_TIMEOUT);
@@ -232,8 +220,7 @@ public final class Held implements AutoCloseable {
         Moment until = reply.validUntil().plus(-Math.max(reply.validUntil().left() - lease, 0));
         validUntil = validUntil == null || until.left() > validUntil.left() ? until : validUntil;
         pending = null;
-        boolean isLast = end != null && end.left() <= lease;
-        renewAt = isLast ? null : validUntil.plus(-lease * 2 / 3);
-        failure = isLast ? "lockAtMostFor is over" : "no renewal has succeeded in time";
+        renewAt = validUntil.plus(-lease * 2 / 3);
+        failure = "no renewal has succeeded in time";
     }
 }

@@ -1,10 +1,13 @@
 package everlock;
 
+import com.google.gson.JsonArray;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParseException;
 import com.google.gson.JsonParser;
 import com.google.gson.JsonPrimitive;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
 
 /** Reads fields. One that is missing or has another type counts as empty, zero or false. */
 final class Json {
@@ -35,6 +38,14 @@ final class Json {
 
     static boolean flag(JsonObject of, String field) {
         return of.get(field) instanceof JsonPrimitive value && value.isBoolean() && value.getAsBoolean();
+    }
+
+    static Set<String> names(JsonObject request) {
+        var names = new HashSet<>(Set.of(text(request, "key")));
+        if (request.get("also") instanceof JsonArray others) {
+            others.forEach(other -> names.add(other.getAsString()));
+        }
+        return names;
     }
 
     /** The fields of an acquire that name its lock in an extension or a release. */

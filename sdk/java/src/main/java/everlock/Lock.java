@@ -8,7 +8,7 @@ import java.util.Arrays;
 import java.util.Optional;
 import java.util.UUID;
 
-/** The name of a lock with its settings. It is immutable: each setting returns a copy. Locks are not reentrant. */
+/** The name of a lock with its settings. It is immutable: each setting returns a copy. See also {@link #asLock}. */
 public final class Lock {
     static final long DEFAULT_LEASE = 10_000;
     static final long MIN_LEASE = 10;
@@ -32,7 +32,6 @@ public final class Lock {
     static Lock named(Everlock client, String name, String... also) {
         var fields = new JsonObject();
         fields.addProperty("key", Arguments.text("name", name, 1, MAX_NAME_BYTES));
-        fields.addProperty("lease", DEFAULT_LEASE);
         Arguments.require(also != null, "also must not be null");
         var others = new JsonArray();
         Arrays.stream(also).distinct().filter(other -> !name.equals(other))
@@ -52,7 +51,7 @@ public final class Lock {
         return with("shared", new JsonPrimitive(true));
     }
 
-    /** How long the lock outlives a holder that dies. The default is 10 s. */
+    /** How long the lock outlives a holder that dies. The default is 10 s, or the maximum lease if that is less. */
     public Lock lease(Duration time) {
         return with("lease", new JsonPrimitive(Arguments.millis("lease", time, MIN_LEASE)));
     }
@@ -88,12 +87,12 @@ public final class Lock {
 
     /** Waits for the lock. It throws {@link UnavailableException} if no proxy has answered for 30 s. */
     public Held acquire() throws InterruptedException {
-        return acquire(Arguments.FOREVER, null);
+        return acquire(Arguments.FOREVER);
     }
 
     /** Waits for this time, also through outages, and then throws {@link ContendedException} if the lock is busy. */
     public Held acquire(Duration wait) throws InterruptedException {
-        return acquire(Arguments.millis("wait", wait, 0), null);
+        return acquire(Arguments.millis("wait", wait, 0));
     }
 
     /** Tries once. The result is empty only if the lock is busy. */
@@ -110,19 +109,33 @@ public final class Lock {
         }
     }
 
-    /** No renewal reaches beyond {@code end}, unless that is null. */
-    Held acquire(long wait, Moment end) throws InterruptedException {
+    /**
+     * This mutex as a reentrant lock of the JDK, without conditions. All such locks of one client with the same names
+     * share their counts, and the settings of the outermost one apply.
+     *
+     * <p>Its methods throw {@link UnavailableException} if they get no decision. After a loss, each attempt to enter it
+     * again and the last {@code unlock} throw {@link LockLostException}.
+     */
+    public java.util.concurrent.locks.Lock asLock() {
+        Arguments.require(!fields.has("permits") && !fields.has("shared"), "asLock is only for a mutex");
+        return new ReentrantMutex(this, Json.names(fields), client.entries());
+    }
+
+    Held acquire(long wait) throws InterruptedException {
+        JsonObject request = request();
+        return Held.begin(client, request, new Acquisition(client, request, wait).run(), maxHold);
+    }
+
+    Held acquireUninterruptibly(long wait) {
+        JsonObject request = request();
+        return Held.begin(client, request, new Acquisition(client, request, wait).runUninterruptibly(), maxHold);
+    }
+
+    /** The fields of a new acquisition. */
+    JsonObject request() {
         JsonObject request = fields.deepCopy();
         request.addProperty("uuid", UUID.randomUUID() + (note.isEmpty() ? "" : "#" + note));
-        var acquisition = new Acquisition(client.transport(), request, wait);
-        try {
-            return Held.begin(client, request, acquisition.run(), maxHold, end);
-        } catch (InterruptedException | RuntimeException e) {
-            if (acquisition.mayHold()) {
-                client.releases().undo(request);
-            }
-            throw e;
-        }
+        return request;
     }
 
     private Lock with(String field, JsonPrimitive value) {

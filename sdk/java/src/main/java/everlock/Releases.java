@@ -1,6 +1,5 @@
 package everlock;
 
-import static java.lang.System.Logger.Level.WARNING;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import com.google.gson.JsonObject;
@@ -9,24 +8,31 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Future;
 
-/** Repeats releases for some seconds. After that, a lock ends with its lease. Times are in milliseconds. */
+/** Repeats releases for some seconds, and for longer if they shorten a minimum hold. Times are in milliseconds. */
 final class Releases {
     static final long WITHIN = 7_000;
-    private static final long TIMEOUT = 3_000;
+    static final long TIMEOUT = 3_000;
     private static final long PAUSE = 20;
     /** A proxy has noticed a disconnect after this time. */
     private static final long DISCONNECT_NOTICED = 2_500;
 
     private final Transport transport;
+    private final Backlog backlog;
     /** The end of each undo's second release, with the timer of the third. */
-    private final Map<CompletableFuture<Void>, Future<?>> undos = new ConcurrentHashMap<>();
+    private final Map<CompletableFuture<Reply>, Future<?>> undos = new ConcurrentHashMap<>();
 
     Releases(Transport transport) {
         this.transport = transport;
+        this.backlog = new Backlog(transport);
     }
 
-    /** Tries each proxy, and goes on for the given time. Returns the reason if the lock was gone, or else null. */
-    String release(JsonObject fields, long within) {
+    /**
+     * Tries each proxy, and goes on for the given time. Returns the reason if the lock was gone, or else null.
+     *
+     * @param rest how long the lock stays without this release
+     * @param shortens whether it would shorten a minimum hold
+     */
+    String release(JsonObject fields, long within, long rest, boolean shortens) {
         // The JDK's client sends nothing while this flag is set.
         boolean interrupted = Thread.interrupted();
         Moment began = Moment.now();
@@ -45,26 +51,58 @@ final class Releases {
             Thread.currentThread().interrupt();
         }
         if (!reply.isSuccess() && !reply.isGone()) {
-            System.getLogger("everlock").log(WARNING, "a lock stays until its lease ends: {0}", reply.failure());
+            failed(fields, reply, rest, shortens && reply.isTransient());
+        } else if (Json.flag(reply.body(), "minHoldLost")) {
+            Warnings.log(fields, "the minimum hold is lost with the data of the nodes, so the job can run again");
         }
         // After a repetition, the first request may have released it.
         return reply.isGone() && tries == 1 ? reply.failure() : null;
     }
 
-    /** Releases what an acquire may have taken. It does so three times, since releases may overtake the acquire. */
-    void undo(JsonObject request) {
-        var done = new CompletableFuture<Void>();
-        JsonObject fields = Json.held(request, 0);
-        undos.put(done, Threads.after(Transport.RESPONSE_TIMEOUT,
-                () -> transport.postAsync("release", fields, TIMEOUT).runAfterBoth(done, () -> undos.remove(done))));
-        undo(fields, Moment.now(), done);
+    private void failed(JsonObject fields, Reply reply, long rest, boolean isRepeated) {
+        Warnings.log(fields, "the release has failed" + (isRepeated ? ", and is repeated in the background" : "")
+                + ". If the nodes have the lock, it ends within " + (rest + 999) / 1_000 + " s: " + reply.failure());
+        if (isRepeated) {
+            backlog.add(fields, rest);
+        }
     }
 
-    private void undo(JsonObject fields, Moment began, CompletableFuture<Void> done) {
+    /** Releases what an acquire may have taken. It does so three times, since releases may overtake the acquire. */
+    void undo(JsonObject request) {
+        JsonObject fields = Json.held(request, 0);
+        undo(fields, Moment.now(), planLast(fields, Json.number(request, "minHold")));
+    }
+
+    /** The same if the caller sends the first release. */
+    void undoLater(JsonObject fields, long minHold) {
+        CompletableFuture<Reply> done = planLast(fields, minHold);
+        Moment began = Moment.now();
+        Threads.after(DISCONNECT_NOTICED, () -> undo(fields, began, done));
+    }
+
+    /** Returns the future to complete after the second release. */
+    private CompletableFuture<Reply> planLast(JsonObject fields, long minHold) {
+        var done = new CompletableFuture<Reply>();
+        CompletableFuture<Reply> reported = done.whenComplete((second, none) -> {
+            if (second.isTransient() && minHold > 0) {
+                failed(fields, second, minHold, true);
+            }
+        });
+        Runnable last = () -> transport.postAsync("release", fields, TIMEOUT).thenAcceptBoth(done, (third, second) -> {
+            undos.remove(reported);
+            if (third.isTransient() && !second.isTransient() && minHold > 0) {
+                failed(fields, third, minHold, true);
+            }
+        });
+        undos.put(reported, Threads.after(Transport.RESPONSE_TIMEOUT, last));
+        return done;
+    }
+
+    private void undo(JsonObject fields, Moment began, CompletableFuture<Reply> done) {
         boolean isLateEnough = began.elapsed() >= DISCONNECT_NOTICED;
         transport.postAsync("release", fields, TIMEOUT).thenAccept(reply -> {
             if (isLateEnough && (!reply.isTransient() || began.elapsed() > WITHIN)) {
-                done.complete(null);
+                done.complete(reply);
             } else {
                 Threads.after(reply.isTransient() ? 500 : DISCONNECT_NOTICED, () -> undo(fields, began, done));
             }
@@ -77,5 +115,6 @@ final class Releases {
             done.join();
             undos.remove(done);
         });
+        backlog.clear();
     }
 }

@@ -31,11 +31,13 @@ record Reply(int status, JsonObject body, String failure, long retryAfter, Momen
             long handled = Math.min(number(response, "Server-Timing", HANDLED), sent.elapsed());
             return new Reply(status, body, null, 0, sent.plus(handled + Json.number(body, "validity")));
         }
+        long retryAfter = 1_000 * number(response, "Retry-After", DIGITS);
         if (status < 400 || Json.text(body, "code").isEmpty()) {
-            return unknown(status, "the server answers with status " + status + ", but not as everlock: check urls");
+            String failure = "the server answers with status " + status + ", but not as everlock: check urls";
+            return new Reply(status, new JsonObject(), failure, retryAfter, null);
         }
         String failure = Json.text(body, "message") + " (" + Json.text(body, "code") + ")";
-        return new Reply(status, body, failure, 1_000 * number(response, "Retry-After", DIGITS), null);
+        return new Reply(status, body, failure, retryAfter, null);
     }
 
     /** Whether the body says that this very request has succeeded. */
@@ -68,7 +70,16 @@ record Reply(int status, JsonObject body, String failure, long retryAfter, Momen
     }
 
     boolean isTransient() {
-        return isUnknown() || is("too_many_requests") || is("request_timeout");
+        return isUnknown() || isThrottled() || status == 408;
+    }
+
+    boolean isThrottled() {
+        return status == 429 && !is("allowance_used");
+    }
+
+    /** Whether a request has waited, and has ended early without an answer, as at the timeout of a gateway. */
+    boolean isCut(Moment sent, long wait) {
+        return !isSuccess() && (is("") || status == 504) && 1_000 <= sent.elapsed() && sent.elapsed() < wait;
     }
 
     boolean isGone() {

@@ -2,6 +2,7 @@ package everlock;
 
 import com.google.gson.JsonObject;
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -20,17 +21,22 @@ import javax.net.ssl.SSLContext;
 final class Transport {
     /** A response must arrive within this time, besides the wait for the lock. */
     static final long RESPONSE_TIMEOUT = 10_000;
+    /** Each HTTP client has a thread until the garbage collector finds it. */
+    private static final long REPLACE_EVERY = 10_000;
 
     private final List<Map<String, URI>> urls;
     private final String apiKey;
-    private final HttpClient http;
+    private final HttpClient.Builder settings;
+    private volatile HttpClient http;
+    private Moment replacedAt = Moment.now().plus(-REPLACE_EVERY);
     private final AtomicInteger current = new AtomicInteger();
 
     Transport(List<String> urls, String apiKey, SSLContext sslContext) {
         this.urls = urls.stream().map(Transport::routes).toList();
         this.apiKey = apiKey;
         var builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).executor(Threads.HTTP);
-        this.http = (sslContext == null ? builder : builder.sslContext(sslContext)).build();
+        this.settings = sslContext == null ? builder : builder.sslContext(sslContext);
+        this.http = settings.build();
     }
 
     private static Map<String, URI> routes(String url) {
@@ -49,6 +55,20 @@ final class Transport {
     /** Moves on from a proxy, unless another request has done so. */
     void avoid(int index) {
         current.compareAndSet(index, (index + 1) % urls.size());
+    }
+
+    /** Moves on from a proxy that is silent. All idle connections may be so, and only a new client leaves them. */
+    synchronized void leave(int index) {
+        avoid(index);
+        if (replacedAt.elapsed() >= REPLACE_EVERY) {
+            replacedAt = Moment.now();
+            try {
+                http = settings.build();
+            } catch (UncheckedIOException e) {
+                // No file descriptor is left. The caller's renewals must go on.
+                System.getLogger("everlock").log(System.Logger.Level.WARNING, "no new connection can be opened", e);
+            }
+        }
     }
 
     Reply post(String operation, JsonObject fields, long timeout) throws InterruptedException {
@@ -88,12 +108,14 @@ final class Transport {
         private final String operation;
         private final String uuid;
         private final long timeout;
+        private final long wait;
         private final HttpRequest request;
 
         Exchange(String operation, JsonObject fields, long timeout) {
             this.operation = operation;
             this.uuid = Json.text(fields, "uuid");
             this.timeout = timeout;
+            this.wait = Json.number(fields, "wait");
             var builder = HttpRequest.newBuilder(urls.get(index).get(operation))
                     .timeout(Duration.ofMillis(timeout))
                     .header("Content-Type", "application/json")
@@ -113,7 +135,9 @@ final class Transport {
         }
 
         private void end(Reply result) {
-            if (result.isUnknown()) {
+            if (result.status() == 0 && sent.elapsed() >= timeout - Lock.MIN_LEASE) {
+                leave(index);
+            } else if (result.isUnknown() && (result.status() == 0 || !result.isCut(sent, wait))) {
                 avoid(index);
             }
             reply.complete(result);

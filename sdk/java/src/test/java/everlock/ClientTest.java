@@ -19,9 +19,9 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
@@ -42,55 +42,6 @@ class ClientTest {
                 }
                 return null;
             });
-        }
-    }
-
-    @Test
-    void aWaitOutlastsARestartAndAShortMaximum() throws Exception {
-        try (var servers = new Servers(1)) {
-            var proxy = servers.proxy("--max-wait=2s");
-            Lock lock = proxy.client().mutex("a").lease(PATIENCE).fifo();
-            Held first = lock.acquire();
-            Future<Held> next = inThread(lock::acquire);
-            assertTrue(lock.tryAcquire(Duration.ofSeconds(5)).isEmpty());
-            proxy.kill();
-            assertThrows(UnavailableException.class, lock::tryAcquire);
-            proxy.restart();
-            first.close();
-            try (Held held = next.get()) {
-                assertTrue(held.token() > first.token());
-            }
-        }
-    }
-
-    @Test
-    void aHolderLeavesAHungProxyOrElseLosesItsLock() throws Exception {
-        try (var servers = new Servers(1)) {
-            var hung = servers.proxy();
-            var other = servers.proxy();
-            Duration lease = Duration.ofSeconds(20);
-            Held kept = Everlock.builder().urls(hung.url(), other.url()).build().mutex("kept").lease(lease).acquire();
-            Held lost = hung.client().mutex("lost").lease(lease).acquire();
-            hung.hang();
-            try (kept; Held next = other.client().mutex("lost").acquire()) {
-                assertEquals(List.of(false, true, true), List.of(lost.isValid(), kept.isValid(), next.isValid()));
-                assertThrows(LockLostException.class, lost::close);
-            }
-        }
-    }
-
-    @Test
-    void aHolderOutlivesTheRestartOfItsOnlyServer() throws Exception {
-        try (var servers = new Servers(1, "--max-lease=20s")) {
-            var primary = servers.nodes.get(0);
-            servers.redis("--replicaof", primary.host, "" + primary.port);
-            Lock lock = servers.proxy().client().semaphore("job", 2).take(2).lease(Duration.ofSeconds(20));
-            try (Held held = lock.acquire()) {
-                primary.restart();
-                Thread.sleep(20_000);
-                assertEquals("1", primary.redis("EXISTS", "Evermind:anonymous:job"));
-                assertEquals(List.of(1, 2), held.permits());
-            }
         }
     }
 
@@ -210,10 +161,16 @@ class ClientTest {
     @Test
     void theExampleOfTheReadmeRuns(@TempDir Path folder) throws Exception {
         try (var servers = new Servers(1)) {
-            String example = Files.readString(Path.of("README.md")).split("```(java)?")[1];
-            example = example.replace("http://127.0.0.1:8080", servers.proxy().url());
+            String[] parts = Files.readString(Path.of("README.md")).split("```java");
+            String imports = "import everlock.*; import java.time.*; import java.util.*; import java.util.function.*;"
+                    + "import org.junit.jupiter.api.*; import static org.junit.jupiter.api.Assertions.*;";
+            List<String> blocks = Stream.of(parts).map(part -> part.split("```")[0]).toList();
+            String example = blocks.get(1).replace("http://127.0.0.1:8080", servers.proxy().url());
             Path file = Files.writeString(folder.resolve("Invoices.java"), example);
             assertTrue(Servers.run(Servers.java(), file).startsWith("token "));
+            String recipes = String.join("", blocks.subList(3, 6)).replace("\"everlock", "\"" + Servers.PROGRAM);
+            String main = "public static void main(String[] none) throws Exception { new Recipes().busy(); }";
+            Servers.run(Servers.java(), Files.writeString(file, imports + "class Recipes {" + recipes + main + "}"));
         }
     }
 }

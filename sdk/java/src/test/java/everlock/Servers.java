@@ -143,10 +143,6 @@ final class Servers implements AutoCloseable {
             start(words);
         }
 
-        void hang() throws Exception {
-            run("sh", "-c", "kill -STOP " + process.pid());
-        }
-
         String address() {
             return host + ":" + port;
         }

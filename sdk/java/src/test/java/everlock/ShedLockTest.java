@@ -9,10 +9,15 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.concurrent.Callable;
+import java.util.concurrent.Executors;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.support.KeepAliveLockProvider;
 import net.javacrumbs.shedlock.support.LockException;
+import net.javacrumbs.shedlock.support.Utils;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 class ShedLockTest {
     private static LockConfiguration job(long mostSeconds, long leastSeconds) {
@@ -20,12 +25,101 @@ class ShedLockTest {
         return new LockConfiguration(Instant.now(), "job", most, Duration.ofSeconds(leastSeconds));
     }
 
+    /** ShedLock extends the lock after 15 s, so within each of these faults but the first. */
+    @ParameterizedTest
+    @ValueSource(strings = {"early outage", "outage", "restart"})
+    void aRunningJobKeepsItsLock(String fault) throws Exception {
+        var timer = Executors.newSingleThreadScheduledExecutor();
+        try (var servers = new Servers(1, "--max-lease=15s")) {
+            var proxy = servers.proxy();
+            var other = servers.proxy();
+            var rival = new EverlockLockProvider(other.client());
+            var provider = new KeepAliveLockProvider(new EverlockLockProvider(proxy.client()), timer);
+            SimpleLock lock = provider.lock(job(30, 0)).orElseThrow();
+            Moment end = Moment.now().plus(35_000);
+            Thread.sleep(fault.equals("early outage") ? 0 : 6_000);
+            if (fault.equals("restart")) {
+                servers.nodes.get(0).restart();
+            } else {
+                proxy.kill();
+                Thread.sleep(12_000);
+                proxy.restart();
+            }
+            Thread.sleep(end.left());
+            assertTrue(rival.lock(job(30, 0)).isEmpty());
+            long rest = Json.number(other.ask("status", "job"), "remaining");
+            assertTrue(15_000 < rest && rest <= 31_000, "the minimum is stored: " + rest);
+            lock.unlock();
+            rival.lock(job(30, 0)).orElseThrow().unlock();
+        } finally {
+            timer.shutdownNow();
+        }
+    }
+
+    @Test
+    void aLockThatWasForgottenAfterItsValidityIsNotTakenAgain() throws Exception {
+        try (var servers = new Servers(1, "--max-lease=5s")) {
+            var proxy = servers.proxy();
+            var provider = new EverlockLockProvider(proxy.client());
+            provider.lock(job(8, 0)).orElseThrow().unlock();
+            SimpleLock lock = provider.lock(job(3_600, 0)).orElseThrow();
+            Lock other = servers.proxy().client().mutex("other");
+            proxy.kill();
+            Thread.sleep(5_000);
+            servers.nodes.get(0).restart();
+            eventually("the pause begins", () -> servers.nodes.get(0).redis("EXISTS", "everlock~marker").equals("1"));
+            proxy.restart();
+            other.acquire().close();
+            assertTrue(lock.extend(PATIENCE, Duration.ZERO).isEmpty());
+            provider.lock(job(60, 0)).orElseThrow().unlock();
+        }
+    }
+
+    @Test
+    void anUnlockInAnOutageIsRepeated() throws Exception {
+        try (var servers = new Servers(1)) {
+            var proxy = servers.proxy();
+            SimpleLock lock = new EverlockLockProvider(proxy.client()).lock(job(3_600, 0)).orElseThrow();
+            assertEquals(Utils.getHostname(), Json.text(proxy.ask("status", "job"), "note"));
+            proxy.kill();
+            lock.unlock();
+            proxy.restart();
+            eventually("the job can run again", () -> !Json.flag(proxy.ask("status", "job"), "locked"));
+        }
+    }
+
+    /** pom.xml copies these libraries. */
+    @ParameterizedTest
+    @ValueSource(strings = {"4.48.0", "5.16.0", "6.3.1"})
+    void oldLibrariesWork(String version) throws Exception {
+        try (var servers = new Servers(1)) {
+            String path = "target/classes:target/test-classes:target/old/gson-2.9.1.jar:target/old/shedlock-core-"
+                    + version + ".jar";
+            String url = servers.proxy().url();
+            assertEquals("2 [1, 2] skipped", Servers.run(Servers.java(), "-cp", path, getClass().getName(), url));
+        }
+    }
+
+    public static void main(String[] urls) throws InterruptedException {
+        Everlock locks = Everlock.builder().urls(urls).build();
+        System.out.print(locks.mutex("a", "b").acquire().tokens().size() + " ");
+        System.out.print(locks.semaphore("c", 2).take(2).acquire().permits());
+        SimpleLock lock = new EverlockLockProvider(locks).lock(job(60, 0)).orElseThrow();
+        lock.extend(Duration.ofHours(1), Duration.ZERO).orElseThrow().unlock();
+        try {
+            new EverlockLockProvider(Everlock.builder().urls(urls[0] + "/none").build()).lock(job(60, 0));
+        } catch (LockException e) {
+            System.out.print(" skipped");
+        }
+    }
+
     @Test
     void theLockFollowsBothTimes() throws Exception {
         try (var servers = new Servers(1)) {
             var proxy = servers.proxy();
             Callable<Double> hours = () -> Json.number(proxy.ask("status", "job"), "remaining") / 3_600_000.0;
-            var provider = new EverlockLockProvider(proxy.client());
+            Everlock locks = proxy.client();
+            var provider = new EverlockLockProvider(locks);
             provider.lock(job(3_600, 0)).orElseThrow().unlock();
             SimpleLock overrun = provider.lock(job(12, 0)).orElseThrow();
             eventually("it ends after lockAtMostFor", () -> hours.call() == 0);
@@ -39,6 +133,7 @@ class ShedLockTest {
             assertTrue(provider.lock(job(60, 0)).isEmpty());
             proxy.kill();
             assertThrows(LockException.class, () -> provider.lock(job(60, 0)));
+            locks.close();
         }
     }
 }

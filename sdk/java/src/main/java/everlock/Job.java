@@ -1,0 +1,194 @@
+package everlock;
+
+import com.google.gson.JsonObject;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+
+/**
+ * The lock of a running ShedLock job. Times are in milliseconds.
+ *
+ * <p>The nodes keep it for its minimum hold, so it does not end with its validity, as a {@link Held} does. The validity
+ * only decides what a request may do. Within it, a renewal may store the lock on nodes that lack it, and an acquire may
+ * raise the minimum. After it, only an ordinary extension is sent, which must find the owner's key.
+ */
+final class Job {
+    private static final long RETRY_AFTER = 250;
+    /** How long an extension waits for the nodes before it goes on in the background. */
+    private static final long EXTEND_WITHIN = 5_000;
+    private static final long LONGEST_MINIMUM = Duration.ofDays(31).toMillis();
+
+    private final Everlock client;
+    private final JsonObject request;
+    /** The first grant. With its receipt, the nodes count each minimum from {@link #began}, also after a restart. */
+    private final JsonObject grant;
+    private final Moment began;
+    private long lease;
+    private Moment validUntil;
+    /** The end of lockAtMostFor, and the last one that the nodes have confirmed. */
+    private Moment end;
+    private Moment storedEnd;
+    /** The acquires that are under way, or may still be executed. */
+    private int unclear;
+    private Future<?> timer = CompletableFuture.completedFuture(null);
+    private Future<?> renewal = timer;
+    private int proxy;
+    /** Why the latest extension has not taken effect. */
+    private Reply failure;
+    private String loss;
+    private boolean isOver;
+
+    Job(Everlock client, JsonObject request, Reply grant, Moment began) {
+        this.client = client;
+        this.request = request;
+        this.grant = grant.body();
+        this.began = began;
+        lease = Json.number(request, "lease");
+        validUntil = grant.validUntil();
+        end = began.plus(Json.number(request, "minHold"));
+        storedEnd = end;
+        renewAfter(lease / 5);
+    }
+
+    /** The time since the first acquire. */
+    long age() {
+        return began.elapsed();
+    }
+
+    /** Lets the lock last for this time from now. Returns false if it is lost, and throws after a refusal. */
+    boolean extend(long most) {
+        Arguments.require(most <= LONGEST_MINIMUM, "lockAtMostFor must be at most 31 days");
+        synchronized (this) {
+            end = Moment.now().plus(most);
+            failure = Reply.unknown(0, "no response in time");
+        }
+        CompletableFuture<Void> renewed = renew();
+        Future<?> limit = Threads.after(EXTEND_WITHIN, () -> renewed.complete(null));
+        renewed.join();
+        limit.cancel(false);
+        synchronized (this) {
+            if (loss == null && storedEnd != end) {
+                if (!failure.isTransient()) {
+                    throw failure.exception(request);
+                }
+                Warnings.log(request, "the extension is repeated in the background, and must succeed within "
+                        + Math.max(storedEnd.left(), validUntil.left()) / 1_000 + " s: " + failure.failure());
+            }
+            return loss == null;
+        }
+    }
+
+    /** Releases the lock, which stays until the job has this age. */
+    void unlock(long least) {
+        JsonObject fields = Json.held(request, Math.min(least, LONGEST_MINIMUM));
+        long rest;
+        synchronized (this) {
+            rest = Math.max(end.left(), storedEnd.left());
+            if (rest == 0) {
+                lose("lockAtMostFor is over");
+            }
+            isOver = true;
+            timer.cancel(false);
+            if (unclear > 0) {
+                client.releases().undoLater(fields, rest);
+            }
+        }
+        String reason = client.releases().release(fields, rest, rest, least < age() + rest);
+        if (reason != null) {
+            lose(reason);
+        }
+    }
+
+    private synchronized void renewAfter(long delay) {
+        timer.cancel(false);
+        timer = Threads.after(delay, this::tick);
+    }
+
+    private synchronized void tick() {
+        if (!isOver && !renewal.isDone()) {
+            client.transport().leave(proxy);
+        }
+        if (end.left() > 0) {
+            renew();
+        }
+    }
+
+    private synchronized CompletableFuture<Void> renew() {
+        long valid = validUntil.left();
+        if (!isOver && valid == 0 && storedEnd.left() == 0) {
+            lose("lockAtMostFor has ended before an extension succeeded");
+        }
+        if (isOver) {
+            return CompletableFuture.completedFuture(null);
+        }
+        JsonObject fields = Json.held(request, Math.min(age() + end.left(), LONGEST_MINIMUM));
+        fields.addProperty("lease", Math.max(Math.min(lease, end.left()), Lock.MIN_LEASE));
+        if (valid > 0) {
+            fields.addProperty("validFor", valid);
+            fields.add("receipt", grant.get("receipt"));
+        }
+        renewAfter(Math.max(lease / 5, RETRY_AFTER));
+        proxy = client.transport().current();
+        CompletableFuture<Reply> reply = client.transport().postAsync("extend", fields, Transport.RESPONSE_TIMEOUT);
+        renewal = reply;
+        return reply.thenCompose(result -> renewed(result, valid > 0));
+    }
+
+    private synchronized CompletableFuture<Void> renewed(Reply reply, boolean reliesOnValidity) {
+        if (isOver) {
+            return CompletableFuture.completedFuture(null);
+        }
+        if (reply.isSuccess() && (!reliesOnValidity || validUntil.left() > 0)) {
+            accept(reply);
+            if (storedEnd != end && validUntil.left() > 0) {
+                return store(end);
+            }
+        } else if (reply.isGone() && end.left() > 0) {
+            lose(reply.failure());
+        } else if (!reply.isSuccess()) {
+            failure = reply;
+            if (reply.isUnknown()) {
+                renewAfter(RETRY_AFTER);
+            }
+        }
+        return CompletableFuture.completedFuture(null);
+    }
+
+    /** A repeated acquire keeps the key for its minimum from now on. It fails in the pause. */
+    private CompletableFuture<Void> store(Moment wanted) {
+        JsonObject fields = Json.held(request, wanted.left() + 1);
+        fields.addProperty("wait", 0);
+        if (wanted.left() < Lock.DEFAULT_LEASE) {
+            fields.addProperty("lease", Math.max(Math.min(lease, wanted.left()), Lock.MIN_LEASE));
+        }
+        unclear++;
+        return client.transport().postAsync("acquire", fields, Transport.RESPONSE_TIMEOUT)
+                .thenAccept(reply -> stored(reply, wanted));
+    }
+
+    private synchronized void stored(Reply reply, Moment wanted) {
+        unclear -= reply.isUnknown() ? 0 : 1;
+        if (reply.isSuccess()) {
+            storedEnd = wanted;
+            lease = Math.max(lease, Json.number(Json.object(reply.body(), "config"), "lease"));
+            if (validUntil.left() > 0) {
+                accept(reply);
+            }
+        } else if (!reply.is("contended")) {
+            failure = reply;
+        }
+    }
+
+    private void accept(Reply reply) {
+        validUntil = reply.validUntil().left() > validUntil.left() ? reply.validUntil() : validUntil;
+    }
+
+    /** The job may still run, so what is left of its lock stays. */
+    private synchronized void lose(String reason) {
+        isOver = true;
+        if (loss == null) {
+            loss = reason;
+            Warnings.log(request, "the job has outlasted its lock: " + reason);
+        }
+    }
+}
