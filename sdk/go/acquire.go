@@ -1,10 +1,13 @@
 package everlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
+	"slices"
 	"strings"
 	"time"
 )
@@ -16,8 +19,6 @@ const (
 	longestRequest = 25 * time.Second
 	// A wait without a limit ends if no proxy answers for this long.
 	longestSilence = 30 * time.Second
-	// A proxy has noticed a disconnect after this time.
-	disconnectNoticed = 2500 * time.Millisecond
 )
 
 // acquire sends requests with one uuid until the lock is granted or the wait is over.
@@ -25,20 +26,21 @@ func (c *Client) acquire(ctx context.Context, w *wish) (grant *reply, err error)
 	mayHold := false
 	defer func() {
 		if err != nil && mayHold {
-			c.undo(w.held())
+			c.undo(w)
 		}
 	}()
 	fields, wait := w.request, newWaiting(ctx, w.wait, len(c.urls))
 	for ctx.Err() == nil {
 		asked, isLast := wait.nextRequest()
 		askedMillis := asked.Milliseconds()
-		fields.Wait, fields.KeepPlace = &askedMillis, w.FIFO && !isLast
-		r := c.post(ctx, "acquire", fields, asked+responseTimeout)
+		fields.Wait, fields.KeepPlace, fields.KeepPrecedence = &askedMillis, w.FIFO && !isLast, !w.FIFO && !isLast
+		r := c.post(ctx, "acquire", fields, wait.timeout(asked))
 		mayHold = mayHold || r.err == nil || r.isUnknown()
 		if r.err == nil {
 			if !w.isMetBy(&r.Config) {
 				return nil, invalid("the proxy has ignored an option of %q: upgrade it and its nodes", w.Key)
 			}
+			w.lease = min(w.lease, cmp.Or(millis(r.Config.Lease), w.lease))
 			if until(r.validUntil) > w.lease/4 {
 				return r, nil
 			}
@@ -48,8 +50,9 @@ func (c *Client) acquire(ctx context.Context, w *wish) (grant *reply, err error)
 		if ctx.Err() != nil {
 			break
 		}
-		if r.Place != "" {
-			fields.Place = r.Place
+		fields.Place, fields.Precedence = cmp.Or(r.Place, fields.Place), cmp.Or(r.Precedence, fields.Precedence)
+		if r.Code == "contended" && asked > 0 {
+			c.warnIfNested(ctx, w)
 		}
 		err = fmt.Errorf("%w: %q: %v", kindOf(r), w.Key, r.err)
 		pause, goesOn := wait.after(r, asked, isLast)
@@ -107,10 +110,21 @@ func (w *waiting) nextRequest() (asked time.Duration, isLast bool) {
 	return asked, asked == left
 }
 
+// timeout lets the proxies share one responseTimeout after the end of the wait.
+func (w *waiting) timeout(asked time.Duration) time.Duration {
+	spare := min(w.limit-time.Since(w.began)-asked, time.Hour) + responseTimeout
+	untried := time.Duration(max(w.proxies-w.failures, 1))
+	return asked + min(spare/untried, responseTimeout)
+}
+
 // after returns the pause before the next request, if there is one.
 func (w *waiting) after(r *reply, asked time.Duration, isLast bool) (pause time.Duration, goesOn bool) {
 	if r.Code != "" || w.failures == 0 {
 		w.answered = time.Now()
+	}
+	// One broken connection may be the crash of a proxy.
+	if r.cutAfter > 0 && (r.status == http.StatusGatewayTimeout || w.failures > 0) {
+		w.allowed = r.cutAfter / 2
 	}
 	switch {
 	case r.Code == "contended":
@@ -120,36 +134,36 @@ func (w *waiting) after(r *reply, asked time.Duration, isLast bool) (pause time.
 		// The proxy has a short --max-wait.
 		w.allowed = asked / 2
 		return 0, w.allowed >= minLease
-	case r.Code == "queue_full" || r.Code == "too_many_requests":
+	case r.Code == "queue_full" || r.isThrottled():
 		pause = max(r.retryAfter, time.Second)
-		return pause + rand.N(pause/4), pause < w.left()
-	case !r.isTransient():
+		if r.Code == "" && w.failures+1 < w.proxies {
+			w.failures++
+			return 0, true
+		}
+		w.answered = time.Now()
+		return min(pause+rand.N(pause/4), w.left()), pause < w.left() || r.Code == "queue_full" && w.left() > 0
+	case !r.isTransient() || w.timeout(0) < minLease:
 		return 0, false
 	}
-	// Each proxy gets a request, however late it is, and one gets a second: its connection may have been stale.
+	// Each proxy gets a request, also after the wait, and one gets a second: its connection may have been stale.
 	if w.failures++; w.failures <= w.proxies {
 		return 0, true
 	}
-	isOtherServer := r.Code == "" && r.status != 0 && r.status < 500
+	isOtherServer := r.Code == "" && r.status != 0 && r.status < 500 && r.status != http.StatusRequestTimeout
 	isSilent := w.isEndless && time.Since(w.answered) > longestSilence
 	pause = min(time.Duration(w.failures)*50*time.Millisecond, 500*time.Millisecond)
 	return min(pause+rand.N(pause), w.left()), w.left() > 0 && !isOtherServer && !isSilent
 }
 
-// undo releases what an acquire may have taken. It does so three times, since releases may overtake the acquire.
-func (c *Client) undo(held request) {
-	held.MinHold = 0 // No work has run.
-	done := make(chan struct{})
-	c.undos.Store(done, time.AfterFunc(responseTimeout, func() {
-		_ = c.release(context.Background(), held, releaseTimeout)
-		<-done
-		c.undos.Delete(done)
-	}))
-	go func() {
-		// If all fail, the lock ends with its lease.
-		_ = c.release(context.Background(), held, 0)
-		time.Sleep(disconnectNoticed)
-		_ = c.release(context.Background(), held, releaseTimeout)
-		close(done)
-	}()
+// enclosing is the key of the innermost lock in a context.
+type enclosing struct{}
+
+func (c *Client) warnIfNested(ctx context.Context, w *wish) {
+	for l, _ := ctx.Value(enclosing{}).(*Lock); l != nil; l = l.outer {
+		isHeld := func(name string) bool { return slices.Contains(l.wish.names(), name) }
+		if l.client == c && slices.ContainsFunc(w.names(), isHeld) && l.Remaining() > 0 && !l.hasWarned.Swap(true) {
+			c.warn(w.Key, "this context has the lock, and may wait for itself. Locks are not reentrant: "+
+				"remove the inner one, or set Wait")
+		}
+	}
 }

@@ -2,9 +2,11 @@
 package everlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"strings"
@@ -37,6 +39,8 @@ type Config struct {
 	APIKey string
 	// Transport is optional, for example for your own certificates.
 	Transport http.RoundTripper
+	// Logger gets the warnings. The default is [slog.Default].
+	Logger *slog.Logger
 
 	_ struct{} // Later releases may add fields.
 }
@@ -49,11 +53,17 @@ type Client struct {
 	http    http.Client
 	// undos has a channel for each undo, which is closed after its second release, with the timer of the third.
 	undos sync.Map
+	// isSuspect says for each proxy whether its connection may have gone silent.
+	isSuspect []atomic.Bool
+	leftAt    atomic.Int64
+	backlog   backlog
+	logger    *slog.Logger
 }
 
 // New checks the settings. It sends no request.
 func New(config Config) (*Client, error) {
-	c := &Client{apiKey: strings.TrimSpace(config.APIKey)}
+	c := &Client{apiKey: strings.TrimSpace(config.APIKey), logger: config.Logger}
+	c.isSuspect = make([]atomic.Bool, len(config.URLs))
 	if len(config.URLs) == 0 {
 		return nil, invalid("URLs is empty: give the URL of a proxy, such as http://127.0.0.1:8080")
 	}
@@ -86,6 +96,10 @@ func New(config Config) (*Client, error) {
 // String leaves out the API key.
 func (c *Client) String() string { return fmt.Sprint("everlock.Client", c.urls) }
 
+func (c *Client) warn(name, message string, more ...any) {
+	cmp.Or(c.logger, slog.Default()).With("lock", name).Warn("everlock: "+message, more...)
+}
+
 // Lock waits for a lock, which is then renewed until [Lock.Unlock]. The context limits only the wait.
 func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Lock, error) {
 	wish, err := newWish(name, options)
@@ -105,7 +119,8 @@ func (c *Client) TryLock(ctx context.Context, name string, options ...Option) (*
 }
 
 // Do runs work under a lock, and releases that also after a panic. The context of the work ends with ctx, or with the
-// loss of the lock. The result is the error of the work, joined with [ErrLost] after a loss.
+// loss of the lock. The result is the error of the work, joined with [ErrLost] after a loss. Another failure of the
+// release is logged.
 func (c *Client) Do(
 	ctx context.Context, name string, work func(ctx context.Context, token uint64) error, options ...Option,
 ) (err error) {
@@ -117,9 +132,11 @@ func (c *Client) Do(
 		// After any other error, the work was protected to its end.
 		if released := lock.Unlock(ctx); errors.Is(released, ErrLost) {
 			err = errors.Join(err, released)
+		} else if released != nil {
+			c.warn(name, "the work is done, but its lock stays", "error", released)
 		}
 	}()
-	both, cancel := context.WithCancelCause(ctx)
+	both, cancel := context.WithCancelCause(context.WithValue(ctx, enclosing{}, lock))
 	defer cancel(nil)
 	defer context.AfterFunc(lock.ctx, func() { cancel(context.Cause(lock.ctx)) })()
 	return work(both, lock.Token())
@@ -132,5 +149,6 @@ func (c *Client) Close() {
 		<-done.(chan struct{})
 		c.undos.Delete(done)
 	}
+	c.backlog.clear()
 	c.http.CloseIdleConnections()
 }

@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -125,55 +124,22 @@ func TestFiftyTakeTurnsThroughTwoProxiesWithADeadNodeAndLostResponses(t *testing
 	}), nil)
 }
 
-func TestAWaitOutlastsARestartAndAShortMaximum(t *testing.T) {
+func TestADeadlineEndsAWaitAndDoesNotCountAgainstTheProxy(t *testing.T) {
 	t.Parallel()
-	proxy := startCluster(t, 1).startProxy(t, "--max-wait=2s")
-	client := connect(t, proxy.url())
-	first, result := take(t, client, "a", everlock.Lease(patience)), make(chan error)
-	go func() {
-		result <- client.Do(t.Context(), "a", func(context.Context, uint64) error { return nil }, everlock.FIFO())
-	}()
+	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the client has moved") }))
+	defer other.Close()
+	client := connect(t, startCluster(t, 1).startProxy(t).url(), other.URL)
+	defer client.Close()
+	first := take(t, client, "a", everlock.Lease(patience), everlock.Permits(2), everlock.Take(2))
+	if !slices.Equal(first.Permits(), []int{1, 2}) {
+		t.Fatal(first.Permits())
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
 	defer cancel()
 	_, err := client.Lock(ctx, "a")
 	is(t, err, context.DeadlineExceeded)
 	is(t, err, everlock.ErrHeld)
-	proxy.kill()
-	_, err = client.TryLock(t.Context(), "b")
-	is(t, err, everlock.ErrUnavailable)
-	proxy.start(t)
 	is(t, first.Unlock(ctx), nil)
-	is(t, <-result, nil)
-}
-
-func TestAHolderLeavesAHungProxyOrElseLosesItsLock(t *testing.T) {
-	t.Parallel()
-	nodes := startCluster(t, 1)
-	hung, other := nodes.startProxy(t), nodes.startProxy(t)
-	kept, lost := take(t, connect(t, hung.url(), other.url()), "kept"), take(t, connect(t, hung.url()), "lost")
-	is(t, hung.process.Process.Signal(syscall.SIGSTOP), nil)
-	next := take(t, connect(t, other.url()), "lost")
-	if lost.Remaining() > 0 || next.Token() <= lost.Token() {
-		t.Fatal("two holders")
-	}
-	is(t, lost.Unlock(t.Context()), everlock.ErrLost)
-	is(t, errors.Join(kept.Unlock(t.Context()), next.Unlock(t.Context())), nil)
-}
-
-func TestAHolderOutlivesTheRestartOfItsOnlyServer(t *testing.T) {
-	t.Parallel()
-	nodes := startCluster(t, 1, "--max-lease=20s")
-	primary := nodes.nodes[0]
-	startRedis(t, "--replicaof", primary.host, primary.port)
-	options := []everlock.Option{everlock.Lease(20 * time.Second), everlock.Permits(2), everlock.Take(2)}
-	lock := take(t, connect(t, nodes.startProxy(t).url()), "job", options...)
-	primary.kill()
-	primary.start(t)
-	time.Sleep(20 * time.Second)
-	if primary.redis(t, "EXISTS", "Evermind:anonymous:job") != "1" || !slices.Equal(lock.Permits(), []int{1, 2}) {
-		t.Fatal("the lock was not reclaimed")
-	}
-	is(t, lock.Unlock(t.Context()), nil)
 }
 
 func TestSlowRenewalsCount(t *testing.T) {
@@ -262,8 +228,16 @@ func TestTheReadmeWorksInAnotherModule(t *testing.T) {
 	folder, url := t.TempDir(), startCluster(t, 1).startProxy(t).url()
 	example := strings.ReplaceAll(block("go"), "http://127.0.0.1:8080", url)
 	is(t, os.WriteFile(filepath.Join(folder, "main.go"), []byte(example), 0o600), nil)
+	test := strings.Split(strings.Split(string(readme), "```go\n")[3], "```")[0]
+	is(t, os.WriteFile(filepath.Join(folder, "main_test.go"), []byte(test), 0o600), nil)
+	leader := strings.Split(strings.Split(string(readme), "```go\n")[2], "```")[0]
+	leader = `package main; import ("context"; "errors"; "log"; "time"; "everlock");` + leader
+	is(t, os.WriteFile(filepath.Join(folder, "leader.go"), []byte(leader), 0o600), nil)
+	programs, err := filepath.Abs(filepath.Dir(program))
+	is(t, err, nil)
 	install := strings.ReplaceAll(block("console"), "../everlock/sdk/go", `"$OLDPWD"`)
-	if output := run(t, "sh", "-ec", `cd "$0"; go mod init app;`+install+"go run .", folder); !strings.HasPrefix(output, "token ") {
+	script := `cd "$0"; go mod init app;` + install + `go run .; PATH=$1:$PATH go test -vet off`
+	if output := run(t, "sh", "-ec", script, folder, programs); !strings.HasPrefix(output, "token ") {
 		t.Fatal(output)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -15,8 +16,6 @@ const (
 	checkEvery = time.Second
 	// The bounds of the time between a renewal that fails and the next one.
 	minPause, maxPause = 20 * time.Millisecond, time.Second
-	// The limits of one request to release a lock, and of its repetitions.
-	releaseTimeout, releaseWithin = 3 * time.Second, 7 * time.Second
 )
 
 // A Lock is one acquisition. Between its renewals it has a timer, and no goroutine.
@@ -28,6 +27,9 @@ type Lock struct {
 	// The first cause stands: a loss, or the release.
 	ctx context.Context
 	end context.CancelCauseFunc
+
+	outer     *Lock // that of the context in which it was acquired
+	hasWarned atomic.Bool
 
 	unlock   sync.Once
 	unlocked error
@@ -47,7 +49,8 @@ type renewal struct {
 
 func newLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
 	l := &Lock{client: c, wish: w, grant: grant, since: time.Now()}
-	l.ctx, l.end = context.WithCancelCause(context.WithoutCancel(ctx))
+	l.outer, _ = ctx.Value(enclosing{}).(*Lock)
+	l.ctx, l.end = context.WithCancelCause(context.WithValue(context.WithoutCancel(ctx), enclosing{}, l))
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.accept(grant)
@@ -97,28 +100,15 @@ func (l *Lock) Unlock(ctx context.Context) error {
 		l.mu.Unlock()
 		// A lost lock may still be on the nodes.
 		l.unlocked = l.client.release(context.WithoutCancel(ctx), fields, min(left, releaseWithin))
+		if l.unlocked != nil && !errors.Is(l.unlocked, ErrLost) {
+			l.unlocked = fmt.Errorf("%w. The lock ends within %v", l.unlocked, l.wish.lasts())
+			l.client.repeat(l.wish, fields)
+		}
 		if cause := context.Cause(l.ctx); errors.Is(cause, ErrLost) {
 			l.unlocked = cause
 		}
 	})
 	return l.unlocked
-}
-
-// release tries each proxy, and goes on for the given time.
-func (c *Client) release(ctx context.Context, fields request, within time.Duration) error {
-	began := time.Now()
-	for tries := 1; ; tries++ {
-		r := c.post(ctx, "release", fields, releaseTimeout)
-		switch took := time.Since(began); {
-		case r.err == nil, r.isGone() && tries > 1:
-			return nil
-		case r.isGone():
-			return fmt.Errorf("%w: %q: %v", ErrLost, fields.Key, r.err)
-		case !r.isTransient() || took > releaseWithin || took > within && tries >= len(c.urls):
-			return fmt.Errorf("%w: the release of %q has failed: %v", kindOf(r), fields.Key, r.err)
-		}
-		time.Sleep(time.Duration(tries) * minPause)
-	}
 }
 
 // tick notices the end of the validity, begins a renewal if one is due, and sets the timer again.
@@ -138,7 +128,7 @@ func (l *Lock) tick() {
 	default:
 		// A slow renewal may still succeed. So it goes on, beside one on the next proxy.
 		if l.pending != nil {
-			l.client.avoid(l.pending.proxy)
+			l.client.leave(l.pending.proxy)
 		}
 		slow := min(max(left/3, 2*minPause), responseTimeout)
 		l.pending, l.renewAt = &renewal{l.client.current.Load(), l.validUntil}, time.Now().Add(slow)
@@ -151,7 +141,7 @@ func (l *Lock) tick() {
 func (l *Lock) renew(own *renewal) {
 	defer l.tick()
 	fields, sent, left := l.wish.held(), time.Now(), until(own.validUntil)
-	fields.Lease, fields.ValidFor, fields.Receipt = l.wish.Lease, max(left.Milliseconds(), 1), l.grant.Receipt
+	fields.Lease, fields.ValidFor, fields.Receipt = l.wish.lease.Milliseconds(), max(left.Milliseconds(), 1), l.grant.Receipt
 	r := l.client.post(l.ctx, "extend", fields, min(left, responseTimeout))
 	l.mu.Lock()
 	defer l.mu.Unlock()

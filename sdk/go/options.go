@@ -28,8 +28,10 @@ type wish struct {
 	isSemaphore                   bool
 }
 
-// Lease sets how long the lock outlives a holder that dies. The default is 10 s.
-func Lease(d time.Duration) Option { return func(w *wish) { w.lease = d } }
+// Lease sets how long the lock outlives a holder that dies. The default is 10 s, or the maximum lease if that is less.
+func Lease(d time.Duration) Option {
+	return func(w *wish) { w.lease, w.Lease = d, d.Milliseconds() }
+}
 
 // Wait ends the wait with [ErrHeld] after this time. By default, only the context ends it.
 func Wait(d time.Duration) Option { return func(w *wish) { w.wait = d } }
@@ -66,7 +68,7 @@ func newWish(name string, options []Option) (*wish, error) {
 	if err := w.check(); err != nil {
 		return nil, err
 	}
-	w.Lease, w.MinHold = w.lease.Milliseconds(), w.minHold.Milliseconds()
+	w.MinHold = w.minHold.Milliseconds()
 	slices.Sort(w.Also)
 	w.Also = slices.DeleteFunc(slices.Compact(w.Also), func(other string) bool { return other == name })
 	if w.Take == 1 {
@@ -77,6 +79,11 @@ func newWish(name string, options []Option) (*wish, error) {
 	}
 	return w, nil
 }
+
+func (w *wish) names() []string { return append([]string{w.Key}, w.Also...) }
+
+// lasts returns the longest time for which the lock stays without a release.
+func (w *wish) lasts() time.Duration { return max(w.lease, w.minHold) }
 
 func (w *wish) check() error {
 	isBad := func(name string) bool { return name == "" || len(name) > maxNameBytes || !utf8.ValidString(name) }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -21,20 +20,22 @@ const (
 
 // request has the fields of all three requests, and those of a grant's config. Times are in milliseconds.
 type request struct {
-	Key       string   `json:"key"`
-	UUID      string   `json:"uuid"`
-	Also      []string `json:"also,omitempty"`
-	Permits   int      `json:"permits,omitempty"`
-	Take      int      `json:"take,omitempty"`
-	Shared    bool     `json:"shared,omitempty"`
-	Lease     int64    `json:"lease,omitempty"`
-	MinHold   int64    `json:"minHold,omitempty"`
-	Wait      *int64   `json:"wait,omitempty"`
-	FIFO      bool     `json:"fifo,omitempty"`
-	KeepPlace bool     `json:"keepPlace,omitempty"`
-	Place     string   `json:"place,omitempty"`
-	ValidFor  int64    `json:"validFor,omitempty"`
-	Receipt   string   `json:"receipt,omitempty"`
+	Key            string   `json:"key"`
+	UUID           string   `json:"uuid"`
+	Also           []string `json:"also,omitempty"`
+	Permits        int      `json:"permits,omitempty"`
+	Take           int      `json:"take,omitempty"`
+	Shared         bool     `json:"shared,omitempty"`
+	Lease          int64    `json:"lease,omitempty"`
+	MinHold        int64    `json:"minHold,omitempty"`
+	Wait           *int64   `json:"wait,omitempty"`
+	FIFO           bool     `json:"fifo,omitempty"`
+	KeepPlace      bool     `json:"keepPlace,omitempty"`
+	Place          string   `json:"place,omitempty"`
+	KeepPrecedence bool     `json:"keepPrecedence,omitempty"`
+	Precedence     string   `json:"precedence,omitempty"`
+	ValidFor       int64    `json:"validFor,omitempty"`
+	Receipt        string   `json:"receipt,omitempty"`
 }
 
 // held returns the fields that name the lock in an extension or a release.
@@ -56,6 +57,8 @@ type body struct {
 	Validity      *int64            `json:"validity"`
 	Receipt       string            `json:"receipt"`
 	Place         string            `json:"place"`
+	Precedence    string            `json:"precedence"`
+	MinHoldLost   bool              `json:"minHoldLost"`
 }
 
 // confirms reports whether the body says that this very request has succeeded.
@@ -76,13 +79,19 @@ type reply struct {
 	status     int   // 0 without a response
 	retryAfter time.Duration
 	validUntil time.Time
+	// cutAfter is set if a request has waited, and has ended early without an answer, as at the timeout of a gateway.
+	cutAfter time.Duration
 }
 
 // isUnknown reports whether a request that failed may still take effect.
 func (r *reply) isUnknown() bool { return r.err != nil && (r.Code == "" || r.status >= 500) }
 
 func (r *reply) isTransient() bool {
-	return r.isUnknown() || r.Code == "too_many_requests" || r.Code == "request_timeout"
+	return r.isUnknown() || r.isThrottled() || r.status == http.StatusRequestTimeout
+}
+
+func (r *reply) isThrottled() bool {
+	return r.status == http.StatusTooManyRequests && r.Code != "allowance_used"
 }
 
 func (r *reply) isGone() bool {
@@ -93,9 +102,9 @@ func (r *reply) isGone() bool {
 func (c *Client) post(ctx context.Context, operation string, fields request, timeout time.Duration) *reply {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	index, r := c.current.Load(), new(reply)
+	index, r, sent := c.current.Load(), new(reply), time.Now()
 	url := c.urls[index] + "/lock/" + operation
-	switch err := c.exchange(limited, url, fields, r); {
+	switch err := c.exchange(limited, url, c.isSuspect[index].Swap(false), fields, r); {
 	case err != nil:
 		r.body, r.err = body{}, err
 	case r.status == http.StatusOK && r.confirms(operation, fields.UUID):
@@ -104,16 +113,35 @@ func (c *Client) post(ctx context.Context, operation string, fields request, tim
 	default:
 		r.body, r.err = body{}, fmt.Errorf("%s answers with status %d, but not as everlock: check URLs", url, r.status)
 	}
-	if r.isUnknown() && !errors.Is(ctx.Err(), context.Canceled) {
+	isOfGateway := r.err != nil && (r.Code == "" || r.status == http.StatusGatewayTimeout)
+	if took := time.Since(sent); isOfGateway && fields.Wait != nil && firstRequest <= took && took < millis(*fields.Wait) {
+		r.cutAfter = took
+	}
+	switch {
+	case !r.isUnknown() || ctx.Err() != nil || r.cutAfter > 0 && r.status != 0:
+	case limited.Err() != nil:
+		c.leave(index)
+	default:
 		c.avoid(index)
 	}
 	return r
 }
 
+// leave moves on from a proxy that is silent, and from the connections to it. With HTTP/2, all requests share one that
+// is never idle. So the next request asks to close it, after which it gets no further ones.
+func (c *Client) leave(index int32) {
+	c.avoid(index)
+	// A proxy that is only slow must not get a new connection for each lock.
+	if second := time.Now().Unix(); c.leftAt.Swap(second) != second {
+		c.isSuspect[index].Store(true)
+		c.http.CloseIdleConnections()
+	}
+}
+
 // avoid moves on from a proxy, unless another request has done so.
 func (c *Client) avoid(index int32) { c.current.CompareAndSwap(index, (index+1)%int32(len(c.urls))) }
 
-func (c *Client) exchange(ctx context.Context, url string, fields request, r *reply) error {
+func (c *Client) exchange(ctx context.Context, url string, closes bool, fields request, r *reply) error {
 	text, err := json.Marshal(fields)
 	if err != nil {
 		return err
@@ -122,6 +150,7 @@ func (c *Client) exchange(ctx context.Context, url string, fields request, r *re
 	if err != nil {
 		return err
 	}
+	post.Close = closes
 	post.Header.Set("Content-Type", "application/json")
 	if c.apiKey != "" {
 		post.Header.Set("Authorization", "Bearer "+c.apiKey)

@@ -1,0 +1,61 @@
+// Command driver is the Go client of testing/scenarios, whose README describes its lines.
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"time"
+
+	"everlock"
+)
+
+func main() {
+	client, err := everlock.New(everlock.Config{URLs: os.Args[2:]})
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("ready")
+	serve(context.Background(), client, bufio.NewScanner(os.Stdin))
+}
+
+func serve(ctx context.Context, client *everlock.Client, input *bufio.Scanner) {
+	for input.Scan() && input.Text() != "release" {
+		var name, kind string
+		var wait, lease, minHold time.Duration
+		if _, err := fmt.Sscan(input.Text(), &name, &kind, &wait, &lease, &minHold); err != nil {
+			log.Fatal(err)
+		}
+		options := []everlock.Option{everlock.MinHold(minHold * time.Millisecond)}
+		if kind == "fifo" {
+			options = append(options, everlock.FIFO())
+		}
+		if wait >= 0 {
+			options = append(options, everlock.Wait(wait*time.Millisecond))
+		}
+		if lease > 0 {
+			options = append(options, everlock.Lease(lease*time.Millisecond))
+		}
+		err := client.Do(ctx, name, func(ctx context.Context, _ uint64) error {
+			fmt.Println("held")
+			serve(ctx, client, input)
+			return nil
+		}, options...)
+		fmt.Println(outcome(err), err)
+	}
+}
+
+func outcome(err error) string {
+	words := map[string]error{
+		"done": nil, "busy": everlock.ErrHeld, "unavailable": everlock.ErrUnavailable, "lost": everlock.ErrLost,
+	}
+	for word, kind := range words {
+		if errors.Is(err, kind) {
+			return word
+		}
+	}
+	return "error"
+}
