@@ -24,7 +24,7 @@ check_lints() {
 
 check_scripts() {
     local file scripts=()
-    for file in scripts/* .ci/* testing/*/* testing/releases/interfaces/* sdk/*/scripts/*; do
+    for file in scripts/* .ci/* testing/*/* testing/{releases/interfaces,scenarios/drivers}/* sdk/*/scripts/*; do
         [[ -f $file ]] || continue
         if head -n 1 "$file" | grep -q '^#!.*sh' || [[ $file == *.sh ]]; then
             scripts+=("$file")
@@ -126,13 +126,12 @@ check_advisories() {
 
 # The tool has a workspace of its own, so the other steps don't check it.
 check_interfaces() {
-    local manifest=(--manifest-path testing/releases/interfaces/Cargo.toml) outcome=0
-    # The check and the tool's own tests each use about one core.
-    tests --no-fail-fast --locked "${manifest[@]}" --target-dir "${CARGO_TARGET_DIR:-target}/compat" &
-    testing/releases/interfaces/check || outcome=1
-    wait $! || outcome=1
-    cargo fmt --check "${manifest[@]}" || outcome=1
-    return $outcome
+    testing/releases/interfaces/check && cargo fmt --check --manifest-path testing/releases/interfaces/Cargo.toml
+}
+
+check_checker() {
+    tests --no-fail-fast --locked --manifest-path testing/releases/interfaces/Cargo.toml \
+        --target-dir "${CARGO_TARGET_DIR:-target}/compat"
 }
 
 check_sdk() {

@@ -1,0 +1,351 @@
+"""The contract of docs/clients.md. Times are in seconds. The longest situations come first."""
+
+import asyncio
+import time
+from asyncio import sleep
+from functools import partial
+
+from clients import ALL, ON_NODES, OVER_HTTP
+from stage import until
+
+SITUATIONS = []
+
+
+def situation(clients, **variants):
+    """Each variant is an argument of the situation."""
+
+    def add(play):
+        title = play.__name__.replace("_", " ")
+        plays = {f"{title}: {name}": partial(play, variant=value) for name, value in variants.items()}
+        SITUATIONS.extend((name, clients, one) for name, one in (plays or {title: play}).items())
+
+    return add
+
+
+async def keeps_readers_out(proxy, key, seconds):
+    """Readers that come later wait all the time, and get in as soon as the writer leaves a gap."""
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        answer = await proxy.post("acquire", key, shared=True, wait=2000, lease=1000)
+        assert answer.get("code") == "contended", f"a later reader has overtaken the writer: {answer}"
+
+
+async def begin_pause(stage, proxy):
+    async def is_paused():
+        return "vote again" in str(await proxy.post("acquire", "probe", wait=0, lease=100))
+
+    await asyncio.gather(*(node.kill() for node in stage.nodes))
+    await asyncio.gather(*(node.restart() for node in stage.nodes))
+    await until("the pause begins", is_paused)
+
+
+@situation(OVER_HTTP)
+async def a_gateway_times_out(stage):
+    proxy = await stage.cluster(1)
+    spare = await stage.link(proxy)
+    await stage.start(await stage.gateway([proxy], "timeout server 5s"), spare)
+
+    async def play(client):
+        await proxy.take(client.key, shared=True)
+        client.ask()
+        await sleep(12)
+        # In all, longer than an endless wait bears silence.
+        await keeps_readers_out(proxy, client.key, 28)
+        await proxy.free(client.key, shared=True)
+        await client.passes()
+
+    await stage.each(play)
+    assert not spare.ends, "a client has taken the proxy for dead"
+
+
+@situation(ALL, one=1, three=3)
+async def a_wait_outlasts_the_pause(stage, variant):
+    await stage.start(proxy := await stage.cluster(variant, "15s"))
+    await begin_pause(stage, proxy)
+
+    async def play(client):
+        await client.gets("unavailable", wait=0)
+        client.ask(wait=80)
+        await client.passes()
+
+    await stage.each(play)
+
+
+@situation(ON_NODES | {"command-http"})
+async def a_patient_job_starts_in_an_outage(stage):
+    proxy = await stage.cluster(1, "5s")
+    await proxy.take("probe", lease=1000)
+    await stage.nodes[0].kill()
+    await stage.start(proxy, patience=80, query="?init=5s", is_warm=False)
+
+    async def play(client):
+        client.ask(wait=0, lease=5, min_hold=3600)
+        await client.passes()
+        await client.gets("busy", wait=0, lease=5)
+
+    await asyncio.gather(stage.each(play), after(3, stage.nodes[0].restart))
+
+
+async def after(seconds, action):
+    await sleep(seconds)
+    await action()
+
+
+@situation(ALL)
+async def a_holder_outlives_the_restart_of_its_only_server(stage):
+    await stage.start(proxy := await stage.cluster(1, "20s"))
+    await stage.each(lambda client: client.gets("held", lease=20))
+    await begin_pause(stage, proxy)
+    await sleep(24)
+
+    async def play(client):
+        await proxy.until_status(client.key, "locked", True)
+        await client.release()
+
+    await stage.each(play)
+
+
+# The command has ended by then.
+@situation(OVER_HTTP - {"command-http"})
+async def an_outage_begins_between_a_grant_and_its_response(stage):
+    await stage.start(proxy := await stage.cluster(1), linked=True)
+
+    async def play(client):
+        client.link.fails_at_response = True
+        await client.gets("unavailable", wait=0, min_hold=3600)
+        await proxy.until_status(client.key, "locked", True)
+        await sleep(16)
+        client.link.is_down = False
+        await proxy.until_status(client.key, "locked", False)
+        assert client.said(client.key, "ends within")
+
+    await stage.each(play)
+
+
+@situation(ALL)
+async def a_connection_goes_silent(stage):
+    proxy = await stage.cluster(1)
+    await stage.start(await stage.gateway([proxy], scheme="https"), linked=True)
+
+    async def play(client):
+        await client.gets("held", lease=15)
+        await sleep(6)
+        client.link.silence()
+        await sleep(16)
+        await client.release()
+        await client.gets("held", wait=0)
+
+    await stage.each(play)
+
+
+@situation(OVER_HTTP)
+async def proxies_freeze(stage):
+    proxies = await stage.cluster(1), await stage.proxy()
+    await stage.start(*proxies)
+    await stage.each(lambda client: client.gets("held", lease=12))
+    proxies[0].freeze()
+    await sleep(13)
+    await stage.each(lambda client: client.release())
+    proxies[1].freeze()
+    await stage.each(ends_within_one_timeout)
+
+
+async def ends_within_one_timeout(client):
+    took = await client.gets("unavailable", wait=0.2)
+    assert took < 15, f"{took:.1f} s are nearer to two timeouts"
+
+
+@situation(OVER_HTTP)
+async def the_only_proxy_freezes(stage):
+    other, frozen = await stage.cluster(1), await stage.proxy()
+    await stage.start(frozen)
+    await stage.each(lambda client: client.gets("held", lease=5))
+    frozen.freeze()
+
+    async def play(client):
+        await other.take(client.key)
+        # The command has ended its work by itself.
+        if client.name != "command-http":
+            client.send("release")
+        await client.expect("lost")
+        await ends_within_one_timeout(client)
+
+    await stage.each(play)
+
+
+@situation(ALL)
+async def a_waiter_keeps_its_turn_through_two_proxies_with_a_dead_node(stage):
+    proxy = await stage.cluster(3)
+    gateway = await stage.gateway([await stage.proxy("--max-wait=2s") for _ in range(2)])
+    await stage.start(gateway)
+    await stage.nodes[0].kill()
+
+    async def play(client):
+        for kind in ("plain", "fifo"):
+            await proxy.take(client.key, kind, shared=True)
+            client.ask(wait=80, kind=kind)
+            await proxy.until_status(client.key, "writersWaiting", 1)
+            later = asyncio.create_task(proxy.take(client.key, "later", shared=True, fifo=kind == "fifo"))
+            await keeps_readers_out(gateway, client.key, 7)
+            await proxy.free(client.key, kind, shared=True)
+            await client.expect("held")
+            assert not later.done()
+            await client.release()
+            await later
+            await proxy.free(client.key, "later", shared=True)
+
+        await proxy.take(client.key)
+        client.ask(wait=80, kind="fifo")
+        await proxy.until_status(client.key, "queueLength", 1)
+        later = asyncio.create_task(proxy.take(client.key, "last", fifo=True))
+        await sleep(5)
+        await proxy.free(client.key)
+        await client.passes()
+        await later
+
+    await stage.each(play)
+
+
+@situation(ALL)
+async def a_wait_lasts_to_its_end_and_through_the_restart_of_a_proxy(stage):
+    proxy, own = await stage.cluster(1), await stage.proxy("--max-wait=2s")
+    await stage.start(own)
+
+    async def begin(client):
+        await proxy.take(client.key, shared=True)
+        await client.gets("busy", wait=0)
+        assert await client.gets("busy", wait=5) > 4.9
+        answer = await proxy.post("acquire", client.key, shared=True, wait=1500, lease=1000)
+        assert answer["acquired"], "the writer has gone, and still keeps readers out"
+        client.ask()
+
+    await stage.each(begin)
+    await after(2, own.kill)
+    await after(3, own.restart)
+    await stage.each(lambda client: proxy.free(client.key, shared=True))
+    await stage.each(lambda client: client.passes())
+
+
+@situation(OVER_HTTP)
+async def a_gateway_refuses_requests_and_removes_headers(stage):
+    proxy = await stage.cluster(1)
+    await stage.start(await stage.gateway([proxy], "http-response del-header server-timing"), linked=True)
+    errors = ["429", """429 content-type application/json string '{"code":"slow_down","message":"no"}'""", "502"]
+    refusing = [await stage.gateway([], f"http-request return status {error}") for error in errors]
+
+    async def play(client):
+        await proxy.take(client.key)
+        client.ask(wait=80, lease=5)
+        for server in [*refusing, client.link.server]:
+            client.link.server = server
+            client.link.disconnect()
+            await sleep(2.5)
+        await sleep(7)
+        await proxy.free(client.key)
+        await client.expect("held")
+        await sleep(5)
+        await client.release()
+
+    await stage.each(play)
+
+
+# Each run of the command has new connections.
+@situation(ALL - {"command", "command-http"}, resp3="", resp2="?protocol=resp2")
+async def an_idle_connection_is_closed(stage, variant):
+    await stage.start(await stage.cluster(1), linked=True, query=variant)
+
+    async def play(client):
+        for seconds in (1, 1, 8):
+            await sleep(1.5)
+            with client.frozen():
+                await sleep(seconds)
+                client.link.disconnect()
+                client.ask(wait=0)
+            await client.passes()
+
+    await stage.each(play)
+
+
+@situation(OVER_HTTP)
+async def a_grant_expires_while_its_client_is_frozen(stage):
+    await stage.start(proxy := await stage.cluster(1), patience=60)
+
+    async def play(client):
+        await proxy.take(client.key)
+        client.ask(wait=80, lease=4)
+        await sleep(3)
+        with client.frozen():
+            await proxy.free(client.key)
+            await proxy.until_status(client.key, "locked", True)
+            await proxy.take(client.key, "next")
+        await sleep(2)
+        await proxy.free(client.key, "next")
+        await client.passes()
+
+    await stage.each(play)
+
+
+@situation(ALL)
+async def a_release_fails(stage):
+    await stage.start(await stage.cluster(1), linked=True)
+
+    async def play(client):
+        await client.gets("held", lease=60)
+        client.link.fail()
+        await client.release()
+        assert client.name == "rust" or client.said(client.key, "ends within") == 1
+
+    await stage.each(play)
+
+
+@situation(ALL)
+async def the_maximum_lease_is_below_the_default(stage):
+    await stage.start(await stage.cluster(1, "5s"))
+
+    async def play(client):
+        await client.gets("held")
+        await sleep(6)
+        await client.release()
+
+    await stage.each(play)
+
+
+@situation(ON_NODES | {"command-http"})
+async def a_short_patience_ends_a_wait_in_the_pause(stage):
+    await stage.start(proxy := await stage.cluster(1), patience=3)
+    await begin_pause(stage, proxy)
+
+    async def play(client):
+        for wait in (-1, 0):
+            assert await client.gets("unavailable", wait=wait) > 2.9
+
+    await stage.each(play)
+
+
+# In Rust, that is an event for the observer.
+@situation(ALL - {"rust"})
+async def a_minimum_hold_is_lost(stage):
+    await stage.start(proxy := await stage.cluster(1))
+    await stage.each(lambda client: client.gets("held", lease=300, min_hold=3600))
+    await begin_pause(stage, proxy)
+    await sleep(4)
+
+    async def play(client):
+        await client.release()
+        assert client.said("minimum hold is lost") == 1
+
+    await stage.each(play)
+
+
+# Guards of Rust and promises don't show their caller.
+@situation(ALL - {"rust", "typescript"})
+async def a_holder_waits_for_itself(stage):
+    await stage.start(await stage.cluster(1))
+
+    async def play(client):
+        await client.gets("held")
+        await client.gets("busy", wait=3)
+        await client.release()
+        assert client.said(client.key, "for itself") == 1
+
+    await stage.each(play)
