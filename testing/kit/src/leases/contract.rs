@@ -242,7 +242,7 @@ fn until(within: Duration, is_so: impl Fn() -> bool) -> impl Future<Output = ()>
 }
 
 /// Creates a test for every rule. The argument is the name of an async function that creates a
-/// [`Subject`](everlock_testkit::leases::contract::Subject).
+/// [`Subject`](crate::leases::contract::Subject).
 #[macro_export]
 macro_rules! lease_contract {
     (@rules $what:ident $make:tt) => {
