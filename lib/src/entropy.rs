@@ -23,27 +23,28 @@ pub struct SystemEntropy;
 impl Entropy for SystemEntropy {
     fn bits(&self) -> u64 {
         thread_local! {
-            static GENERATOR: RefCell<Generator> = RefCell::new(Generator::new(std::process::id()));
+            static GENERATOR: RefCell<Generator> = RefCell::new(Generator::new());
         }
-        GENERATOR.with_borrow_mut(|generator| generator.bits(std::process::id()))
+        GENERATOR.with_borrow_mut(Generator::bits)
     }
 }
 
 /// The numbers of one thread. A fork copies them, and equal owner ids would give two holders.
 struct Generator {
-    process: u32,
+    /// Learns of forks by `pthread_atfork`. Asking for the process id would cost each number a system call.
+    forks: forkguard::Guard,
     numbers: StdRng,
 }
 
 impl Generator {
-    fn new(process: u32) -> Self {
-        let numbers = StdRng::try_from_rng(&mut SysRng);
-        Self { process, numbers: numbers.expect("the operating system has random numbers") }
+    fn new() -> Self {
+        let (forks, numbers) = (forkguard::new(), StdRng::try_from_rng(&mut SysRng));
+        Self { forks, numbers: numbers.expect("the operating system has random numbers") }
     }
 
-    fn bits(&mut self, process: u32) -> u64 {
-        if self.process != process {
-            *self = Self::new(process);
+    fn bits(&mut self) -> u64 {
+        if self.forks.detected_fork() {
+            *self = Self::new();
         }
         self.numbers.next_u64()
     }
@@ -113,11 +114,23 @@ mod tests {
         assert_eq!(all.len(), 1_000);
     }
 
+    #[cfg(unix)]
     #[test]
     fn the_children_of_a_fork_draw_other_numbers() {
-        let copy = || Generator { process: 1, numbers: StdRng::seed_from_u64(7) };
-        let [parent, again, child, sibling] = [1, 1, 2, 3].map(|process| copy().bits(process));
-        assert!(parent == again && parent != child && child != sibling);
+        use std::io::{Read as _, Write as _};
+        let of_child = || {
+            let (mut reader, mut writer) = std::io::pipe().unwrap();
+            if matches!(fork::fork().unwrap(), fork::Fork::Child) {
+                let written = writer.write_all(&SystemEntropy.bits().to_le_bytes());
+                std::process::exit(written.is_err().into());
+            }
+            drop(writer);
+            let mut bytes = [0; 8];
+            reader.read_exact(&mut bytes).unwrap();
+            u64::from_le_bytes(bytes)
+        };
+        let drawn = [SystemEntropy.bits(), of_child(), of_child(), SystemEntropy.bits()];
+        assert_eq!(std::collections::BTreeSet::from(drawn).len(), 4);
     }
 
     #[test]
