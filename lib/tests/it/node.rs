@@ -13,5 +13,6 @@ pub(crate) mod prefix;
 pub(crate) mod redis_cluster;
 pub(crate) mod rotation;
 pub(crate) mod sentinel;
-pub(crate) mod tls;
+pub(crate) mod shared_calls;
+mod tls;
 pub(crate) mod wrong_servers;

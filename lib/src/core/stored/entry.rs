@@ -11,7 +11,7 @@
 use crate::core::names::OwnerId;
 
 /// The length of an entry and the space after it.
-const HEAD_BYTES: usize = 34;
+pub(crate) const HEAD_BYTES: usize = 34;
 /// A request has this many random bits. The others are a tag.
 const ID_BITS: u32 = 40;
 /// The tag of the calls that clients send.

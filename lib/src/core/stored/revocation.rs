@@ -7,10 +7,12 @@
 
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use sha1_smol::Sha1;
 
 use crate::core::names::Resource;
 use crate::core::stored::codes::Blocker;
+use crate::core::stored::entry::digits;
 use crate::core::vote::{Vote, majority};
 
 /// The beginning of the keys of all revocations.
@@ -24,9 +26,23 @@ const MARGIN: Duration = Duration::from_secs(10);
 
 /// The key of the revocation for this lock and owner: the same as in `revoked.lua`.
 pub(crate) fn key(lock: &Resource, owner: &str) -> Resource {
-    let lock = lock.as_str();
-    let hash = Sha1::from(format!("{} {lock}{owner}", lock.len())).digest();
-    Resource::new(format!("{KEY_PREFIX}{hash}")).expect("its length is fixed")
+    let hash = hash(lock, owner);
+    Resource::new([KEY_PREFIX, &String::from_utf8_lossy(&hash)].concat())
+        .expect("its length is fixed")
+}
+
+/// The end of that key. Each renewal needs it, so this allocates nothing.
+pub(crate) fn hash(lock: &Resource, owner: &str) -> [u8; 40] {
+    let (lock, mut sha1) = (lock.as_str(), Sha1::new());
+    let length = digits::<10>(lock.len() as u64);
+    // A name is never empty.
+    let zeros = length.iter().take_while(|digit| **digit == b'0').count();
+    for part in [&length[zeros..], b" ", lock.as_bytes(), owner.as_bytes()] {
+        sha1.update(part);
+    }
+    let mut hash = [0; 40];
+    HEXLOWER.encode_mut(&sha1.digest().bytes(), &mut hash);
+    hash
 }
 
 /// How long a revocation is stored if this much is left of the lease.
@@ -80,6 +96,8 @@ mod tests {
     fn each_lock_and_owner_have_a_key_of_their_own() {
         let of = |lock: &str, owner| key(&Resource::new(lock).unwrap(), owner);
         assert_ne!(of("ab", "c"), of("a", "bc"));
+        let hash = Sha1::from("10 0123456789owner").digest();
+        assert_eq!(of("0123456789", "owner").as_str(), format!("{KEY_PREFIX}{hash}"));
         assert!(of(&"x".repeat(1_024), "owner").is_reserved());
     }
 }

@@ -32,7 +32,7 @@ use super::scripts::{self, File};
 use crate::core::names::Resource;
 use crate::core::op::OpDiscriminants;
 
-const SEEDS: u64 = 400;
+const SEEDS: u64 = 440;
 
 /// The lock that most steps are about.
 fn main_lock() -> Resource {
@@ -94,8 +94,9 @@ async fn both_nodes_have_the_same_replies_and_data() {
     counts.remove("time");
     let steps: u64 = counts.values().sum();
     println!("{steps} steps: {counts:?}");
-    for op in OpDiscriminants::VARIANTS {
-        let count = counts.get(&format!("{op:?}")).copied().unwrap_or_default();
-        assert!(count >= steps / 1_000, "too few steps are {op:?}");
+    let ops = OpDiscriminants::VARIANTS.iter().map(|op| format!("{op:?}"));
+    for name in ops.chain(["Release together", "Extend together"].map(String::from)) {
+        let count = counts.get(&name).copied().unwrap_or_default();
+        assert!(count >= steps / 1_000, "too few steps are {name}");
     }
 }

@@ -59,6 +59,27 @@ fn text_of<'a>(name: &str, files: &[File<'a>]) -> &'a str {
     files.iter().find(|(of, _)| *of == name).expect("the list has each file").1
 }
 
+/// The positions in a lock's value, from 1 on as in Lua. A field is its first and its last one.
+///
+/// ```text
+/// 1797546840123456:ca11ed0123456789 owner    the number, the kind, and a request that begins with its tag
+/// 1797546850123456+1797546840123456 owner    the number, the kind and the since
+/// ```
+const POSITIONS: [(&str, &str); 10] = [
+    ("NUMBER_FIELD", "1, 16"),
+    ("NUMBER_LENGTH", "16"),
+    ("KIND_AT", "17"),
+    ("KIND_AND_TAG", "17, 23"),
+    ("SINCE_FIELD", "18, 33"),
+    ("SPACE_AT", "34"),
+    ("OWNER_AT", "35"),
+    // All that comes before the owner.
+    ("HEAD_FIELD", "1, 34"),
+    ("HEAD_LENGTH", "34"),
+    // The argument of a release has a number, a sign and the owner.
+    ("SIGN_AT", "17"),
+];
+
 /// The values that the scripts share with the Rust code, by their names in the scripts.
 static CONSTANTS: LazyLock<[(&str, String); 21]> = LazyLock::new(|| {
     [
@@ -97,7 +118,8 @@ fn with_parts(name: &str, files: &[File<'_>]) -> String {
 
 /// The code of a script, with its parts and its constants.
 fn assemble(name: &str, files: &[File<'_>]) -> String {
-    CONSTANTS.iter().fold(with_parts(name, files), |code, (name, value)| code.replace(name, value))
+    let constants = CONSTANTS.iter().map(|(name, value)| (*name, value.as_str())).chain(POSITIONS);
+    constants.fold(with_parts(name, files), |code, (name, value)| code.replace(name, value))
 }
 
 scripts! {

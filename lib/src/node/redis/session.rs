@@ -8,6 +8,7 @@ pub(crate) mod discovery;
 pub(crate) mod hints;
 pub(crate) mod idle;
 mod late;
+mod overlap;
 pub(crate) mod reconnect;
 mod refusals;
 mod retirement;
@@ -23,6 +24,7 @@ use redis::Pipeline;
 use self::discovery::Discovery;
 use self::idle::{Activity, Unwritten, asks_for_vote};
 use self::late::LateReply;
+use self::overlap::{Overlap, after_woken_tasks};
 use self::refusals::Refusals;
 use self::task::{NodeTask, QueuedOp};
 use self::writes::Answered;
@@ -40,10 +42,8 @@ use crate::node::ReplyReceiver;
 /// The most writes that are not answered. The redis crate queues 50. If it had to wait, a later write could overtake.
 const MAX_WRITES: usize = 40;
 /// While the last write is unanswered, the next one follows it after this time at the earliest, so that more commands
-/// are sent together.
+/// are sent together. Many commands [don't wait](overlap) for that.
 const BATCH_DELAY: Duration = Duration::from_millis(1);
-/// The most commands in one write.
-const MAX_BATCH: usize = 128;
 const TICK: Duration = Duration::from_millis(250);
 /// Unless the session is idle, the server is checked this often, since its persistence and other settings may change.
 const CHECK_TICKS: u32 = 20;
@@ -101,6 +101,7 @@ pub(super) struct Session<'a> {
     own_tokens_until: Moment,
     /// The number of commands in the last write.
     last_count: usize,
+    overlap: Overlap,
     /// Deletes old tokens. There may be millions.
     trim: Fuse<BoxFuture<'static, ()>>,
     /// The marker's highest time when that began.
@@ -118,6 +119,7 @@ impl<'a> Session<'a> {
         let (look_up, run_id) = (task.connector.look_up(), connection.run_id.clone());
         let discovery = Discovery::new(look_up, task.hints.clone(), run_id, started);
         Self {
+            overlap: Overlap::new(task.context.nodes()),
             task,
             channels: Channels::new(connection.listener.clone()),
             connection,
@@ -172,7 +174,9 @@ impl<'a> Session<'a> {
             let mut delay = Duration::ZERO;
             if is_waiting && has_room {
                 let now = self.now();
-                delay = BATCH_DELAY.saturating_sub(now.saturating_since(self.last_sent_at));
+                if !self.overlap.sends_at_once(self.submitted(), self.writes.len()) {
+                    delay = BATCH_DELAY.saturating_sub(now.saturating_since(self.last_sent_at));
+                }
                 if delay.is_zero() && self.is_ready_to_send(now) {
                     self.send_waiting();
                     continue;
@@ -181,12 +185,9 @@ impl<'a> Session<'a> {
             tokio::select! {
                 biased;
                 Some(answered) = self.writes.next() => {
+                    let commands = answered.commands();
                     self.receive(answered)?;
-                    if self.last_count > 1 && !self.task.waiting.is_empty() {
-                        // The callers that were answered may add their next commands. Otherwise, they and those that
-                        // wait would take turns, with twice as many writes.
-                        tokio::task::yield_now().await;
-                    }
+                    self.await_next_commands(commands).await;
                 }
                 check = &mut self.check => self.checked(check?),
                 run_id = &mut self.discovery.running => {
@@ -216,11 +217,39 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// The number of commands that were submitted, and are not sent yet.
+    fn submitted(&self) -> usize {
+        self.task.waiting.len() + self.task.requests.len()
+    }
+
+    /// Lets the callers of so many answered commands submit their next ones.
+    async fn await_next_commands(&mut self, answered: usize) {
+        if self.overlap.are_many(answered) {
+            // Their commands leave before the answers to the other write are delivered.
+            after_woken_tasks().await;
+            if self.task.waiting.is_empty() {
+                self.task.waiting.extend(self.task.requests.try_recv().ok());
+            }
+        } else if self.last_count > 1 && !self.task.waiting.is_empty() {
+            // Otherwise, they and those that wait would take turns, with twice as many writes.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Passes a write to the connection now, and not only when the earlier ones have been answered.
+    fn begin_write(&mut self, mut write: BoxFuture<'static, Answered>) {
+        if let Some(answered) = tokio::task::unconstrained(&mut write).now_or_never() {
+            write = std::future::ready(answered).boxed();
+        }
+        self.writes.push_back(write);
+    }
+
     /// Takes the next commands. Returns whether they can be sent now; otherwise it begins what they wait for.
     fn is_ready_to_send(&mut self, now: Moment) -> bool {
+        let size = self.overlap.write_size(self.submitted());
         let NodeTask { requests, waiting, .. } = self.task;
         if !requests.is_empty() {
-            let room = MAX_BATCH.saturating_sub(waiting.len());
+            let room = size.saturating_sub(waiting.len());
             tokio::task::unconstrained(requests.recv_many(waiting, room)).now_or_never();
         }
         if !self.task.waiting.iter().any(|request| asks_for_vote(&request.op)) {
@@ -264,7 +293,7 @@ impl<'a> Session<'a> {
             }
             Answered::without_requests(answers)
         };
-        self.writes.push_back(answered.boxed());
+        self.begin_write(answered.boxed());
     }
 
     /// After a look-up that failed, the other nodes may confirm the server. The next check reports a change.

@@ -85,6 +85,20 @@ impl Host {
         self.state.lock().data.text(key, self.clock.wall()).is_some()
     }
 
+    /// The name of this command in counts, if it is one script call for several locks.
+    pub(super) fn shared_call(&self, words: &[&str]) -> Option<&'static str> {
+        let ["EVALSHA", hash, keys, ..] = words else { return None };
+        let state = self.state.lock();
+        // One key is that of the tokens.
+        let code = state.scripts.code(hash).filter(|_| *keys != "2")?;
+        [
+            ("-- Releases different locks", "releases in one call"),
+            ("-- Extends the leases of different locks", "renewals in one call"),
+        ]
+        .into_iter()
+        .find_map(|(title, name)| code.starts_with(title).then_some(name))
+    }
+
     pub(super) fn answer(&self, connection: usize, words: &[&str]) -> Answer {
         let (state, now) = (&mut *self.state.lock(), self.clock.wall());
         state.commands += 1;

@@ -91,6 +91,9 @@ impl Socket {
         for request in requests.iter().take_while(|_| !self.closed.is_cancelled()) {
             let words: Vec<_> = request.iter().map(String::as_str).collect();
             let answer = self.host.answer(self.id, &words);
+            if let Some(name) = self.host.shared_call(&words) {
+                process.notes.count(name);
+            }
             if process.notes.is_traced && !["SCRIPT", "INFO", "CONFIG", "TIME"].contains(&words[0])
             {
                 let (proxy, server, words) = (process.number, self.host.number, words.join(" "));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redis::{Pipeline, RedisWrite, ToRedisArgs};
+use redis::{RedisWrite, ToRedisArgs};
 
 use crate::core::op::NewLease;
 use crate::core::stored::entry::digits;
@@ -28,18 +28,29 @@ impl<const PARTS: usize> ToRedisArgs for Joined<'_, PARTS> {
     }
 }
 
-/// Adds the last arguments of an extension. The scripts have a short path for those without a maximum.
-pub(crate) fn add_extension(
-    call: &mut Pipeline,
-    [number, began_by]: [u64; 2],
-    lease: NewLease,
-    max_lease: Duration,
-) {
-    let (NewLease::AtLeast(time) | NewLease::LongerBy(time)) = lease;
-    let adds = matches!(lease, NewLease::LongerBy(_));
-    call.arg(&digits::<10>(number)[..]).arg(&digits::<10>(began_by)[..]).arg(millis_ceil(time));
-    if adds || time > max_lease || time.is_zero() {
-        call.arg(millis_ceil(max_lease)).arg(u8::from(adds));
+/// Whether an extension only names its lease, and needs no maximum. The scripts have a short path for these.
+pub(crate) fn is_renewal(lease: NewLease, max_lease: Duration) -> bool {
+    matches!(lease, NewLease::AtLeast(time) if !time.is_zero() && time <= max_lease)
+}
+
+/// The last arguments of an extension.
+pub(crate) struct Extension {
+    pub(crate) number: u64,
+    pub(crate) began_by: u64,
+    pub(crate) lease: NewLease,
+    pub(crate) max_lease: Duration,
+}
+
+impl ToRedisArgs for Extension {
+    fn write_redis_args<W: ?Sized + RedisWrite>(&self, out: &mut W) {
+        let (NewLease::AtLeast(time) | NewLease::LongerBy(time)) = self.lease;
+        out.write_arg(&digits::<10>(self.number));
+        out.write_arg(&digits::<10>(self.began_by));
+        millis_ceil(time).write_redis_args(out);
+        if !is_renewal(self.lease, self.max_lease) {
+            millis_ceil(self.max_lease).write_redis_args(out);
+            u8::from(matches!(self.lease, NewLease::LongerBy(_))).write_redis_args(out);
+        }
     }
 }
 

@@ -211,6 +211,7 @@ impl<'a> Pair<'a> {
         match step {
             Step::Time(_) => {}
             Step::Op(op) => return self.execute(&op).await,
+            Step::Together(ops) => return self.execute_together(&ops).await,
             Step::Request(request) => return self.recover(request).await,
             Step::WriteMarker { marker, is_current, latest } => {
                 return self.write_marker(*marker, is_current, latest).await;
@@ -265,6 +266,25 @@ impl<'a> Pair<'a> {
             found.0.vote = expected.0.vote.clone();
         }
         same(&essence(op, expected), &essence(op, found))
+    }
+
+    async fn execute_together(&mut self, ops: &[Op]) -> Result<(), String> {
+        let expected: Vec<_> = ops.iter().map(|op| self.memory.execute(op)).collect();
+        let is_full = self.steps.is_full()
+            && (expected.iter())
+                .all(|(it, _)| matches!(it.vote, Vote::Extended { .. } | Vote::Released { .. }));
+        if is_full {
+            self.server.set_full(true).await;
+        }
+        let marker = self.contents.marker.as_ref();
+        let found = self.server.execute_together(ops, marker, self.clock.wall()).await;
+        if is_full {
+            self.server.set_full(false).await;
+        }
+        let essences = |replies: Vec<_>| -> Vec<_> {
+            ops.iter().zip(replies).map(|(op, reply)| essence(op, reply)).collect()
+        };
+        same(&essences(expected), &essences(found))
     }
 
     async fn recover(&mut self, request: Request) -> Result<(), String> {

@@ -164,14 +164,41 @@ impl Server {
         let max_lease = marker.map(StoredMarker::max_lease).unwrap_or_default();
         commands::add(&mut write, &self.connection.keys, op, max_lease);
         let answers = self.connection.send(&write).await.unwrap();
+        self.reply(op, &answers, marker, time)
+    }
+
+    /// The same for releases or renewals in one script call.
+    pub(super) async fn execute_together(
+        &mut self,
+        ops: &[Op],
+        marker: Option<&StoredMarker>,
+        time: WallTime,
+    ) -> Vec<(Reply, Details)> {
+        let (mut write, keys) = (Pipeline::new(), &self.connection.keys);
+        if matches!(ops[0], Op::Release { .. }) {
+            commands::release(&mut write, keys, ops.iter());
+        } else {
+            commands::extend(&mut write, keys, ops.iter(), marker.unwrap().max_lease());
+        }
+        let answers = replies::for_each_lock(self.call(&write).await, ops.iter());
+        ops.iter().zip(answers).map(|(op, it)| self.reply(op, &[it], marker, time)).collect()
+    }
+
+    fn reply(
+        &self,
+        op: &Op,
+        answers: &[Value],
+        marker: Option<&StoredMarker>,
+        time: WallTime,
+    ) -> (Reply, Details) {
         let run = &ServerRun::new(&self.connection.run_id);
         let highest_time = marker.map_or(time, |stored| stored.marker.highest_time);
         let reading =
             Some(Reading { time, marker, run, highest_time }).filter(|_| op.needs_marker());
         let (slots, number) =
-            (shares::slots(op, &answers), replies::number_of(op, &answers, reading.as_ref()));
+            (shares::slots(op, answers), replies::number_of(op, answers, reading.as_ref()));
         let details = Details { generations: None, slots: slots.map(Arc::new), number };
-        (replies::reply(op, &answers, reading.as_ref()), details)
+        (replies::reply(op, answers, reading.as_ref()), details)
     }
 
     pub(super) async fn recover(&mut self, request: Request) -> Result<Response, Fault> {

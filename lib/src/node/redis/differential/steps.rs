@@ -5,6 +5,7 @@
 
 mod ops;
 mod requests;
+mod together;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -45,6 +46,8 @@ pub(super) enum Step {
     /// Only shows the time in the history.
     Time(#[expect(dead_code, reason = "it is printed")] WallTime),
     Op(Op),
+    /// Releases or renewals of different locks, in one script call.
+    Together(Vec<Op>),
     Request(Request),
     /// Replaces the marker if the client has read the current one, and `latest` has not passed.
     WriteMarker {
@@ -66,6 +69,7 @@ impl Step {
     pub(super) fn name(&self) -> String {
         match self {
             Self::Op(op) => format!("{:?}", OpDiscriminants::from(op)),
+            Self::Together(ops) => format!("{:?} together", OpDiscriminants::from(&ops[0])),
             Self::Request(request) => format!("{:?}", RequestDiscriminants::from(request)),
             Self::Time(_) => "time".to_owned(),
             Self::Trim => "Trim".to_owned(),
@@ -83,6 +87,7 @@ enum Kind {
     Trim,
     Evict,
     OldPermit,
+    Together,
 }
 
 /// The subject of a seed. It decides which kinds of steps are frequent.
@@ -103,6 +108,8 @@ enum Theme {
     /// The node has format 4, and mostly waits.
     Reclaims,
     Anything,
+    /// Releases and renewals that share a script call. Each eleventh seed has this theme, which is the last one.
+    Together,
 }
 
 impl Theme {
@@ -236,6 +243,7 @@ impl Theme {
                 &[],
                 &[],
             ),
+            Self::Together => (&[(O::Revoke, 1), (O::CutOff, 1)], &[], &[Kind::Together; 16]),
             Self::Anything => return all_kinds(),
         };
         let ops = ops.iter().flat_map(|(op, times)| std::iter::repeat_n(Kind::Op(*op), *times));
@@ -272,7 +280,9 @@ pub(super) struct Steps {
 impl Steps {
     pub(super) fn new(seed: u64, run_id: &str) -> Self {
         let dice = Dice::new(seed);
-        let (theme, format) = (Theme::VARIANTS[dice.index(Theme::VARIANTS.len())], dice.below(40));
+        let drawn = Theme::VARIANTS[dice.index(Theme::VARIANTS.len() - 1)];
+        let (theme, format) =
+            (if seed % 11 == 10 { Theme::Together } else { drawn }, dice.below(40));
         let format = match (format, theme) {
             (0..3, Theme::Exclusive | Theme::Queues | Theme::Anything) => 1,
             (3..10, Theme::Exclusive | Theme::Queues | Theme::Anything) => 2,
@@ -369,6 +379,7 @@ impl Steps {
             Kind::Marker => steps.push(self.change_of_marker(data)),
             Kind::Trim => steps.push(Step::Trim),
             Kind::Evict => steps.push(Step::EvictExpiredEntries),
+            Kind::Together => steps.extend(self.together(data)),
             Kind::OldPermit => steps.push(Step::Op(self.old_permit(data))),
         }
         steps

@@ -1,7 +1,7 @@
 //! Translates operations into Redis commands. `shares.rs` has those for readers and permits.
 //!
-//! Each operation is one script call or a few plain Redis commands. Several releases share one script call, and several
-//! plain acquires one `ZADD`.
+//! Each operation is one script call or a few plain Redis commands. Several releases or renewals share one script call,
+//! and several plain acquires one `ZADD`.
 
 use std::iter;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::core::stored::minimum::rest;
 use crate::core::stored::revocation;
 use crate::core::time::{WallTime, micros, millis_ceil};
 use crate::core::token::FencingToken;
-use crate::node::redis::codec::arguments::{Joined, add_extension, release_sign};
+use crate::node::redis::codec::arguments::{Extension, Joined, release_sign};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::scripts::{
     ACQUIRE, BURY, EXTEND, FINISH, LEAVE_QUEUE, MARK, RELEASE, REPAIR, TRIM, UNDO, begin, script,
@@ -60,10 +60,7 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duratio
                 Some(turn),
             );
         }
-        Op::Extend { lock, owner, number, began_by, lease } => {
-            let extend = script(write, &EXTEND, &[&*keys.of(lock.as_str()), keys.tokens()]);
-            add_extension(extend.arg(owner.as_str()), [*number, *began_by], *lease, max_lease);
-        }
+        Op::Extend { .. } => extend(write, keys, iter::once(op), max_lease),
         Op::Copy { lock, owner, number, since, lease, min_hold } => {
             let value = Entry::Held { number: *number, since: *since }.value(owner);
             copy(write, keys, lock, &value, rest(*min_hold, *since, *number).max(*lease));
@@ -142,7 +139,7 @@ pub(crate) fn acquire_plainly<'a>(
     write.add_command(raise);
 }
 
-/// Adds one script call for all of these releases.
+/// Adds one script call for these releases of different locks.
 pub(crate) fn release<'a>(
     write: &mut Pipeline,
     keys: &Keys,
@@ -166,6 +163,32 @@ pub(crate) fn release<'a>(
                 add(*number, release_sign(false, false), &StoredOwner::Nobody.id());
             }
             _ => {}
+        }
+    }
+    write.add_command(call);
+}
+
+/// Adds one script call for these extensions. Several must be [renewals](super::super::codec::arguments::is_renewal).
+pub(crate) fn extend<'a>(
+    write: &mut Pipeline,
+    keys: &Keys,
+    extensions: impl ExactSizeIterator<Item = &'a Op> + Clone,
+    max_lease: Duration,
+) {
+    let mut call = for_locks("EVALSHA", 3 * extensions.len());
+    call.arg(EXTEND.get_hash()).arg(1 + extensions.len()).arg(keys.tokens());
+    for lock in extensions.clone().filter_map(Op::lock) {
+        call.arg(keys.argument(lock));
+    }
+    for extension in extensions.clone() {
+        if let Op::Extend { lock, owner, .. } = extension {
+            let (prefix, hash) = (keys.prefix().as_bytes(), revocation::hash(lock, owner.as_str()));
+            call.arg(Joined([prefix, revocation::KEY_PREFIX.as_bytes(), &hash]));
+        }
+    }
+    for extension in extensions {
+        if let &Op::Extend { ref owner, number, began_by, lease, .. } = extension {
+            call.arg(owner.as_str()).arg(Extension { number, began_by, lease, max_lease });
         }
     }
     write.add_command(call);

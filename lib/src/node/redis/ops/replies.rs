@@ -13,7 +13,7 @@ use crate::compat::command::Command;
 use crate::core::members::marker::stored::{ServerRun, StoredMarker};
 use crate::core::node_state::Reading;
 use crate::core::op::{AcquireMode, NewLease, Op};
-use crate::core::stored::entry::Entry;
+use crate::core::stored::entry::{Entry, HEAD_BYTES};
 #[cfg(feature = "test-util")]
 use crate::core::time::WallTime;
 use crate::core::time::millis_ceil;
@@ -72,6 +72,29 @@ pub fn read_answer(
         highest_time,
     });
     reply(op, values, reading.as_ref())
+}
+
+/// Divides the answer to one script call for several releases or extensions into the answers that each would have got
+/// alone. An error is that of all.
+pub(crate) fn for_each_lock<'a>(
+    answer: Value,
+    ops: impl ExactSizeIterator<Item = &'a Op> + Clone,
+) -> Vec<Value> {
+    let length = |op: &Op| match op {
+        Op::Release { owner, .. } | Op::Extend { owner, .. } => HEAD_BYTES + owner.as_str().len(),
+        _ => 0,
+    };
+    match answer {
+        Value::Array(each) if each.len() == ops.len() => each,
+        // The owners' values, one after the other.
+        Value::BulkString(all) if all.len() == ops.clone().map(length).sum::<usize>() => {
+            let mut rest = &all[..];
+            let value = |op| rest.split_off(..length(op)).unwrap_or_default().to_vec();
+            ops.map(value).map(Value::BulkString).collect()
+        }
+        Value::ServerError(_) => vec![answer; ops.len()],
+        _ => vec![Value::Nil; ops.len()],
+    }
 }
 
 /// The number of the value that an extension or an inspection has found.

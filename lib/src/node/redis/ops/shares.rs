@@ -14,7 +14,7 @@ use crate::core::stored::entry::{Call, Entry};
 use crate::core::time::millis_ceil;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Reply, Vote};
-use crate::node::redis::codec::arguments::{add_extension, release_sign};
+use crate::node::redis::codec::arguments::{Extension, release_sign};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::values::{held, number, queued, text};
 use crate::node::redis::scripts::{
@@ -101,7 +101,12 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duratio
         }
         Op::ExtendShare { owner, is_upgrade, number, began_by, lease, .. } => {
             let extend = holder(write, "extend", owner, *is_upgrade);
-            add_extension(extend, [*number, *began_by], *lease, max_lease);
+            extend.arg(Extension {
+                number: *number,
+                began_by: *began_by,
+                lease: *lease,
+                max_lease,
+            });
         }
         Op::Reclaim { owner, slots, number, since, lease, .. } => {
             let (reclaim, slots) = (call(write, &RECLAIM, (keys, lock)), slots.as_deref());

@@ -4,17 +4,17 @@
 --   1797546850123456+1797546840123456 owner    a held value: its number and its since
 --
 -- Lua creates each function in each call. So the scripts for releases and undos, and the short paths of others, read
--- these fields by their offsets.
+-- these fields by their positions, which scripts.rs defines.
 
 -- Single fields. These functions don't check the form of the value.
-local function number_in(value) return string.sub(value, 1, 16) end
-local function since_in(value) return string.sub(value, 17, 17) == '+' and string.sub(value, 18, 33) or number_in(value) end
-local function owner_in(value) return string.sub(value, 35) end
+local function number_in(value) return string.sub(value, NUMBER_FIELD) end
+local function since_in(value) return string.sub(value, KIND_AT, KIND_AT) == '+' and string.sub(value, SINCE_FIELD) or number_in(value) end
+local function owner_in(value) return string.sub(value, OWNER_AT) end
 
 -- The fields of a value; nil if another client wrote it.
 local function entry(value)
   local number, kind, second, owner = string.match(value, '^(%d+)([:+])(%x+) (.*)')
-  if not number or #number ~= 16 or #second ~= 16 then return nil end
+  if not number or #number ~= NUMBER_LENGTH or #second ~= NUMBER_LENGTH then return nil end
   local is_held = kind == '+'
   return {
     number = number,

@@ -40,7 +40,7 @@ local function read(field)
   local holder = value and entry(value)
   if not holder then return nil end
   local expiry, total, slots = string.match(holder.owner, '^(%d+) (%d+) (.*)')
-  holder.head, holder.owner = sub(value, 1, 34), ''
+  holder.head, holder.owner = sub(value, HEAD_FIELD), ''
   holder.expiry, holder.total, holder.slots = tonumber(expiry), tonumber(total), slots
   return holder
 end

@@ -8,7 +8,7 @@ if not ARGV[9] then
   local newest, terms
   if value == 'SHARED_VALUE' then
     newest = call('HGET', holders, 'newest')
-    if newest and #newest > 34 then
+    if newest and #newest > HEAD_LENGTH then
       --include newest.lua
       newest = nil
     end

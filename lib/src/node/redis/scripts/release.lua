@@ -1,46 +1,63 @@
--- Releases locks.
+-- Releases different locks.
 -- KEYS[1]  the highest token of each lock   KEYS[2…]  the locks
 -- ARGV  for each lock, one text: the release's number, 16 digits; a sign; the owner. With `+` or `*` it is
 --       published, and with `+` or `-` it leaves a tombstone.
 -- Replies  value (released, and no client is subscribed) | released value subscribers | newer value |
---          held ttl value | absent; for several locks, a list of these
+--          held ttl value | absent; for several locks, a list of these. If all take the short path, and no client is
+--          subscribed, their values are one text.
 
-local redis, lock, first = redis, KEYS[2], ARGV[1]
-local value, named = redis.pcall('GET', lock), first:sub(1, 16)
--- Most releases are alone, and find the call that took the lock. The function below costs the node 5 % more for these.
--- The colon and the tag are those of a client's call, and the signs below 44 are `*` and `+`.
-local found = value and not ARGV[2] and value.sub and value:sub(17, 23) == ':OWN_TAG' and value:sub(1, 16)
-if found and (found == named or found < named and value:byte(34) == 32) and value:sub(35) == first:sub(18) then
-  redis.call('DEL', lock)
-  if found ~= named and named ~= '9999999999999999' then redis.pcall('ZADD', KEYS[1], 'GT', named, lock) end
-  local subscribers = first:byte(17) < 44 and redis.pcall('PUBLISH', 'CHANNEL' .. lock, named) or 0
-  if subscribers == 0 then return value end
-  return {'released', value, type(subscribers) == 'number' and subscribers or -1}
+local KEYS, ARGV, call, try, sub = KEYS, ARGV, redis.call, redis.pcall, string.sub
+local count, answers, is_short, raised = #ARGV, {false}, true, nil
+
+-- The short path: each release finds the call of a client that took its lock, so none leaves a tombstone.
+for i = 1, count do
+  local order, value = ARGV[i], try('GET', KEYS[i + 1])
+  answers[i] = value
+  is_short = is_short and value and not value.err and sub(value, KIND_AND_TAG) == ':OWN_TAG'
+    and sub(value, OWNER_AT) == sub(order, SIGN_AT + 1)
+  local named = is_short and sub(order, NUMBER_FIELD)
+  if named and sub(value, NUMBER_FIELD) ~= named then
+    is_short = sub(value, NUMBER_FIELD) < named and value:byte(SPACE_AT) == 32 and named ~= '9999999999999999'
+    raised = raised or {}
+    raised[#raised + 1], raised[#raised + 2] = named, KEYS[i + 1]
+  end
 end
-
-local call, sub = redis.call, string.sub
+if is_short then
+  call('DEL', unpack(KEYS, 2))
+  if raised then try('ZADD', KEYS[1], 'GT', unpack(raised)) end
+  local is_unheard = true
+  for i = 1, count do
+    local order = ARGV[i]
+    -- The signs below 44 are `*` and `+`.
+    local subscribers = order:byte(SIGN_AT) < 44 and redis.pcall('PUBLISH', 'CHANNEL' .. KEYS[i + 1], sub(order, NUMBER_FIELD)) or 0
+    if subscribers ~= 0 then
+      is_unheard, answers[i] = false, {'released', answers[i], type(subscribers) == 'number' and subscribers or -1}
+    end
+  end
+  return count == 1 and answers[1] or is_unheard and table.concat(answers) or answers
+end
 
 -- `held` is the key's value.
 local function release(key, order, held)
-  local number, owner = sub(order, 1, 16), sub(order, 18)
-  local sign = sub(order, 17, 17)
+  local number, owner = sub(order, NUMBER_FIELD), sub(order, SIGN_AT + 1)
+  local sign = sub(order, SIGN_AT, SIGN_AT)
   local publish = sign == '+' or sign == '*'
   -- The key's value is not a lock: returns the error. The other locks are still released.
   if type(held) == 'table' then return held end
   -- Another client's value may end like the owner, so the separators of an entry are checked, too.
   -- The owner of a finished job may end its minimum hold.
-  local kind = held and (sub(held, 35) == owner or sub(held, 35) == 'FINISHED' .. owner)
-  kind = kind and string.byte(held, 34) == 32 and sub(held, 17, 17)
+  local kind = held and (sub(held, OWNER_AT) == owner or sub(held, OWNER_AT) == 'FINISHED' .. owner)
+  kind = kind and string.byte(held, SPACE_AT) == 32 and sub(held, KIND_AT, KIND_AT)
   kind = (kind == ':' or kind == '+') and kind
   -- The value of another Redlock client is only the owner.
   local is_own, life = kind or held == owner, TOMBSTONE_LIFE
   -- A value begins with its number. A lock that was taken or extended later stays.
-  local own = kind and sub(held, 1, 16)
+  local own = kind and sub(held, NUMBER_FIELD)
   if own and own > number then return {'newer', held} end
   -- The tombstone of a finished job lasts for the rest of its minimum hold.
-  if kind == '+' and #held > 34 + #owner then life = math.max(life, call('PTTL', key)) end
+  if kind == '+' and #held > HEAD_LENGTH + #owner then life = math.max(life, call('PTTL', key)) end
   if is_own then call('DEL', key) end
-  local is_call = kind == ':' and sub(held, 18, 23) ~= 'COPY_TAG'
+  local is_call = kind == ':' and sub(held, KIND_AND_TAG) ~= ':COPY_TAG'
   -- The next acquire must get a higher number. That of a call is recorded already, by its token.
   -- The highest number stands for any. No acquire could get above it.
   if (not is_call or own ~= number) and number ~= '9999999999999999' then redis.pcall('ZADD', KEYS[1], 'GT', number, key) end
@@ -57,9 +74,5 @@ local function release(key, order, held)
   return {'released', held, type(subscribers) == 'number' and subscribers or -1}
 end
 
-local answers = {}
-for i, order in ipairs(ARGV) do
-  if i > 1 then value = redis.pcall('GET', KEYS[i + 1]) end
-  answers[i] = release(KEYS[i + 1], order, value)
-end
-return ARGV[2] and answers or answers[1]
+for i = 1, count do answers[i] = release(KEYS[i + 1], ARGV[i], answers[i]) end
+return count == 1 and answers[1] or answers

@@ -11,17 +11,17 @@ local value = redis.pcall('GET', lock)
 local is_shared = value == 'SHARED_VALUE'
 if not is_shared and type(value) == 'table' then return value end
 local has_entries = is_shared or value and match(value, '^%d+%+0000000000000000 ')
-local newest, is_undo = has_entries and call('HGET', KEYS[2], 'newest'), #number > 16
+local newest, is_undo = has_entries and call('HGET', KEYS[2], 'newest'), #number > NUMBER_LENGTH
 
 -- The key lasts as long as the last entry. So that one has not expired, and its release needs no clock. The number of
 -- the release is not after the present time. If the other entries have ended since, the key expires at once.
 if newest then
   local rest, last, holder = match(newest, '^((%d+) %d+ %d+)(.*)', 48)
   -- A full server refuses this write.
-  if holder == field and is_shared and not is_undo and last > number and sub(newest, 1, 16) <= number
+  if holder == field and is_shared and not is_undo and last > number and sub(newest, NUMBER_FIELD) <= number
     and redis.pcall('HSET', KEYS[2], 'newest', rest) == 0 then
     call('SET', lock, value, 'PXAT', last)
-    if sub(newest, 1, 16) ~= number then call('ZADD', KEYS[4], 'GT', number, lock) end
+    if sub(newest, NUMBER_FIELD) ~= number then call('ZADD', KEYS[4], 'GT', number, lock) end
     local subscribers = publish and redis.pcall('PUBLISH', 'CHANNEL' .. lock, number)
     if subscribers == 0 then return newest end
     return {'released', newest, type(subscribers) == 'number' and subscribers or -1}
@@ -31,13 +31,13 @@ end
 
 local own = has_entries and call('HGET', KEYS[2], field)
 if is_undo then
-  if not own or sub(own, 1, 34) ~= number then return {'undone', 0} end
-  number = sub(number, 1, 16)
+  if not own or sub(own, HEAD_FIELD) ~= number then return {'undone', 0} end
+  number = sub(number, NUMBER_FIELD)
 end
 
 if own then
-  local expiry, slots = match(own, '^(%d+) %d+ (.*)', 35)
-  local is_newer, last = sub(own, 1, 16) > number, nil
+  local expiry, slots = match(own, '^(%d+) %d+ (.*)', OWNER_AT)
+  local is_newer, last = sub(own, NUMBER_FIELD) > number, nil
   if not is_newer then
     call('HDEL', KEYS[2], field)
     -- The second member is that of a single slot.
@@ -64,8 +64,8 @@ if own then
   if is_undo and not own then return {'undone', 0} end
 end
 -- As in release.lua. 58 is the colon of a call.
-local is_call = own and string.byte(own, 17) == 58 and (is_undo or sub(own, 18, 23) ~= 'COPY_TAG')
-if not is_call or sub(own, 1, 16) ~= number then redis.pcall('ZADD', KEYS[4], 'GT', number, lock) end
+local is_call = own and string.byte(own, KIND_AT) == 58 and (is_undo or sub(own, KIND_AND_TAG) ~= ':COPY_TAG')
+if not is_call or sub(own, NUMBER_FIELD) ~= number then redis.pcall('ZADD', KEYS[4], 'GT', number, lock) end
 if not is_call and (not ARGV[3] or ARGV[3] == '-') then
   local tokens, key, holder, since, life = KEYS[4], lock, field, number, TOMBSTONE_LIFE
   --include tombstone.lua

@@ -5,5 +5,5 @@
 local function released_up_to(tokens, key, holder)
   local prefix = string.sub(tokens, 1, -#'everlock~tokens' - 1)
   local name = string.sub(key, #prefix + 1)
-  return string.sub(redis.call('GET', prefix .. 'TOMBSTONE_KEY' .. redis.sha1hex(#name .. ' ' .. name .. holder)) or '', 1, 16)
+  return string.sub(redis.call('GET', prefix .. 'TOMBSTONE_KEY' .. redis.sha1hex(#name .. ' ' .. name .. holder)) or '', NUMBER_FIELD)
 end

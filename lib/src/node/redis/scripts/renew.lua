@@ -5,11 +5,11 @@ if ARGV[1] == 'extend' and not ARGV[6] and redis.pcall('GET', KEYS[1]) == 'SHARE
   local call, format = redis.call, string.format
   local lock, holders, index, tokens, field, number = KEYS[1], KEYS[2], KEYS[3], KEYS[4], ARGV[2], ARGV[3]
   local own = not call('HGET', holders, 'newest') and call('HGET', holders, field) or ''
-  local before, total, slot = own:match('^(%d+) (%d+) (%d+)$', 35)
-  local clock, since = call('TIME'), own:sub(18, 33)
+  local before, total, slot = own:match('^(%d+) (%d+) (%d+)$', OWNER_AT)
+  local clock, since = call('TIME'), own:sub(SINCE_FIELD)
   local now = clock[1] * 1000 + math.floor(clock[2] / 1000)
   local ends = now + ARGV[5]
-  if slot and own:sub(17, 17) == '+' and since <= ARGV[4] and own:sub(1, 16) <= number
+  if slot and own:sub(KIND_AT, KIND_AT) == '+' and since <= ARGV[4] and own:sub(NUMBER_FIELD) <= number
     and before + 0 >= now and before + 0 <= ends and slot + 0 <= total + 0 and call('ZRANK', index, total)
     and table.concat(call('ZRANGEBYSCORE', index, slot, slot)) == slot .. field
     and call('ZCOUNT', index, '60000', format('(%d', now)) == 0
@@ -27,6 +27,6 @@ if ARGV[1] == 'extend' and not ARGV[6] and redis.pcall('GET', KEYS[1]) == 'SHARE
       call('PEXPIRE', index, life)
     end
     call('ZADD', tokens, 'GT', number, lock)
-    return {'extended', ends - now, own:sub(1, 34), total + 0, slot}
+    return {'extended', ends - now, own:sub(HEAD_FIELD), total + 0, slot}
   end
 end

@@ -12,5 +12,5 @@ local function is_revoked(tokens, key, owner, since)
     name = string.sub(key, #prefix + 1)
   end
   local revocation = redis.call('GET', prefix .. 'REVOCATION' .. redis.sha1hex(#name .. ' ' .. name .. owner))
-  return revocation and since <= string.sub(revocation, 1, 16)
+  return revocation and since <= string.sub(revocation, NUMBER_FIELD)
 end

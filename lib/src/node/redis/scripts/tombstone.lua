@@ -8,6 +8,6 @@ if ahead <= TOKEN_LEAD or ahead <= (string.match(call('GET', prefix .. 'everlock
   local name = sub(key, #prefix + 1)
   local tombstone = prefix .. 'TOMBSTONE_KEY' .. redis.sha1hex(#name .. ' ' .. name .. holder)
   local present = call('GET', tombstone)
-  local head = present and sub(present, 1, 16) > number and present or number .. '+' .. since .. ' '
+  local head = present and sub(present, NUMBER_FIELD) > number and present or number .. '+' .. since .. ' '
   redis.pcall('SET', tombstone, head, 'PX', present and math.max(life, call('PTTL', tombstone)) or life)
 end

@@ -6,5 +6,5 @@
 if redis.pcall('GET', KEYS[1]) ~= ARGV[1] then return 0 end
 redis.call('DEL', KEYS[1])
 -- Without the permission to publish, only the wake-up is lost.
-if ARGV[2] then redis.pcall('PUBLISH', ARGV[2], string.sub(ARGV[1], 1, 16)) end
+if ARGV[2] then redis.pcall('PUBLISH', ARGV[2], string.sub(ARGV[1], NUMBER_FIELD)) end
 return 1

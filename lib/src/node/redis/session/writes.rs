@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::FutureExt;
 use redis::{Pipeline, RedisResult, Value};
 
-use super::batch::Batch;
+use super::batch::{Batch, Sharing};
 use super::checks::unfenced;
 use super::idle::asks_for_vote;
 use super::late::LateReply;
@@ -58,6 +58,10 @@ pub(super) struct Answered {
 }
 
 impl Answered {
+    pub(super) const fn commands(&self) -> usize {
+        self.requests.len()
+    }
+
     pub(super) fn without_requests(answers: RedisResult<Vec<Value>>) -> Self {
         let sent_at = Moment::default();
         Self {
@@ -81,6 +85,14 @@ fn to_ask_again(op: &Op, vote: Vote) -> Vote {
         Vote::Guarded { .. } if op.acquires() => Vote::Exists,
         vote => vote,
     }
+}
+
+/// The fault of a request with these answers, if it is not sent again.
+fn not_repeated(answers: &[Value]) -> Fault {
+    if answers.iter().any(commands::lacks_script) {
+        return Fault::unsent(FaultKind::Unexpected, "the server did not know the script");
+    }
+    Fault::maybe_executed(FaultKind::Unexpected, "a script for several locks has failed")
 }
 
 fn fail_all(requests: Vec<QueuedOp>, fault: Fault) -> Fault {
@@ -135,7 +147,8 @@ impl Session<'_> {
             begin(&mut write, "TIME");
         }
         let keys = &self.connection.keys;
-        let batch = Batch::arrange(&mut requests, self.own_tokens_until <= self.last_sent_at);
+        let shares_tokens = self.own_tokens_until <= self.last_sent_at;
+        let batch = Batch::arrange(&mut requests, Sharing { tokens: shares_tokens, max_lease });
         batch.add_to(&mut write, keys, &requests, max_lease);
         let holders = self.refusals.ask(&mut write, keys, &requests, self.last_sent_at);
         let ends_with_marker = !needs_marker && self.may_be_retired(&requests);
@@ -162,7 +175,8 @@ impl Session<'_> {
                 barrier: None,
             }
         };
-        self.writes.push_back(answered.boxed());
+        self.overlap.sent(together);
+        self.begin_write(answered.boxed());
     }
 
     /// The parts of `INFO` that this write needs.
@@ -223,11 +237,12 @@ impl Session<'_> {
             Answered::without_requests(loaded.map(|()| Vec::new()))
         };
         // The repeated commands follow in the next write.
-        self.writes.push_back(loaded.boxed());
+        self.begin_write(loaded.boxed());
     }
 
     pub(super) fn receive(&mut self, answered: Answered) -> Result<(), Fault> {
         let Answered { sent_at, requests, batch, answers, highest_time, sections, .. } = answered;
+        self.overlap.answered(requests.len());
         if let Some(barrier) = answered.barrier {
             barrier.reply(Reply::without_clock(Vote::Pong));
         }
@@ -243,7 +258,7 @@ impl Session<'_> {
             self.connection.known.note_vote(asked_at);
         }
         let now = self.now();
-        if batch.split(&mut answers, usize::from(highest_time.is_some())) {
+        if batch.split(&mut answers, usize::from(highest_time.is_some()), &requests) {
             self.own_tokens_until = now + OWN_TOKENS_FOR;
         }
         let moved = self.note_redirection(&answers);
@@ -312,8 +327,7 @@ impl Session<'_> {
                 repeated.push(QueuedOp { is_repeated: true, ..request });
             } else {
                 // The caller has gone away and undone the command. It must not arrive after the undo.
-                let detail = "the server did not know the script";
-                request.sender.fail(Fault::unsent(FaultKind::Unexpected, detail));
+                request.sender.fail(not_repeated(own));
             }
         }
         if !repeated.is_empty() {

@@ -28,7 +28,7 @@ pub(super) struct Subject {
 }
 
 /// The owner id in a stored value. That may be the heir of a placeholder, or a job that has finished.
-fn owner_in(held: &Held) -> Option<(OwnerId, Entry)> {
+pub(super) fn owner_in(held: &Held) -> Option<(OwnerId, Entry)> {
     let entry = Heir::of(&held.owner).map_or(held.entry, |heir| heir.entry);
     let is_its =
         |owner: &&str| *held.owner == **owner || held.owner.ends_with(&format!(" {owner}"));
@@ -52,7 +52,8 @@ impl Steps {
 
     /// Mostly a holder of the whole lock or of an entry, as asked for.
     pub(super) fn subject(&self, data: &Contents, has_entry: bool) -> Subject {
-        let lock = self.locks()[usize::from(self.dice.one_in(15))].clone();
+        let rarity = if self.theme == Theme::Together { 2 } else { 15 };
+        let lock = self.locks()[usize::from(self.dice.one_in(rarity))].clone();
         let keys = data.keys.iter().filter(|_| !has_entry).map(|it| (it, None));
         let shares = data.shares.iter().filter(|_| has_entry).map(|(it, slots)| (it, Some(slots)));
         let holders = keys.chain(shares).filter(|(it, _)| it.lock == lock);
