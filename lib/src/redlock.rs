@@ -38,6 +38,7 @@ pub use self::operator::survey::{Leftover, ListedHolder};
 pub use builder::RedlockBuilder;
 pub use grant::Grant;
 
+use self::background::alarms::Alarms;
 use self::background::cleanup::Cleanup;
 use self::background::copies::Copies;
 use self::background::leftovers::Leftovers;
@@ -93,6 +94,7 @@ pub(crate) struct Inner {
     copies: Copies,
     leftovers: Leftovers,
     overdue: Overdue,
+    alarms: Alarms,
     waiting: Waiting,
     first_quorum: FirstQuorum,
     freed_slots: FreedSlots,

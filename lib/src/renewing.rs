@@ -13,11 +13,12 @@ use parking_lot::Mutex;
 use crate::clock::{Clock, Moment};
 #[allow(deprecated, reason = "old names")]
 pub use crate::compat::deprecated::renewal::until_lost;
+use crate::core::time::micros;
 use crate::core::validity::{LossReason, RENEW_AT};
 
 /// Tokio's timers stop while the machine is suspended, and the validity does not. So the clock is
 /// read at least this often.
-const READ_CLOCK_EVERY: Duration = Duration::from_millis(250);
+pub(crate) const READ_CLOCK_EVERY: Duration = Duration::from_millis(250);
 /// After a failure, the next renewal follows after this fraction of the remaining validity.
 pub(crate) const RETRY_AFTER: f64 = 0.25;
 /// The shortest time between renewals.
@@ -41,6 +42,14 @@ pub struct Renewal {
     interval: Option<Duration>,
     not_after: Option<Moment>,
     longest_retry: Duration,
+    grid: Option<Duration>,
+}
+
+/// What is due at the time of a turn.
+pub(crate) enum Turn {
+    Renew,
+    /// No renewal follows any more: the time at which the validity ends, or the loss.
+    Rest(Result<Moment, LossReason>),
 }
 
 impl Renewal {
@@ -52,6 +61,7 @@ impl Renewal {
             interval: None,
             not_after: None,
             longest_retry: Duration::MAX,
+            grid: None,
         }
     }
 
@@ -77,6 +87,12 @@ impl Renewal {
         self
     }
 
+    /// Moves each renewal forward to a multiple of this time, unless that is more than a tenth of its pause.
+    pub(crate) const fn on_grid(mut self, grid: Duration) -> Self {
+        self.grid = Some(grid);
+        self
+    }
+
     /// The end of the validity.
     #[must_use]
     pub fn valid_until(&self) -> Moment {
@@ -96,23 +112,57 @@ impl Renewal {
     where
         F: Future<Output = Renewed>,
     {
-        let is_last = |moment| self.not_after.is_some_and(|last| moment >= last);
-        let mut due = self.next(clock.now(), Renewed::Until(self.valid_until()));
+        let mut time = self.next_turn(clock.now(), Renewed::Until(self.valid_until()));
         loop {
-            let valid_until = self.valid_until();
-            let wake = if is_last(due) { valid_until } else { due };
-            sleep_until(clock, wake.min(valid_until)).await;
-            due = clock.now();
-            if due >= valid_until {
-                return if is_last(due) { LossReason::HeldTooLong } else { LossReason::Expired };
-            }
-            if !is_last(due) {
-                match self.renew(clock, renew()).await {
-                    Renewed::Gone => return LossReason::Gone,
-                    renewed => due = self.next(clock.now(), renewed),
-                }
+            sleep_until(clock, time).await;
+            let next = match self.turn(clock.now()) {
+                Turn::Renew => self.renew_in_turn(clock, renew()).await,
+                Turn::Rest(next) => next,
+            };
+            match next {
+                Ok(next) => time = next,
+                Err(reason) => return reason,
             }
         }
+    }
+
+    /// Goes on with a validity that was confirmed elsewhere. Returns the time of the next turn.
+    pub(crate) fn restart(&self, valid_until: Moment, now: Moment) -> Moment {
+        *self.valid_until.lock() = valid_until;
+        self.next_turn(now, Renewed::Until(valid_until))
+    }
+
+    pub(crate) fn turn(&self, now: Moment) -> Turn {
+        let valid_until = self.valid_until();
+        match (now < valid_until, self.is_over(now)) {
+            (true, false) => Turn::Renew,
+            (true, true) => Turn::Rest(Ok(valid_until)),
+            (false, false) => Turn::Rest(Err(LossReason::Expired)),
+            (false, true) => Turn::Rest(Err(LossReason::HeldTooLong)),
+        }
+    }
+
+    /// Waits for the renewal of a turn. Returns the time of the next turn, unless the lock is gone.
+    pub(crate) async fn renew_in_turn(
+        &self,
+        clock: &dyn Clock,
+        renewal: impl Future<Output = Renewed>,
+    ) -> Result<Moment, LossReason> {
+        match self.renew(clock, renewal).await {
+            Renewed::Gone => Err(LossReason::Gone),
+            renewed => Ok(self.next_turn(clock.now(), renewed)),
+        }
+    }
+
+    /// Whether the renewals have stopped at this moment.
+    fn is_over(&self, moment: Moment) -> bool {
+        self.not_after.is_some_and(|last| moment >= last)
+    }
+
+    /// The time of the next renewal, or the end of the validity if none follows before it.
+    fn next_turn(&self, now: Moment, renewed: Renewed) -> Moment {
+        let (due, valid_until) = (self.next(now, renewed), self.valid_until());
+        if self.is_over(due) { valid_until } else { due.min(valid_until) }
     }
 
     /// Waits for one renewal, until the validity ends at most. A later success is ignored.
@@ -149,7 +199,11 @@ impl Renewal {
             },
             _ => left.mul_f64(RETRY_AFTER).min(self.longest_retry),
         };
-        now + pause.max(SHORTEST_PAUSE)
+        let due = now + pause.max(SHORTEST_PAUSE);
+        match self.grid.filter(|grid| *grid * 10 <= pause) {
+            Some(grid) => due - Duration::from_micros(micros(due.since_origin()) % micros(grid)),
+            None => due,
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Work that outlives the request that has caused it.
 
+pub(crate) mod alarms;
 pub(crate) mod cleanup;
 pub(crate) mod copies;
 pub(crate) mod leftovers;

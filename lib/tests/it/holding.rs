@@ -1,6 +1,7 @@
 //! Extending, keeping and releasing locks.
 
 pub(crate) mod aborted;
+mod alarms;
 mod applications;
 pub(crate) mod blocking;
 mod by_name;

@@ -25,6 +25,7 @@ use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::node::memory::MemoryNode;
 use crate::node::redis::{Located, RedisNode, Slots};
+use crate::redlock::background::alarms::Alarms;
 use crate::redlock::background::cleanup::Cleanup;
 use crate::redlock::background::copies::Copies;
 use crate::redlock::background::leftovers::Leftovers;
@@ -136,6 +137,7 @@ impl RedlockBuilder {
             copies: Copies::default(),
             leftovers: Leftovers::default(),
             overdue: Overdue::default(),
+            alarms: Alarms::default(),
             waiting: Waiting::default(),
             first_quorum: FirstQuorum::default(),
             freed_slots: FreedSlots::default(),

@@ -28,7 +28,7 @@ pub struct Held {
 impl Held {
     /// Completes when the lock is lost. If the lock is released before that, it never completes.
     pub async fn lost(&self) -> LossReason {
-        self.signal.token.cancelled().await;
+        self.signal.token().cancelled().await;
         self.signal.loss().map_or(LossReason::Expired, |loss| loss.reason)
     }
 
@@ -36,7 +36,7 @@ impl Held {
     ///
     /// Each call returns a token of its own. The caller may cancel it, too, which has no effect on the lock.
     pub fn lost_token(&self) -> CancellationToken {
-        self.signal.token.child_token()
+        self.signal.token().child_token()
     }
 
     /// Whether the lock is lost because it was [revoked](crate::Redlock::revoke). The reason is [`LossReason::Gone`]
@@ -82,7 +82,8 @@ impl Loss {
 pub(super) struct Signal {
     /// `None` inside after a release.
     end: OnceLock<Option<Loss>>,
-    token: CancellationToken,
+    /// Most locks are released without a look at it.
+    token: OnceLock<CancellationToken>,
     handlers: Mutex<Vec<Handler>>,
 }
 
@@ -92,7 +93,7 @@ impl Signal {
     /// Records the end, unless there was one before. [`Self::notify`] must follow.
     pub(super) fn end(&self, loss: Option<Loss>) {
         if self.end.set(loss).is_ok() && loss.is_some() {
-            self.token.cancel();
+            self.token().cancel();
         }
     }
 
@@ -110,6 +111,10 @@ impl Signal {
 
     pub(super) fn is_revoked(&self) -> bool {
         self.loss().is_some_and(|loss| loss.is_revoked)
+    }
+
+    fn token(&self) -> &CancellationToken {
+        self.token.get_or_init(CancellationToken::new)
     }
 
     fn loss(&self) -> Option<Loss> {

@@ -8,21 +8,21 @@
 //! ```
 //!
 //! Invariants:
-//! - Only the present term is renewed, and only while it is `Held`.
+//! - Only the present term is renewed, and only while it is `Held`. It then has either an alarm or a task.
 //! - A loss is reported once, after the validity has ended, and no later than this process knows that it does.
 //! - The state names all that is left to release, so it does not matter where the guard is dropped.
 //! - The state is not locked while commands are sent or handlers run.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::Notify;
 #[cfg(feature = "tracing")]
 use tracing::{Instrument as _, Span};
 
 use super::held::{Held, Loss, Signal};
-use super::renewal;
+use super::renewal::Renewals;
 use crate::clock::Moment;
 use crate::compat::deprecated::events::guard_released;
 use crate::config::AcquireOptions;
@@ -30,6 +30,7 @@ use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::shared::Access;
 use crate::error::Error;
 use crate::observer::Event;
+use crate::redlock::background::alarms::{Alarm, Sleeper};
 use crate::redlock::holding::minimum::RevocationCheck;
 use crate::redlock::{Grant, Redlock};
 
@@ -48,8 +49,28 @@ pub(super) struct Hold {
 pub(super) struct Term {
     pub(super) grant: Grant,
     since: Moment,
-    /// Ends the renewals.
-    over: CancellationToken,
+    hold: Weak<Hold>,
+    renewals: Renewals,
+    /// The last alarm for its next renewal.
+    alarm: Mutex<Option<Alarm>>,
+    /// Ends a renewal that is under way.
+    over: Notify,
+    /// The caller's span shows which lock was renewed or lost.
+    #[cfg(feature = "tracing")]
+    span: Span,
+}
+
+impl Sleeper for Term {
+    fn wake(self: Arc<Self>) {
+        let Some(hold) = self.hold.upgrade() else { return };
+        let background = Arc::clone(&hold.redlock.inner.background);
+        background.spawn(move || {
+            let renewing = Arc::clone(&hold).renew(Arc::clone(&self));
+            #[cfg(feature = "tracing")]
+            let renewing = renewing.instrument(self.span.clone());
+            renewing
+        });
+    }
 }
 
 enum State {
@@ -93,7 +114,7 @@ impl Hold {
             return;
         }
         *state = if loss.is_revoked { State::Revoked(Arc::clone(term)) } else { State::Ended };
-        term.over.cancel();
+        self.stop_renewing(term);
         term.grant.expire();
         self.signal.end(Some(loss));
         drop(state);
@@ -115,7 +136,7 @@ impl Hold {
             return Err(Error::Lost);
         }
         *state = State::Converting(Arc::clone(term));
-        term.over.cancel();
+        self.stop_renewing(term);
         drop(state);
         self.report_guard_released(term);
         self.report_released(term, None);
@@ -165,31 +186,55 @@ impl Hold {
         self.clean_up(self.end());
     }
 
-    fn begin_term(self: &Arc<Self>, grant: Grant, since: Moment) -> Held {
+    fn begin_term(self: &Arc<Self>, grant: Grant, now: Moment) -> Held {
         let held = Held { grant: grant.clone(), signal: Arc::clone(&self.signal) };
-        let term = Arc::new(Term { grant, since, over: CancellationToken::new() });
-        *self.state.lock() = State::Held(Arc::clone(&term));
-        let (this, inner) = (Arc::clone(self), &self.redlock.inner);
-        // The caller's span shows which lock was renewed or lost.
-        #[cfg(feature = "tracing")]
-        let span = inner.observer.as_ref().map_or_else(Span::none, |_| Span::current());
-        inner.background.spawn(move || {
-            let renewing = Arc::clone(&this).renew(Arc::clone(&term));
+        let (renewals, first) = Renewals::begin(&grant, &self.options, self.since, now);
+        let term = Arc::new(Term {
+            grant,
+            since: now,
+            hold: Arc::downgrade(self),
+            renewals,
+            alarm: Mutex::default(),
+            over: Notify::new(),
             #[cfg(feature = "tracing")]
-            let renewing = renewing.instrument(span.clone());
-            renewing
+            span: self.redlock.inner.observer.as_ref().map_or_else(Span::none, |_| Span::current()),
         });
+        *self.state.lock() = State::Held(Arc::clone(&term));
+        self.renew_at(&term, now, first);
         held
     }
 
+    fn renew_at(&self, term: &Arc<Term>, now: Moment, time: Moment) {
+        // The alarm may ring on another thread at once, and that must not store its next one before this.
+        let mut alarm = term.alarm.lock();
+        *alarm = Some(self.redlock.inner.set_alarm(now, time, Arc::<Term>::clone(term)));
+    }
+
+    /// One turn of the renewals.
     async fn renew(self: Arc<Self>, term: Arc<Term>) {
-        // A short section ends before this runs, and then needs no memory for renewals.
-        if term.over.is_cancelled() {
+        let is_held = || self.state.lock().holds(&term);
+        if !is_held() {
             return;
         }
-        let lost = renewal::until_lost(&self.redlock, &term.grant, &self.options, self.since);
-        if let Some(loss) = term.over.run_until_cancelled(Box::pin(lost)).await {
-            self.lose(&term, loss);
+        let turn = tokio::select! {
+            biased;
+            () = term.over.notified() => return,
+            turn = term.renewals.take_turn(&self.redlock, &term.grant) => turn,
+        };
+        match turn {
+            Ok(next) => self.renew_at(&term, self.redlock.now(), next),
+            Err(loss) => self.lose(&term, loss),
+        }
+        if !is_held() {
+            // The term may have ended just before it got this alarm.
+            self.stop_renewing(&term);
+        }
+    }
+
+    fn stop_renewing(&self, term: &Term) {
+        term.over.notify_one();
+        if let Some(alarm) = term.alarm.lock().take() {
+            self.redlock.inner.alarms.cancel(alarm);
         }
     }
 
@@ -197,7 +242,7 @@ impl Hold {
     fn end(&self) -> State {
         let last = std::mem::replace(&mut *self.state.lock(), State::Ended);
         if let State::Held(term) | State::Converting(term) = &last {
-            term.over.cancel();
+            self.stop_renewing(term);
             self.signal.end(None);
             self.signal.notify();
         }

@@ -11,39 +11,67 @@ use crate::config::AcquireOptions;
 use crate::core::validity::{LossReason, RENEW_AT};
 use crate::error::Error;
 use crate::redlock::{Grant, Redlock};
-use crate::renewing::{Renewal, Renewed};
+use crate::renewing::{Renewal, Renewed, Turn};
 
-/// Renews the lock of an acquisition that began at `since`.
-pub(super) async fn until_lost(
-    redlock: &Redlock,
-    grant: &Grant,
-    options: &AcquireOptions,
-    since: Moment,
-) -> Loss {
-    let (clock, lease) = (&*redlock.inner.clock, options.lease_time());
-    let not_after = options.max_hold.map(|max_hold| since + max_hold);
-    // A lease that covers the minimum hold must not put off a loss: neither the renewal that notices it, nor the end
-    // after the maximum hold.
-    let covers_minimum = options.min_hold > lease && !grant.has_minimum();
-    let limited = |until: Moment| match not_after.filter(|_| covers_minimum) {
-        Some(last) => until.min(last.max(clock.now() + lease)),
-        None => until,
-    };
-    let is_revoked = AtomicBool::new(false);
-    let renew = async || match redlock.renew(grant, lease, &is_revoked).await {
-        Renewed::Until(until) => Renewed::Until(limited(until)),
-        failed => failed,
-    };
-    loop {
-        let mut renewal = Renewal::new(limited(grant.valid_until())).not_after(not_after);
+/// Guards are renewed at multiples of this time, so that their renewals share writes and script calls.
+const GRID: Duration = Duration::from_millis(100);
+
+/// The renewals of a guard's grant.
+pub(super) struct Renewals {
+    renewal: Renewal,
+    lease: Duration,
+    /// The end of the maximum hold, if the first lease covers a minimum hold. That lease must not put off a loss: neither
+    /// the renewal that notices it, nor the end after the maximum hold.
+    limit: Option<Moment>,
+}
+
+impl Renewals {
+    /// For an acquisition that began at `since`. Returns the time of the first turn, too.
+    pub(super) fn begin(
+        grant: &Grant,
+        options: &AcquireOptions,
+        since: Moment,
+        now: Moment,
+    ) -> (Self, Moment) {
+        let (lease, not_after) = (options.lease_time(), options.max_hold.map(|most| since + most));
+        let covers_minimum = options.min_hold > lease && !grant.has_minimum();
+        let mut renewal = Renewal::new(now).not_after(not_after).on_grid(GRID);
         if covers_minimum {
             renewal = renewal.interval(lease.mul_f64(1.0 - RENEW_AT));
         }
-        let reason = renewal.until_lost(clock, &renew).await;
-        // The caller may have extended the lock, too.
-        if reason != LossReason::Expired || !grant.is_valid() {
-            return Loss { reason, is_revoked: is_revoked.load(Ordering::Relaxed) };
+        let renewals = Self { renewal, lease, limit: not_after.filter(|_| covers_minimum) };
+        let first = renewals.follow(grant, now);
+        (renewals, first)
+    }
+
+    /// Renews the grant if that is due. Returns the time of the next turn, unless the lock is lost.
+    pub(super) async fn take_turn(&self, redlock: &Redlock, grant: &Grant) -> Result<Moment, Loss> {
+        let (clock, is_revoked) = (&*redlock.inner.clock, AtomicBool::new(false));
+        let renew = async {
+            match redlock.renew(grant, self.lease, &is_revoked).await {
+                Renewed::Until(until) => Renewed::Until(self.limited(until, clock.now())),
+                failed => failed,
+            }
+        };
+        let next = match self.renewal.turn(clock.now()) {
+            Turn::Renew => self.renewal.renew_in_turn(clock, renew).await,
+            Turn::Rest(next) => next,
+        };
+        match next {
+            Ok(time) => Ok(time),
+            // The caller may have extended the lock, too.
+            Err(LossReason::Expired) if grant.is_valid() => Ok(self.follow(grant, clock.now())),
+            Err(reason) => Err(Loss { reason, is_revoked: is_revoked.load(Ordering::Relaxed) }),
         }
+    }
+
+    /// Takes over the grant's validity. Returns the time of the next turn.
+    fn follow(&self, grant: &Grant, now: Moment) -> Moment {
+        self.renewal.restart(self.limited(grant.valid_until(), now), now)
+    }
+
+    fn limited(&self, until: Moment, now: Moment) -> Moment {
+        self.limit.map_or(until, |last| until.min(last.max(now + self.lease)))
     }
 }
 

@@ -1,0 +1,92 @@
+//! One timer for the renewals of all guards of a client. So a guard needs no task until it is renewed.
+//!
+//! Invariant: an alarm rings at its time by the client's clock, and within [`READ_CLOCK_EVERY`] after a suspension of the
+//! machine that has passed that time.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::clock::Moment;
+use crate::redlock::Inner;
+use crate::renewing::READ_CLOCK_EVERY;
+
+/// Is told that its time has come. It must not block.
+pub(crate) trait Sleeper: Send + Sync {
+    fn wake(self: Arc<Self>);
+}
+
+/// Names an alarm that was set: its time, and a number.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Alarm(Moment, u64);
+
+#[derive(Default)]
+pub(crate) struct Alarms {
+    state: Mutex<State>,
+    /// Tells the task that an alarm is due before it would look again.
+    is_sooner: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct State {
+    set: BTreeMap<Alarm, Arc<dyn Sleeper>>,
+    last_number: u64,
+    has_task: bool,
+}
+
+impl Alarms {
+    /// Does nothing if the alarm has rung.
+    pub(crate) fn cancel(&self, alarm: Alarm) {
+        let sleeper = self.state.lock().set.remove(&alarm);
+        drop(sleeper);
+    }
+
+    /// Takes the sleepers whose time has come. Returns the time of the next one, too. If there is none, the task must end.
+    fn take_due(&self, now: Moment) -> (Vec<Arc<dyn Sleeper>>, Option<Moment>) {
+        let mut state = self.state.lock();
+        let due = state.set.extract_if(..=Alarm(now, u64::MAX), |_, _| true);
+        let due = due.map(|(_, sleeper)| sleeper).collect();
+        let next = state.set.first_key_value().map(|(Alarm(time, _), _)| *time);
+        state.has_task = next.is_some();
+        (due, next)
+    }
+}
+
+impl Inner {
+    /// Wakes the sleeper at this `time`.
+    pub(crate) fn set_alarm(
+        self: &Arc<Self>,
+        now: Moment,
+        time: Moment,
+        sleeper: Arc<dyn Sleeper>,
+    ) -> Alarm {
+        let mut state = self.alarms.state.lock();
+        state.last_number += 1;
+        let alarm = Alarm(time, state.last_number);
+        state.set.insert(alarm, sleeper);
+        let is_sooner = time < now + READ_CLOCK_EVERY && state.set.keys().next() == Some(&alarm);
+        let has_task = std::mem::replace(&mut state.has_task, true);
+        drop(state);
+        if !has_task {
+            let client = Arc::downgrade(self);
+            self.background.spawn(move || run(Weak::clone(&client)));
+        } else if is_sooner {
+            self.alarms.is_sooner.notify_one();
+        }
+        alarm
+    }
+}
+
+/// Ends when no alarm is left. While it sleeps, it does not keep the client alive.
+async fn run(client: Weak<Inner>) {
+    while let Some(inner) = client.upgrade() {
+        let (due, next) = inner.alarms.take_due(inner.clock.now());
+        due.into_iter().for_each(Sleeper::wake);
+        let Some(next) = next else { return };
+        let (time, is_sooner) = (inner.remaining(next), Arc::clone(&inner.alarms.is_sooner));
+        drop(inner);
+        let _ = tokio::time::timeout(time.min(READ_CLOCK_EVERY), is_sooner.notified()).await;
+    }
+}
