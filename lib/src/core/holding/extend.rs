@@ -205,7 +205,9 @@ impl Extend {
             self.cutoffs += 1;
             round.after_cutoff(self.lease).filter(|_| self.cutoffs <= MAX_CUTOFFS)
         } else {
-            round.if_behind(self.lease).filter(|_| !replace(&mut self.has_caught_up, true))
+            let lease = round.if_behind(self.lease).filter(|_| !self.has_caught_up)?;
+            self.has_caught_up = true;
+            Some(lease)
         }
     }
 
@@ -237,9 +239,9 @@ impl Extend {
         if is_extending && let Some(reclaiming) = self.reclaim(client, round, now) {
             return Some(reclaiming);
         }
-        let next = if take(&mut self.may_refill)
-            && let Some(lease) = self.fill(client, round)
-        {
+        let filled = if self.may_refill { self.fill(client, round) } else { None };
+        self.may_refill = false;
+        let next = if let Some(lease) = filled {
             let refill = Refill::after(&round.replies, now, client.node_timeout());
             State::Refilling { refill, lease, ends_early: false }
         } else {
@@ -334,13 +336,17 @@ impl Extend {
 impl Machine for Extend {
     type Outcome = Outcome;
 
-    fn begin_round(&mut self, client: &impl Client, now: Moment) -> (Request, Replies) {
+    fn begin_round(
+        &mut self,
+        client: &impl Client,
+        now: Moment,
+        present: u64,
+    ) -> (Request, Replies) {
         let (hold, nodes) = (client.hold(), client.nodes());
         if let State::Inspecting(_) = self.state {
             return (Request::Question(hold.inspect()), Replies::new(nodes, now));
         }
         // The clock of this client may be behind that of the step.
-        let present = client.number();
         let step = self.step.map_or(0, |step| Bounds::of_step(step, present).first);
         let number = present.max(step).max(self.floor);
         // The extension is a step of its own, so that a release with the last one is outdated.

@@ -33,8 +33,6 @@ pub(crate) trait Client {
     fn step(&self) -> Option<u64>;
     /// The end of the validity, if the caller knows it.
     fn valid_until(&self) -> Option<Moment>;
-    /// The next number of the token clock.
-    fn number(&self) -> u64;
     /// Whether a node is known to wait for its rebuild.
     fn knows_of_rebuild(&self) -> bool;
     /// The acquisition and the maximum lease, if the caller can reclaim the lock.
@@ -44,8 +42,13 @@ pub(crate) trait Client {
 pub(crate) trait Machine {
     type Outcome;
 
-    /// The request of the present state, and the empty list for its replies.
-    fn begin_round(&mut self, client: &impl Client, now: Moment) -> (Request, Replies);
+    /// The request of the present state, and the empty list for its replies. `present` is a new number of the token clock.
+    fn begin_round(
+        &mut self,
+        client: &impl Client,
+        now: Moment,
+        present: u64,
+    ) -> (Request, Replies);
 
     /// The reply of this `node` was just added to the `replies`.
     fn reply(&mut self, client: &impl Client, replies: &Replies, node: usize, now: Moment) -> Wait;

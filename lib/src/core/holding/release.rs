@@ -308,7 +308,7 @@ impl Release {
 impl Machine for Release {
     type Outcome = Outcome;
 
-    fn begin_round(&mut self, client: &impl Client, now: Moment) -> (Request, Replies) {
+    fn begin_round(&mut self, client: &impl Client, now: Moment, _: u64) -> (Request, Replies) {
         let request = match self.state {
             State::Deleting => {
                 self.rounds += 1;

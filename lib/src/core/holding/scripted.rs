@@ -54,10 +54,6 @@ impl Client for Caller {
         self.valid_until
     }
 
-    fn number(&self) -> u64 {
-        self.number
-    }
-
     fn knows_of_rebuild(&self) -> bool {
         false
     }
@@ -78,7 +74,7 @@ pub(crate) struct Scripted<M> {
 
 impl<M: Machine> Scripted<M> {
     pub(crate) fn new(mut machine: M, caller: Caller) -> Self {
-        let (request, replies) = machine.begin_round(&caller, Moment::default());
+        let (request, replies) = machine.begin_round(&caller, Moment::default(), caller.number);
         Self { machine, caller, request, replies }
     }
 
@@ -115,7 +111,7 @@ impl<M: Machine> Scripted<M> {
         }
         let outcome = machine.end_round(caller, replies.clone(), now);
         if outcome.is_none() {
-            (*request, *replies) = machine.begin_round(caller, now);
+            (*request, *replies) = machine.begin_round(caller, now, caller.number);
         }
         outcome
     }

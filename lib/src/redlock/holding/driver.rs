@@ -41,15 +41,18 @@ impl<M: Machine + Send + 'static> Operation<M> {
         Arc::new(Self { inner: Arc::clone(inner), held, machine: Mutex::new(machine) })
     }
 
-    /// Runs the rounds from `now` on, and calls `sent` after each request. Returns the outcome and its time.
+    /// Runs the rounds from `now` on, when the token clock showed `present`, and calls `sent` after each request. Returns
+    /// the outcome and its time.
     pub(super) async fn run(
         self: &Arc<Self>,
         mut now: Moment,
+        mut present: u64,
         mut sent: impl FnMut(),
     ) -> (M::Outcome, Moment) {
         let trace = self.inner.follow();
         loop {
-            let (request, mut replies) = self.step(|machine, it| machine.begin_round(it, now));
+            let (request, mut replies) =
+                self.step(|machine, it| machine.begin_round(it, now, present));
             let not_after = now + self.inner.settings.node_timeout;
             let driver = match &request {
                 Request::Change { op, round } => {
@@ -72,6 +75,7 @@ impl<M: Machine + Send + 'static> Operation<M> {
             if let Some(outcome) = self.step(|machine, it| machine.end_round(it, replies, now)) {
                 return (outcome, now);
             }
+            present = self.inner.number();
         }
     }
 
@@ -204,10 +208,6 @@ impl Client for Caller<'_> {
 
     fn valid_until(&self) -> Option<Moment> {
         self.held.end_of_validity()
-    }
-
-    fn number(&self) -> u64 {
-        self.inner.number()
     }
 
     fn knows_of_rebuild(&self) -> bool {

@@ -148,7 +148,8 @@ impl Inner {
             held.clone(),
             Extend::new(held.follows, lease, floor, self.settings.drift),
         );
-        let (outcome, now) = operation.run(started, || ()).await;
+        let present = self.tokens.lock().number(started);
+        let (outcome, now) = operation.run(started, present, || ()).await;
         if let Some(pass) = pass {
             pass.end_after(now.saturating_since(started));
         }

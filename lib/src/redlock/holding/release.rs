@@ -234,8 +234,8 @@ impl Inner {
             unsent.1.take();
         }
         let started = self.clock.now();
+        let present = self.tokens.lock().number(started);
         let (operation, mut after_release) = {
-            let present = self.tokens.lock().number(started);
             let bounds = held.bounds(started, present);
             let mut release = Release::new(self.nodes.len(), bounds, started, present);
             let Some(after_release) = self.prepare(&held, &mut release, bounds.first) else {
@@ -244,7 +244,7 @@ impl Inner {
             (Operation::new(self, held, release), Some(after_release))
         };
         let sent = move || after_release.take().map_or((), |then| then());
-        let (outcome, now) = operation.run(started, sent).await;
+        let (outcome, now) = operation.run(started, present, sent).await;
         if let Some(pass) = pass {
             pass.end_after(now.saturating_since(started));
         }
