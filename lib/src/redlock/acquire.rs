@@ -1,25 +1,20 @@
 //! Acquiring a lock.
 //!
-//! The first attempt is made in the caller's future, unless other requests of this client wait for the lock
-//! already. If it fails, the request joins the lock's queue, which makes the attempts from then on (see
-//! `waiting.rs`). With FIFO, it joins the queue only once a quorum of nodes has accepted its ticket.
-//! Each attempt needs a pass of the client's gate (`gate.rs`).
+//! `attempt.rs` has one attempt, and `acquire/retry.rs` repeats it.
 //!
 //! Invariant: if the future is dropped, each part cleans up after itself. `Round` undoes a round that has no
 //! result, `Place` leaves the queue, `Acquired` undoes a lock that was not taken, and `Ticket` leaves the
 //! nodes' queues. An attempt that the queue has begun for the request ends first, and is undone if it was won.
 
 mod persisting;
+mod retry;
 pub(crate) mod several;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::attempt::Acquired;
-use super::attempt::round::Round;
-use super::attempt::ticket::Ticket;
-use super::request::Request;
-use super::waiting::{EarlierMark, wait};
+use super::request::{Names, Request};
 use super::{Grant, Inner, Redlock, Tentative};
 use crate::clock::Moment;
 use crate::config::{AcquireOptions, AttemptCounter};
@@ -45,17 +40,16 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let name = resource.try_into().map_err(Into::into)?;
-        self.acquire_for(name, options, false).await
+        self.acquire_name(name, options.checked(self.inner.max_lease())?, false).await
     }
 
-    /// Acquires the lock, for a section of `with_lock` if `is_section` is true.
-    pub(super) async fn acquire_for(
+    /// Acquires the lock, for a section of `with_lock` if `is_section` is true. The options must have been checked.
+    pub(super) async fn acquire_name(
         &self,
         name: Resource,
-        options: AcquireOptions,
+        mut options: AcquireOptions,
         is_section: bool,
     ) -> Result<Grant, Error> {
-        let mut options = options.checked(self.inner.max_lease())?;
         let key = self.inner.namespace.key(&name)?;
         let reported = Reported::begin(&self.inner, &mut options);
         let result = if options.permits.is_some() || options.exclusive {
@@ -87,96 +81,11 @@ impl Redlock {
     /// Acquires a lock by its name and its key on the nodes. The options must have been checked.
     pub(super) fn acquire_key(
         &self,
-        names: (Resource, Resource),
+        names: Names,
         options: AcquireOptions,
         is_section: bool,
     ) -> impl Future<Output = Result<Acquired, Error>> {
-        self.run_request(Request::new(self.group(&names.1), names, options, is_section))
-    }
-
-    async fn run_request(&self, request: Arc<Request>) -> Result<Acquired, Error> {
-        let _mark = EarlierMark::of(&request);
-        let persisting = match self.follow_plan(&request).await {
-            Err(error) if request.obstacle(&error).is_some() => {
-                Box::pin(self.persist(&request, error))
-            }
-            decided => return decided,
-        };
-        persisting.await
-    }
-
-    async fn follow_plan(&self, request: &Arc<Request>) -> Result<Acquired, Error> {
-        let group = &request.inner;
-        let (options, waiting) = (&request.options, &group.waiting);
-        let mut ticket = None;
-        if !group.knows_time() {
-            Box::pin(request.await_time()).await?;
-        }
-        let pause = waiting.pause(request);
-        if options.most_retries() > 0 && !pause.is_zero() {
-            request.report_waiting();
-            tokio::time::sleep(pause.min(self.inner.remaining(request.end()))).await;
-        }
-        // A request with a given owner id may hold the lock already, so it must try first.
-        let may_join = options.owner.is_none() && !options.fifo && options.most_retries() > 0;
-        let mut collisions = 0;
-        let mut must_try = !may_join || !waiting.has_waiters(&request.key);
-        loop {
-            if must_try {
-                let turn = group.pace.turn(options.access).await;
-                let pass = match request.enter() {
-                    Ok(pass) => pass,
-                    Err(place) => match Box::pin(request.await_pass(place)).await {
-                        None => return Err(request.give_up()),
-                        Some(_) if may_join && waiting.has_waiters(&request.key) => {
-                            must_try = false;
-                            continue;
-                        }
-                        Some(pass) => pass,
-                    },
-                };
-                if options.fifo && ticket.is_none() {
-                    ticket = Some(Ticket::new(request));
-                }
-                let started = group.clock.now();
-                // A request that waits does not need the memory of an attempt.
-                let attempt = Box::pin(request.run_attempt(
-                    Round::send(request, None, ticket.as_ref()),
-                    pass,
-                    || false,
-                ));
-                let acquired = attempt.await;
-                if let Some(turn) = turn {
-                    group.pace.end(turn, group.clock.now().saturating_since(started));
-                }
-                waiting.tried(request, acquired.is_some());
-                if let Some(acquired) = acquired {
-                    return Ok(acquired);
-                }
-                if let Some(pause) = request.pause_after_collision(collisions, started) {
-                    collisions += 1;
-                    tokio::time::sleep(pause).await;
-                    continue;
-                }
-                let next = request.next_attempt();
-                let has_place = ticket.as_ref().is_none_or(|ticket| ticket.accepted().is_some());
-                if next.is_none() || !has_place {
-                    let Some(next) = next.filter(|_| request.full_queue().is_none()) else {
-                        return Err(request.give_up());
-                    };
-                    // Meanwhile, the refused tickets must not delay others.
-                    ticket = None;
-                    request.report_waiting();
-                    tokio::time::sleep(self.inner.remaining(next)).await;
-                    continue;
-                }
-            }
-            request.report_waiting();
-            if let Some(result) = wait(request, ticket.as_ref()).await {
-                return result;
-            }
-            must_try = options.fifo || !waiting.has_waiters(&request.key);
-        }
+        Request::new(self.group(&names.1), names, options, is_section).run()
     }
 
     /// Makes one attempt to acquire the lock, like [`Redlock::acquire`] without retries.

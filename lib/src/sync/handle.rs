@@ -61,11 +61,18 @@ impl Handle {
     }
 
     pub(crate) async fn lock(&self, access: Access) -> Result<Guard, Error> {
-        self.lock_with(self.options(access)?).await
+        if self.also.is_empty() {
+            return self.redlock.lock_name(self.name.clone()?, self.options(access)?, false).await;
+        }
+        let names = std::iter::once(&self.name).chain(&self.also).cloned();
+        let names: Vec<_> = names.collect::<Result<_, _>>()?;
+        Box::pin(self.redlock.lock_all(names, self.options(access)?)).await
     }
 
     pub(crate) async fn try_lock(&self, access: Access) -> Result<Option<Guard>, Error> {
-        match self.lock_with(self.options(access)?.wait(Duration::ZERO)).await {
+        let mut once = self.clone();
+        once.options.wait = Some(Duration::ZERO);
+        match once.lock(access).await {
             Err(Error::Contended { .. } | Error::QueueFull { .. }) => Ok(None),
             result => result.map(Some),
         }
@@ -84,15 +91,6 @@ impl Handle {
         let (name, options) = (self.name.clone()?, self.options(access)?);
         let outcome = self.redlock.with_lock(name, options, work).await?;
         unless_lost(outcome.value, &ending(outcome.valid_to_the_end, outcome.release))
-    }
-
-    async fn lock_with(&self, options: AcquireOptions) -> Result<Guard, Error> {
-        if self.also.is_empty() {
-            return self.redlock.lock(self.name.clone()?, options).await;
-        }
-        let names = std::iter::once(&self.name).chain(&self.also).cloned();
-        let names: Vec<_> = names.collect::<Result<_, _>>()?;
-        Box::pin(self.redlock.lock_all(names, options)).await
     }
 
     /// The options of one request. They have no owner id, or requests would not exclude each other.

@@ -7,13 +7,23 @@ use crate::clock::Moment;
 use crate::core::waiting::persistence::{Obstacle, Outlasts, Persistence};
 use crate::entropy::roll;
 use crate::error::Error;
-use crate::redlock::Redlock;
 use crate::redlock::attempt::Acquired;
 use crate::redlock::request::Request;
+use crate::redlock::waiting::EarlierMark;
 
 impl Request {
+    /// Follows the retry plan, and goes on if that ends without a decision.
+    pub(super) async fn run(self: Arc<Self>) -> Result<Acquired, Error> {
+        let _mark = EarlierMark::of(&self);
+        let persisting = match self.retry().await {
+            Err(error) if self.obstacle(&error).is_some() => Box::pin(self.persist(error)),
+            decided => return decided,
+        };
+        persisting.await
+    }
+
     /// What has caused this error, if the request may go on after it.
-    pub(super) fn obstacle(&self, error: &Error) -> Option<Obstacle> {
+    fn obstacle(&self, error: &Error) -> Option<Obstacle> {
         match error {
             // A conversion must end within the validity of its lock.
             _ if self.options.outlasts == Outlasts::Nothing
@@ -47,26 +57,20 @@ impl Request {
             paused_until: Moment::default(),
         }
     }
-}
 
-impl Redlock {
-    pub(super) async fn persist(
-        &self,
-        request: &Arc<Request>,
-        mut error: Error,
-    ) -> Result<Acquired, Error> {
-        let (inner, mut persistence) = (&request.inner, request.persistence());
-        while let Some(obstacle) = request.obstacle(&error) {
-            let since = request.progress.lock().last_failure.since;
+    async fn persist(self: &Arc<Self>, mut error: Error) -> Result<Acquired, Error> {
+        let (inner, mut persistence) = (&self.inner, self.persistence());
+        while let Some(obstacle) = self.obstacle(&error) {
+            let since = self.progress.lock().last_failure.since;
             let (now, roll) = (inner.clock.now(), roll(&*inner.entropy));
-            let Some(next) = persistence.next(obstacle, (since, request.end()), now, roll) else {
+            let Some(next) = persistence.next(obstacle, (since, self.end()), now, roll) else {
                 break;
             };
-            request.report_waiting();
+            self.report_waiting();
             tokio::time::sleep(inner.remaining(next)).await;
-            request.progress.lock().schedule.begin_turn();
-            request.has_missed_turn.store(false, Ordering::Relaxed);
-            match self.follow_plan(request).await {
+            self.progress.lock().schedule.begin_turn();
+            self.has_missed_turn.store(false, Ordering::Relaxed);
+            match self.retry().await {
                 Ok(acquired) => return Ok(acquired),
                 Err(again) => error = again,
             }

@@ -1,21 +1,20 @@
 //! One round of an attempt to acquire a lock: one request to each node.
 //!
-//! An attempt has more rounds if plain commands are not enough, or if the token was too low.
-//!
 //! Invariant: a round that does not acquire the lock is undone on every node that has taken it, or may still take it.
 //! That includes a round that is dropped while it is under way. A round that was undone acquires no lock.
 
 use std::convert::identity;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::time::timeout;
 
 use super::ticket::Ticket;
+use super::undo::Undo;
 use crate::clock::Moment;
-use crate::core::holding::leftover::{Leftover, Undone, may_be_copied};
-use crate::core::op::{AcquireMode, Hold, Op};
+use crate::core::holding::leftover::Leftover;
+use crate::core::op::{AcquireMode, Op};
 use crate::core::quorum::adoption::Adoption;
 use crate::core::quorum::replies::{Confirmed, Replies};
 use crate::core::quorum::stragglers::Keep;
@@ -26,9 +25,6 @@ use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
 use crate::node::{LONGEST_DELAY, Purpose};
 use crate::observer::{AttemptOutcome, Event};
-use crate::redlock::Grant;
-use crate::redlock::background::cleanup::RETRY_FOR;
-use crate::redlock::background::copies::{Gap, HeldLock, Lacking};
 use crate::redlock::quorum::Driver;
 use crate::redlock::quorum::first_quorum::NodeSet;
 use crate::redlock::request::Request;
@@ -42,13 +38,50 @@ pub(crate) fn next_sequence_number() -> u64 {
     LAST.fetch_add(1, Ordering::SeqCst) + 1
 }
 
+/// Why a round is sent. Its token is higher than `above`.
+pub(crate) enum Kind {
+    /// It begins an attempt. The first one of a request uses plain commands, unless it has a ticket.
+    First { above: Option<FencingToken> },
+    /// The same for a waiter without a ticket, if only waiters of this client want the lock.
+    WithoutRival { above: Option<FencingToken> },
+    /// The last round has asked for another one. That may have shown that this one `adopts` the owner's values.
+    Again { above: Option<FencingToken>, adopts: bool },
+    /// For readers and permits: a quorum has given the last round these slots, but its token was too low.
+    SameSlots { above: FencingToken, slots: Vec<u16>, adopts: bool },
+}
+
+impl Kind {
+    const fn above(&self) -> Option<FencingToken> {
+        match *self {
+            Self::First { above } | Self::WithoutRival { above } | Self::Again { above, .. } => {
+                above
+            }
+            Self::SameSlots { above, .. } => Some(above),
+        }
+    }
+
+    const fn adopts(&self) -> bool {
+        matches!(self, Self::Again { adopts: true, .. } | Self::SameSlots { adopts: true, .. })
+    }
+
+    /// Whether other clients are known to want the lock.
+    fn is_contended(&self, request: &Request) -> bool {
+        !matches!(self, Self::WithoutRival { .. })
+            && (self.above().is_some() || request.has_waited())
+    }
+
+    fn into_slots(self) -> Option<Vec<u16>> {
+        if let Self::SameSlots { slots, .. } = self { Some(slots) } else { None }
+    }
+}
+
 /// A round that was sent. When it is dropped, it is undone unless it has acquired the lock.
 pub(crate) struct Round {
     /// When it was proposed, as a sequence number.
     pub(crate) proposed: u64,
     pub(crate) ticket: Option<Arc<Ticket>>,
     pub(crate) votes: VoteCount,
-    started: Moment,
+    pub(crate) started: Moment,
     /// The time until a quorum had replied, or the node timeout was over. `None` if it was decided sooner.
     pub(crate) took: Option<Duration>,
     token: FencingToken,
@@ -66,71 +99,33 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// Sends a round to all nodes. Its token is higher than `above`. The first round of a request uses plain
-    /// commands, unless it has a ticket.
-    pub(crate) fn send(
-        request: &Arc<Request>,
-        above: Option<FencingToken>,
-        ticket: Option<&Arc<Ticket>>,
-    ) -> Self {
-        Self::send_again(request, above, ticket, false)
-    }
-
-    /// The same for a round that `adopts` values, by what the last one has found.
-    pub(crate) fn send_again(
-        request: &Arc<Request>,
-        above: Option<FencingToken>,
-        ticket: Option<&Arc<Ticket>>,
-        adopts: bool,
-    ) -> Self {
-        Self::send_for(
-            request,
-            above,
-            ticket,
-            (None, adopts),
-            above.is_some() || request.has_waited(),
-        )
-    }
-
-    /// The same for a waiter without a ticket, if only waiters of this client want the lock.
-    pub(crate) fn without_rival(request: &Arc<Request>, above: Option<FencingToken>) -> Self {
-        Self::send_for(request, above, None, (None, false), false)
-    }
-
-    /// For readers and permits: sends a round for the slots that a quorum has given this one, whose token was too
-    /// low. `None` if there are none. The request has sent `earlier` such rounds for these slots.
-    pub(crate) fn with_higher_token(&self, earlier: usize) -> Option<Self> {
+    /// For readers and permits: the round for the slots that a quorum has given this one, whose token was too low.
+    /// `None` if there are none. The request has sent `earlier` such rounds for these slots.
+    pub(crate) fn with_higher_token(&self, earlier: usize) -> Option<Kind> {
         // After an undo, others may have held the slots.
         let floor = self.votes.floor_of_takers().filter(|_| !self.is_undone)?;
-        let request = &self.undo.request;
         // Others may have seen the same floor. A wider spread would push all tokens ahead of the clocks.
-        let spread = request.inner.entropy.bits() % (32 << (3 * earlier));
+        let spread = self.undo.request.inner.entropy.bits() % (32 << (3 * earlier));
         let above = FencingToken::new(floor.as_u64() + spread);
-        let taken = self.votes.replies().agreed_slots()?.numbers.clone();
-        Some(Self::send_for(
-            request,
-            Some(above),
-            self.ticket.as_ref(),
-            (Some(taken), self.adopts),
-            true,
-        ))
+        let slots = self.votes.replies().agreed_slots()?.numbers.clone();
+        Some(Kind::SameSlots { above, slots, adopts: self.adopts })
     }
 
-    fn send_for(
+    /// Sends a round to all nodes. Its lease counts from `started`.
+    pub(crate) fn send(
         request: &Arc<Request>,
-        above: Option<FencingToken>,
+        kind: Kind,
         ticket: Option<&Arc<Ticket>>,
-        (slots, adopts): (Option<Vec<u16>>, bool),
-        is_contended: bool,
+        started: Moment,
     ) -> Self {
-        let inner = &request.inner;
+        let (inner, above, is_contended) =
+            (&request.inner, kind.above(), kind.is_contended(request));
         let turn = ticket.map(|ticket| ticket.propose(above));
         let proposed = next_sequence_number();
-        let started = inner.clock.now();
         let adopts =
-            adopts || request.options.adoption == Adoption::AtOnce || request.is_downgrade();
+            kind.adopts() || request.options.adoption == Adoption::AtOnce || request.is_downgrade();
         request.begin_round();
-        let take = request.take(turn, slots, adopts);
+        let take = request.take(turn, kind.into_slots(), adopts);
         let (number, token) = request.propose(take.as_ref(), above, started);
         let share = take.as_ref().map(|take| Arc::new(Slots::any(take.access)));
         let lease = request.options.lease_time();
@@ -174,14 +169,7 @@ impl Round {
             && !is_contended
             && request.options.owner.is_none()
             && not_after >= started + LONGEST_DELAY * 2;
-        let undo = Arc::new(Undo {
-            request: Arc::clone(request),
-            call,
-            started,
-            share,
-            won: OnceLock::new(),
-            lacking: Lacking::default(),
-        });
+        let undo = Undo::new(request, call, started, share);
         let late = Arc::clone(&undo);
         let driver = Driver::with_late_details(not_after, move |node, vote, details| {
             if let Some(confirmed) = late.won.get() {
@@ -264,7 +252,7 @@ impl Round {
     }
 
     /// Waits until the replies decide the result, or the time for replies is over.
-    pub(crate) async fn decide(&mut self, keep: Keep) -> Result<Won, Failure> {
+    pub(crate) async fn count_votes(&mut self, keep: Keep) -> Result<Won, Failure> {
         let mut decided = self.count(VoteCount::has_quorum_of_voters).await;
         let inner = &self.undo.request.inner;
         let took = inner.clock.now().saturating_since(self.started);
@@ -350,6 +338,18 @@ impl Round {
         inner.first_quorum.record(self.first.as_ref(), quorum, inner.clock.now());
     }
 
+    /// Gives back a lock that a quorum has granted with too little validity.
+    pub(crate) fn came_too_late(&self) -> Failure {
+        // If nodes published that, it would wake this request itself.
+        self.undo.send_all(false);
+        Failure::Late
+    }
+
+    /// Ends a round that has failed. Dropping it does the same.
+    pub(crate) fn undo(self) {
+        drop(self);
+    }
+
     /// Undoes the round on all nodes that have taken the lock, or may still take it.
     fn send_undo(&self, is_cancelled: bool) {
         // Other clients may have seen the lock held, and must be woken. But if the request tries again, this
@@ -379,87 +379,5 @@ impl Drop for Round {
         if outcome != AttemptOutcome::Won {
             self.send_undo(outcome == AttemptOutcome::Cancelled);
         }
-    }
-}
-
-/// Undoes one round, or has its lock copied. It exists longer than the round, to handle late replies.
-pub(crate) struct Undo {
-    request: Arc<Request>,
-    pub(crate) call: Call,
-    started: Moment,
-    /// The owner's entry, if the round has asked for one.
-    share: Option<Arc<Slots>>,
-    /// Set if the round has acquired the lock.
-    won: OnceLock<Confirmed>,
-    lacking: Lacking,
-}
-
-impl Undo {
-    /// Handles a reply to a round that acquired the lock. Nodes that granted it keep it. Others that have
-    /// taken it are sent an undo: if the token was too low there, another client may have released the lock
-    /// since. They get a copy later.
-    fn after_win(&self, node: usize, vote: &Vote) {
-        // `Absent` means that the lock was released before the deferred request was sent.
-        if matches!(vote, Vote::Granted | Vote::Absent) {
-            return;
-        }
-        self.request.inner.maintenance.note(vote);
-        if matches!(vote, Vote::Guarded { remaining: None, .. }) {
-            self.request.inner.maintenance_due.notify_one();
-        }
-        if vote.may_be_taken() {
-            let is_expected = !matches!(vote, Vote::Failed(_));
-            self.send(node, Undone { is_expected, given_up: None }, false);
-        }
-        let gap = Gap::after(node, vote);
-        if let Some(lock) = self.lacking.add(gap) {
-            self.request.inner.copy_later(lock, gap);
-        }
-    }
-
-    /// Begins to copy the lock, since the caller has taken it. No undo would delete the copies.
-    pub(crate) fn taken(&self, grant: &Grant) {
-        let lock = HeldLock {
-            key: grant.key.clone(),
-            owner: grant.owner.clone(),
-            share: grant.share.clone(),
-            min_hold: grant.min_hold,
-            since: self.call.number(),
-            number: self.call.number(),
-            valid_until: grant.valid_until(),
-            validity: Some(grant.validity.clone()),
-            confirmed: self.won.get().map_or(0, |confirmed| confirmed.nodes),
-            has_all_slots: self.won.get().is_some_and(|confirmed| confirmed.has_all_slots),
-            token: grant.share.is_none().then_some(grant.token),
-        };
-        for (gap, lock) in self.lacking.held(lock) {
-            self.request.inner.copy_later(lock, gap);
-        }
-    }
-
-    /// Undoes a round that acquired the lock, since the caller does not take it. A release would also end the
-    /// lock of other requests with the same owner id.
-    pub(crate) fn send_all(&self, publish: bool) {
-        let inner = &self.request.inner;
-        let is_late = may_be_copied(self.started, inner.clock.now());
-        for node in 0..inner.nodes.len() {
-            self.give_up(node, is_late, publish);
-        }
-    }
-
-    /// Undoes a round on which nothing relies. The call `is_expected` there, unless a rebuild has replaced it.
-    fn give_up(&self, node: usize, is_expected: bool, publish: bool) {
-        self.send(node, Undone { is_expected, given_up: Some(self.started) }, publish);
-    }
-
-    pub(super) fn hold(&self) -> Hold<'_> {
-        let (lock, owner) = (&self.request.key, &self.request.owner);
-        Hold { lock, owner, share: self.share.as_ref(), min_hold: Duration::ZERO }
-    }
-
-    fn send(&self, node: usize, undone: Undone, publish: bool) {
-        let (request, op) = (&self.request, self.hold().undo(self.call, publish));
-        let retry_for = RETRY_FOR + request.options.lease_time().max(request.min_hold());
-        request.inner.cleanup.undo((node, undone), op, retry_for, request.trace.as_ref());
     }
 }

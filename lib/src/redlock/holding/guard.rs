@@ -113,8 +113,19 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
+        let name = resource.try_into().map_err(Into::into)?;
+        self.lock_name(name, options, false).await
+    }
+
+    /// Acquires a lock and begins to renew it, for a section of `with_lock` if `is_section` is true.
+    pub(crate) async fn lock_name(
+        &self,
+        name: Resource,
+        options: AcquireOptions,
+        is_section: bool,
+    ) -> Result<Guard, Error> {
         let options = options.checked(self.inner.max_lease())?;
-        let grant = self.acquire(resource, self.for_guard(&options)?).await?;
+        let grant = self.acquire_name(name, self.for_guard(&options)?, is_section).await?;
         Ok(self.guard(grant, options))
     }
 

@@ -78,9 +78,7 @@ impl Redlock {
         F: AsyncFnOnce(Held) -> T,
     {
         let resource = resource.try_into().map_err(Into::into)?;
-        let options = options.checked(self.inner.max_lease())?;
-        let grant = self.acquire_for(resource, self.for_guard(&options)?, true).await?;
-        let guard = self.guard(grant, options);
+        let guard = self.lock_name(resource, options, true).await?;
         let value = work(guard.held()).await;
         let valid_to_the_end = guard.is_valid();
         let release = guard.release().await;

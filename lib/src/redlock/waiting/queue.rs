@@ -17,10 +17,9 @@ use crate::core::waiting::wait_queue;
 use crate::core::waiting::wait_queue::{Position, Profile};
 use crate::entropy::roll;
 use crate::node::{Node, Subscription};
-use crate::redlock::attempt::Acquired;
-use crate::redlock::attempt::round::Round;
-use crate::redlock::attempt::round::next_sequence_number;
+use crate::redlock::attempt::round::{Kind, Round, next_sequence_number};
 use crate::redlock::attempt::ticket::{Ticket, requests_ahead};
+use crate::redlock::attempt::{Acquired, First};
 use crate::redlock::gate::{Gate, InLine, Pass};
 use crate::redlock::request::Request;
 use crate::redlock::{Grant, Inner};
@@ -60,8 +59,9 @@ pub(super) struct Waiter {
 }
 
 impl Waiter {
-    fn send(&self, above: Option<FencingToken>) -> Round {
-        Round::send(&self.request, above, self.ticket.as_ref())
+    fn send(&self, kind: Kind) -> Box<Round> {
+        let ticket = self.ticket.as_ref().filter(|_| !matches!(kind, Kind::WithoutRival { .. }));
+        Box::new(Round::send(&self.request, kind, ticket, self.request.inner.clock.now()))
     }
 
     /// The number of requests with earlier tickets, by the last attempt.
@@ -103,14 +103,9 @@ impl WaitQueue {
             match action {
                 Action::Attempt { position, waiter, progress } => {
                     *waiter.request.progress.lock() = progress;
-                    let start = waiter.request.enter().map(|pass| {
-                        let round = if is_alone {
-                            Round::without_rival(&waiter.request, above)
-                        } else {
-                            waiter.send(above)
-                        };
-                        (round, pass)
-                    });
+                    let kind =
+                        if is_alone { Kind::WithoutRival { above } } else { Kind::First { above } };
+                    let start = waiter.request.enter().map(|pass| (waiter.send(kind), pass));
                     let report = Report { queue: Arc::downgrade(self), position, waiter };
                     self.sent.lock().push(Attempt { start, above, report });
                     self.changed.notify_one();
@@ -256,7 +251,7 @@ impl WaitQueue {
 /// An attempt for a waiter. If it is dropped, its round is undone first, and then the queue learns of it.
 pub(super) struct Attempt {
     /// The first round if it was sent, or else the place at the gate.
-    start: Result<(Round, Pass), InLine>,
+    start: Result<(Box<Round>, Pass), InLine>,
     above: Option<FencingToken>,
     report: Report,
 }
@@ -276,7 +271,7 @@ impl Attempt {
         let (round, pass) = match start {
             Ok(sent) => sent,
             Err(place) => match Box::pin(report.await_pass(place)).await {
-                Some(pass) => (report.waiter.send(above), pass),
+                Some(pass) => (report.waiter.send(Kind::First { above }), pass),
                 None => return,
             },
         };
@@ -285,7 +280,7 @@ impl Attempt {
             is_abandoned = !report.is_wanted();
             is_abandoned
         };
-        let acquired = report.waiter.request.run_attempt(round, pass, has_left).await;
+        let acquired = report.waiter.request.attempt(First::Sent(round), pass, has_left).await;
         if is_abandoned {
             return;
         }

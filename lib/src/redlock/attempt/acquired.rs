@@ -1,0 +1,131 @@
+//! The lock that an attempt has acquired, until the caller takes it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::round::Round;
+use super::undo::Undo;
+use crate::core::quorum::vote_count::Won;
+use crate::core::token::FencingToken;
+use crate::core::waiting::token_range::TokenRange;
+use crate::redlock::grant::shared_validity::Validity;
+use crate::redlock::request::Request;
+use crate::redlock::{Grant, Inner, LockRef};
+
+impl Request {
+    /// The result of a request that could adopt its owner's lock by this round. It holds nothing.
+    pub(super) fn adoptable(&self, round: &Round) -> Acquired {
+        let won = Won { token: FencingToken::ZERO, valid_until: round.votes.valid_until() };
+        let mut lock = self.acquired(won, round);
+        lock.source = Some(Source::Adoptable);
+        lock
+    }
+
+    pub(super) fn acquired(&self, won: Won, round: &Round) -> Acquired {
+        let lease = self.options.lease_time();
+        let undo = Arc::clone(&round.undo);
+        let (replies, slots) = (round.votes.replies(), round.votes.replies().agreed_slots());
+        let grant = Grant {
+            resource: self.name.clone(),
+            key: self.key.clone(),
+            share: slots.cloned(),
+            min_hold: self.min_hold(),
+            owner: self.owner.clone(),
+            token: won.token,
+            number: undo.call.number(),
+            validity: Validity::new(won.valid_until, undo.call.number()),
+            attempts: self.attempts(),
+            clock: Arc::clone(&self.inner.clock),
+            permit: slots.and_then(|slots| slots.numbers.first().copied().map(u32::from)),
+            parts: Arc::default(),
+            tokens: Arc::default(),
+            next_tokens: self.is_section.then_some(TokenRange { proposed: round.proposed, lease }),
+        };
+        let min_validity = self.options.min_validity;
+        Acquired {
+            grant,
+            min_validity,
+            has_format_3: replies.has_format_3(),
+            has_old_permits: self.counts_old_permits.load(Ordering::Relaxed),
+            source: Some(Source::Round(undo)),
+        }
+    }
+}
+
+/// An acquired lock that the caller has not taken yet. If it is dropped, it is undone, or released if a section passed it
+/// on.
+pub(crate) struct Acquired {
+    grant: Grant,
+    min_validity: Duration,
+    /// Whether any node that answered has format 3.
+    pub(in crate::redlock) has_format_3: bool,
+    /// Whether permits of format 2 may be held beside this entry.
+    pub(in crate::redlock) has_old_permits: bool,
+    /// `None` once the lock was taken.
+    source: Option<Source>,
+}
+
+/// Where an acquired lock came from.
+enum Source {
+    Round(Arc<Undo>),
+    /// Another section of this client.
+    Section(Arc<Inner>),
+    /// Nowhere yet: the request has [deferred](Adoption::Deferred) its adoption.
+    Adoptable,
+}
+
+impl Acquired {
+    /// A lock that another section has passed on.
+    pub(in crate::redlock) fn passed_on(request: &Request, grant: Grant) -> Self {
+        let source = Some(Source::Section(Arc::clone(&request.inner)));
+        Self {
+            grant,
+            min_validity: request.options.min_validity,
+            has_format_3: false,
+            has_old_permits: false,
+            source,
+        }
+    }
+
+    /// The grant that [`Self::take`] returns.
+    pub(in crate::redlock) const fn grant(&self) -> &Grant {
+        &self.grant
+    }
+
+    /// The id of the request that acquired the lock on the nodes.
+    pub(in crate::redlock) fn request(&self) -> Option<u64> {
+        let Some(Source::Round(undo)) = &self.source else { return None };
+        Some(undo.call.request())
+    }
+
+    /// Whether another request must adopt the lock before it can be taken.
+    pub(in crate::redlock) const fn is_adoptable(&self) -> bool {
+        matches!(self.source, Some(Source::Adoptable))
+    }
+
+    /// Takes the lock, which the caller must release.
+    pub(in crate::redlock) fn take(mut self) -> Grant {
+        if let Some(Source::Round(round)) = self.source.take() {
+            round.taken(&self.grant);
+        }
+        self.grant.clone()
+    }
+
+    /// Whether the lock still has the validity that the request needs.
+    pub(in crate::redlock) fn is_valid(&self) -> bool {
+        self.grant.remaining() > self.min_validity
+    }
+}
+
+impl Drop for Acquired {
+    fn drop(&mut self) {
+        match self.source.take() {
+            Some(Source::Round(round)) => round.send_all(true),
+            Some(Source::Section(inner)) => {
+                inner.release_in_background(&LockRef::from(&self.grant));
+            }
+            Some(Source::Adoptable) | None => {}
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! What follows a round that has not acquired the lock: another round of the same attempt, or its end.
+//!
+//! An attempt has more rounds if plain commands are not enough, if the token was too low, or if the owner has the lock
+//! already.
+
+use std::sync::Arc;
+
+use super::round::{Kind, Round};
+use crate::clock::Moment;
+use crate::core::quorum::adoption::{self, Adoption};
+use crate::core::quorum::stragglers::Keep;
+use crate::core::quorum::vote_count::Failure;
+use crate::redlock::request::{MAX_ROUNDS, Request};
+
+/// The rounds of one attempt so far.
+pub(super) struct Rounds {
+    count: u32,
+    /// How long the next one keeps its values while it waits for slow nodes.
+    pub(super) keep: Keep,
+    /// Rounds whose slots the present one asks for. If they were undone, others could hold these in between.
+    kept: Vec<Round>,
+}
+
+pub(super) enum Next {
+    /// Another round, after this one is undone.
+    Again(Kind),
+    /// Another round for the slots of this one, which is [kept](Rounds::keep_slots_of).
+    SameSlots(Kind),
+    /// The owner has the lock already, and the request has [deferred](Adoption::Deferred) its adoption.
+    Adoptable,
+    /// The caller has left.
+    Abandon,
+    Fail(Failure),
+}
+
+impl Rounds {
+    /// Counts an attempt of the request, whose first round was sent.
+    pub(super) fn begin(request: &Request) -> Self {
+        request.count_attempt();
+        let keep = Keep::first(request.progress.lock().last_failure.votes.as_deref());
+        Self { count: 1, keep, kept: Vec::new() }
+    }
+
+    /// Whether the slots of the present round have been taken without a gap.
+    pub(super) fn are_unbroken(&self, now: Moment) -> bool {
+        self.kept.first().is_none_or(|first| first.votes.valid_until() > now)
+    }
+
+    pub(super) fn keep_slots_of(&mut self, mut round: Round) {
+        round.is_replaced = true;
+        self.kept.push(round);
+    }
+
+    /// Chooses what follows this `round`. No round adopts a value once the caller `has_left`: no undo reverses that, and
+    /// the owner may be releasing the lock.
+    pub(super) async fn after(
+        &mut self,
+        request: &Arc<Request>,
+        round: &Round,
+        reason: Failure,
+        has_left: impl FnOnce() -> bool,
+    ) -> Next {
+        let replies = round.votes.replies();
+        if let Some(ticket) = &round.ticket {
+            ticket.record(&round.votes);
+        }
+        request.learn(replies, reason);
+        let must_adopt = !round.adopts && adoption::is_needed(replies) == Some(true);
+        if must_adopt {
+            Box::pin(request.inner.pass_on_own_release(round.undo.hold(), replies)).await;
+            if request.options.adoption == Adoption::Deferred {
+                return Next::Adoptable;
+            }
+        }
+        // A round that was undone too soon does not count, nor one that must adopt. Each happens once at most.
+        let is_repeated = round.is_undone && (must_adopt || round.votes.is_taken_by_quorum());
+        let counts = !is_repeated && !must_adopt;
+        let floor = match reason {
+            Failure::AskAgain { floor } if self.count < MAX_ROUNDS || !counts => floor,
+            reason => return Next::Fail(of_attempt(round, reason)),
+        };
+        let adopts = round.adopts || must_adopt;
+        if adopts && has_left() {
+            return Next::Abandon;
+        }
+        self.count += u32::from(counts);
+        self.keep = if is_repeated { Keep::UntilTimeout } else { self.keep.next(&round.votes) };
+        if let Some(kind) = round.with_higher_token(self.kept.len()) {
+            return Next::SameSlots(kind);
+        }
+        // This undoes the earlier rounds.
+        self.kept.clear();
+        Next::Again(Kind::Again { above: floor, adopts })
+    }
+}
+
+/// Why an attempt has failed, by its last round.
+fn of_attempt(round: &Round, reason: Failure) -> Failure {
+    let is_refused = round.ticket.as_ref().is_some_and(|ticket| ticket.accepted().is_none());
+    // Other clients try at the same time: all tokens were too low, or no quorum accepted the ticket.
+    let collision = Failure::Contended { free_in: None, split: true };
+    match reason {
+        Failure::AskAgain { .. } => collision,
+        Failure::Contended { .. } if is_refused => collision,
+        reason => reason,
+    }
+}
