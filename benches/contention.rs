@@ -1,7 +1,7 @@
 //! Tasks compete for locks on five nodes: every kind of lock on one key and on skewed keys, through the library
-//! and through a proxy, and one key against rslock.
+//! and through a proxy, and one key against rslock. On one node, the same with 64 tasks.
 //!
-//! Build the proxy first: `cargo build --release -p everlock-proxy`. A whole run takes about six minutes. A filter
+//! Build the proxy first: `cargo build --release -p everlock-proxy`. A whole run takes about seven minutes. A filter
 //! such as `'proxy, skewed keys/permits'` selects a part.
 
 use std::time::Duration;
@@ -43,23 +43,29 @@ async fn sample(mix: Mix, route: &Route, cycles: u64) -> Duration {
 }
 
 fn kinds(criterion: &mut Criterion) {
-    let (runtime, nodes) = (runtime(1), RedisCluster::start(5));
+    kinds_on(criterion, &RedisCluster::start(5), "", &TASKS);
+    kinds_on(criterion, &RedisCluster::start(1), "one server, ", &[64]);
+}
+
+/// The names of the groups begin with `prefix`.
+fn kinds_on(criterion: &mut Criterion, nodes: &RedisCluster, prefix: &str, tasks: &[u64]) {
+    let runtime = runtime(1);
     let redlock = runtime.block_on(connect(nodes.urls()));
-    let proxy = runtime.block_on(Server::everlock(&nodes, &[], &[]));
+    let proxy = runtime.block_on(Server::everlock(nodes, &[], &[]));
     let routes = [("library", Route::Library(redlock)), ("proxy", Route::Proxy(proxy.addr))];
     for (through, route) in &routes {
         for (on, keys) in [("one key", Keys::Same), ("skewed keys", Keys::Skewed)] {
-            let mut group = group(criterion, &format!("{through}, {on}"));
+            let mut group = group(criterion, &format!("{prefix}{through}, {on}"));
             for (name, kind) in KINDS {
                 if kind == Kind::WithLock && matches!(route, Route::Proxy(_)) {
                     continue;
                 }
-                for tasks in TASKS {
+                for &tasks in tasks {
                     let mix = Mix { kind, keys, tasks };
                     group.bench_function(BenchmarkId::new(name, tasks), |bencher| {
                         bencher.to_async(&runtime).iter_custom(|cycles| sample(mix, route, cycles));
                     });
-                    runtime.block_on(nothing_left(&nodes));
+                    runtime.block_on(nothing_left(nodes));
                 }
             }
             group.finish();

@@ -54,17 +54,20 @@ fn redis(criterion: &mut Criterion) {
 
 fn renewals(criterion: &mut Criterion) {
     const LOCKS: u16 = 10_000;
-    let (runtime, nodes) = (runtime(1), RedisCluster::start(5));
-    let mut group = criterion.benchmark_group("renewals on five nodes");
-    group.throughput(Throughput::Elements(LOCKS.into())).sample_size(10);
-    for (name, locker) in [
-        ("everlock", Locker::Everlock(runtime.block_on(connect(nodes.urls())), Way::Grants)),
-        ("rslock", Locker::rslock(nodes.urls(), Duration::from_millis(200))),
-    ] {
-        let locks = runtime.block_on(HeldLocks::acquire(&locker, name, LOCKS.into()));
-        group.bench_function(name, |bencher| bencher.to_async(&runtime).iter(|| locks.renew()));
+    let runtime = runtime(1);
+    for (on, count) in [("one node", 1), ("five nodes", 5)] {
+        let nodes = RedisCluster::start(count);
+        let mut group = criterion.benchmark_group(format!("renewals on {on}"));
+        group.throughput(Throughput::Elements(LOCKS.into())).sample_size(10);
+        for (name, locker) in [
+            ("everlock", Locker::Everlock(runtime.block_on(connect(nodes.urls())), Way::Grants)),
+            ("rslock", Locker::rslock(nodes.urls(), Duration::from_millis(200))),
+        ] {
+            let locks = runtime.block_on(HeldLocks::acquire(&locker, name, LOCKS.into()));
+            group.bench_function(name, |bencher| bencher.to_async(&runtime).iter(|| locks.renew()));
+        }
+        group.finish();
     }
-    group.finish();
 }
 
 criterion_group!(benches, memory, redis, renewals);

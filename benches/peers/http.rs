@@ -50,7 +50,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     }]
 }
 
-async fn measure(
+pub(crate) async fn measure(
     peer: &Peer,
     nodes: &RedisCluster,
     connections: (usize, bool),

@@ -11,6 +11,8 @@
 mod drawing;
 mod etcd;
 mod failover;
+mod few_servers;
+mod guards;
 mod http;
 mod http_peers;
 mod hung;
@@ -54,6 +56,11 @@ struct Plan {
 }
 
 impl Plan {
+    /// Five times as many rounds in the same time. The clients then meet the same changes of the machine's speed.
+    fn in_short_turns(self) -> Self {
+        Self { rounds: 5 * self.rounds, time: self.time / 5 }
+    }
+
     /// Measures all clients under one load. They take turns in each round, and must leave no lock.
     async fn compare<C>(
         self,
@@ -78,9 +85,11 @@ impl Plan {
 type Part = (&'static str, fn(Plan) -> Vec<Table>);
 
 /// In the order of the report.
-const PARTS: [Part; 20] = [
+const PARTS: [Part; 22] = [
+    ("few-servers", few_servers::run),
     ("own-keys", own_keys::run),
     ("renewals", renewals::run),
+    ("guards", guards::run),
     ("managed", managed::run),
     ("network", network::run),
     ("long-holds", long_holds::run),

@@ -11,7 +11,7 @@ use crate::{Plan, RSLOCK_DELAY, own_keys};
 pub(crate) const TITLE: &str = "A replica and TLS";
 
 pub(crate) fn run(plan: Plan) -> Vec<Table> {
-    let files = TlsFiles::make();
+    let (plan, files) = (plan.in_short_turns(), TlsFiles::make());
     let with_tls = |server: RedisBuilder| {
         let server = server.tls(&files.certificate(), &files.key(), &files.ca());
         server.config("tls-replication", "yes").config("repl-diskless-sync-delay", "0")
@@ -38,7 +38,8 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     vec![Table {
         title: TITLE,
         about: "Each task acquires and releases its own key on one primary. To notice a failover, everlock reads \
-                `INFO replication` with each write that has an acquire. The replica's CPU is not counted.",
+                `INFO replication` with each write that has an acquire. The replica's CPU is not counted. Each \
+                round is divided into five turns.",
         rows,
     }]
 }

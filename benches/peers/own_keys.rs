@@ -68,11 +68,13 @@ pub(crate) async fn measure(
 /// The figures of a run that began with the meter.
 pub(crate) fn figures(seen: &Seen, meter: &Meter, nodes: &RedisCluster) -> Figures {
     let cycles = seen.waits.len() as f64;
+    let (own, of_nodes) = (meter.own_micros() as f64, meter.nodes_micros(nodes) as f64);
     vec![
         ("locks/s", cycles / seen.took.as_secs_f64()),
         ("acquire p50, µs", seen.waits.value_at_quantile(0.5) as f64),
         ("p99, µs", seen.waits.value_at_quantile(0.99) as f64),
-        ("client CPU, µs", meter.own_micros() as f64 / cycles),
-        ("nodes' CPU, µs", meter.nodes_micros(nodes) as f64 / cycles),
+        ("client CPU, µs", own / cycles),
+        ("nodes' CPU, µs", of_nodes / cycles),
+        ("cores in use", (own + of_nodes) / 1e6 / seen.took.as_secs_f64()),
     ]
 }

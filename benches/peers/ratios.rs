@@ -2,7 +2,7 @@
 
 use crate::http::FAIR;
 use crate::table::{Row, Table};
-use crate::{failover, managed, renewals, start};
+use crate::{failover, few_servers, guards, managed, renewals, start};
 
 /// A row, by its load and its client.
 type Of = (&'static str, &'static str);
@@ -20,16 +20,27 @@ const HTTP: &str = "64 connections";
 
 #[rustfmt::skip]
 const SOURCES: &[Source] = &[
+    Source { table: few_servers::TITLE, column: "locks/s", lines: &[
+        ("locks/s on one server, 1 task", "÷ rslock", ("1 server, 1 task", "everlock"), Some(("1 server, 1 task", "rslock"))),
+        ("the same, 64 tasks with a key each", "÷ rslock",
+            ("1 server, 64 tasks", "everlock"), Some(("1 server, 64 tasks", "rslock"))),
+        ("the same on three servers", "÷ rslock",
+            ("3 servers, 64 tasks", "everlock"), Some(("3 servers, 64 tasks", "rslock"))),
+    ] },
     Source { table: "One key per task", column: "locks/s", lines: &[
-        ("locks/s, 1 task", "÷ rslock", ("1 task", "everlock"), Some(("1 task", "rslock"))),
-        ("locks/s, 64 tasks with a key each", "÷ rslock", ("64 tasks", "everlock"), Some(("64 tasks", "rslock"))),
+        ("locks/s on five servers, 1 task", "÷ rslock", ("1 task", "everlock"), Some(("1 task", "rslock"))),
+        ("the same, 64 tasks with a key each", "÷ rslock", ("64 tasks", "everlock"), Some(("64 tasks", "rslock"))),
     ] },
     Source { table: "One key per task", column: "client CPU, µs", lines: &[
         ("client CPU for each of these locks", "÷ minimal client, tokens",
             ("64 tasks", "everlock"), Some(("64 tasks", "minimal client, tokens"))),
     ] },
     Source { table: renewals::TITLE, column: "renewals/s", lines: &[
-        ("renewals/s of 10,000 locks", "÷ rslock", ("5 nodes", "everlock"), Some(("5 nodes", "rslock"))),
+        ("renewals/s of 10,000 locks on one server", "÷ rslock", ("1 node", "everlock"), Some(("1 node", "rslock"))),
+        ("the same on five", "÷ rslock", ("5 nodes", "everlock"), Some(("5 nodes", "rslock"))),
+    ] },
+    Source { table: guards::TITLE, column: "CPU, µs", lines: &[
+        ("CPU of the client and one server for a guard's renewal", "µs", ("1 node", "everlock"), None),
     ] },
     Source { table: managed::TITLE, column: "locks/s", lines: &[
         ("locks/s with a replica and TLS, 1 task", "÷ rslock", ("1 task", "everlock"), Some(("1 task", "rslock"))),
@@ -62,8 +73,12 @@ const SOURCES: &[Source] = &[
         ("time until another process has a released lock", "÷ rslock, tuned",
             ("2 × 1 task", "everlock"), Some(("2 × 1 task", "rslock, tuned"))),
     ] },
+    Source { table: few_servers::OVER_HTTP, column: "locks/s", lines: &[
+        ("locks/s over HTTP on one server, 64 connections", "÷ rslock behind hyper",
+            (HTTP, "everlock serve"), Some((HTTP, "rslock behind hyper"))),
+    ] },
     Source { table: "Over HTTP", column: "locks/s", lines: &[
-        ("locks/s over HTTP, 64 connections", "÷ rslock behind hyper",
+        ("the same on five", "÷ rslock behind hyper",
             (HTTP, "everlock serve"), Some((HTTP, "rslock behind hyper"))),
         ("the same", "÷ etcd", (HTTP, "everlock serve"), Some((HTTP, "etcd"))),
         ("the same with each release on another proxy", "÷ rslock behind hyper",

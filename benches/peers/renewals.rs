@@ -12,8 +12,9 @@ const LOCKS: usize = 10_000;
 pub(crate) fn run(plan: Plan) -> Vec<Table> {
     vec![Table {
         title: TITLE,
-        about: "Each client holds 10,000 locks. In a round, 64 tasks renew each of them once. Both clients ask all nodes.",
-        rows: [1, 5]
+        about: "Each client holds 10,000 locks. In a round, 64 tasks renew each of them once. Both clients ask all nodes. \
+                There are five times as many rounds as elsewhere.",
+        rows: [1, 3, 5]
             .into_iter()
             .flat_map(|nodes| runtime(1).block_on(compare(plan, nodes)))
             .collect(),
@@ -29,14 +30,16 @@ async fn compare(plan: Plan, nodes: usize) -> Vec<Row> {
     ] {
         all.push((Row::of(&load, name), HeldLocks::acquire(&locker, name, LOCKS).await));
     }
-    for _ in 0..plan.rounds {
+    for _ in 0..plan.in_short_turns().rounds {
         for (row, locks) in &mut all {
             let meter = Meter::start(&nodes);
             let took = locks.renew().await;
+            let (own, of_nodes) = (meter.own_micros() as f64, meter.nodes_micros(&nodes) as f64);
             row.add(vec![
                 ("renewals/s", LOCKS as f64 / took.as_secs_f64()),
-                ("client CPU, µs", meter.own_micros() as f64 / LOCKS as f64),
-                ("nodes' CPU, µs", meter.nodes_micros(&nodes) as f64 / LOCKS as f64),
+                ("client CPU, µs", own / LOCKS as f64),
+                ("nodes' CPU, µs", of_nodes / LOCKS as f64),
+                ("cores in use", (own + of_nodes) / 1e6 / took.as_secs_f64()),
             ]);
         }
     }

@@ -57,14 +57,16 @@ pub fn memory_of(process: &str, field: &str) -> u64 {
 ///
 /// It leaves out the commands that the clients' scripts call: the servers count them, too.
 pub fn commands(nodes: &RedisCluster) -> u64 {
-    let of = |node: &RedisServer| {
-        let stats = node.command(&["INFO", "commandstats"]);
-        let calls = |line: &str| {
-            let (name, rest) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
-            let number = rest.split(',').next()?.parse::<u64>().ok()?;
-            ["set", "eval", "evalsha"].contains(&name).then_some(number)
-        };
-        stats.lines().filter_map(calls).sum::<u64>()
+    nodes.servers().iter().map(|node| calls(node, &["set", "eval", "evalsha"])).sum()
+}
+
+/// How often a server has executed these commands, also in scripts.
+pub fn calls(node: &RedisServer, commands: &[&str]) -> u64 {
+    let stats = node.command(&["INFO", "commandstats"]);
+    let calls = |line: &str| {
+        let (name, rest) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
+        let number = rest.split(',').next()?.parse::<u64>().ok()?;
+        commands.contains(&name).then_some(number)
     };
-    nodes.servers().iter().map(of).sum()
+    stats.lines().filter_map(calls).sum()
 }

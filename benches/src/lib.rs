@@ -20,7 +20,7 @@ mod server;
 use std::time::Duration;
 
 pub use connection::{Connection, ProxyLock};
-pub use cost::{Meter, commands, cpu_nanos, memory_of};
+pub use cost::{Meter, calls, commands, cpu_nanos, memory_of};
 pub use load::{
     Contention, Seen, apart, contended, histogram, nothing_left, on_own_keys, uncontended,
 };
