@@ -243,7 +243,9 @@ impl Theme {
                 &[],
                 &[],
             ),
-            Self::Together => (&[(O::Revoke, 1), (O::CutOff, 1)], &[], &[Kind::Together; 16]),
+            Self::Together => {
+                (&[(O::Revoke, 1), (O::CutOff, 1), (O::RecordStep, 3)], &[], &[Kind::Together; 20])
+            }
             Self::Anything => return all_kinds(),
         };
         let ops = ops.iter().flat_map(|(op, times)| std::iter::repeat_n(Kind::Op(*op), *times));

@@ -42,9 +42,11 @@ impl Steps {
         let held = held.filter(|_| !self.dice.one_in(12));
         let entry = held.as_ref().map(|(_, entry)| *entry);
         let owner = held.map_or_else(|| self.owner(), |(owner, _)| owner);
-        let number = match entry.map(Entry::number) {
-            Some(own) if releases && self.dice.one_in(2) => own,
-            _ if self.dice.one_in(3) => self.number(data, entry),
+        let number = match (entry.map(Entry::number), self.dice.below(8)) {
+            (Some(own), 0) => own - 1,
+            (Some(own), 1) => own,
+            (Some(own), 2..5) if releases => own,
+            (_, 5) => self.number(data, entry),
             _ => self.fresh(),
         };
         if releases {
