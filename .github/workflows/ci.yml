@@ -19,6 +19,7 @@ jobs:
           persist-credentials: false
           # Earlier releases are built from their commits.
           fetch-depth: 0
+      - uses: ./.github/actions/rust
       # The scripts install servers and linters with it.
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run

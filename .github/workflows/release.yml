@@ -45,6 +45,7 @@ jobs:
           persist-credentials: false
           # Earlier releases are built from their commits.
           fetch-depth: 0
+      - uses: ./.github/actions/rust
       # The scripts install servers and linters with it.
       - uses: mamba-org/setup-micromamba@v2
       - run: ${{ matrix.command }}
@@ -59,6 +60,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: ./.github/actions/rust
       - run: scripts/release --musl
       - run: testing/docs/packages dist
       - uses: actions/upload-artifact@v4
@@ -75,6 +77,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: ./.github/actions/rust
       - uses: actions/download-artifact@v4
         with:
           path: dist

@@ -1,0 +1,14 @@
+name: Rust
+description: Installs the version of Rust that the checks and the packages are made with.
+
+runs:
+  using: composite
+  steps:
+    # The check of interfaces reads the JSON of this version's rustdoc, and later versions of clippy have more lints.
+    # After a change, run `scripts/test lints interfaces checker`.
+    - run: |
+        rustup toolchain install "$VERSION" --profile minimal --component clippy,rustfmt --no-self-update
+        rustup default "$VERSION"
+      shell: bash
+      env:
+        VERSION: 1.95.0
