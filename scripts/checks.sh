@@ -209,6 +209,15 @@ check_instructions() {
 # Each test must end its servers.
 check_leftovers() {
     local proc title outcome=0
+    if [[ ! -d /proc/self ]]; then
+        # Only `ps` shows the processes of macOS. The brackets keep awk from finding itself.
+        for proc in $(ps -A -ww -o pid= -o args= | awk "/[r]edis-server.*everlock-test-$TESTKIT_RUN/ { print \$1 }"); do
+            echo "still running, killed now: $proc"
+            kill -KILL "$proc" || true
+            outcome=1
+        done
+        return $outcome
+    fi
     for proc in /proc/[0-9]*; do
         title=$(tr '\0' ' ' 2>/dev/null <"$proc/cmdline") || continue
         if [[ $title == *redis-server*everlock-test-$TESTKIT_RUN* ]]; then

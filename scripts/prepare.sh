@@ -1,5 +1,7 @@
 # Functions for the other scripts. On Debian, they install missing packages as root or with sudo. Tools that
 # Debian lacks are installed in target/tools.
+#
+# The scripts that the README names also run on macOS, with bash 3.2 and BSD's tools.
 # shellcheck shell=bash
 
 policy=/usr/sbin/policy-rc.d
@@ -70,7 +72,7 @@ prepare_from_crates() {
 # Installs cargo-nextest, unless its version is new enough for .config/nextest.toml.
 prepare_nextest() {
     # Most tests wait for servers, so more tests than cores run at once. With too many, their requests time out.
-    export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$(($(nproc) * 2))}
+    export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$(($(cores) * 2))}
     cargo nextest show-config version >/dev/null 2>&1 ||
         prepare_from_conda cargo-nextest cargo-nextest ||
         prepare_from_crates cargo-nextest@0.9.143
@@ -160,6 +162,9 @@ install() {
     if ! may_install; then
         echo "missing: $*" >&2
         echo "Install them (on Debian: apt-get install $*) and run ${0##*/} again." >&2
+        if [[ $(uname -s) == Darwin ]]; then
+            echo "On macOS, 'xcode-select --install' has the compiler, and 'brew install redis pkgconf' the rest." >&2
+        fi
         exit 1
     fi
     echo "==> installing $*"
@@ -186,6 +191,11 @@ remove_policy() {
         if ((EUID == 0)); then rm -f "$policy"; else sudo rm -f "$policy"; fi
         policy_is_ours=
     fi
+}
+
+# macOS has no `nproc`.
+cores() {
+    nproc 2>/dev/null || getconf _NPROCESSORS_ONLN
 }
 
 have() {

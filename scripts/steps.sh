@@ -69,7 +69,7 @@ skip() {
 # Adds up the summaries of the test runners.
 finish() {
     local passed failed skipped
-    read -r passed failed skipped < <(sed 's/\x1b\[[0-9;]*m//g' "$log" | awk '
+    read -r passed failed skipped < <(sed $'s/\x1b\\[[0-9;]*m//g' "$log" | awk '
         function before(word) { return match($0, "[0-9]+ " word) ? substr($0, RSTART, RLENGTH) + 0 : 0 }
         # cargo-nextest. A test that ran and did not pass has failed or timed out. Those that it calls skipped
         # belong to other parts.
@@ -103,7 +103,7 @@ finish() {
 
 clean_up() {
     local group
-    for group in "${background[@]}"; do kill -- "-$group" 2>/dev/null || true; done
+    for group in ${background[@]+"${background[@]}"}; do kill -- "-$group" 2>/dev/null || true; done
     rm -rf "$work"
     remove_policy
 }
