@@ -17,6 +17,7 @@ mod local;
 mod log;
 mod reports;
 mod runtime;
+mod socket;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -8,7 +8,7 @@ import threading
 import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from datetime import timedelta
 
 import pytest
@@ -133,6 +133,27 @@ def test_tasks_share_a_read_lock(locks, name):
 
     asyncio.run(main())
     assert not reader.locked()
+
+
+def test_a_loop_that_watches_no_sockets_serves_waiters(locks, name):
+    class AsOnWindows(asyncio.SelectorEventLoop):
+        def add_reader(self, *_):
+            raise NotImplementedError
+
+    async def turn():
+        async with locks.lock(name) as held:
+            return held.token
+
+    async def main():
+        async with locks.lock(name):
+            cancelled, *waiters = [asyncio.create_task(turn()) for _ in range(10)]
+            await asyncio.sleep(0.05)
+            cancelled.cancel()
+        return await asyncio.gather(*waiters)
+
+    with closing(AsOnWindows()) as loop:
+        assert len(set(loop.run_until_complete(asyncio.wait_for(main(), PATIENCE)))) == 9
+    until(lambda: all(thread.name != "everlock-bell" for thread in threading.enumerate()))
 
 
 def test_the_garbage_collector_releases_nothing(nodes, rival, name):

@@ -8,6 +8,7 @@ from __future__ import annotations
 import atexit
 import logging
 import os
+import sys
 import weakref
 
 from . import _native
@@ -83,5 +84,6 @@ def _at_exit() -> None:
         process.log_warnings()
 
 
-os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_processes.clear)
+if sys.platform != "win32":
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_processes.clear)
 atexit.register(_at_exit)

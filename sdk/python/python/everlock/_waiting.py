@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import count
 from typing import TypeVar
 
@@ -19,6 +19,8 @@ Watch = Callable[[int, Callback], Callback]
 # Python runs signal handlers between two waits of this many seconds.
 _SLICE = 0.05
 _LONGEST_SLICE = 10.0
+# A thread that watches a socket ends at most this many seconds after its last waiter.
+_LINGER = 1.0
 
 
 def block(call: _native.Call[T]) -> T:
@@ -47,7 +49,10 @@ def _slice() -> float:
 
 async def suspend(call: _native.Call[T]) -> T:
     def watch(descriptor: int, callback: Callback) -> Callback:
-        loop.add_reader(descriptor, callback)
+        try:
+            loop.add_reader(descriptor, callback)
+        except NotImplementedError:
+            return _watch_in_thread(descriptor, callback, loop.call_soon_threadsafe)
         return lambda: loop.remove_reader(descriptor)
 
     try:
@@ -61,6 +66,36 @@ async def suspend(call: _native.Call[T]) -> T:
     except BaseException:
         call.cancel()
         raise
+
+
+def _watch_in_thread(descriptor: int, callback: Callback, call_soon: Callable[[Callback], object]) -> Callback:
+    """For loops that can't watch a socket, such as the default one on Windows."""
+    import select
+
+    is_open, called = True, threading.Semaphore(0)
+
+    def watch() -> None:
+        # A closed loop refuses calls.
+        with suppress(RuntimeError):
+            while is_open:
+                if select.select([descriptor], [], [], _LINGER)[0] and is_open:
+                    call_soon(call_back)
+                    # The socket stays readable until then.
+                    called.acquire()
+
+    def call_back() -> None:
+        try:
+            callback()
+        finally:
+            called.release()
+
+    def close() -> None:
+        nonlocal is_open
+        is_open = False
+        called.release()
+
+    threading.Thread(target=watch, name="everlock-bell", daemon=True).start()
+    return close
 
 
 def _wait_in_gevent(call: _native.Call[object]) -> None:
