@@ -2,6 +2,8 @@
 //!
 //! Invariant: signals that were ignored when everlock started (`nohup`) stay ignored, also in the command.
 
+mod ignored;
+
 use std::process::ExitCode;
 use std::task::Poll;
 
@@ -74,12 +76,10 @@ impl Signals {
     }
 }
 
-/// The signals that this process ignores, as a bit mask. Always 0 on systems other than Linux.
+/// The signals that this process ignores, as a bit mask.
 fn ignored() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.unwrap_or_default()
+    let handled = ENDING.iter().chain(&OF_USERS).chain(&OF_COMMAND);
+    ignored::mask(&handled.copied().map(Signal::as_raw).collect::<Vec<_>>())
 }
 
 /// Ends everlock by this signal. Shells stop their scripts only if a process was ended by a signal. For
