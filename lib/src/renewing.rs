@@ -116,7 +116,7 @@ impl Renewal {
         loop {
             sleep_until(clock, time).await;
             let next = match self.turn(clock.now()) {
-                Turn::Renew => self.renew_in_turn(clock, renew()).await,
+                Turn::Renew => self.after(self.renew(clock, renew()).await, clock.now()),
                 Turn::Rest(next) => next,
             };
             match next {
@@ -142,15 +142,11 @@ impl Renewal {
         }
     }
 
-    /// Waits for the renewal of a turn. Returns the time of the next turn, unless the lock is gone.
-    pub(crate) async fn renew_in_turn(
-        &self,
-        clock: &dyn Clock,
-        renewal: impl Future<Output = Renewed>,
-    ) -> Result<Moment, LossReason> {
-        match self.renew(clock, renewal).await {
+    /// The time of the turn after a renewal that has ended `now`, unless the lock is gone.
+    pub(crate) fn after(&self, renewed: Renewed, now: Moment) -> Result<Moment, LossReason> {
+        match renewed {
             Renewed::Gone => Err(LossReason::Gone),
-            renewed => Ok(self.next_turn(clock.now(), renewed)),
+            renewed => Ok(self.next_turn(now, renewed)),
         }
     }
 

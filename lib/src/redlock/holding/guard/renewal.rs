@@ -54,7 +54,7 @@ impl Renewals {
             }
         };
         let next = match self.renewal.turn(clock.now()) {
-            Turn::Renew => self.renewal.renew_in_turn(clock, renew).await,
+            Turn::Renew => self.renewal.after(self.renewal.renew(clock, renew).await, clock.now()),
             Turn::Rest(next) => next,
         };
         match next {
