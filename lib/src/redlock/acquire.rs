@@ -40,7 +40,9 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let name = resource.try_into().map_err(Into::into)?;
-        self.acquire_name(name, options.checked(self.inner.max_lease())?, false).await
+        // In one statement, the future of each waiter would keep room for another copy of the options.
+        let acquiring = self.acquire_name(name, options.checked(self.inner.max_lease())?, false);
+        acquiring.await
     }
 
     /// Acquires the lock, for a section of `with_lock` if `is_section` is true. The options must have been checked.
