@@ -7,7 +7,7 @@
 --          subscribed, their values are one text.
 
 local KEYS, ARGV, call, try, sub = KEYS, ARGV, redis.call, redis.pcall, string.sub
-local count, answers, is_short, raised = #ARGV, {false}, true, nil
+local count, answers, is_short, raised, last = #ARGV, {false}, true, nil, 0
 
 -- The short path: each release finds the call of a client that took its lock, so none leaves a tombstone.
 for i = 1, count do
@@ -16,10 +16,11 @@ for i = 1, count do
   is_short = is_short and value and not value.err and sub(value, KIND_AND_TAG) == ':OWN_TAG'
     and sub(value, OWNER_AT) == sub(order, SIGN_AT + 1)
   local named = is_short and sub(order, NUMBER_FIELD)
-  if named and sub(value, NUMBER_FIELD) ~= named then
-    is_short = sub(value, NUMBER_FIELD) < named and value:byte(SPACE_AT) == 32 and named ~= '9999999999999999'
-    raised = raised or {}
-    raised[#raised + 1], raised[#raised + 2] = named, KEYS[i + 1]
+  local found = is_short and sub(value, NUMBER_FIELD)
+  if found ~= named then
+    is_short = found < named and value:byte(SPACE_AT) == 32 and named ~= '9999999999999999'
+    raised = raised or {false, false}
+    raised[last + 1], raised[last + 2], last = named, KEYS[i + 1], last + 2
   end
 end
 if is_short then
