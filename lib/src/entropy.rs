@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::fmt;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use rand::rngs::{StdRng, SysRng};
@@ -29,21 +30,37 @@ impl Entropy for SystemEntropy {
     }
 }
 
+/// The process id at the last call of [`check_process`].
+static PROCESS: AtomicU32 = AtomicU32::new(0);
+
+/// Notices a fork that runs no handlers, such as a raw `clone`. The child of a fork needs a new client, so each
+/// client calls this once.
+pub(crate) fn check_process() {
+    let process = std::process::id();
+    // A write would take the value out of the caches of other cores.
+    if PROCESS.load(Ordering::Relaxed) != process {
+        PROCESS.store(process, Ordering::Relaxed);
+    }
+}
+
 /// The numbers of one thread. A fork copies them, and equal owner ids would give two holders.
 struct Generator {
     /// Learns of forks by `pthread_atfork`. Asking for the process id would cost each number a system call.
     forks: forkguard::Guard,
+    /// [`PROCESS`] when the numbers were seeded.
+    process: u32,
     numbers: StdRng,
 }
 
 impl Generator {
     fn new() -> Self {
         let (forks, numbers) = (forkguard::new(), StdRng::try_from_rng(&mut SysRng));
-        Self { forks, numbers: numbers.expect("the operating system has random numbers") }
+        let process = PROCESS.load(Ordering::Relaxed);
+        Self { forks, process, numbers: numbers.expect("the operating system has random numbers") }
     }
 
     fn bits(&mut self) -> u64 {
-        if self.forks.detected_fork() {
+        if self.forks.detected_fork() || self.process != PROCESS.load(Ordering::Relaxed) {
             *self = Self::new();
         }
         self.numbers.next_u64()
@@ -92,6 +109,7 @@ pub(crate) fn owner_id(entropy: &dyn Entropy, wall: WallTime) -> OwnerId {
 impl OwnerId {
     /// A new owner id, a UUID of version 7. Acquires without an owner use such an id.
     pub fn fresh() -> Self {
+        check_process();
         owner_id(&SystemEntropy, SystemClock.wall())
     }
 }
@@ -131,6 +149,19 @@ mod tests {
         };
         let drawn = [SystemEntropy.bits(), of_child(), of_child(), SystemEntropy.bits()];
         assert_eq!(std::collections::BTreeSet::from(drawn).len(), 4);
+    }
+
+    #[test]
+    fn copies_of_a_generator_in_another_process_draw_other_numbers() {
+        // Only unsafe code can fork without handlers, so this sets up what such a child inherits.
+        let of_child = || {
+            let (process, numbers) = (std::process::id() + 1, StdRng::seed_from_u64(1));
+            PROCESS.store(process, Ordering::Relaxed);
+            let mut copy = Generator { process, numbers, ..Generator::new() };
+            OwnerId::fresh();
+            copy.bits()
+        };
+        assert_ne!(of_child(), of_child());
     }
 
     #[test]

@@ -21,6 +21,7 @@ use crate::core::members::init::Init;
 use crate::core::members::recovery::Markers;
 use crate::core::validity::{DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR};
 use crate::core::waiting::persistence::Rests;
+use crate::entropy::check_process;
 use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::node::memory::MemoryNode;
@@ -158,6 +159,7 @@ impl RedlockBuilder {
 
     /// Checks the settings.
     fn opener(&self) -> Result<Opener, ConfigError> {
+        check_process();
         if self.sources.is_empty() {
             return Err(ConfigError::NoNodes);
         }
