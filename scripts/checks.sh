@@ -139,7 +139,11 @@ check_sdk() {
         skip "node 20.10 with npm"
         return
     fi
-    node_tests sdk/typescript && npm --prefix sdk/typescript run --silent check
+    cp -R sdk/typescript/dist "${work:?}/dist"
+    node_tests sdk/typescript && npm --prefix sdk/typescript run --silent check || return
+    diff -rq "$work/dist" sdk/typescript/dist && return
+    echo "sdk/typescript/dist was out of date. The tests have built it again: commit it." >&2
+    return 1
 }
 
 # Tests the console in a browser.

@@ -1,4 +1,5 @@
 // Builds the package twice: dist/esm for `import`, and dist/cjs for `require`.
+// Commit the result. npm 12 and pnpm run no script when they install from a clone or from git.
 
 import { execFileSync, execSync } from "node:child_process";
 import { existsSync, rmSync, writeFileSync } from "node:fs";
@@ -7,7 +8,6 @@ import { fileURLToPath } from "node:url";
 process.chdir(fileURLToPath(new URL("..", import.meta.url)));
 const tsc = "node_modules/typescript/bin/tsc";
 if (!existsSync(tsc)) {
-  // `npm install FOLDER` runs this script without installing the dependencies.
   execSync("npm ci --ignore-scripts --include=dev --no-global --no-audit --no-fund", { stdio: "inherit" });
 }
 // Deletes the files of older builds.

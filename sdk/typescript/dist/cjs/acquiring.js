@@ -1,0 +1,74 @@
+"use strict";
+/** Acquires a lock for `lock` and `withLock`, with enough validity to begin the work. */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.acquireHold = acquireHold;
+const clock_js_1 = require("./clock.js");
+const errors_js_1 = require("./errors.js");
+const hold_js_1 = require("./hold.js");
+const names_js_1 = require("./names.js");
+const validity_js_1 = require("./validity.js");
+const waiting_js_1 = require("./waiting.js");
+/** The server's default for `lease`, in milliseconds. */
+const DEFAULT_LEASE = 10_000;
+/** Acquires a lock for this uuid, which is new unless the options have one. */
+async function acquireHold(operations, options, uuid, onReleaseFailure) {
+    const started = (0, clock_js_1.now)();
+    const first = await operations.acquire(options, uuid);
+    const { renew = true, minHold = 0 } = options;
+    // Renewals need not cover `minHold` again.
+    const lease = Math.min(first.body.config.lease, options.lease ?? DEFAULT_LEASE);
+    try {
+        const fresh = await valid(operations, options, first, () => Math.floor((0, waiting_js_1.longestWaitOf)(options) - (0, clock_js_1.elapsedSince)(started)));
+        const granted = renew ? fresh : await coveringMinimum(operations, options, fresh);
+        return new hold_js_1.Hold(operations, granted, { renew, lease, minHold, maxHold: options.maxHold ?? Infinity, onReleaseFailure });
+    }
+    catch (error) {
+        if (!(0, names_js_1.isGiven)(options.uuid)) {
+            operations.undo(first.body.config);
+        }
+        throw error;
+    }
+}
+/** If a grant has expired on its way, or can't be renewed, the rest of the wait goes on. */
+async function valid(operations, options, first, left) {
+    const { lease, uuid } = first.body.config;
+    let granted;
+    try {
+        granted = await refreshed(operations, options, first);
+    }
+    catch (error) {
+        const wait = left();
+        if (wait <= 0 || ![errors_js_1.ContendedError, errors_js_1.NotHeldError, errors_js_1.UnavailableError, errors_js_1.RateLimitedError].some((kind) => error instanceof kind)) {
+            throw error;
+        }
+        return valid(operations, options, await operations.acquire({ ...options, wait }, uuid), left);
+    }
+    if ((0, validity_js_1.remaining)((0, validity_js_1.validityOf)(granted, lease)) === 0) {
+        const key = JSON.stringify(String(options.key));
+        throw new errors_js_1.UnavailableError("unavailable", `the response took longer than the lease: choose a longer one (key ${key})`);
+    }
+    return granted;
+}
+/** Renews the lease if the response was slow, or did not say how long the server waited. */
+async function refreshed(operations, options, first) {
+    const { lease, uuid } = first.body.config;
+    if ((0, validity_js_1.remaining)((0, validity_js_1.validityOf)(first, lease)) >= lease / 2) {
+        return first;
+    }
+    // A second acquire with the same uuid renews the lease. With permits, it would wait behind other clients.
+    const again = { ...options, uuid, lease, wait: undefined, retryAttempts: 0 };
+    const isAlone = first.body.permit === undefined;
+    return isAlone ? operations.acquire(again, uuid) : operations.prolong(first, lease, options.signal);
+}
+/** Makes a lock that is not renewed valid for its `minHold`, unless that is longer than the maximum lease. */
+async function coveringMinimum(operations, { minHold = 0, signal }, granted) {
+    try {
+        return minHold > granted.body.config.lease ? await operations.prolong(granted, minHold, signal) : granted;
+    }
+    catch (error) {
+        if (error instanceof errors_js_1.InvalidRequestError && error.code === "invalid_request") {
+            return granted;
+        }
+        throw error;
+    }
+}

@@ -1,0 +1,32 @@
+"use strict";
+/** Repeats releases through an outage, one at a time. Its timer keeps no process alive. */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.Backlog = void 0;
+const clock_js_1 = require("./clock.js");
+/** The pause after a failure, in milliseconds. */
+const PAUSE = 1_000;
+/** The first releases of an outage are the ones whose acquires may have arrived. */
+const CAPACITY = 10_000;
+/** The tasks of one client. */
+class Backlog {
+    #tasks = [];
+    /** Runs a task in its turn, until it is done. */
+    add(task) {
+        if (this.#tasks.length < CAPACITY && this.#tasks.push(task) === 1) {
+            void this.#run();
+        }
+    }
+    async #run() {
+        const [task] = this.#tasks;
+        if (task === undefined) {
+            return;
+        }
+        if (!(await task())) {
+            this.#tasks.push(task);
+            await (0, clock_js_1.sleep)(PAUSE, undefined, false);
+        }
+        this.#tasks.shift();
+        void this.#run();
+    }
+}
+exports.Backlog = Backlog;

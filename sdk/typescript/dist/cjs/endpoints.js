@@ -1,0 +1,46 @@
+"use strict";
+/** The URLs of the proxies. A client uses one of them until it fails, and then the next. */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.Endpoints = void 0;
+const errors_js_1 = require("./errors.js");
+/** Commas or white space before the next URL. */
+const SEPARATOR = /[\s,]+(?=https?:\/\/)/i;
+/** The endpoints of one client. */
+class Endpoints {
+    #urls;
+    #index = 0;
+    /** Throws a {@link ConfigurationError} unless the text has one or more valid URLs. */
+    constructor(given) {
+        const texts = String(given).trim().split(SEPARATOR);
+        this.#urls = [...new Set(texts.map((text) => checked(texts.length > 1 ? text.replace(/[\s,]+$/, "") : text)))];
+    }
+    /** The URL for the next request, without a slash at its end. */
+    get current() {
+        return this.#urls[this.#index] ?? "";
+    }
+    /** The number of URLs. */
+    get count() {
+        return this.#urls.length;
+    }
+    /** Moves on from this URL, unless the failure of another request has done so. */
+    avoid(url) {
+        if (url === this.current) {
+            this.#index = (this.#index + 1) % this.#urls.length;
+        }
+    }
+}
+exports.Endpoints = Endpoints;
+function checked(given) {
+    let url;
+    try {
+        url = new URL(given);
+    }
+    catch {
+        // The text is not shown, since it may contain a password.
+        throw new errors_js_1.ConfigurationError("endpoint is not a valid URL: it takes one such as http://127.0.0.1:8080");
+    }
+    if (!["http:", "https:"].includes(url.protocol) || url.search !== "" || url.hash !== "" || url.username !== "") {
+        throw new errors_js_1.ConfigurationError("endpoint takes an http or https URL without user, query and fragment");
+    }
+    return `${url.origin}${url.pathname}`.replace(/\/+$/, "");
+}

@@ -1,0 +1,118 @@
+"use strict";
+/// <reference lib="esnext.disposable" preserve="true" />
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.Lock = void 0;
+exports.disposeAcquisition = disposeAcquisition;
+exports.releaseAcquisition = releaseAcquisition;
+const holds = new WeakMap();
+/** A held lock. `await using` releases it at the end of the block. */
+class Lock {
+    /** The key, without the client's prefix. */
+    key;
+    /** The owner, with which the lock can be extended and released. */
+    uuid;
+    /**
+     * Rises with each acquisition of the key. Send it to your storage, which rejects lower ones: only
+     * this protects it from a holder that was suspended for longer than its lease.
+     */
+    fencingToken;
+    /** With `also`: the fencing token of each key. */
+    fencingTokens;
+    /** The number of the permit, from 1 on, if the lock has several. No other owner has the same one. */
+    permit;
+    /** The numbers of all permits; empty if the lock has one holder. */
+    permitNumbers;
+    /** The number of attempts that the server made to acquire the lock. */
+    attempts;
+    #hold;
+    #term;
+    /** @internal */
+    constructor(hold, term) {
+        const { config, fencingToken, fencingTokens, permit, permitNumbers, lockAcquisitionAttempts } = term.grant;
+        this.key = config.key;
+        this.uuid = config.uuid;
+        this.fencingToken = fencingToken;
+        this.fencingTokens = fencingTokens ?? { [config.key]: fencingToken };
+        this.permit = permit;
+        this.permitNumbers = permitNumbers ?? (permit === undefined ? [] : [permit]);
+        this.attempts = lockAcquisitionAttempts;
+        this.#hold = hold;
+        this.#term = term;
+        holds.set(this, hold);
+    }
+    /**
+     * Aborted when the lock is lost, with a `LockLostError` as the reason. It stays the same through upgrades and
+     * downgrades.
+     */
+    get signal() {
+        return this.#hold.signal;
+    }
+    /** The milliseconds for which the lock is still valid unless it is renewed. */
+    get remainingMs() {
+        return this.#hold.remainingMs(this.#term);
+    }
+    /** The end of the lock on this machine's clock, for display. */
+    get expiresAt() {
+        return new Date(Date.now() + this.remainingMs);
+    }
+    /** Whether the lock is valid now. */
+    get isHeld() {
+        return this.remainingMs > 0;
+    }
+    /** Throws a `LockLostError` if the lock was lost. */
+    throwIfLost() {
+        this.signal.throwIfAborted();
+    }
+    /**
+     * Extends the lease. This is necessary only with `renew: false`.
+     *
+     * @param lease - Milliseconds for which the lock lasts from now, at least.
+     */
+    async extend(lease, options = {}) {
+        await this.#hold.extend(this.#term, lease, options);
+    }
+    /**
+     * Waits until the other readers have left, and makes this `upgradable` reader the writer. No other
+     * writer gets in between. The result replaces this lock, and has a higher fencing token.
+     *
+     * If it rejects, this lock is still held, unless it was lost or released meanwhile.
+     */
+    async upgrade({ wait, signal } = {}) {
+        return new Lock(this.#hold, await this.#hold.upgrade(this.#term, { wait, signal }));
+    }
+    /**
+     * Makes this writer a reader. No other writer gets in between. The result replaces this lock, and has
+     * a higher fencing token. If it rejects, the lock is released.
+     */
+    async downgrade() {
+        return new Lock(this.#hold, await this.#hold.downgrade(this.#term));
+    }
+    /**
+     * Releases the lock. Further calls return the same promise. It does nothing if an upgrade or a downgrade has
+     * replaced this lock.
+     *
+     * Within `minHold`, the lock is no longer held here, but stays until that time is over.
+     *
+     * Rejects with a `LockLostError` if the lock was lost before. If the release fails for another
+     * reason, the lock ends with its lease.
+     */
+    release() {
+        return this.#term === this.#hold.term ? this.#hold.release() : Promise.resolve();
+    }
+    /** Like `release`, but never rejects: see `onReleaseFailure` in the client's options. */
+    async [Symbol.asyncDispose]() {
+        // The result of a conversion may outlive the block of this lock.
+        if (this.#term === this.#hold.term) {
+            await this.#hold.dispose();
+        }
+    }
+}
+exports.Lock = Lock;
+/** Like {@link releaseAcquisition}, but never rejects. */
+function disposeAcquisition(lock) {
+    return holds.get(lock)?.dispose() ?? lock[Symbol.asyncDispose]();
+}
+/** Releases a lock, or the one that has replaced it. */
+function releaseAcquisition(lock) {
+    return (holds.get(lock) ?? lock).release();
+}

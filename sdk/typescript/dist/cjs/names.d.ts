@@ -1,0 +1,14 @@
+/**
+ * Checks the values that become part of a lock's name or owner.
+ *
+ * JavaScript turns `undefined` and most objects into the same text whatever they contain. Unrelated
+ * work would then share one lock, or two clients one owner.
+ */
+/** Throws an {@link InvalidRequestError} unless the options name a lock. */
+export declare function checkNames(options: unknown): void;
+/** Whether an optional value is present. */
+export declare function isGiven<T>(value: T): value is NonNullable<T>;
+/** Whether the text of a value identifies it: a string, a number, or an object such as a URL or a database id. */
+export declare function isText(value: unknown): boolean;
+/** The kind of a value, for errors. Its content may be secret. */
+export declare function describe(value: unknown): string;

@@ -1,0 +1,65 @@
+"use strict";
+/**
+ * Checks the values that become part of a lock's name or owner.
+ *
+ * JavaScript turns `undefined` and most objects into the same text whatever they contain. Unrelated
+ * work would then share one lock, or two clients one owner.
+ */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.checkNames = checkNames;
+exports.isGiven = isGiven;
+exports.isText = isText;
+exports.describe = describe;
+const errors_js_1 = require("./errors.js");
+/** Throws an {@link InvalidRequestError} unless the options name a lock. */
+function checkNames(options) {
+    if (typeof options !== "object" || options === null) {
+        throw invalid(`the options are ${describe(options)}: the method takes an object such as { key: "report" }`);
+    }
+    const { key, also, uuid, note } = options;
+    checkText("key", key, Array.isArray(key) ? ". To lock several keys, use also" : "");
+    if (Array.isArray(also)) {
+        for (const other of also) {
+            checkText("a key in also", other);
+        }
+    }
+    else if (isGiven(also)) {
+        throw invalid(`also is ${describe(also)}: it takes an array of strings`);
+    }
+    for (const [name, value] of Object.entries({ uuid, note })) {
+        if (isGiven(value)) {
+            checkText(name, value);
+        }
+    }
+}
+/** Whether an optional value is present. */
+function isGiven(value) {
+    return value !== undefined && value !== null;
+}
+/** Whether the text of a value identifies it: a string, a number, or an object such as a URL or a database id. */
+function isText(value) {
+    if (typeof value === "object" && value !== null) {
+        // The text of a date depends on the time zone of the machine.
+        const hasText = "toString" in value && !Array.isArray(value) && !(value instanceof Date);
+        return hasText && !String(value).startsWith("[object ");
+    }
+    return typeof value === "string" || typeof value === "bigint" || Number.isFinite(value);
+}
+/** The kind of a value, for errors. Its content may be secret. */
+function describe(value) {
+    if (!isGiven(value) || typeof value === "number") {
+        return String(value);
+    }
+    if (typeof value !== "object") {
+        return `a ${typeof value}`;
+    }
+    return Array.isArray(value) ? "an array" : "an object";
+}
+function checkText(name, value, remedy = "") {
+    if (!isText(value)) {
+        throw invalid(`${name} is ${describe(value)}: it takes a string${remedy}`);
+    }
+}
+function invalid(message) {
+    return new errors_js_1.InvalidRequestError("invalid_request", message);
+}

@@ -1,0 +1,55 @@
+/**
+ * Acquires, extends and releases locks, with retries.
+ *
+ * Invariants: a lock that was acquired without the caller's knowledge is released in the background, but only
+ * if this client has generated its uuid. With another uuid, the request may have been a repetition or a
+ * conversion, or be followed by one. A release is sent even if the caller gave up. Time that was asked for with
+ * `extendBy` is added only once.
+ */
+import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
+import { Releases } from "./releases.js";
+import { type RetryPolicy } from "./retry.js";
+import { type Reply, type Target } from "./transport.js";
+import type { AcquireOptions, Acquired, ExtendOptions, Extended, HeldLock, Released, ReleaseOptions, StatusOptions, StatusResponse } from "./types.js";
+import type { Warnings } from "./warnings.js";
+/** The times of an extension that is not repeated, in milliseconds. */
+interface Once {
+    readonly timeoutMs: number;
+    /** After this time without a response, other requests use the next server. */
+    readonly slowMs: number;
+}
+/** The lock operations of one client. */
+export declare class Operations {
+    #private;
+    readonly releases: Releases;
+    constructor(target: Target, retry: RetryPolicy, timeoutMs: number, prefix: string, warnings: Warnings);
+    /** Acquires a lock for this uuid, which is new unless the options have one. */
+    acquire(options: AcquireOptions, uuid: string): Promise<Reply<Acquired>>;
+    /** Upgrades or downgrades a lock, also if the owner has a later step. Whatever the outcome, it releases nothing. */
+    convert(options: AcquireOptions & HeldLock, step: () => string | undefined): Promise<Reply<Acquired>>;
+    /** Extends a lock. */
+    extend(options: ExtendOptions, once?: Once): Promise<Reply<Extended>>;
+    /** Extends a lock that was just granted. Returns the grant as it is then. */
+    prolong(granted: Reply<Acquired>, lease: number, signal?: AbortSignal): Promise<Reply<Acquired>>;
+    /** Releases a lock. The signal ends only the caller's wait for the response. */
+    release(options: ReleaseOptions): Promise<Released>;
+    /** Releases a lock, also if the owner has a later step. The caller must have it tracked in `releases`. */
+    releaseLatest(lock: HeldLock): Promise<void>;
+    /** Reads the state of a lock. */
+    status({ key, signal }: StatusOptions): Promise<StatusResponse>;
+    /** Reads a page of the held locks. */
+    list({ prefix, cursor, leftovers, signal }: ListOptions): Promise<ListResponse>;
+    /** Revokes a lock. */
+    revoke({ key, acquisition, signal }: RevokeOptions): Promise<RevokeResponse>;
+    /**
+     * Releases, in the background, a lock that may have been acquired with a uuid of this client.
+     *
+     * @param unclearUntil - The time on the monotonic clock until which a request may still wait for the lock.
+     */
+    undo(held: HeldLock, unclearUntil?: number): void;
+    /** Repeats a release in the background, for up to this time. It must have a step, or a uuid of this client. */
+    repeatRelease(lock: HeldLock, withinMs: number): void;
+}
+/** Says how long a lock may stay. */
+export declare function endsWithin(millis: number): string;
+export {};

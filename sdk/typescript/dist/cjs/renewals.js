@@ -1,0 +1,89 @@
+"use strict";
+/**
+ * Decides when a lock is renewed.
+ *
+ * A slow renewal is not given up, but joined by another one. Its response may have arrived already, while the
+ * program blocks the event loop.
+ */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.Renewals = void 0;
+const clock_js_1 = require("./clock.js");
+/** The lease is extended after this fraction of it. Two more attempts fit into the rest. */
+const RENEW_AFTER = 1 / 3;
+/** After a failure, the lease is extended again after this fraction of the remaining time. */
+const RETRY_AFTER = 1 / 4;
+/** Without a response, it is extended again after this fraction of the remaining time. */
+const SLOW_AFTER = 1 / 2;
+/** The shortest time between two renewals, in milliseconds. */
+const MIN_PAUSE = 20;
+/** The shortest time after which a renewal is slow, in milliseconds. */
+const MIN_SLOW = 50;
+/** How long a release or a downgrade waits for the renewals in progress, in milliseconds. */
+const FINISH_WITHIN = 500;
+/** The renewals of one lock. */
+class Renewals {
+    #lock;
+    #cancelled = new AbortController();
+    #inProgress = new Set();
+    #cancelTimer = () => { };
+    #isStopped = false;
+    constructor(lock) {
+        this.#lock = lock;
+    }
+    /** Renews the lock from now on. */
+    start() {
+        const { lease } = this.#lock;
+        this.#schedule(Math.max(Math.min(lease * RENEW_AFTER, this.#lock.remainingMs() * SLOW_AFTER), MIN_PAUSE));
+    }
+    /** Sends no more renewals, and gives those in progress a moment to end. */
+    async finish() {
+        this.#stop();
+        if (this.#inProgress.size > 0) {
+            const cancelTimeout = (0, clock_js_1.timer)(FINISH_WITHIN, true, () => this.cancel());
+            await Promise.all(this.#inProgress).finally(cancelTimeout);
+        }
+    }
+    /** Sends no more renewals, and aborts those in progress. */
+    cancel() {
+        this.#stop();
+        this.#cancelled.abort();
+    }
+    #stop() {
+        this.#isStopped = true;
+        this.#cancelTimer();
+    }
+    #schedule(delayMs) {
+        this.#cancelTimer();
+        if (this.#isStopped) {
+            return;
+        }
+        if (delayMs > 0) {
+            this.#cancelTimer = (0, clock_js_1.timer)(delayMs, false, () => this.#renew());
+        }
+        else {
+            // A timer would cost another turn of the event loop.
+            this.#renew();
+        }
+    }
+    #renew() {
+        const remainingMs = this.#lock.remainingMs();
+        if (remainingMs > 0) {
+            const slowMs = Math.max(remainingMs * SLOW_AFTER, MIN_SLOW);
+            const renewal = this.#lock.renew(this.#cancelled.signal, slowMs).then((tookMs) => {
+                this.#inProgress.delete(renewal);
+                return this.#ended(tookMs);
+            });
+            this.#inProgress.add(renewal);
+            this.#schedule(slowMs);
+        }
+    }
+    #ended(tookMs) {
+        if (tookMs === undefined) {
+            this.#schedule(Math.max(this.#lock.remainingMs() * RETRY_AFTER, MIN_PAUSE));
+        }
+        else {
+            this.#schedule(Math.max(this.#lock.lease * RENEW_AFTER, MIN_PAUSE) - tookMs);
+        }
+    }
+}
+exports.Renewals = Renewals;

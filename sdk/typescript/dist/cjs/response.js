@@ -1,0 +1,136 @@
+"use strict";
+/**
+ * Reads the responses to lock operations.
+ *
+ * Only a response of the lock API tells the result of a request. A load balancer may send an error
+ * page although the proxy granted the lock, and a cache may send the response to an older request.
+ * Such a response becomes an error that is `ambiguous`.
+ */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.read = read;
+const errors_js_1 = require("./errors.js");
+/** The field of a response that tells whether the operation succeeded. */
+const OUTCOMES = { acquire: "acquired", extend: "extended", release: "released" };
+/** A field that only the successful responses to the other operations have. */
+const RESULTS = { status: "locked", list: "locks", revoke: "holders" };
+const CLASSES = new Map([
+    ["contended", errors_js_1.ContendedError],
+    ["queue_full", errors_js_1.ContendedError],
+    ["held_by_another", errors_js_1.NotHeldError],
+    ["not_held", errors_js_1.NotHeldError],
+    ["revoked", errors_js_1.NotHeldError],
+    // The lock is still held.
+    ["step_outdated", errors_js_1.EverlockError],
+    ["not_a_lock", errors_js_1.InvalidRequestError],
+    ["invalid_request", errors_js_1.InvalidRequestError],
+    ["body_too_large", errors_js_1.InvalidRequestError],
+    ["unsupported_media_type", errors_js_1.InvalidRequestError],
+    ["headers_too_large", errors_js_1.InvalidRequestError],
+    ["unauthenticated", errors_js_1.AuthenticationError],
+    ["licence_invalid", errors_js_1.AuthenticationError],
+    ["forbidden", errors_js_1.AuthenticationError],
+    ["too_many_requests", errors_js_1.RateLimitedError],
+    ["allowance_used", errors_js_1.RateLimitedError],
+    ["unavailable", errors_js_1.UnavailableError],
+    ["draining", errors_js_1.UnavailableError],
+    ["auth_unavailable", errors_js_1.UnavailableError],
+    ["licence_unavailable", errors_js_1.UnavailableError],
+    ["request_timeout", errors_js_1.UnavailableError],
+    ["internal", errors_js_1.UnavailableError],
+]);
+/** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
+function read(operation, uuid, response, text, request) {
+    const { status, headers } = response;
+    const json = withoutOwnWarnings(parse(text));
+    const outcome = hasOutcome(operation) ? json?.[OUTCOMES[operation]] : outcomeOf(json, RESULTS[operation]);
+    if (json !== undefined && outcome === true && status === 200 && (operation !== "acquire" || isGrant(json, uuid))) {
+        return json;
+    }
+    const body = outcome === false ? json : undefined;
+    const fallback = codeOf(status, operation, body !== undefined);
+    const code = typeof body?.["code"] === "string" ? body["code"] : fallback;
+    const kind = CLASSES.get(code) ?? CLASSES.get(fallback) ?? errors_js_1.UnexpectedResponseError;
+    const message = typeof json?.["message"] === "string" ? json["message"] : notFromApi(response);
+    const retryAfter = body?.["retryAfter"];
+    const isOfGateway = status === 502 || status === 504;
+    throw new kind(code, `${message} (${request})`, {
+        status,
+        body,
+        requestId: headers.get("x-request-id") ?? undefined,
+        retryAfterMs: typeof retryAfter === "number" ? retryAfter : retryAfterMs(headers),
+        // Without a quorum, the server itself releases what an acquire has taken. 502 and 504 are a load balancer's.
+        ambiguous: body === undefined || (kind === errors_js_1.UnavailableError && (operation !== "acquire" || code === "internal" || isOfGateway)),
+    });
+}
+function parse(text) {
+    try {
+        const value = JSON.parse(text);
+        return typeof value === "object" && value !== null ? value : undefined;
+    }
+    catch {
+        return undefined;
+    }
+}
+/** Servers of earlier releases warn of the fields that this client adds by itself. */
+function withoutOwnWarnings(body) {
+    const { warnings, ...rest } = body ?? {};
+    if (!Array.isArray(warnings)) {
+        return body;
+    }
+    const others = warnings.filter((warning) => !/^'(step|keepPrecedence|precedence)' /.test(String(warning)));
+    return others.length > 0 ? { ...rest, warnings: others } : rest;
+}
+function notFromApi({ status, headers }) {
+    const type = headers.get("content-type") ?? "no content type";
+    return `the response is not from the lock API: status ${status}, ${type}`;
+}
+function hasOutcome(operation) {
+    return operation in OUTCOMES;
+}
+/** The outcome of an operation whose responses have no field for it. Undefined if another server responded. */
+function outcomeOf(body, result) {
+    if (typeof body?.[result] === "boolean" || Array.isArray(body?.[result])) {
+        return true;
+    }
+    return typeof body?.["code"] === "string" ? false : undefined;
+}
+/** Whether this grants a lock to this uuid. A cached response contains another uuid. */
+function isGrant(body, uuid) {
+    const config = body["config"];
+    return typeof config?.lease === "number" && config.uuid === uuid;
+}
+/** The code of a response without one: from another server with this API, or from a load balancer. */
+function codeOf(status, operation, isAnswer) {
+    if (isAnswer && hasOutcome(operation) && [200, 404, 409].includes(status)) {
+        const notHeld = status === 409 ? "held_by_another" : "not_held";
+        return operation === "acquire" ? "contended" : notHeld;
+    }
+    const codes = {
+        400: "invalid_request",
+        401: "unauthenticated",
+        403: "forbidden",
+        408: "request_timeout",
+        413: "body_too_large",
+        415: "unsupported_media_type",
+        429: "too_many_requests",
+        431: "headers_too_large",
+        500: "internal",
+    };
+    return codes[status] ?? (status > 500 ? "unavailable" : "unexpected_response");
+}
+/**
+ * The milliseconds in a `Retry-After` header, which contains seconds or a date. A date is compared
+ * with the server's own clock, the header `Date`.
+ */
+function retryAfterMs(headers) {
+    const header = headers.get("retry-after")?.trim() ?? "";
+    if (/^\d+$/.test(header)) {
+        return Number(header) * 1_000;
+    }
+    const date = Date.parse(header);
+    if (Number.isNaN(date)) {
+        return undefined;
+    }
+    const present = Date.parse(headers.get("date") ?? "");
+    return Math.max(date - (Number.isNaN(present) ? Date.now() : present), 0);
+}

@@ -1,0 +1,51 @@
+"use strict";
+/** Sends failed requests again. */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.retryPolicy = retryPolicy;
+exports.isTransient = isTransient;
+exports.retrying = retrying;
+const clock_js_1 = require("./clock.js");
+const errors_js_1 = require("./errors.js");
+/** The defaults outlast the restart of a proxy, and report an outage within seconds. */
+const DEFAULTS = { attempts: 3, baseDelayMs: 100, maxDelayMs: 2_000, maxRetryAfterMs: 30_000 };
+/** Retries may begin this long after a wait has ended, so that a single attempt outlasts a lost response. */
+const GRACE = 1_500;
+/** Adds the defaults. */
+function retryPolicy(options) {
+    return options === false ? { ...DEFAULTS, attempts: 0 } : { ...DEFAULTS, ...options };
+}
+/** Whether a request that can be repeated safely may succeed next time. */
+function isTransient(error) {
+    return error instanceof errors_js_1.EverlockError &&
+        (error.ambiguous || error instanceof errors_js_1.RateLimitedError || error instanceof errors_js_1.UnavailableError);
+}
+/**
+ * Repeats a request until it succeeds, `mayRetry` refuses, or the retries or the time are used up.
+ *
+ * @param send - Sends the request; gets the number of earlier requests.
+ */
+async function retrying(policy, signal, mayRetry, send, deadline) {
+    for (let retry = 0;; retry += 1) {
+        try {
+            return await send(retry);
+        }
+        catch (error) {
+            if (retry >= policy.attempts || !mayRetry(error)) {
+                throw error;
+            }
+            const { retryAfterMs = 0 } = error;
+            const pause = retryAfterMs + backoff(policy, retry);
+            if (retryAfterMs <= policy.maxRetryAfterMs && pause <= (deadline?.left() ?? Infinity) + GRACE) {
+                await (0, clock_js_1.sleep)(pause, signal);
+            }
+            else if (error instanceof errors_js_1.RateLimitedError || retry + 1 >= (deadline?.proxies ?? 1)) {
+                throw error;
+            }
+        }
+    }
+}
+/** An exponential delay, of which one half is random, so that clients spread out. */
+function backoff(policy, retry) {
+    const longest = Math.min(policy.baseDelayMs * 2 ** retry, policy.maxDelayMs);
+    return longest / 2 + (Math.random() * longest) / 2;
+}

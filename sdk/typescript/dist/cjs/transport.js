@@ -1,0 +1,117 @@
+"use strict";
+/** Sends one request to the lock API and waits for its response. */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.post = post;
+exports.isCut = isCut;
+exports.withoutCache = withoutCache;
+const clock_js_1 = require("./clock.js");
+const errors_js_1 = require("./errors.js");
+const response_js_1 = require("./response.js");
+/** No gateway has a shorter timeout, in milliseconds. */
+const SHORTEST_CUT = 1_000;
+/**
+ * Sends a request. Rejects with the signal's reason if the signal is aborted, and with an
+ * {@link EverlockError} if the operation failed. After a failure of the server, later requests use the next one.
+ *
+ * @param slowMs - They also do so if there is no response within this time.
+ */
+async function post(target, operation, fields, timeoutMs, signal, slowMs = timeoutMs) {
+    signal?.throwIfAborted();
+    const endpoint = target.endpoints.current;
+    const request = `${operation}${fields.key === undefined ? "" : ` of ${JSON.stringify(fields.key)}`} at ${endpoint}`;
+    const cancelSlow = (0, clock_js_1.timer)(slowMs, false, () => target.endpoints.avoid(endpoint));
+    const controller = new AbortController();
+    const abort = () => {
+        controller.abort();
+    };
+    signal?.addEventListener("abort", abort);
+    const cancelTimeout = (0, clock_js_1.timer)(timeoutMs, true, abort);
+    const sentAt = (0, clock_js_1.now)();
+    const exchange = async () => {
+        const response = await target.fetch(`${endpoint}/lock/${operation}`, {
+            method: "POST",
+            headers: target.headers,
+            body: JSON.stringify(fields),
+            signal: controller.signal,
+            // Keys are not sent to another address.
+            redirect: "manual",
+            // Browsers complete a release even if its page is closed.
+            keepalive: operation === "release",
+        });
+        return [response, await response.text()];
+    };
+    try {
+        // Some implementations of `fetch` ignore the signal.
+        const [response, text] = await (0, clock_js_1.untilAborted)(exchange(), controller.signal);
+        const body = (0, response_js_1.read)(operation, fields.uuid, response, text, request);
+        return { body, sentAt, handledMs: handledMs(response.headers) };
+    }
+    catch (error) {
+        signal?.throwIfAborted();
+        const isAnswer = error instanceof errors_js_1.EverlockError && !error.ambiguous && !(error instanceof errors_js_1.UnavailableError);
+        const isGatewayTimeout = isCut(error, sentAt, Number(fields["wait"])) && error.status !== undefined;
+        if (!isAnswer && !isControlFlow(error) && !isGatewayTimeout) {
+            target.endpoints.avoid(endpoint);
+        }
+        if (controller.signal.aborted) {
+            throw new errors_js_1.TimeoutError(timeoutMs, request);
+        }
+        if (error instanceof errors_js_1.EverlockError || isControlFlow(error)) {
+            throw error;
+        }
+        const message = `the connection failed${systemCode(error)}: check the endpoint, and that the proxy runs (${request})`;
+        throw new errors_js_1.UnavailableError("unavailable", message, { ambiguous: true, cause: error });
+    }
+    finally {
+        cancelTimeout();
+        cancelSlow();
+        signal?.removeEventListener("abort", abort);
+    }
+}
+/** Whether a request has waited, and has ended early without an answer, as at the timeout of a gateway. */
+function isCut(error, sentAt, waitMs) {
+    const took = (0, clock_js_1.elapsedSince)(sentAt);
+    return error instanceof errors_js_1.UnavailableError && error.body === undefined && SHORTEST_CUT <= took && took < waitMs;
+}
+/**
+ * Adds the option `cache: "no-store"` to all requests. Next.js 14 otherwise caches them by URL and
+ * body. Cloudflare Workers before November 2024 and some polyfills reject the option: they get the
+ * same request without it.
+ */
+function withoutCache(fetch) {
+    let isSupported = true;
+    return async (input, init) => {
+        if (isSupported) {
+            try {
+                return await fetch(input, { ...init, cache: "no-store" });
+            }
+            catch (error) {
+                if (!isAboutCache(error, input)) {
+                    throw error;
+                }
+                isSupported = false;
+            }
+        }
+        return fetch(input, init);
+    };
+}
+/** A code such as ECONNREFUSED, for a message. The text of the error may contain headers. */
+function systemCode(error) {
+    const { code, cause } = (error ?? {});
+    const found = cause?.code ?? code;
+    return typeof found === "string" ? ` with ${found}` : "";
+}
+/** Whether an error is about the option `cache`, and not about a host with such a name. */
+function isAboutCache(error, url) {
+    const message = String(error?.message);
+    return !isControlFlow(error) && message.replaceAll(new URL(url).hostname, "").includes("cache");
+}
+/** Next.js throws errors with a `digest` to control how a page is rendered, and has to catch them. */
+function isControlFlow(error) {
+    return typeof error === "object" && error !== null && "digest" in error;
+}
+/** The proxy's own duration in the header `Server-Timing`, which may contain others. */
+function handledMs(headers) {
+    const found = /(?:^|,)\s*everlock\s*;\s*dur=([0-9]+)\s*(?:,|$)/.exec(headers.get("server-timing") ?? "");
+    return Number(found?.[1] ?? 0);
+}

@@ -1,0 +1,24 @@
+"use strict";
+/** The time for which a lock is valid after a response. */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.validityOf = validityOf;
+exports.remaining = remaining;
+const clock_js_1 = require("./clock.js");
+/** The fraction of a lease that is reserved for clock drift if the server does not send `validity`. */
+const DRIFT = 0.01;
+/**
+ * The validity of a lock after a response. The server counts it from when it responded; how long the
+ * response then took is unknown. So it is counted from when the request was sent, plus the time that
+ * the server says it needed.
+ *
+ * @param longest - The most that counts of it, from now.
+ */
+function validityOf(reply, lease, longest = Infinity) {
+    const { body, sentAt, handledMs } = reply;
+    const [validity, elapsed] = [body.validity ?? lease * (1 - DRIFT), (0, clock_js_1.elapsedSince)(sentAt)];
+    return { since: sentAt, millis: Math.min(validity + Math.min(handledMs, elapsed), elapsed + longest) };
+}
+/** The milliseconds until a validity ends. */
+function remaining({ since, millis }) {
+    return Math.max(millis - (0, clock_js_1.elapsedSince)(since), 0);
+}

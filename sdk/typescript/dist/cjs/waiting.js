@@ -1,0 +1,158 @@
+"use strict";
+/**
+ * Waits for a lock: decides which requests make up one acquire.
+ *
+ * An acquire with `wait`, and without `retryAttempts`, lasts through outages. It is split into requests that
+ * load balancers and the server accept. Each continues in the place of the last one.
+ */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.waitFor = waitFor;
+exports.longestWaitOf = longestWaitOf;
+const clock_js_1 = require("./clock.js");
+const errors_js_1 = require("./errors.js");
+const names_js_1 = require("./names.js");
+const retry_js_1 = require("./retry.js");
+const transport_js_1 = require("./transport.js");
+/** The longest wait of one request. Many load balancers have a timeout of a minute. */
+const LONGEST_REQUEST = 25_000;
+/** The wait of the first of several requests with `fifo`, which returns the place. */
+const FIRST_QUEUED_REQUEST = 1_000;
+/** The longest wait of a request that would lose its turn by ending. The `fetch` of Node.js allows 300 s. */
+const LONGEST_QUEUED_REQUEST = 290_000;
+/** If the server refuses a wait, it is halved, down to this. */
+const SHORTEST_REQUEST = 1_000;
+/** The pause between two requests, for servers that ignore `wait`. */
+const SHORTEST_PAUSE = 20;
+/** The pause after all retries of a request have failed. */
+const OUTAGE_PAUSE = 1_000;
+/** Sends requests until one is granted, or the wait is over. */
+function waitFor(options, policy, proxies, send) {
+    const [whole, started] = [longestWaitOf(options), (0, clock_js_1.now)()];
+    const deadline = { left: () => Math.ceil(whole - (0, clock_js_1.elapsedSince)(started)), proxies };
+    const left = () => Math.max(deadline.left(), 0);
+    if (Number.isSafeInteger(options.wait) && whole > 0 && !(0, names_js_1.isGiven)(options.retryAttempts)) {
+        return new Wait(options, policy, send, deadline).next();
+    }
+    // A repeated request waits only for the rest of the time.
+    const repeat = () => send({ wait: left() }, left()).catch((error) => {
+        // A server with a short maximum has fewer retries by default.
+        if (refusesWait(error) && !(0, names_js_1.isGiven)(options.wait)) {
+            return send({}, left());
+        }
+        throw error;
+    });
+    const limit = (0, names_js_1.isGiven)(options.wait) || (0, names_js_1.isGiven)(options.retryAttempts) ? deadline : undefined;
+    return (0, retry_js_1.retrying)(policy, options.signal, retry_js_1.isTransient, (retry) => (retry === 0 ? send({}, whole) : repeat()), limit);
+}
+class Wait {
+    #options;
+    #policy;
+    #send;
+    #deadline;
+    /** The latest `place`, or without `fifo` the latest `precedence`. */
+    #place;
+    /** The longest wait that neither the server nor a gateway is known to refuse. */
+    #allowed = Infinity;
+    /** The wait of the last request, if there was one. */
+    #asked;
+    /** Whether that request covered the rest of the wait. */
+    #isLast = false;
+    /** Whether it has ended early without an answer. */
+    #isCut = false;
+    /** The attempts of the requests that have ended without the lock. */
+    #attempts = 0;
+    constructor(options, policy, send, deadline) {
+        this.#options = options;
+        this.#policy = policy;
+        this.#send = send;
+        this.#deadline = deadline;
+        this.#place = options.fifo === true ? options.place : options.precedence;
+    }
+    /** Continues the wait with the next request. */
+    async next() {
+        const { signal, wait = 0 } = this.#options;
+        try {
+            const { body, ...reply } = await (0, retry_js_1.retrying)(this.#policy, signal, retry_js_1.isTransient, () => this.#request(), this.#deadline);
+            const lockAcquisitionAttempts = this.#attempts + body.lockAcquisitionAttempts;
+            return { ...reply, body: { ...body, lockAcquisitionAttempts, config: { ...body.config, wait } } };
+        }
+        catch (error) {
+            signal?.throwIfAborted();
+            await (0, clock_js_1.sleep)(Math.min(this.#pauseAfter(error), this.#left()), signal);
+            return this.next();
+        }
+    }
+    #left() {
+        return Math.max(this.#deadline.left(), 0);
+    }
+    async #request() {
+        const left = this.#asked === undefined ? (this.#options.wait ?? 0) : this.#left();
+        const wait = Math.min(left, this.#allowed, this.#longestRequest(left));
+        this.#asked = wait;
+        this.#isLast = wait === left;
+        const place = this.#options.fifo === true
+            ? { place: this.#place, ...(!this.#isLast && { keepPlace: true }) }
+            : { precedence: this.#place, ...(!this.#isLast && { keepPrecedence: true }) };
+        const sentAt = (0, clock_js_1.now)();
+        try {
+            return await this.#send({ wait, ...place }, wait);
+        }
+        catch (error) {
+            const wasCut = this.#isCut;
+            this.#isCut = (0, transport_js_1.isCut)(error, sentAt, wait);
+            // One broken connection may be the crash of a proxy.
+            if ((0, transport_js_1.isCut)(error, sentAt, wait) && (wasCut || error.status === 504)) {
+                this.#allowed = Math.ceil((0, clock_js_1.elapsedSince)(sentAt) / 2);
+            }
+            throw error;
+        }
+    }
+    #longestRequest(left) {
+        const { fifo, exclusive, upgrade } = this.#options;
+        if ((exclusive === true || upgrade === true) && (fifo === true || !(0, names_js_1.isGiven)(this.#place))) {
+            return LONGEST_QUEUED_REQUEST;
+        }
+        if (fifo !== true || (0, names_js_1.isGiven)(this.#place) || left <= LONGEST_REQUEST) {
+            return LONGEST_REQUEST;
+        }
+        // Servers of earlier releases return no place.
+        return this.#attempts === 0 ? FIRST_QUEUED_REQUEST : LONGEST_QUEUED_REQUEST;
+    }
+    /** The pause before the next request. Throws the error if the wait ends with it. */
+    #pauseAfter(error) {
+        const asked = this.#asked ?? 0;
+        if (refusesWait(error) && asked > SHORTEST_REQUEST) {
+            this.#allowed = Math.ceil(asked / 2);
+            return 0;
+        }
+        if (error instanceof errors_js_1.ContendedError && error.code === "contended" && !this.#isLast) {
+            const place = error.body?.["place"] ?? error.body?.["precedence"];
+            this.#place = typeof place === "string" ? place : this.#place;
+            this.#attempts += Math.max(error.attempts, 1);
+            return SHORTEST_PAUSE;
+        }
+        // The queue is full, or the server has ended the wait early.
+        if (error instanceof errors_js_1.ContendedError && this.#left() > (error.code === "contended" ? SHORTEST_REQUEST : 0)) {
+            this.#attempts += error.attempts;
+            return OUTAGE_PAUSE;
+        }
+        if (error instanceof errors_js_1.RateLimitedError && error.code === "too_many_requests" && this.#policy.attempts > 0) {
+            const pause = Math.max(error.retryAfterMs ?? 0, OUTAGE_PAUSE);
+            if (pause < this.#left() && pause <= this.#policy.maxRetryAfterMs) {
+                return pause;
+            }
+        }
+        if (error instanceof errors_js_1.UnavailableError && this.#policy.attempts > 0 && this.#left() > 0) {
+            return OUTAGE_PAUSE;
+        }
+        throw error;
+    }
+}
+function refusesWait(error) {
+    return error instanceof errors_js_1.InvalidRequestError && error.message.startsWith("wait ");
+}
+/** The longest time that an acquire waits for its lock, by the server's defaults. */
+function longestWaitOf({ wait, retryAttempts, retryDelay = 500, retryJitter = 0 }) {
+    const retries = retryAttempts ?? ((0, names_js_1.isGiven)(wait) ? Infinity : 10);
+    return Math.min(retries * Math.max(retryDelay + retryJitter, 1), wait ?? Infinity);
+}

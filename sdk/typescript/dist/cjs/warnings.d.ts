@@ -1,0 +1,32 @@
+/**
+ * Warns of options that have no effect, and names the option that was probably meant.
+ *
+ * Unknown options are not errors, since programs may pass objects that have other properties, too.
+ */
+import type { ListOptions, RevokeOptions } from "./listing.js";
+import type { RetryOptions } from "./retry.js";
+import type { AcquireOptions, ClientOptions, LockOptions, ReleaseOptions, StatusOptions } from "./types.js";
+/** The options of each call. `lock` also stands for `withLock`. */
+declare const CALLS: {
+    readonly acquire: Readonly<Record<keyof AcquireOptions, string>>;
+    readonly extend: Readonly<Record<"lease" | keyof ReleaseOptions | "validFor" | "receipt" | "extendBy", string>>;
+    readonly release: Readonly<Record<keyof ReleaseOptions, string>>;
+    readonly status: Readonly<Record<keyof StatusOptions, string>>;
+    readonly list: Readonly<Record<keyof ListOptions, string>>;
+    readonly revoke: Readonly<Record<keyof RevokeOptions, string>>;
+    readonly lock: Readonly<Record<keyof LockOptions, string>>;
+    readonly "the client": Readonly<Record<keyof ClientOptions, string>>;
+    readonly retry: Readonly<Record<keyof RetryOptions, string>>;
+};
+/** A call that takes options. */
+export type Call = keyof typeof CALLS;
+/** Reports the warnings of a client, those about options once. */
+export declare class Warnings {
+    #private;
+    constructor(report: ((message: string) => void) | undefined);
+    /** Warns of each option that the call does not take. */
+    checkOptions(call: Call, options: object): void;
+    /** Reports an event, which may happen again. */
+    report(message: string): void;
+}
+export {};

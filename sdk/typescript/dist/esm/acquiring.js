@@ -1,0 +1,71 @@
+/** Acquires a lock for `lock` and `withLock`, with enough validity to begin the work. */
+import { elapsedSince, now } from "./clock.js";
+import { ContendedError, InvalidRequestError, NotHeldError, RateLimitedError, UnavailableError } from "./errors.js";
+import { Hold } from "./hold.js";
+import { isGiven } from "./names.js";
+import { remaining, validityOf } from "./validity.js";
+import { longestWaitOf } from "./waiting.js";
+/** The server's default for `lease`, in milliseconds. */
+const DEFAULT_LEASE = 10_000;
+/** Acquires a lock for this uuid, which is new unless the options have one. */
+export async function acquireHold(operations, options, uuid, onReleaseFailure) {
+    const started = now();
+    const first = await operations.acquire(options, uuid);
+    const { renew = true, minHold = 0 } = options;
+    // Renewals need not cover `minHold` again.
+    const lease = Math.min(first.body.config.lease, options.lease ?? DEFAULT_LEASE);
+    try {
+        const fresh = await valid(operations, options, first, () => Math.floor(longestWaitOf(options) - elapsedSince(started)));
+        const granted = renew ? fresh : await coveringMinimum(operations, options, fresh);
+        return new Hold(operations, granted, { renew, lease, minHold, maxHold: options.maxHold ?? Infinity, onReleaseFailure });
+    }
+    catch (error) {
+        if (!isGiven(options.uuid)) {
+            operations.undo(first.body.config);
+        }
+        throw error;
+    }
+}
+/** If a grant has expired on its way, or can't be renewed, the rest of the wait goes on. */
+async function valid(operations, options, first, left) {
+    const { lease, uuid } = first.body.config;
+    let granted;
+    try {
+        granted = await refreshed(operations, options, first);
+    }
+    catch (error) {
+        const wait = left();
+        if (wait <= 0 || ![ContendedError, NotHeldError, UnavailableError, RateLimitedError].some((kind) => error instanceof kind)) {
+            throw error;
+        }
+        return valid(operations, options, await operations.acquire({ ...options, wait }, uuid), left);
+    }
+    if (remaining(validityOf(granted, lease)) === 0) {
+        const key = JSON.stringify(String(options.key));
+        throw new UnavailableError("unavailable", `the response took longer than the lease: choose a longer one (key ${key})`);
+    }
+    return granted;
+}
+/** Renews the lease if the response was slow, or did not say how long the server waited. */
+async function refreshed(operations, options, first) {
+    const { lease, uuid } = first.body.config;
+    if (remaining(validityOf(first, lease)) >= lease / 2) {
+        return first;
+    }
+    // A second acquire with the same uuid renews the lease. With permits, it would wait behind other clients.
+    const again = { ...options, uuid, lease, wait: undefined, retryAttempts: 0 };
+    const isAlone = first.body.permit === undefined;
+    return isAlone ? operations.acquire(again, uuid) : operations.prolong(first, lease, options.signal);
+}
+/** Makes a lock that is not renewed valid for its `minHold`, unless that is longer than the maximum lease. */
+async function coveringMinimum(operations, { minHold = 0, signal }, granted) {
+    try {
+        return minHold > granted.body.config.lease ? await operations.prolong(granted, minHold, signal) : granted;
+    }
+    catch (error) {
+        if (error instanceof InvalidRequestError && error.code === "invalid_request") {
+            return granted;
+        }
+        throw error;
+    }
+}

@@ -1,0 +1,282 @@
+/** The client: the class that programs construct and call. */
+import { acquireHold } from "./acquiring.js";
+import { Endpoints } from "./endpoints.js";
+import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
+import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
+import { checkNames, describe, isGiven, isText } from "./names.js";
+import { Operations } from "./operations.js";
+import { retryPolicy } from "./retry.js";
+import { withoutCache } from "./transport.js";
+import { uuidv7 } from "./uuid.js";
+import { Warnings } from "./warnings.js";
+/** Longer than the proxy needs to notice that no quorum of nodes answers. */
+const DEFAULT_TIMEOUT_MS = 10_000;
+/** The server's minimum for `lease`, in milliseconds. */
+const MIN_LEASE = 10;
+/** The errors that are results with `softFail`: those of the lock, not of the request. */
+const SOFT_CODES = new Set([
+    "contended",
+    "queue_full",
+    "held_by_another",
+    "not_held",
+    "revoked",
+    "step_outdated",
+    "not_a_lock",
+    "unavailable",
+    "draining",
+]);
+/**
+ * A client of everlock, or of another service with the Evermind lock API.
+ *
+ * Create one client and use it everywhere. All methods accept an `AbortSignal`, and reject with an
+ * {@link EverlockError} if they fail.
+ *
+ * @example
+ * ```ts
+ * const everlock = new Everlock({ endpoint: "http://127.0.0.1:8080" });
+ * const total = await everlock.withLock({ key: "invoices:2026-11" }, async (lock) => {
+ *   return charge({ fencingToken: lock.fencingToken, signal: lock.signal });
+ * });
+ * ```
+ */
+export class Everlock {
+    #operations;
+    #warnings;
+    #onReleaseFailure;
+    /** Throws a {@link ConfigurationError} if an option is invalid. */
+    constructor(options) {
+        this.#warnings = new Warnings(options.onWarning);
+        this.#warnings.checkOptions("the client", options);
+        this.#warnings.checkOptions("retry", options.retry || {});
+        const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+        if (!(timeoutMs > 0 && Number.isFinite(timeoutMs))) {
+            throw new ConfigurationError(`timeoutMs is ${timeoutMs}: it takes a number of milliseconds above 0`);
+        }
+        const policy = retryPolicy(options.retry);
+        for (const [name, value] of Object.entries(policy)) {
+            if (!(value >= 0)) {
+                throw new ConfigurationError(`retry.${name} is ${value}: it takes a number of at least 0`);
+            }
+        }
+        const endpoints = new Endpoints(options.endpoint);
+        const target = { endpoints, fetch: fetcher(options.fetch), headers: headers(options) };
+        this.#operations = new Operations(target, policy, timeoutMs, prefixOf(options), this.#warnings);
+        this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }) => this.#warnings.report(message));
+    }
+    /**
+     * Creates a client from environment variables, which mean the same to the command line:
+     * `EVERLOCK_ENDPOINT` (or `EVERMIND_BASE_URL`), `EVERLOCK_API_KEY` (or `EVERMIND_API_KEY`) and
+     * `EVERLOCK_PREFIX`.
+     *
+     * @param options - Options that replace the variables.
+     * @param environment - The variables, if there is no `process.env`.
+     */
+    static fromEnv(options = {}, environment = processEnvironment()) {
+        const read = (...names) => {
+            const values = names.map((name) => environment[name]);
+            return values.find((value) => typeof value === "string" && value.trim() !== "")?.trim();
+        };
+        const endpoint = options.endpoint ?? read("EVERLOCK_ENDPOINT", "EVERMIND_BASE_URL");
+        if (endpoint === undefined) {
+            throw new ConfigurationError("EVERLOCK_ENDPOINT is not set: it takes the URL of the proxy");
+        }
+        const apiKey = options.apiKey ?? read("EVERLOCK_API_KEY", "EVERMIND_API_KEY");
+        // A prefix may contain any characters, also spaces at its ends.
+        const prefix = options.prefix ?? environment["EVERLOCK_PREFIX"];
+        return new this({ ...options, endpoint, apiKey, prefix });
+    }
+    async acquire(options) {
+        this.#check("acquire", options);
+        try {
+            return (await this.#operations.acquire(options, ownerOf(options))).body;
+        }
+        catch (error) {
+            const failure = softened(options, error);
+            const { key, also } = options;
+            const config = failure.config && { config: { ...failure.config, key, ...(also && { also }) } };
+            return { ...failure, ...config, acquired: false };
+        }
+    }
+    async extend(options) {
+        this.#check("extend", options);
+        try {
+            return (await this.#operations.extend(options)).body;
+        }
+        catch (error) {
+            return { ...softened(options, error), extended: false };
+        }
+    }
+    async release(options) {
+        this.#check("release", options);
+        try {
+            return await this.#operations.release(options);
+        }
+        catch (error) {
+            return { ...softened(options, error), released: false };
+        }
+    }
+    /**
+     * Returns the state of a lock, and changes nothing.
+     *
+     * The lock may change before the response arrives. So use this for people and dashboards, and not to
+     * decide whether a lock can be acquired.
+     */
+    async status(options) {
+        this.#check("status", options);
+        return this.#operations.status(options);
+    }
+    /**
+     * Returns a page of the held locks, and changes nothing. For the next page, pass its `cursor`.
+     *
+     * The pages are no snapshot: a lock that changes meanwhile may be missing, or appear twice. After an
+     * {@link InvalidRequestError} about the cursor, list again without one.
+     */
+    async list(options = {}) {
+        if (typeof options !== "object" || options === null || (isGiven(options.prefix) && !isText(options.prefix))) {
+            throw new InvalidRequestError("invalid_request", 'list takes an object such as { prefix: "jobs:" }');
+        }
+        this.#warnings.checkOptions("list", options);
+        return this.#operations.list(options);
+    }
+    /**
+     * Revokes a lock whose holder is stuck: it can't be extended any more. The lock is free when the holder
+     * releases it or its lease ends, so the next holder does not overlap with it.
+     *
+     * Rejects with a `NotHeldError` if the lock is free, or not held by this `acquisition`.
+     */
+    async revoke(options) {
+        this.#check("revoke", options);
+        return this.#operations.revoke(options);
+    }
+    /**
+     * Acquires a lock that is renewed until it is released.
+     *
+     * ```ts
+     * await using lock = await everlock.lock({ key: "report" });
+     * await write({ fencingToken: lock.fencingToken, signal: lock.signal });
+     * ```
+     *
+     * Rejects like `acquire`. The signal in the options ends the wait for the lock, not the lock.
+     */
+    async lock(options) {
+        this.#check("lock", options);
+        checkHold(options);
+        const hold = await acquireHold(this.#operations, options, ownerOf(options), this.#onReleaseFailure);
+        return new Lock(hold, hold.term);
+    }
+    /**
+     * Runs a routine while a lock is held. The lock is renewed during the routine, and released
+     * afterwards, also if the routine has upgraded or downgraded it. The routine gets the {@link Lock},
+     * with its fencing token and a signal that is aborted if the lock is lost.
+     *
+     * Resolves with the result of the routine. Rejects
+     * - like `acquire` if the lock was not acquired: the routine did not run;
+     * - with the error of the routine;
+     * - with a {@link LockLostError} if the lock was lost during the routine. Its `result` is the
+     *   result of the routine.
+     *
+     * A release that fails is not an error: the lock ends with its lease. It is reported to the client's
+     * `onReleaseFailure`.
+     */
+    async withLock(options, routine) {
+        const lock = await this.lock(options);
+        let result;
+        try {
+            result = await routine(lock);
+        }
+        catch (error) {
+            await disposeAcquisition(lock);
+            throw error;
+        }
+        try {
+            await releaseAcquisition(lock);
+        }
+        catch (error) {
+            if (error instanceof LockLostError) {
+                throw new LockLostError(error.message, error.cause, result);
+            }
+            if (!(error instanceof EverlockError)) {
+                throw error;
+            }
+            this.#onReleaseFailure?.(error);
+        }
+        return result;
+    }
+    /**
+     * Waits until all releases have ended, also those in the background.
+     *
+     * Some platforms stop a function as soon as it has responded: `ctx.waitUntil(everlock.settled())`.
+     */
+    settled() {
+        return this.#operations.releases.settled();
+    }
+    #check(call, options) {
+        // The warning comes first, since a misspelt option may be the cause of the error.
+        if (typeof options === "object" && options !== null) {
+            this.#warnings.checkOptions(call, options);
+        }
+        checkNames(options);
+    }
+}
+/** {@link Everlock} under the name of Evermind's client. */
+export class Evermind extends Everlock {
+}
+/** The uuid to send: the owner, and the note after a `#`. */
+function ownerOf(options) {
+    const uuid = options.uuid ?? uuidv7();
+    return isGiven(options.note) ? `${uuid}#${options.note}` : uuid;
+}
+/** The text before each key. */
+function prefixOf({ prefix }) {
+    if (isGiven(prefix) && !isText(prefix)) {
+        throw new ConfigurationError(`prefix is ${describe(prefix)}: it takes a string`);
+    }
+    return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
+}
+/** Checks the times that the server may not see, or only after the lock was acquired. */
+function checkHold({ lease, minHold, maxHold }) {
+    const times = [
+        ["lease", minHold ? lease : undefined, MIN_LEASE],
+        ["minHold", minHold, 0],
+        ["maxHold", maxHold === Infinity ? undefined : maxHold, 1],
+    ];
+    for (const [name, value, least] of times) {
+        if (isGiven(value) && !(Number.isInteger(value) && Number(value) >= least)) {
+            throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes an integer of at least ${least}`);
+        }
+    }
+}
+/** Returns the response of the server if the error is a result with `softFail`; else throws it. */
+function softened(options, error) {
+    if (options.softFail && error instanceof EverlockError && error.body && SOFT_CODES.has(error.code)) {
+        const { message } = error.body;
+        return { ...error.body, code: error.code, message: typeof message === "string" ? message : error.message };
+    }
+    throw error;
+}
+function fetcher(given) {
+    if (given === undefined && typeof globalThis.fetch !== "function") {
+        throw new ConfigurationError("there is no global fetch: set the option fetch");
+    }
+    // The global function is looked up for each call, since frameworks and tests replace it.
+    return withoutCache(given ?? ((input, init) => globalThis.fetch(input, init)));
+}
+function headers(options) {
+    const headers = new Headers(options.headers);
+    headers.set("content-type", "application/json");
+    headers.set("accept", "application/json");
+    if (options.apiKey !== undefined) {
+        try {
+            headers.set("authorization", `Bearer ${options.apiKey}`);
+        }
+        catch {
+            // The original message contains the key.
+            throw new ConfigurationError("apiKey contains characters that are invalid in a header");
+        }
+    }
+    return headers;
+}
+function processEnvironment() {
+    const { process } = globalThis;
+    return process?.env ?? {};
+}

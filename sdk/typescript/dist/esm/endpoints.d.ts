@@ -1,0 +1,13 @@
+/** The URLs of the proxies. A client uses one of them until it fails, and then the next. */
+/** The endpoints of one client. */
+export declare class Endpoints {
+    #private;
+    /** Throws a {@link ConfigurationError} unless the text has one or more valid URLs. */
+    constructor(given: string);
+    /** The URL for the next request, without a slash at its end. */
+    get current(): string;
+    /** The number of URLs. */
+    get count(): number;
+    /** Moves on from this URL, unless the failure of another request has done so. */
+    avoid(url: string): void;
+}

@@ -1,0 +1,102 @@
+/**
+ * The errors that the client throws: one class for each way to react, and a code for the exact
+ * reason.
+ *
+ * No error contains an API key. A call that is ended by the caller's own `AbortSignal` rejects with
+ * the reason of that signal, not with one of these.
+ */
+/** The codes that this version knows. */
+type KnownErrorCode = "contended" | "queue_full" | "held_by_another" | "not_held" | "revoked" | "step_outdated" | "not_a_lock" | "unavailable" | "lost" | "invalid_request" | "body_too_large" | "unsupported_media_type" | "headers_too_large" | "unauthenticated" | "licence_invalid" | "forbidden" | "not_found" | "method_not_allowed" | "request_timeout" | "too_many_requests" | "allowance_used" | "draining" | "auth_unavailable" | "licence_unavailable" | "internal" | "configuration" | "timeout" | "unsupported" | "unexpected_response";
+/** The exact reason of an error. A newer server may send codes that are not in this list. */
+export type ErrorCode = KnownErrorCode | (string & {});
+/** Details of an error, where they are known. */
+export interface ErrorDetails {
+    /** See {@link EverlockError.status}. */
+    readonly status?: number | undefined;
+    /** See {@link EverlockError.requestId}. */
+    readonly requestId?: string | undefined;
+    /** See {@link EverlockError.retryAfterMs}. */
+    readonly retryAfterMs?: number | undefined;
+    /** See {@link EverlockError.body}. */
+    readonly body?: Readonly<Record<string, unknown>> | undefined;
+    /** See {@link EverlockError.ambiguous}. */
+    readonly ambiguous?: boolean | undefined;
+    /** The error that caused this one. */
+    readonly cause?: unknown;
+}
+/** The base class of all errors of this package. */
+export declare class EverlockError extends Error {
+    readonly name: string;
+    /** The exact reason. */
+    readonly code: ErrorCode;
+    /** The HTTP status, if there was a response. */
+    readonly status: number | undefined;
+    /** The `x-request-id` of the response. The proxy's log contains it, too. */
+    readonly requestId: string | undefined;
+    /** Milliseconds after which a retry is worthwhile, if the server sent them. */
+    readonly retryAfterMs: number | undefined;
+    /** The body of the response, if it was a response of the lock API. */
+    readonly body: Readonly<Record<string, unknown>> | undefined;
+    /**
+     * Whether the server may have carried out the operation in spite of the error. After such an
+     * error, `acquire` releases the lock in the background, unless the caller has chosen its `uuid`.
+     */
+    readonly ambiguous: boolean;
+    /** @internal */
+    constructor(code: ErrorCode, message: string, details?: ErrorDetails);
+}
+/** The client was constructed with invalid options. */
+export declare class ConfigurationError extends EverlockError {
+    readonly name = "ConfigurationError";
+    /** @internal */
+    constructor(message: string);
+}
+/** The request is invalid, or its key holds a value that is not a lock. A retry does not help. */
+export declare class InvalidRequestError extends EverlockError {
+    readonly name = "InvalidRequestError";
+}
+/** The API key is missing, unknown or deleted, or its licence is not valid. */
+export declare class AuthenticationError extends EverlockError {
+    readonly name = "AuthenticationError";
+}
+/** A rate limit or an allowance was exceeded, also after the retries. */
+export declare class RateLimitedError extends EverlockError {
+    readonly name = "RateLimitedError";
+}
+/** Another owner held the lock until the wait ended, or its queue is full. Nothing is held. */
+export declare class ContendedError extends EverlockError {
+    readonly name = "ContendedError";
+    /** The number of attempts that the server made. */
+    get attempts(): number;
+    /** With `fifo`: how many waiters were ahead of this request. */
+    get position(): number | undefined;
+}
+/** The lock to extend or release does not exist, is held under another uuid, or was revoked. */
+export declare class NotHeldError extends EverlockError {
+    readonly name = "NotHeldError";
+    /** Whether another owner holds the lock. */
+    get heldByAnother(): boolean;
+}
+/** A lock was lost while it was in use: its renewal failed, it was revoked, or another client released it. */
+export declare class LockLostError extends EverlockError {
+    readonly name = "LockLostError";
+    /** The result of the routine of `withLock`, if it ended without an error. */
+    readonly result: unknown;
+    /** @internal */
+    constructor(message: string, cause: unknown, result?: unknown);
+}
+/** The server, or a quorum of its nodes, was not available, also after the retries. */
+export declare class UnavailableError extends EverlockError {
+    readonly name: string;
+}
+/** No response arrived in time. */
+export declare class TimeoutError extends UnavailableError {
+    readonly name = "TimeoutError";
+    /** @internal */
+    constructor(timeoutMs: number, request?: string);
+}
+/** The response was not one of the lock API, or the server does not support the request. */
+export declare class UnexpectedResponseError extends EverlockError {
+    readonly name = "UnexpectedResponseError";
+}
+export {};

@@ -1,0 +1,104 @@
+/**
+ * The errors that the client throws: one class for each way to react, and a code for the exact
+ * reason.
+ *
+ * No error contains an API key. A call that is ended by the caller's own `AbortSignal` rejects with
+ * the reason of that signal, not with one of these.
+ */
+/** The base class of all errors of this package. */
+export class EverlockError extends Error {
+    name = "EverlockError";
+    /** The exact reason. */
+    code;
+    /** The HTTP status, if there was a response. */
+    status;
+    /** The `x-request-id` of the response. The proxy's log contains it, too. */
+    requestId;
+    /** Milliseconds after which a retry is worthwhile, if the server sent them. */
+    retryAfterMs;
+    /** The body of the response, if it was a response of the lock API. */
+    body;
+    /**
+     * Whether the server may have carried out the operation in spite of the error. After such an
+     * error, `acquire` releases the lock in the background, unless the caller has chosen its `uuid`.
+     */
+    ambiguous;
+    /** @internal */
+    constructor(code, message, details = {}) {
+        super(message, "cause" in details ? { cause: details.cause } : undefined);
+        this.code = code;
+        this.status = details.status;
+        this.requestId = details.requestId;
+        this.retryAfterMs = details.retryAfterMs;
+        this.body = details.body;
+        this.ambiguous = details.ambiguous ?? false;
+    }
+}
+/** The client was constructed with invalid options. */
+export class ConfigurationError extends EverlockError {
+    name = "ConfigurationError";
+    /** @internal */
+    constructor(message) {
+        super("configuration", message);
+    }
+}
+/** The request is invalid, or its key holds a value that is not a lock. A retry does not help. */
+export class InvalidRequestError extends EverlockError {
+    name = "InvalidRequestError";
+}
+/** The API key is missing, unknown or deleted, or its licence is not valid. */
+export class AuthenticationError extends EverlockError {
+    name = "AuthenticationError";
+}
+/** A rate limit or an allowance was exceeded, also after the retries. */
+export class RateLimitedError extends EverlockError {
+    name = "RateLimitedError";
+}
+/** Another owner held the lock until the wait ended, or its queue is full. Nothing is held. */
+export class ContendedError extends EverlockError {
+    name = "ContendedError";
+    /** The number of attempts that the server made. */
+    get attempts() {
+        return Number(this.body?.["lockAcquisitionAttempts"] ?? 0);
+    }
+    /** With `fifo`: how many waiters were ahead of this request. */
+    get position() {
+        return this.body?.["position"];
+    }
+}
+/** The lock to extend or release does not exist, is held under another uuid, or was revoked. */
+export class NotHeldError extends EverlockError {
+    name = "NotHeldError";
+    /** Whether another owner holds the lock. */
+    get heldByAnother() {
+        return this.code === "held_by_another";
+    }
+}
+/** A lock was lost while it was in use: its renewal failed, it was revoked, or another client released it. */
+export class LockLostError extends EverlockError {
+    name = "LockLostError";
+    /** The result of the routine of `withLock`, if it ended without an error. */
+    result;
+    /** @internal */
+    constructor(message, cause, result) {
+        super("lost", message, { cause });
+        this.result = result;
+    }
+}
+/** The server, or a quorum of its nodes, was not available, also after the retries. */
+export class UnavailableError extends EverlockError {
+    name = "UnavailableError";
+}
+/** No response arrived in time. */
+export class TimeoutError extends UnavailableError {
+    name = "TimeoutError";
+    /** @internal */
+    constructor(timeoutMs, request) {
+        const which = request === undefined ? "" : ` (${request})`;
+        super("timeout", `no response within ${Math.round(timeoutMs)} ms${which}`, { ambiguous: true });
+    }
+}
+/** The response was not one of the lock API, or the server does not support the request. */
+export class UnexpectedResponseError extends EverlockError {
+    name = "UnexpectedResponseError";
+}

@@ -1,0 +1,64 @@
+/**
+ * One acquisition of a lock, from its grant to its release: a state machine that owns the renewals, the
+ * conversions, the signal and the clean-up.
+ *
+ *     held ── upgrade ──▶ held        held ──▶ downgrading ──▶ held        any ── release or loss ──▶ ended
+ *
+ * Invariants:
+ * - The lock counts as held for no longer than the server promised, from when it responded or earlier.
+ * - `signal` is aborted if the lock is lost, and only then.
+ * - Only `release` sends releases. It covers each kind of lock that the owner may have, and nothing follows it.
+ * - Each request names the latest step that a response has shown.
+ */
+import { EverlockError } from "./errors.js";
+import { type Operations } from "./operations.js";
+import { Renewals } from "./renewals.js";
+import type { Reply } from "./transport.js";
+import type { Abortable, AcquireOptions, Acquired, HeldLock } from "./types.js";
+import { type Validity } from "./validity.js";
+/** How a lock is held. Times are in milliseconds. */
+export interface HoldOptions {
+    readonly renew: boolean;
+    /** The lease of renewals. */
+    readonly lease: number;
+    /** The lock stays for this long. Unless the server keeps it, its first lease is at least as long. */
+    readonly minHold: number;
+    /** The lock is not renewed after this time. */
+    readonly maxHold: number;
+    readonly onReleaseFailure: ((error: EverlockError) => void) | undefined;
+}
+/** The time from one grant to the next conversion. */
+export interface Term {
+    readonly grant: Acquired;
+    readonly lock: HeldLock;
+    /** Aborted when the lock is converted, released or lost. */
+    readonly over: AbortController;
+    readonly renewals: Renewals;
+    /** Whether the owner has begun an acquire that is not a part of this term. */
+    readonly isAcquiredAgain: () => boolean;
+    step: string | undefined;
+    validity: Validity;
+    /** The kind of lock that the owner may have instead, after a conversion that has not succeeded here. */
+    perhaps?: HeldLock;
+}
+/** One acquisition. Its methods that take a term work only with the present one. */
+export declare class Hold {
+    #private;
+    constructor(operations: Operations, granted: Reply<Acquired>, options: HoldOptions);
+    /** The present term, or the last one. */
+    get term(): Term;
+    /** Aborted when the lock is lost. */
+    get signal(): AbortSignal;
+    /** The milliseconds for which the lock is still held in this term. */
+    remainingMs(term: Term): number;
+    /** Extends the lease to at least this time from now. */
+    extend(term: Term, lease: number, { signal }: Abortable): Promise<void>;
+    /** Makes the reader the writer. If this fails, the reader goes on: a lock that the server has granted covers it. */
+    upgrade(term: Term, options: Pick<AcquireOptions, "wait" | "signal">): Promise<Term>;
+    /** Makes the writer a reader. If this fails, the lock is released. */
+    downgrade(term: Term): Promise<Term>;
+    /** Ends the acquisition, whatever its term. Further calls return the same promise. */
+    release(): Promise<void>;
+    /** Like `release`, but reports an error instead of rejecting. */
+    dispose(): Promise<void>;
+}

@@ -1,0 +1,363 @@
+/**
+ * One acquisition of a lock, from its grant to its release: a state machine that owns the renewals, the
+ * conversions, the signal and the clean-up.
+ *
+ *     held ── upgrade ──▶ held        held ──▶ downgrading ──▶ held        any ── release or loss ──▶ ended
+ *
+ * Invariants:
+ * - The lock counts as held for no longer than the server promised, from when it responded or earlier.
+ * - `signal` is aborted if the lock is lost, and only then.
+ * - Only `release` sends releases. It covers each kind of lock that the owner may have, and nothing follows it.
+ * - Each request names the latest step that a response has shown.
+ */
+import { elapsedSince, timer, untilAborted } from "./clock.js";
+import { EverlockError, InvalidRequestError, LockLostError, NotHeldError } from "./errors.js";
+import { endsWithin } from "./operations.js";
+import { Renewals } from "./renewals.js";
+import { isTransient } from "./retry.js";
+import { remaining, validityOf } from "./validity.js";
+/**
+ * The longest time between two checks whether the lock has expired, in milliseconds. A timer may stop
+ * while the machine is suspended.
+ */
+const CHECK_EVERY = 1_000;
+/** A release with this step changes nothing, and gets the present step. */
+const NO_STEP = "0";
+/** The server's minimum for `lease`, in milliseconds. An extension to it changes nothing. */
+const MIN_LEASE = 10;
+/** How long a release within `minHold` waits to learn of a revocation, in milliseconds. */
+const ASK_WITHIN = 2_000;
+const GONE = new Set(["not_held", "held_by_another", "revoked", "not_a_lock"]);
+/** One acquisition. Its methods that take a term work only with the present one. */
+export class Hold {
+    #operations;
+    #options;
+    /** The ends of `minHold` and `maxHold` on the monotonic clock. A change of the wall clock must not move them. */
+    #staysUntil;
+    #renewsUntil;
+    #lost = new AbortController();
+    /** Aborted when the lock is released or lost. */
+    #ended = new AbortController();
+    #term;
+    #cancelCheck = () => { };
+    #upgrading = Promise.resolve();
+    #releasing;
+    /** The error of the last renewal, if it failed. */
+    #failure;
+    #isRevoked = false;
+    constructor(operations, granted, options) {
+        this.#operations = operations;
+        this.#options = options;
+        this.#staysUntil = performance.now() + options.minHold;
+        this.#renewsUntil = performance.now() + options.maxHold;
+        this.#term = this.#termOf(granted);
+        this.#begin();
+    }
+    /** The present term, or the last one. */
+    get term() {
+        return this.#term;
+    }
+    /** Aborted when the lock is lost. */
+    get signal() {
+        this.#check();
+        return this.#lost.signal;
+    }
+    /** The milliseconds for which the lock is still held in this term. */
+    remainingMs(term) {
+        this.#check();
+        return term.over.signal.aborted ? 0 : remaining(term.validity);
+    }
+    /** Extends the lease to at least this time from now. */
+    async extend(term, lease, { signal }) {
+        this.#require(term);
+        try {
+            this.#extended(term, await this.#sendExtension(term, lease, either(term.over.signal, signal)), lease);
+        }
+        catch (error) {
+            this.#require(term);
+            this.#loseIfGone(error);
+            throw error;
+        }
+        this.signal.throwIfAborted();
+    }
+    /** Makes the reader the writer. If this fails, the reader goes on: a lock that the server has granted covers it. */
+    upgrade(term, options) {
+        const earlier = this.#upgrading;
+        const upgraded = untilAborted(earlier, options.signal).then(() => this.#upgrade(term, options));
+        this.#upgrading = Promise.allSettled([earlier, upgraded]).then(() => { });
+        return upgraded;
+    }
+    /** Makes the writer a reader. If this fails, the lock is released. */
+    async downgrade(term) {
+        this.#require(term);
+        if (term.grant.permit !== undefined || term.lock.also !== undefined) {
+            throw new TypeError("only a lock with one key and one holder can be downgraded");
+        }
+        // Readers may get the lock as soon as the request is sent.
+        term.over.abort();
+        try {
+            await term.renewals.finish();
+            term.perhaps = { key: term.lock.key, uuid: term.lock.uuid, shared: true };
+            const granted = await this.#sendDowngrade(term);
+            this.#requireUnended();
+            return this.#convert(granted);
+        }
+        catch (error) {
+            const reason = this.#ended.signal.aborted ? this.#whyEnded() : error;
+            this.#loseIfGone(error);
+            await this.release().catch(() => { });
+            throw reason;
+        }
+    }
+    /** Ends the acquisition, whatever its term. Further calls return the same promise. */
+    release() {
+        this.#check();
+        // A lost lock may have a successor with the same uuid, which its release must not end.
+        const hasSuccessor = this.#lost.signal.aborted && this.#term.isAcquiredAgain();
+        this.#releasing ??= this.#operations.releases.track(this.#term.lock, () => this.#release(hasSuccessor));
+        return this.#releasing;
+    }
+    /** Like `release`, but reports an error instead of rejecting. */
+    async dispose() {
+        try {
+            await this.release();
+        }
+        catch (error) {
+            if (error instanceof EverlockError) {
+                this.#options.onReleaseFailure?.(error);
+            }
+        }
+    }
+    #termOf(granted) {
+        const { key, uuid, also, permits, minHold, lease } = granted.body.config;
+        const lock = { key, uuid, also, permits, minHold };
+        const term = {
+            grant: granted.body,
+            lock,
+            over: new AbortController(),
+            renewals: new Renewals({
+                lease: this.#options.lease,
+                remainingMs: () => (performance.now() < this.#renewsUntil ? this.remainingMs(term) : 0),
+                renew: (signal, slowMs) => this.#renew(term, signal, slowMs),
+            }),
+            isAcquiredAgain: this.#operations.releases.watch(lock),
+            step: granted.body.step,
+            validity: validityOf(granted, lease, this.#longestValidity()),
+        };
+        return term;
+    }
+    /** A lease that covers `minHold` must not put off the loss after `maxHold`. */
+    #longestValidity() {
+        return Math.max(this.#options.lease, this.#renewsUntil - performance.now());
+    }
+    #begin() {
+        this.#failure = undefined;
+        this.#scheduleCheck();
+        if (this.#options.renew) {
+            this.#term.renewals.start();
+        }
+    }
+    #convert(granted) {
+        this.#term.over.abort();
+        this.#term.renewals.cancel();
+        this.#term = this.#termOf(granted);
+        this.#begin();
+        return this.#term;
+    }
+    async #upgrade(term, { wait, signal }) {
+        this.#require(term);
+        if (term.lock.permits !== undefined) {
+            term.perhaps = { key: term.lock.key, uuid: term.lock.uuid };
+        }
+        const request = { upgrade: true, signal: either(term.over.signal, signal) };
+        let granted;
+        try {
+            granted = await this.#sendConversion(term, { ...request, wait });
+            if (remaining(validityOf(granted, granted.body.config.lease)) < this.#options.lease / 2) {
+                // The response was slow, or did not say how long the server waited. A repetition renews the lease.
+                granted = await this.#sendConversion(term, { ...request, wait: 0 });
+            }
+        }
+        catch (error) {
+            this.#require(term);
+            if (error instanceof NotHeldError && error.code === "not_held") {
+                // The lock may still be held, so this is no loss.
+                const cause = "it was acquired without that option, was downgraded, or has ended";
+                throw new NotHeldError("not_held", `the lock to upgrade is no read lock with \`upgradable\`: ${cause}`, error);
+            }
+            if (error instanceof EverlockError && error.code === "revoked" && signal?.aborted !== true) {
+                this.#loseIfGone(error);
+            }
+            throw error;
+        }
+        this.#require(term);
+        return this.#convert(granted);
+    }
+    async #sendDowngrade(term) {
+        const options = { downgrade: true, signal: this.#ended.signal };
+        const minHold = Math.ceil(this.#staysUntil - performance.now());
+        if (minHold > 0) {
+            try {
+                return await this.#sendConversion(term, { ...options, minHold });
+            }
+            catch (error) {
+                // The minimum hold of a reader can't exceed the maximum lease.
+                if (!(error instanceof InvalidRequestError)) {
+                    throw error;
+                }
+            }
+        }
+        return this.#sendConversion(term, options);
+    }
+    #sendConversion(term, options) {
+        const { key, uuid } = term.lock;
+        // If the response is lost, the new lock must last as long as the old one.
+        const lease = Math.max(this.#options.lease, Math.ceil(remaining(term.validity)));
+        const covered = term.lock.minHold === undefined ? Math.ceil(this.#staysUntil - performance.now()) : 0;
+        const longest = Math.max(lease, Math.min(covered, term.grant.config.lease));
+        return this.#operations.convert({ ...options, key, uuid, lease: longest }, () => term.step);
+    }
+    /** Extends the lease to its full length from now. Returns the time that this took, if it succeeded. */
+    async #renew(term, signal, slowMs) {
+        const { lease } = this.#options;
+        try {
+            const reply = await this.#sendExtension(term, lease, signal, slowMs);
+            this.#extended(term, reply, lease, this.#longestValidity());
+            return elapsedSince(reply.sentAt);
+        }
+        catch (error) {
+            if (!term.over.signal.aborted) {
+                this.#failure = error;
+                this.#loseIfGone(error);
+            }
+            return undefined;
+        }
+    }
+    /** With `slowMs`, the request is not repeated, and may take as long as the lock is valid. */
+    async #sendExtension(term, lease, signal, slowMs) {
+        const validFor = Math.ceil(remaining(term.validity));
+        const once = slowMs === undefined ? undefined : { slowMs, timeoutMs: validFor };
+        try {
+            const { receipt } = term.grant;
+            return await this.#operations.extend({ ...term.lock, lease, signal, step: term.step, validFor, receipt }, once);
+        }
+        catch (error) {
+            if (term.perhaps === undefined || term.over.signal.aborted || !isAbsent(error)) {
+                throw error;
+            }
+            // After an upgrade, servers of earlier releases extend only the write lock. Its step and its validity
+            // are unknown.
+            return this.#operations.extend({ ...term.perhaps, lease, signal }, once);
+        }
+    }
+    #extended(term, reply, lease, longest) {
+        term.step = reply.body.step ?? term.step;
+        // The lock may have expired here before the response arrived. It stays lost.
+        if (this.remainingMs(term) > 0) {
+            this.#failure = undefined;
+            const validity = validityOf(reply, lease, longest);
+            // Responses may arrive out of order, and an extension never shortens the lease.
+            if (remaining(validity) > remaining(term.validity)) {
+                term.validity = validity;
+            }
+        }
+    }
+    async #release(hasSuccessor) {
+        const term = this.#term;
+        this.#end();
+        await term.renewals.finish();
+        // A lost lock is released, too: it may still exist on the nodes.
+        const outcomes = hasSuccessor ? [] : await this.#sendReleases(term);
+        const failure = outcomes.find((error) => error !== undefined && !isAbsent(error));
+        const error = failure ?? (outcomes.includes(undefined) ? undefined : outcomes[0]);
+        this.#loseIfGone(error);
+        this.#lost.signal.throwIfAborted();
+        if (error instanceof EverlockError) {
+            const rest = Math.max(this.#options.lease, remaining(term.validity), this.#staysUntil - performance.now());
+            error.message += `. The release has failed, and the lock ${endsWithin(rest)}`;
+        }
+        if (error !== undefined) {
+            throw error;
+        }
+    }
+    /** Returns the error of each release, or `undefined` for one that has succeeded. */
+    async #sendReleases({ lock, step, perhaps }) {
+        const isWithinMinimum = !this.#isRevoked && performance.now() < this.#staysUntil;
+        const mustStay = isWithinMinimum && !(lock.minHold === undefined && (await this.#wasRevoked({ ...lock, step })));
+        // A revocation ends the minimum hold, also of the other keys.
+        const minHold = this.#isRevoked ? undefined : lock.minHold;
+        const send = (held) => 
+        // Only its lease covers a minimum that the server does not keep.
+        mustStay && held.minHold === undefined
+            ? Promise.resolve(undefined)
+            : this.#operations.releaseLatest(held).then(() => undefined, (error) => error);
+        // In this order, a delayed conversion either finds no lock, or precedes the second release.
+        const first = await send({ ...lock, minHold, step });
+        if (isTransient(first) && minHold !== lock.minHold && step !== undefined) {
+            this.#operations.repeatRelease({ ...lock, minHold, step }, this.#staysUntil - performance.now());
+        }
+        return perhaps === undefined ? [first] : [first, await send({ ...perhaps, step: NO_STEP })];
+    }
+    /** Asks whether a lock that gets no release was revoked after its last renewal. */
+    #wasRevoked(lock) {
+        return this.#operations.extend({ ...lock, lease: MIN_LEASE }, { timeoutMs: ASK_WITHIN, slowMs: ASK_WITHIN }).then(() => false, (error) => error instanceof EverlockError && error.code === "revoked");
+    }
+    #require(term) {
+        this.#requireUnended();
+        if (term.over.signal.aborted) {
+            throw new NotHeldError("not_held", "the lock was converted: use the result of upgrade or downgrade");
+        }
+    }
+    #requireUnended() {
+        this.#check();
+        if (this.#ended.signal.aborted) {
+            throw this.#whyEnded();
+        }
+    }
+    #whyEnded() {
+        return this.#lost.signal.aborted ? this.#lost.signal.reason : new NotHeldError("not_held", "the lock was released");
+    }
+    #scheduleCheck() {
+        this.#cancelCheck();
+        this.#cancelCheck = timer(Math.min(remaining(this.#term.validity), CHECK_EVERY), false, () => {
+            this.#check();
+            if (!this.#ended.signal.aborted) {
+                this.#scheduleCheck();
+            }
+        });
+    }
+    /** Notices that the lock has expired. */
+    #check() {
+        if (!this.#ended.signal.aborted && remaining(this.#term.validity) === 0) {
+            const ended = performance.now() >= this.#renewsUntil ? "it was held for longer than maxHold" : "its lease ended";
+            const reason = this.#failure === undefined ? ended : "it could not be renewed before its lease ended";
+            this.#lose(reason, this.#failure);
+        }
+    }
+    /** Notices that the server does not know the lock any more. */
+    #loseIfGone(error) {
+        if (error instanceof EverlockError && GONE.has(error.code)) {
+            this.#isRevoked ||= error.code === "revoked";
+            this.#lose(error.message, error);
+        }
+    }
+    #lose(reason, cause) {
+        this.#end();
+        this.#term.renewals.cancel();
+        const key = JSON.stringify(String(this.#term.lock.key));
+        // Only the first reason counts.
+        this.#lost.abort(new LockLostError(`the lock was lost: ${reason}${reason.includes(key) ? "" : ` (key ${key})`}`, cause));
+    }
+    #end() {
+        this.#cancelCheck();
+        this.#ended.abort();
+        this.#term.over.abort();
+    }
+}
+/** Whether the owner has no lock of the kind that a request was for. */
+function isAbsent(error) {
+    return error instanceof NotHeldError && error.code !== "revoked";
+}
+function either(one, other) {
+    return other === undefined ? one : AbortSignal.any([one, other]);
+}

@@ -1,0 +1,2 @@
+/** The options and results of `list` and `revoke`. */
+export {};

@@ -1,0 +1,292 @@
+/**
+ * Acquires, extends and releases locks, with retries.
+ *
+ * Invariants: a lock that was acquired without the caller's knowledge is released in the background, but only
+ * if this client has generated its uuid. With another uuid, the request may have been a repetition or a
+ * conversion, or be followed by one. A release is sent even if the caller gave up. Time that was asked for with
+ * `extendBy` is added only once.
+ */
+import { Backlog } from "./backlog.js";
+import { sleep, untilAborted } from "./clock.js";
+import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
+import { isGiven } from "./names.js";
+import { Releases } from "./releases.js";
+import { isTransient, retrying } from "./retry.js";
+import { ignoredOption, takeOf, unsupported } from "./support.js";
+import { post } from "./transport.js";
+import { longestWaitOf, waitFor } from "./waiting.js";
+/**
+ * The delays before the releases that undo an acquire, in milliseconds. All are sent, whatever the
+ * response to the earlier ones: a delayed acquire may reach the server after the first of them.
+ */
+const UNDO_DELAYS = [0, 250, 1_000];
+/** The last release follows this many milliseconds after the wait. An acquire that is later stays for its lease. */
+const LONGEST_DELAY = 10_000;
+/** How often a release or a downgrade is repeated with the step of its response. */
+const MAX_LATER_STEPS = 4;
+/** The lock operations of one client. */
+export class Operations {
+    releases = new Releases();
+    #target;
+    #retry;
+    #timeoutMs;
+    #prefix;
+    #warnings;
+    #backlog = new Backlog();
+    constructor(target, retry, timeoutMs, prefix, warnings) {
+        this.#warnings = warnings;
+        this.#target = target;
+        this.#retry = retry;
+        this.#timeoutMs = timeoutMs;
+        this.#prefix = prefix;
+    }
+    /** Acquires a lock for this uuid, which is new unless the options have one. */
+    async acquire(options, uuid) {
+        const { signal } = options;
+        const lock = lockOf(options, uuid);
+        const isOwn = !isGiven(options.uuid);
+        if (!isOwn) {
+            await untilAborted(this.releases.beforeAcquire(lock), signal);
+        }
+        // The time on the monotonic clock until which a request without a response may get the lock.
+        let unclearUntil;
+        let granted;
+        try {
+            granted = await this.#request(options, lock, () => stepOf(options), (until) => {
+                unclearUntil = Math.max(unclearUntil ?? 0, until);
+            });
+            signal?.throwIfAborted();
+            return await this.#checked(options, granted, isOwn);
+        }
+        catch (error) {
+            if (isOwn && (granted !== undefined || unclearUntil !== undefined)) {
+                this.undo(granted?.body.config ?? { ...lock, minHold: options.minHold }, unclearUntil);
+            }
+            throw error;
+        }
+    }
+    /** Upgrades or downgrades a lock, also if the owner has a later step. Whatever the outcome, it releases nothing. */
+    async convert(options, step) {
+        let later;
+        for (let round = 0;; round += 1) {
+            try {
+                const granted = await this.#request(options, lockOf(options, options.uuid), () => later ?? step(), () => { });
+                return await this.#checked(options, granted, false);
+            }
+            catch (error) {
+                later = laterStep(error);
+                if (later === undefined || round === MAX_LATER_STEPS) {
+                    throw error;
+                }
+            }
+        }
+    }
+    /** Extends a lock. */
+    async extend(options, once) {
+        const { lease, extendBy, validFor, receipt, signal } = options;
+        const fields = { ...heldLock(options), validFor, receipt, ...(extendBy === undefined ? { lease } : { extendBy }) };
+        if (once !== undefined) {
+            return this.#post("extend", fields, once.timeoutMs, signal, once.slowMs);
+        }
+        // A repeated request with `extendBy` might add its time twice.
+        const mayRetry = (error) => isTransient(error) && !(error.ambiguous && extendBy !== undefined);
+        return retrying(this.#retry, signal, mayRetry, () => this.#post("extend", fields, this.#timeoutMs, signal));
+    }
+    /** Extends a lock that was just granted. Returns the grant as it is then. */
+    async prolong(granted, lease, signal) {
+        const { config, step } = granted.body;
+        const { body, ...reply } = await this.extend({ ...config, lease, step, signal });
+        const later = { validity: body.validity, ...(body.step !== undefined && { step: body.step }) };
+        return { ...reply, body: { ...granted.body, ...later, config: { ...config, lease } } };
+    }
+    /** Releases a lock. The signal ends only the caller's wait for the response. */
+    release(options) {
+        const lock = heldLock(options);
+        return untilAborted(this.releases.track(lock, () => this.#release(lock, false)), options.signal);
+    }
+    /** Releases a lock, also if the owner has a later step. The caller must have it tracked in `releases`. */
+    async releaseLatest(lock) {
+        if ((await this.#release(heldLock(lock), true)).minHoldLost) {
+            const key = JSON.stringify(String(lock.key));
+            this.#warnings.report(`the minimum hold is lost with the data of the nodes, so the job ${key} can run again`);
+        }
+    }
+    /** Reads the state of a lock. */
+    async status({ key, signal }) {
+        const send = () => this.#post("status", { key }, this.#timeoutMs, signal);
+        return (await retrying(this.#retry, signal, isTransient, send)).body;
+    }
+    /** Reads a page of the held locks. */
+    async list({ prefix, cursor, leftovers, signal }) {
+        const fields = { prefix: this.#prefix + (prefix ?? ""), cursor, leftovers };
+        const send = () => post(this.#target, "list", fields, this.#timeoutMs, signal);
+        const { body } = await retrying(this.#retry, signal, isTransient, send);
+        return { ...body, locks: body.locks.map((lock) => ({ ...lock, key: lock.key.slice(this.#prefix.length) })) };
+    }
+    /** Revokes a lock. */
+    async revoke({ key, acquisition, signal }) {
+        // Without an acquisition, a second request might revoke the next holder.
+        const mayRetry = (error) => isTransient(error) && (!error.ambiguous || !!acquisition);
+        const send = () => this.#post("revoke", { key, acquisition }, this.#timeoutMs, signal);
+        return (await retrying(this.#retry, signal, mayRetry, send)).body;
+    }
+    /**
+     * Releases, in the background, a lock that may have been acquired with a uuid of this client.
+     *
+     * @param unclearUntil - The time on the monotonic clock until which a request may still wait for the lock.
+     */
+    undo(held, unclearUntil = 0) {
+        // No job has run, so the lock must not stay.
+        const lock = heldLock({ ...held, minHold: undefined });
+        let isRepeated = false;
+        const release = async (delays, keepsAlive, stopped) => {
+            for (const delay of delays) {
+                await sleep(delay, stopped, keepsAlive);
+                await this.#release(lock, false, stopped).catch((error) => {
+                    if (held.minHold && isTransient(error) && !isRepeated) {
+                        isRepeated = true;
+                        this.repeatRelease(lock, held.minHold);
+                        this.#warnings.report(`a failed request may have taken the lock, which ${endsWithin(held.minHold)}: ${error.message}`);
+                    }
+                });
+            }
+        };
+        this.releases.track(lock, (stopped) => release(UNDO_DELAYS, true, stopped)).catch(() => { });
+        const releaseAfter = (delay) => {
+            this.releases.track(lock, (stopped) => release([delay], false, stopped), false).catch(() => { });
+        };
+        const left = unclearUntil - performance.now();
+        if (left > 0) {
+            // The server stops waiting when the client disconnects, but not all load balancers forward the disconnect.
+            releaseAfter(left + 1_000);
+        }
+        if (unclearUntil > 0) {
+            // Releases on open connections overtake a request whose connection a busy server has yet to accept.
+            releaseAfter(Math.max(left, 0) + LONGEST_DELAY);
+        }
+    }
+    /** Repeats a release in the background, for up to this time. It must have a step, or a uuid of this client. */
+    repeatRelease(lock, withinMs) {
+        const [end, isAcquiredAgain] = [performance.now() + withinMs, this.releases.watch(lock)];
+        const send = () => this.#post("release", { ...lock }, this.#timeoutMs);
+        this.#backlog.add(async () => performance.now() > end || isAcquiredAgain() ||
+            this.releases.track(lock, send, false).then(() => true, (error) => !isTransient(error)));
+    }
+    /** Sends the requests of an acquire. Reports each one whose outcome is unknown, with the end of its wait. */
+    async #request(options, lock, step, onUnclear) {
+        const { key, also, exclusive, upgradable, upgrade, downgrade, lease, minHold, signal } = options;
+        const { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence } = options;
+        const kind = { exclusive, take: takeOf(options), upgradable, upgrade, downgrade };
+        const waiting = { wait, retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, keepPrecedence, precedence };
+        const fields = { ...lock, ...kind, lease, minHold, ...waiting };
+        const proxies = this.#target.endpoints.count;
+        const end = isGiven(wait ?? retryAttempts) ? performance.now() + longestWaitOf(options) : Infinity;
+        const { body, ...reply } = await waitFor(options, this.#retry, proxies, async (part, waitMs) => {
+            signal?.throwIfAborted();
+            const until = performance.now() + waitMs;
+            // After the wait, the proxies share one timeout.
+            const timeoutMs = Math.min((Math.max(end - until, 0) + this.#timeoutMs) / proxies, this.#timeoutMs);
+            try {
+                return await this.#post("acquire", { ...fields, ...part, step: step() }, waitMs + timeoutMs, signal);
+            }
+            catch (error) {
+                // The reason of the signal may be an error of another lock.
+                if (signal?.aborted === true || (error instanceof EverlockError && error.ambiguous)) {
+                    onUnclear(until);
+                }
+                throw error;
+            }
+        });
+        const tokens = body.fencingTokens && { fencingTokens: this.#withoutPrefix(body.fencingTokens) };
+        const keys = { key, ...(also && (body.config.also !== undefined || also.length === 0) && { also }) };
+        return { ...reply, body: { ...body, ...tokens, config: { ...body.config, ...keys } } };
+    }
+    /** Returns the grant once all options have taken effect. */
+    async #checked(options, granted, isOwn) {
+        const ignored = ignoredOption(options, granted.body);
+        if (ignored !== undefined) {
+            throw unsupported(ignored, isOwn);
+        }
+        const { config } = granted.body;
+        if (!isGiven(options.take)) {
+            delete config.take;
+        }
+        const minHold = options.minHold ?? 0;
+        // A server of an earlier release ignores the minimum, so the lease must cover it.
+        return (config.minHold ?? config.lease) < minHold ? this.prolong(granted, minHold, options.signal) : granted;
+    }
+    /** Repeats a release while its response has a step. Without `isLatest`, only once the lock is free. */
+    async #release(lock, isLatest, stopped) {
+        let { step } = lock;
+        let released;
+        let mayBeReleased = false;
+        const send = async () => {
+            try {
+                return (await this.#post("release", { ...lock, step }, this.#timeoutMs)).body;
+            }
+            catch (error) {
+                if (mayBeReleased && error instanceof NotHeldError) {
+                    // An earlier request released it, and its response was lost.
+                    return { released: true, message: null };
+                }
+                mayBeReleased ||= error instanceof EverlockError && error.ambiguous;
+                throw error;
+            }
+        };
+        for (let round = 0;; round += 1) {
+            try {
+                released = await retrying(this.#retry, stopped, isTransient, send);
+                step = released.step;
+            }
+            catch (error) {
+                step = isLatest ? laterStep(error) : undefined;
+                if (released === undefined && (step === undefined || round === MAX_LATER_STEPS)) {
+                    throw error;
+                }
+                // The owner had the lock, and the request may have ended it on some nodes.
+                mayBeReleased = true;
+            }
+            if (released !== undefined && (step === undefined || round === MAX_LATER_STEPS || stopped?.aborted)) {
+                return { released: true, message: null, ...(released.minHoldLost && { minHoldLost: true }) };
+            }
+        }
+    }
+    async #post(operation, fields, timeoutMs, signal, slowMs) {
+        for (const [name, value] of Object.entries(fields)) {
+            // JSON would turn these into `null`, and the server `null` into the default.
+            if (typeof value === "number" && !Number.isFinite(value)) {
+                throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes a number of milliseconds`);
+            }
+        }
+        const also = fields.also?.map((key) => this.#prefix + key);
+        return post(this.#target, operation, { ...fields, key: this.#prefix + fields.key, also }, timeoutMs, signal, slowMs);
+    }
+    #withoutPrefix(tokens) {
+        return Object.fromEntries(Object.entries(tokens).map(([key, token]) => [key.slice(this.#prefix.length), token]));
+    }
+}
+/** Says how long a lock may stay. */
+export function endsWithin(millis) {
+    return `ends within ${Math.ceil(millis / 1_000)} s`;
+}
+/** Without the other options, which may contain the `config` of an acquire. */
+function heldLock(lock) {
+    const { key, uuid, also, permits, shared, minHold } = lock;
+    return { key, uuid, also, permits, shared, minHold, step: stepOf(lock) };
+}
+/**
+ * The step that a call names. A program that knows no steps may pass the whole response to its acquire. That step is
+ * outdated after the first extension, unless the program passes on those responses, too.
+ */
+function stepOf(options) {
+    return "acquired" in options && !("extended" in options) ? undefined : options.step;
+}
+/** The lock that an acquire asks for. */
+function lockOf({ key, also, permits, shared, upgradable, downgrade }, uuid) {
+    return { key, uuid, also, permits, shared: upgradable === true || downgrade === true || shared };
+}
+/** The owner's present step, if a request has named an earlier one. */
+function laterStep(error) {
+    const step = error instanceof EverlockError && error.code === "step_outdated" ? error.body?.["step"] : undefined;
+    return typeof step === "string" ? step : undefined;
+}

@@ -1,0 +1,25 @@
+/**
+ * Decides when a lock is renewed.
+ *
+ * A slow renewal is not given up, but joined by another one. Its response may have arrived already, while the
+ * program blocks the event loop.
+ */
+/** A lock to renew. Times are in milliseconds. */
+export interface Renewable {
+    readonly lease: number;
+    /** The time for which the lock is valid, or 0 if it must not be renewed any more. */
+    remainingMs(): number;
+    /** Sends one renewal. Resolves with the time that it took, or with `undefined` if it failed. */
+    renew(signal: AbortSignal, slowMs: number): Promise<number | undefined>;
+}
+/** The renewals of one lock. */
+export declare class Renewals {
+    #private;
+    constructor(lock: Renewable);
+    /** Renews the lock from now on. */
+    start(): void;
+    /** Sends no more renewals, and gives those in progress a moment to end. */
+    finish(): Promise<void>;
+    /** Sends no more renewals, and aborts those in progress. */
+    cancel(): void;
+}

@@ -1,0 +1,13 @@
+/**
+ * Reads the responses to lock operations.
+ *
+ * Only a response of the lock API tells the result of a request. A load balancer may send an error
+ * page although the proxy granted the lock, and a cache may send the response to an older request.
+ * Such a response becomes an error that is `ambiguous`.
+ */
+/** A lock operation, as in its path. */
+export type Operation = "acquire" | "extend" | "release" | "status" | "list" | "revoke";
+type Body = Readonly<Record<string, unknown>>;
+/** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
+export declare function read(operation: Operation, uuid: string | undefined, response: Response, text: string, request: string): Body;
+export {};

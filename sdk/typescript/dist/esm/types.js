@@ -1,0 +1,2 @@
+/** The options and results of the client's methods. */
+export {};

@@ -1,0 +1,20 @@
+/** The time for which a lock is valid after a response. */
+import { type Moment } from "./clock.js";
+import type { Reply } from "./transport.js";
+/** The end of a lock: so many milliseconds after a moment. */
+export interface Validity {
+    readonly since: Moment;
+    readonly millis: number;
+}
+/**
+ * The validity of a lock after a response. The server counts it from when it responded; how long the
+ * response then took is unknown. So it is counted from when the request was sent, plus the time that
+ * the server says it needed.
+ *
+ * @param longest - The most that counts of it, from now.
+ */
+export declare function validityOf(reply: Reply<{
+    validity?: number;
+}>, lease: number, longest?: number): Validity;
+/** The milliseconds until a validity ends. */
+export declare function remaining({ since, millis }: Validity): number;

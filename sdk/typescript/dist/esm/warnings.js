@@ -1,0 +1,147 @@
+/**
+ * Warns of options that have no effect, and names the option that was probably meant.
+ *
+ * Unknown options are not errors, since programs may pass objects that have other properties, too.
+ */
+const STATUS = { key: "name resource lock lockname lockkey", signal: "abortsignal" };
+const LIST = { prefix: "match pattern startswith", cursor: "next page", leftovers: "placeholders", signal: STATUS.signal };
+const REVOKE = { ...STATUS, acquisition: "id holder" };
+const RELEASE = {
+    ...STATUS,
+    uuid: "owner id lockid value token",
+    softFail: "",
+    also: "keys resources",
+    permits: "limit concurrency",
+    shared: "read reader",
+    minHold: "keep holdatleast",
+    step: "",
+};
+const LEASE = "ttl duration expire expires expiry expiration expiresin leasetime leaseduration lockduration timeout";
+const EXTEND = {
+    ...RELEASE,
+    lease: LEASE,
+    extendBy: "by extend extension",
+    validFor: "",
+    receipt: "",
+};
+const ACQUIRE = {
+    ...RELEASE,
+    lease: LEASE,
+    wait: "timeout waittime waittimeout maxwait acquiretimeout",
+    retryAttempts: "retry retries retrycount attempts maxretries maxattempts",
+    retryDelay: "delay interval retryinterval",
+    retryJitter: "jitter",
+    fifo: "fair queue",
+    exclusive: "write writer",
+    take: "count weight",
+    upgradable: "upgradeable",
+    upgrade: "",
+    downgrade: "",
+    note: "description comment",
+    keepPlace: "",
+    place: "ticket",
+    keepPrecedence: "",
+    precedence: "",
+};
+const LOCK = { ...ACQUIRE, renew: "autorenew autoextend", maxHold: "holdatmost maxduration" };
+const CLIENT = {
+    endpoint: "url baseurl host",
+    apiKey: "key token",
+    prefix: "keyprefix namespace",
+    fetch: "",
+    headers: "",
+    timeoutMs: "requesttimeout",
+    retry: "retries",
+    onReleaseFailure: "onerror",
+    onWarning: "",
+};
+const RETRY = {
+    attempts: "retries count maxretries maxattempts",
+    baseDelayMs: "delay",
+    maxDelayMs: "",
+    maxRetryAfterMs: "",
+};
+/** The options of each call. `lock` also stands for `withLock`. */
+const CALLS = {
+    acquire: ACQUIRE,
+    extend: EXTEND,
+    release: RELEASE,
+    status: STATUS,
+    list: LIST,
+    revoke: REVOKE,
+    lock: LOCK,
+    "the client": CLIENT,
+    retry: RETRY,
+};
+/** Programs pass the options of earlier calls, the `config` of an acquire or a `Lock` to later calls. */
+const PASSED_ON = new Set([
+    ...Object.keys({ ...LOCK, ...EXTEND }),
+    "fencingToken",
+    "fencingTokens",
+    "permit",
+    "permitNumbers",
+    "attempts",
+]);
+const LATER_CALLS = new Set(["extend", "release", "status"]);
+/** The number of different warnings of one client. It bounds their memory. */
+const MAX_WARNINGS = 100;
+/** Longer names are cut off. */
+const MAX_NAME = 40;
+/** Reports the warnings of a client, those about options once. */
+export class Warnings {
+    #report;
+    #reported = new Set();
+    constructor(report) {
+        this.#report = report ?? ((message) => console.warn(`everlock: ${message}`));
+    }
+    /** Warns of each option that the call does not take. */
+    checkOptions(call, options) {
+        const known = CALLS[call];
+        for (const [name, value] of Object.entries(options)) {
+            const isPassedOn = LATER_CALLS.has(call) && PASSED_ON.has(name);
+            if (value !== undefined && !Object.hasOwn(known, name) && !isPassedOn) {
+                this.#warn(`${quoted(name)} is not an option of ${call}, and is ignored${remedy(call, name)}`);
+            }
+        }
+    }
+    /** Reports an event, which may happen again. */
+    report(message) {
+        this.#report(message);
+    }
+    #warn(message) {
+        if (this.#reported.size < MAX_WARNINGS && !this.#reported.has(message)) {
+            this.#reported.add(message);
+            this.#report(message);
+        }
+    }
+}
+function remedy(call, name) {
+    if (call === "acquire" && Object.hasOwn(LOCK, name)) {
+        return ": use lock or withLock";
+    }
+    const given = simplified(name);
+    const options = Object.entries(CALLS[call]);
+    const same = options.filter(([option, synonyms]) => [option, ...synonyms.split(" ")].some((word) => word !== "" && simplified(word) === given));
+    const likely = same.length > 0 ? same : options.filter(([option]) => isTypo(given, simplified(option)));
+    return likely.length > 0 ? `: did you mean ${likely.map(([option]) => option).join(" or ")}?` : "";
+}
+/** A name without case, separators and unit of time. */
+function simplified(name) {
+    const letters = name.toLowerCase().replaceAll(/[-_ ]/g, "");
+    return letters.replace(/(?<=.)(?:in)?(?:ms|millis|milliseconds|secs?|seconds)$/, "");
+}
+/** Whether two words differ by one added, missing or wrong letter, or by two swapped ones. */
+function isTypo(given, word) {
+    let same = 0;
+    while (same < given.length && given[same] === word[same]) {
+        same += 1;
+    }
+    const [one, other] = [given.slice(same), word.slice(same)];
+    const swapped = one.charAt(1) + one.charAt(0) + one.slice(2);
+    return one.slice(1) === other || one === other.slice(1) || one.slice(1) === other.slice(1) || swapped === other;
+}
+/** A name in visible ASCII, so that it can't change the text around it. */
+function quoted(name) {
+    const text = JSON.stringify(name.slice(0, MAX_NAME));
+    return text.replaceAll(/[^ -~]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`);
+}
