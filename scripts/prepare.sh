@@ -25,7 +25,6 @@ prepare() {
             node) packages+=(nodejs) ;;
             promtool) packages+=(prometheus) ;;
             systemd-analyze) packages+=(systemd) ;;
-            musl-gcc) packages+=(musl-tools) ;;
             *) packages+=("$tool") ;;
         esac
     done
@@ -50,13 +49,13 @@ prepare_from_conda() {
     hash -r
 }
 
-# prepare_from_pypi PACKAGE==VERSION [PROGRAM]: installs a program. By default, it has the name of the package.
+# prepare_from_pypi PACKAGE==VERSION [PROGRAM [PACKAGE…]]: installs a program. By default, it has the package's name.
 prepare_from_pypi() {
     local program=${2:-${1%==*}} venv=$tools/${1/==/-}
     if [[ ! -x $venv/bin/$program ]]; then
         python3 -c 'import ensurepip' 2>/dev/null || install python3-venv
         python3 -m venv --clear "$venv"
-        "$venv/bin/pip" install --quiet --disable-pip-version-check "$1"
+        "$venv/bin/pip" install --quiet --disable-pip-version-check "$1" "${@:3}"
     fi
     mkdir -p "$tools/bin"
     ln -sf "$venv/bin/$program" "$tools/bin/$program"
