@@ -27,10 +27,9 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - scripts/test models mutants servers kubernetes packages advisories chaos instructions
+          - scripts/test models mutants checker servers kubernetes packages advisories chaos instructions
           - EVERLOCK_OPERATIONS=1000000 EVERLOCK_SINGLE_OPERATIONS=1000000 scripts/test seeds
           - testing/docs/installs
-          - testing/platforms/windows
           - scripts/image
           - scripts/chaos 3600
           - scripts/chaos 1200 --balanced
@@ -53,23 +52,114 @@ jobs:
   packages:
     needs: version
     strategy:
+      fail-fast: false
       matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        include:
+          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-24.04, parts: --program --python }
+          - { target: x86_64-unknown-linux-musl, runner: ubuntu-24.04, parts: --program --python }
+          - { target: aarch64-unknown-linux-gnu, runner: ubuntu-24.04-arm, parts: --program --python }
+          - { target: aarch64-unknown-linux-musl, runner: ubuntu-24.04-arm, parts: --program --python }
+          - { target: aarch64-apple-darwin, runner: macos-15, parts: --program --python }
+          - { target: x86_64-apple-darwin, runner: macos-15-intel, parts: --program --python }
+          - { target: x86_64-pc-windows-gnu, runner: ubuntu-24.04, parts: --python }
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - uses: ./.github/actions/rust
-      - run: scripts/release --musl
-      - run: testing/docs/packages dist
+      - run: scripts/release --target ${{ matrix.target }} ${{ matrix.parts }}
+      - if: endsWith(matrix.target, 'linux-gnu')
+        run: testing/docs/packages dist
       - uses: actions/upload-artifact@v4
         with:
-          name: ${{ matrix.runner }}
+          name: ${{ matrix.target }}
           path: dist/
 
+  linux:
+    needs: packages
+    strategy:
+      fail-fast: false
+      matrix:
+        cpu: [x86_64, aarch64]
+        # CentOS 7 and Alpine.
+        system: [{ libc: gnu, image: manylinux2014 }, { libc: musl, image: musllinux_1_2 }]
+    runs-on: ubuntu-24.04${{ matrix.cpu == 'aarch64' && '-arm' || '' }}
+    services:
+      redis:
+        image: redis:7
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          name: ${{ matrix.cpu }}-unknown-linux-${{ matrix.system.libc }}
+          path: dist
+      - run: |
+          docker run --network "$NETWORK" --volume "$PWD:/src" --workdir /src "$IMAGE" sh -ec '
+            python3.12 -m venv /venv
+            /venv/bin/pip install dist/*.whl
+            /venv/bin/python testing/platforms/probe/probe.py "redis://redis?init=test" /venv/bin/everlock'
+        env:
+          NETWORK: ${{ job.services.redis.network }}
+          IMAGE: quay.io/pypa/${{ matrix.system.image }}_${{ matrix.cpu }}
+
+  macos:
+    needs: packages
+    strategy:
+      fail-fast: false
+      matrix:
+        cpu: [x86_64, aarch64]
+    runs-on: macos-15${{ matrix.cpu == 'x86_64' && '-intel' || '' }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          name: ${{ matrix.cpu }}-apple-darwin
+          path: dist
+      - run: |
+          brew install redis
+          redis-server --bind 127.0.0.1 --save '' --daemonize yes
+          tar -xzf dist/*.tar.gz
+          python3 -m venv venv
+          venv/bin/pip install dist/*.whl
+          venv/bin/python testing/platforms/probe/probe.py 'redis://localhost?init=test' ./everlock-*/everlock
+
+  windows:
+    needs: packages
+    runs-on: windows-2025
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/rust
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      - uses: actions/download-artifact@v4
+        with:
+          name: x86_64-pc-windows-gnu
+          path: dist
+      # Redis does not run on Windows. Version 1 of WSL shares the machine's ports.
+      - uses: Vampire/setup-wsl@v6
+        with:
+          distribution: Ubuntu-24.04
+          wsl-version: 1
+          additional-packages: redis-server
+      - run: wsl redis-server --bind 127.0.0.1 --port 6380 --daemonize yes
+      - run: |
+          pip install dist/*.whl
+          python testing/platforms/probe/probe.py "$NODE"
+          cargo run --locked -p everlock-probe -- "$NODE"
+        shell: bash
+        env:
+          NODE: redis://localhost:6380?init=test
+
   draft:
-    needs: [ci, checks, packages]
+    needs: [ci, checks, linux, macos, windows]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
