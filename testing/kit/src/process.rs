@@ -41,11 +41,11 @@ pub struct ProcessUnderTest {
 
 impl ProcessUnderTest {
     /// Starts a program with an empty standard input. It inherits the environment without the variables
-    /// `EVERLOCK_…`, plus `envs`. All signals have their default action, since background processes often
-    /// ignore SIGINT.
+    /// `EVERLOCK_…`, plus `envs`. On Linux, all signals have their default action, since background
+    /// processes often ignore SIGINT. The `env` of macOS can't reset them.
     pub fn spawn(program: impl AsRef<OsStr>, args: &[&str], envs: &[(&str, &str)]) -> Self {
         let mut child = command("env")
-            .arg("--default-signal")
+            .args(cfg!(target_os = "linux").then_some("--default-signal"))
             .arg(&program)
             .args(args)
             .envs(envs.iter().copied())

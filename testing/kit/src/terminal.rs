@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustix::fs::{OFlags, fcntl_setfl};
+use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
@@ -30,8 +31,9 @@ impl Terminal {
     /// Starts a program in a new terminal. It inherits the environment without the variables `EVERLOCK_…`,
     /// plus `envs`.
     pub fn start(program: impl AsRef<OsStr>, args: &[&str], envs: &[(&str, &str)]) -> Self {
-        let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)
-            .expect("there are terminals");
+        let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("there are terminals");
+        // On macOS, `openpt` has no flag for this.
+        fcntl_setfd(&master, FdFlags::CLOEXEC).expect("the terminal is ours");
         grantpt(&master).expect("the terminal is ours");
         unlockpt(&master).expect("the terminal is ours");
         let name = ptsname(&master, Vec::new()).expect("the terminal has a name");

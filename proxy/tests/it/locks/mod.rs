@@ -143,6 +143,10 @@ pub(crate) async fn exists(path: &Path, within: Duration) -> bool {
 
 /// Whether a process runs. Zombies don't count.
 pub(crate) fn runs(pid: &str) -> bool {
+    if !cfg!(target_os = "linux") {
+        let ps = std::process::Command::new("ps").args(["-o", "state=", "-p", pid.trim()]).output();
+        return ps.unwrap().stdout.trim_ascii().first().is_some_and(|state| *state != b'Z');
+    }
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.trim()));
     stat.is_ok_and(|stat| {
         let state = stat.rsplit_once(')').map(|(_, rest)| rest.trim_start().to_owned());
