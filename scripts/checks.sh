@@ -19,7 +19,7 @@ check_lints() {
     local lint=(cargo clippy --workspace --all-features)
     # `--all-targets` leaves out tests with `test = false`.
     "${lint[@]}" --all-targets -- -D warnings &&
-        "${lint[@]}" --test simulation --test deployment -- -D warnings
+        "${lint[@]}" --test simulation --test deployment --test rules -- -D warnings
 }
 
 check_scripts() {

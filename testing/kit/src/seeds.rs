@@ -28,6 +28,7 @@ pub fn replay_seeds(target: &str, mutations: u32, check: impl Fn(&[u8])) {
         run(&check, seed, &path.display().to_string());
     }
     let dice = Dice::new(0x5eed);
+    let mutations = crate::schedules::number_in("EVERLOCK_MUTATIONS").unwrap_or(mutations.into());
     for round in 0..mutations {
         let input = mutated(&seeds, &dice);
         run(&check, &input, &format!("mutation {round} of {target}"));

@@ -4,7 +4,7 @@
 //! [`together`] has all steps of one owner, on nodes that execute the library's own rules. The others explore what it
 //! leaves out, such as time.
 //!
-//! [`node`] has the rules of one node. `tests/rules/node.rs` compares them with those of the library.
+//! [`node`] has the rules of one node. `tests/node.rs` compares them with those of the library.
 //! Three models explore the rules: [`locks`] (P1 and P4), [`tokens`] (P2) and [`tickets`] (P5). [`permits`]
 //! builds on the first one. Any two
 //! quorums share a node, so P1, P2 and P4 hold if every single node keeps them. So the models explore one
@@ -49,6 +49,7 @@ pub mod generations;
 pub mod locks;
 pub mod minimum;
 pub mod moving;
+pub mod named;
 pub mod node;
 pub mod pauses;
 pub mod permits;

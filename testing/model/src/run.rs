@@ -61,3 +61,11 @@ pub fn explore<M: Explorable>(model: M, until: Option<&'static str>) -> impl Che
     );
     checker
 }
+
+/// Prints the steps that break this promise, and panics if there are none.
+#[track_caller]
+pub fn breaks(model: impl Explorable, promise: &'static str) {
+    println!("{promise}:");
+    let steps = explore(model, Some(promise)).assert_any_discovery(promise).into_actions();
+    println!("broken in {} steps: {steps:?}", steps.len());
+}

@@ -12,14 +12,16 @@ use crate::support::{Proxy, run};
 const SOURCES: [&str; 6] =
     ["proxy/src", "sdk/typescript/src", "scripts", "deploy", "Dockerfile", "docker-compose.yml"];
 /// Variables that only scripts and tests for development use.
-const OF_DEVELOPMENT: [&str; 10] = [
+const OF_DEVELOPMENT: [&str; 12] = [
     "EVERLOCK_CLUSTER_PORT",
     "EVERLOCK_IMAGE_PORT",
     "EVERLOCK_IMAGE_TARGET",
     "EVERLOCK_LEASE_SEEDS",
+    "EVERLOCK_MUTATIONS",
     "EVERLOCK_OPERATIONS",
     "EVERLOCK_RECLAIM_SEEDS",
     "EVERLOCK_REVISION",
+    "EVERLOCK_SCRIPT_SEEDS",
     "EVERLOCK_SEEDS",
     "EVERLOCK_SINGLE_OPERATIONS",
     "EVERLOCK_WIRE_SEEDS",

@@ -11,9 +11,9 @@ mod generations;
 mod locks;
 mod minimum;
 mod moving;
-mod node;
 mod pauses;
 mod permits;
+mod promises;
 mod rebuild;
 mod reclaims;
 mod refills;
@@ -23,20 +23,10 @@ mod shares;
 mod stale;
 mod strays;
 mod tickets;
-mod together;
 mod tokens;
 
-use everlock_model::configs::all;
-use everlock_model::run::{Explorable, explore};
+use everlock_model::run::{Explorable, breaks};
 use everlock_model::walk::{Walkable, walk};
-use stateright::Checker as _;
-
-#[track_caller]
-fn breaks(model: impl Explorable, promise: &'static str) {
-    println!("{promise}:");
-    let steps = explore(model, Some(promise)).assert_any_discovery(promise).into_actions();
-    println!("broken in {} steps: {steps:?}", steps.len());
-}
 
 /// For models that have too many states for a search.
 #[track_caller]
@@ -60,20 +50,4 @@ fn follow<M: Explorable>(model: &M, steps: &[M::Action]) -> M::State {
         state = model.next_state(&state, step.clone()).unwrap();
     }
     state
-}
-
-/// Explores the short configurations of the model `together`, or those of all others.
-fn keeps_promises(is_together: bool) {
-    let mut configs = all();
-    configs.retain(|named| named.short && named.name.starts_with("together") == is_together);
-    assert!(!configs.is_empty());
-    for named in configs {
-        println!("{}:", named.name);
-        (named.explore)();
-    }
-}
-
-#[test]
-fn with_all_rules_every_promise_is_kept() {
-    keeps_promises(false);
 }

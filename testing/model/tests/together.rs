@@ -1,8 +1,10 @@
 //! All steps of one owner, through proxies with different clocks.
 
 use everlock_model::configs::{
-    again, conversions, copied, downgrades, one_attempt, rebuilds, refused, released_twice, renewed,
+    again, all_together, beside_a_rival, conversions, copied, downgrades, one_attempt, rebuilds,
+    refused, released_twice, renewed,
 };
+use everlock_model::named::{LONG, SHORT, keep_promises, named, walked};
 use everlock_model::together::{Config, FREE, KEPT, Rules, SPARED};
 
 #[track_caller]
@@ -10,12 +12,25 @@ fn breaks(setting: fn(&mut Config), promise: &'static str, change: impl FnOnce(&
     let mut config = Config::default();
     setting(&mut config);
     change(&mut config.rules);
-    super::breaks(config, promise);
+    everlock_model::run::breaks(config, promise);
 }
 
 #[test]
 fn with_all_rules_every_promise_is_kept() {
-    super::keeps_promises(true);
+    keep_promises(vec![
+        named("together-again", SHORT, again),
+        named("together-renewed", SHORT, renewed),
+        named("together-released-twice", SHORT, released_twice),
+        named("together-refused", SHORT, refused),
+        named("together-rebuilds", SHORT, rebuilds),
+        named("together-attempt", SHORT, one_attempt),
+        named("together-copies", SHORT, copied),
+        named("together-rival", SHORT, beside_a_rival),
+        named("together-conversions", SHORT, conversions),
+        named("together-downgrades", SHORT, downgrades),
+        walked("together-walks", SHORT, 5_000, all_together()),
+        walked("together-walks-long", LONG, 300_000, all_together()),
+    ]);
 }
 
 #[test]

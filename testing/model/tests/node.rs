@@ -3,6 +3,8 @@
 //! Executes random commands on a node of the model and on a node of the library, and compares the
 //! replies. The library's own tests compare its scripts on real servers with the same rules.
 
+#![allow(clippy::unwrap_used, reason = "a test may panic when something is missing")]
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
