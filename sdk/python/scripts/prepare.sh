@@ -13,6 +13,9 @@ prepare_python_tools() {
         cp sdk/python/requirements-dev.txt "$venv/installed"
     fi
     PATH=$venv/bin:$PATH
+    # Each module is compiled once, when the first process needs it, and outside the sources.
+    export PYTHONPYCACHEPREFIX=$venv/bytecode
+    unset PYTHONDONTWRITEBYTECODE
 }
 
 # link_python FOLDER: puts the package together in this folder of cargo's, outside the sources, which a wheel is made

@@ -40,7 +40,7 @@ test("the types are valid in a CommonJS program with old settings", () => {
   writeFileSync(join(project, "program.ts"), `import { Everlock } from "@everlock/client"; ${USE}`);
   const tsc = createRequire(import.meta.url).resolve("typescript/bin/tsc");
   const settings = "--strict --target es2022 --lib es2022,dom --module commonjs --moduleResolution node10";
-  run(process.execPath, tsc, ...settings.split(" "), "program.ts");
+  run(process.execPath, tsc, ...settings.split(" "), "--skipDefaultLibCheck", "program.ts");
   assert.equal(run(process.execPath, "program.js"), "true\n");
 });
 
