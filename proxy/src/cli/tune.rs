@@ -61,6 +61,15 @@ struct Report {
     groups: Vec<Group>,
 }
 
+/// The JSON of a key, with the field that `/insights` adds to [`BusyKey`].
+fn row(busy: &BusyKey, original: &Value) -> Value {
+    let mut row = json!(busy);
+    if let Some(occupied) = original.get("occupiedMs") {
+        row["occupiedMs"] = occupied.clone();
+    }
+    row
+}
+
 impl TuneArgs {
     pub(super) async fn run(self) -> Result<ExitCode> {
         let (mut json, mut report) = match &self.file {
@@ -79,8 +88,10 @@ impl TuneArgs {
         }
         json["groups"] = json!(report.groups);
         if let Some(keys) = &mut report.keys {
-            keys.retain(|busy| is_wanted(&busy.key, &busy.identity));
-            json["keys"] = json!(keys);
+            let is_kept = |busy: &BusyKey| is_wanted(&busy.key, &busy.identity);
+            let kept = keys.iter().enumerate().filter(|(_, busy)| is_kept(busy));
+            json["keys"] = kept.map(|(index, busy)| row(busy, &json["keys"][index])).collect();
+            keys.retain(is_kept);
         }
         if is_json() {
             println!("{json}");

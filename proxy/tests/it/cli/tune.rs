@@ -62,6 +62,21 @@ async fn the_samples_of_the_first_release_get_the_same_advice() {
 }
 
 #[tokio::test]
+async fn the_chosen_keys_have_all_fields_of_the_insights() {
+    let (proxy, admin) = dev(&ADMIN, &[]).await;
+    for key in ["invoices", "reports"] {
+        assert_eq!(proxy.client().acquire(json!({"key": key, "uuid": "a"})).await.status, 200);
+    }
+    let insights = admin.get("/insights").await.json;
+    let second = &insights["keys"][1];
+    let flags = ["--json", "--group", second["key"].as_str().unwrap()];
+    let (_, output) = tune(&insights.to_string(), &flags).await;
+    let printed: Value = serde_json::from_str(&output).expect(&output);
+    assert_eq!(printed["keys"].as_array().unwrap().len(), 1);
+    assert_contains(second, &printed["keys"][0], "");
+}
+
+#[tokio::test]
 async fn the_goals_change_the_advice() {
     let retries = async |failure| {
         advice(RECORDED, &["--failure", failure]).await["polling"]["advised"]["retries"].as_u64()
