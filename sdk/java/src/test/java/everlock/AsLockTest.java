@@ -94,7 +94,11 @@ class AsLockTest {
         var lock = locks.mutex("lost").asLock();
         lock.lock();
         proxy.ask("revoke", "lost");
-        eventually("it has ended", () -> !Json.flag(proxy.ask("status", "lost"), "locked"));
+        // While the key has expired on only one of the two running nodes, the status has no quorum.
+        for (var node : servers.nodes.subList(1, 3)) {
+            eventually("it has expired", () -> node.redis("keys", "Evermind:*lost").isBlank());
+        }
+        assertFalse(Json.flag(proxy.ask("status", "lost"), "locked"));
         assertThrows(LockLostException.class, lock::lock);
         assertThrows(LockLostException.class, lock::tryLock);
         assertThrows(LockLostException.class, lock::unlock);
