@@ -40,7 +40,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     vec![Table {
         title: "Over HTTP",
         about: "Each connection acquires and releases its own key, except with FIFO. Requests have the \
-                fields that the SDK sends, and releases name their step. The servers use the same \
+                fields that the clients send, and releases name their step. The servers use the same \
                 five nodes. With *two proxies*, one gets the acquires and the other the releases. \
                 With *keys, metrics*, everlock checks an API key in each request, and \
                 its metrics are read each second. *rslock behind hyper* is a minimal server with \
