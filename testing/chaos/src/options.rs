@@ -102,9 +102,13 @@ impl RunOptions {
         self.format.unwrap_or(self.programs.format())
     }
 
-    /// The schedule of a run behind the load balancer.
-    pub(crate) const fn schedule(&self) -> Schedule {
-        if self.one_at_a_time { Schedule::OneAtATime } else { Schedule::Overlapping }
+    /// The schedule by which lost locks are judged. Failovers and restarts in turn may lose none, even without a rest.
+    pub(crate) fn schedule(&self) -> Schedule {
+        if self.one_at_a_time || self.expects_availability() {
+            Schedule::OneAtATime
+        } else {
+            Schedule::Overlapping
+        }
     }
 
     /// Checks the combinations that clap can't express.

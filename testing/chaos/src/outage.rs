@@ -1,28 +1,10 @@
-//! Decides whether an outage, such as a lost lock, is a violation.
-//!
-//! Faults of a minority of the nodes must cause none. An outage is excused if pauses took a quarter of its time
-//! (see [`crate::pauses`]). So a run also passes on a busy machine.
-//!
-//! Two nodes have a fault at a time, but the next fault may begin before a holder can store its lock on the node that
-//! is back. Then three nodes have failed for that lock, so its loss is only reported.
+//! Outages, such as a lost lock. One is excused if pauses took a quarter of its time (see [`crate::pauses`]).
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::pauses::{Cause, Pause, Shares, Wait};
-
-/// Holders have this many microseconds to store their locks on a node that is back.
-const CATCH_UP: u64 = 100_000;
-
-/// The time from a fault of a node until it votes again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Absence {
-    pub(crate) node: usize,
-    pub(crate) from: u64,
-    pub(crate) until: u64,
-    pub(crate) loses_data: bool,
-}
 
 /// The ways in which the locks can fail their users without being unsafe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -58,22 +40,6 @@ impl Outage {
         let delays =
             pauses.iter().filter(counts).flat_map(|it| it.delays(self.client, &self.waits));
         Shares::of(&(self.from..self.until), &delays.collect::<Vec<_>>())
-    }
-
-    /// Whether one node missed the holder's last success, and two others had lost their data before it could catch up.
-    pub(crate) fn has_three_failed_nodes(&self, absences: &[Absence]) -> bool {
-        let mut missed = absences.iter().filter(|it| (it.from..it.until).contains(&self.from));
-        self.kind == OutageKind::Expired
-            && missed.any(|first| {
-                let lost = absences.iter().filter(|it| it.loses_data && it.node != first.node);
-                let lost: Vec<_> = lost
-                    .filter(|it| it.from <= first.until + CATCH_UP && it.until > first.until)
-                    .collect();
-                let overlap = |one: &Absence, other: &Absence| {
-                    one.node != other.node && (one.from..one.until).contains(&other.from)
-                };
-                lost.iter().any(|one| lost.iter().any(|other| overlap(one, other)))
-            })
     }
 }
 
@@ -127,35 +93,6 @@ mod tests {
         assert!(!excuses(Target::Proxy(0), 140), "the wait ended at 160");
         assert!(!excuses(Target::Proxy(1), 100));
         assert!(!excuses(Target::Restart, 100));
-    }
-
-    #[test]
-    fn three_nodes_have_failed_only_if_two_lose_data_before_the_first_can_catch_up() {
-        let absence = |node, from: u64, until: u64, loses_data| Absence {
-            node,
-            from: from * 1_000,
-            until: until * 1_000,
-            loses_data,
-        };
-        let judge = |kind, all: [Absence; 3]| {
-            let (waits, detail) = (Vec::new(), String::new());
-            let outage =
-                Outage { kind, from: 500_000, until: 5_500_000, client: None, waits, detail };
-            outage.has_three_failed_nodes(&all)
-        };
-        let (missed, lost) = (absence(0, 400, 600, false), absence(1, 0, 2_000, true));
-        let next = absence(2, 700, 1_500, true);
-        assert!(judge(OutageKind::Expired, [missed, lost, next]));
-        assert!(!judge(OutageKind::Gone, [missed, lost, next]));
-        for others in [
-            [absence(0, 501, 600, false), lost, next],
-            [missed, lost, absence(2, 701, 1_500, true)],
-            [missed, lost, absence(2, 700, 1_500, false)],
-            [missed, lost, absence(0, 700, 1_500, true)],
-            [missed, absence(1, 0, 650, true), next],
-        ] {
-            assert!(!judge(OutageKind::Expired, others), "{others:?}");
-        }
     }
 
     #[test]

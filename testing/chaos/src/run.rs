@@ -36,6 +36,7 @@ pub(crate) async fn run(options: RunOptions) -> ExitCode {
         from,
         until,
         majority: options.majority,
+        schedule: options.schedule(),
         quorum: if options.expects_availability() { 2 } else { NODES / 2 + 1 },
         takes_free_names: options.expects_availability(),
         allows_outages: options.allows_outages(),

@@ -5,7 +5,9 @@ use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 
-use everlock_testkit::history::{Event, Finding, Held, History, Order, Rule, check};
+use everlock_testkit::history::{
+    Ceiling, Event, Finding, Held, History, Order, Rule, Schedule, check,
+};
 
 use crate::nemesis::Journal;
 use crate::order;
@@ -37,6 +39,7 @@ pub(crate) struct Facts {
     pub(crate) from: u64,
     pub(crate) until: u64,
     pub(crate) majority: bool,
+    pub(crate) schedule: Schedule,
     pub(crate) quorum: usize,
     pub(crate) takes_free_names: bool,
     /// Whether lost and refused locks are only reported.
@@ -70,15 +73,20 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
     let violations = check(&notes.holds.iter().cloned().map(Event::Held).collect::<Vec<_>>());
     let order = order::judge(&notes.waited, &facts.journal.losses, facts.quorum);
     let outages = notes.outages.iter().chain(&facts.journal.late);
-    let (excused, outages): (Vec<_>, Vec<_>) =
+    let (excused, mut outages): (Vec<_>, Vec<_>) =
         outages.partition(|outage| outage.shares(&facts.pauses).excuse());
-    let (beyond, mut outages): (Vec<_>, Vec<_>) =
-        outages.into_iter().partition(|it| it.has_three_failed_nodes(&facts.journal.absences));
     outages.sort_by_key(|outage| outage.until);
+    let (counted, failed): (Vec<_>, Vec<_>) = outages.iter().copied().partition(|outage| {
+        facts.schedule == Schedule::Overlapping && outage.kind == OutageKind::Expired
+    });
+    let allowed = Ceiling::HOLDS.allowed(notes.acquired.len() as u64);
     let mut faults = Vec::new();
     if !facts.majority {
+        if counted.len() as u64 > allowed {
+            faults.push(format!("{} locks were lost, and {allowed} are allowed", counted.len()));
+        }
         let with_shares = |outage: &&Outage| format!("{outage}; {}", outage.shares(&facts.pauses));
-        faults.extend(outages.iter().filter(|_| !facts.allows_outages).map(with_shares));
+        faults.extend(failed.iter().filter(|_| !facts.allows_outages).map(with_shares));
         faults.extend(violations.iter().take(MOST_VIOLATIONS).map(Finding::to_string));
         faults.extend(facts.journal.missing.iter().cloned());
         faults.extend(order.first.as_ref().map(ToString::to_string));
@@ -98,8 +106,8 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
 
     report(facts, &notes, &violations, &order);
     report_outages(facts, &notes, &outages, &excused);
-    for outage in beyond {
-        println!("with three failed nodes: {outage}\n");
+    for outage in counted.iter().filter(|_| !facts.majority) {
+        println!("counted, of {allowed} allowed: {outage}; {}", outage.shares(&facts.pauses));
     }
     if faults.is_empty() {
         println!("chaos: passed, seed {}", facts.seed);

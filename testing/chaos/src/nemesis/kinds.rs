@@ -126,11 +126,6 @@ impl NodeFault {
         matches!(self, Self::StaleReplica | Self::Failback | Self::OldServerAnswers)
     }
 
-    /// Whether the node may need a rebuild. With a replica, it does after any restart.
-    pub(crate) fn may_need_rebuild(self) -> bool {
-        self.may_lose_tickets() || matches!(self, Self::KillAlways | Self::PowerAlways)
-    }
-
     /// Whether the node may lose the tickets in its queues or expire them too early. A node that syncs each
     /// second may delay a write while the disk is busy.
     pub(crate) fn may_lose_tickets(self) -> bool {

@@ -23,7 +23,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 
 use crate::options::RunOptions;
-use crate::outage::{Absence, Outage, OutageKind};
+use crate::outage::{Outage, OutageKind};
 use crate::pauses::Target;
 use crate::probes::Probes;
 use crate::servers::{NODES, PERSISTENCE};
@@ -65,8 +65,6 @@ pub(crate) struct Journal {
     pub(crate) counts: BTreeMap<&'static str, u64>,
     /// The times at which nodes may have lost tickets.
     pub(crate) losses: Vec<Loss>,
-    /// The faults of single nodes.
-    pub(crate) absences: Vec<Absence>,
     /// Nodes that did not vote again in time.
     pub(crate) missing: Vec<String>,
     /// Nodes that delayed a rolling restart.
@@ -164,10 +162,8 @@ impl Nemesis {
             let from = now();
             self.inject(node, kind, &dice).await;
             self.until_back(node, kind.may_lose_tickets()).await;
-            let (until, loses_data) = (now(), kind.may_need_rebuild());
-            self.journal.lock().unwrap().absences.push(Absence { node, from, until, loses_data });
             if kind.may_lose_tickets() {
-                let loss = Loss { node, from, until };
+                let loss = Loss { node, from, until: now() };
                 self.journal.lock().unwrap().losses.push(loss);
             }
             self.note(format!("node {node}: votes again after {kind}"));

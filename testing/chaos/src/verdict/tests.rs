@@ -13,6 +13,7 @@ fn facts(seconds: u64) -> Facts {
         from: SECOND,
         until: SECOND + seconds * SECOND,
         majority: false,
+        schedule: Schedule::OneAtATime,
         quorum: 3,
         takes_free_names: false,
         allows_outages: false,
@@ -136,4 +137,20 @@ fn a_lost_lock_fails_the_run_unless_its_holder_was_paused() {
             == ExitCode::SUCCESS
     };
     assert_eq!([0, 2 * SECOND].map(passes), [false, true]);
+}
+
+#[test]
+fn only_overlapping_faults_may_lose_locks_and_only_up_to_the_ceiling() {
+    let passes = |schedule, kind, losses| {
+        let (waits, detail) = (Vec::new(), String::new());
+        let lost = Outage { kind, from: 0, until: 4 * SECOND, client: Some(1), waits, detail };
+        let holds = (0..1_000).map(|it| held(&it.to_string(), (1 + 3 * it) * SECOND, it + 1));
+        let notes: Vec<_> =
+            holds.chain(std::iter::repeat_n(lost, losses).map(Note::Outage)).collect();
+        pass(&Facts { schedule, ..facts(2) }, recorded(&notes).path()) == ExitCode::SUCCESS
+    };
+    assert!(passes(Schedule::Overlapping, OutageKind::Expired, 2));
+    assert!(!passes(Schedule::Overlapping, OutageKind::Expired, 3));
+    assert!(!passes(Schedule::Overlapping, OutageKind::Gone, 1));
+    assert!(!passes(Schedule::OneAtATime, OutageKind::Expired, 1));
 }
