@@ -165,6 +165,13 @@ mod v29ca1033 {
     }
 }
 
+/// Those that 29ca1033 lacks.
+mod v9f631794 {
+    examples! { "9f631794";
+        lib_readme,
+    }
+}
+
 /// A single server of format 4, its client, and a lock with this name.
 async fn granted(name: &'static str) -> (RedisServer, Redlock, Grant) {
     let server = RedisServer::start();

@@ -42,6 +42,11 @@ async fn those_of_29ca1033_work() {
     replay("29ca1033").await;
 }
 
+#[tokio::test]
+async fn those_of_9f631794_work() {
+    replay("9f631794").await;
+}
+
 async fn replay(release: &str) {
     let fixture = |extension: &str| {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/command_lines");
