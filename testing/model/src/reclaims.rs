@@ -12,6 +12,9 @@ use stateright::{Model, Property};
 pub const ONE_HOLDER: &str = "P1: a lock that is reclaimed has one holder";
 
 const LEASE: u8 = 3;
+/// The lease and the recovery wait beside a short pause.
+const LONG_LEASE: u8 = 5;
+const SHORT_WAIT: u8 = 1;
 /// How long an old primary takes writes after a promotion. The recovery wait exceeds the lease by as much.
 const MARGIN: u8 = 4;
 const DISCOVERY_TIME: u8 = 2;
@@ -43,10 +46,13 @@ rules! {
     keeps_reclaim_time,
     /// A server that the address returns to waits.
     guards_returned,
+    /// Each holder stores its lock again before a short pause ends.
+    renews_in_pause,
 }
 
 /// The configuration of the model.
 #[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Config {
     /// The rules.
     pub rules: Rules,
@@ -58,6 +64,8 @@ pub struct Config {
     pub stale_for: Option<u8>,
     /// Whether both clients use one proxy, whose address may return to the old server.
     pub has_one_proxy: bool,
+    /// Whether the lease outlasts the pause.
+    pub has_short_pause: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -126,6 +134,17 @@ pub enum Action {
 }
 
 impl State {
+    /// Whether the pause ends with the next tick, and the server lacks the lock of a holder. A client whose grant is still
+    /// under way is a holder, too.
+    fn has_late_holder(&self) -> bool {
+        let Server { key, wait, .. } = self.servers[0];
+        let is_late = |(owner, client): (usize, &Client)| {
+            let granted = client.request.filter(|it| it.is_confirmed).map_or(0, |it| it.validity);
+            client.validity.max(granted) > 1 && key.is_none_or(|(holder, _)| holder != owner)
+        };
+        wait == 1 && self.clients.iter().enumerate().any(is_late)
+    }
+
     fn tick(&mut self) {
         let fall = |time: &mut u8| *time = time.saturating_sub(1);
         fall(&mut self.old_discovery);
@@ -146,7 +165,15 @@ impl State {
 
 impl Config {
     const fn recovery_wait(self) -> u8 {
-        if self.is_unfenced { LEASE + MARGIN } else { LEASE }
+        match (self.has_short_pause, self.is_unfenced) {
+            (true, _) => SHORT_WAIT,
+            (false, true) => LEASE + MARGIN,
+            (false, false) => LEASE,
+        }
+    }
+
+    const fn lease(self) -> u8 {
+        if self.has_short_pause { LONG_LEASE } else { LEASE }
     }
 
     /// Whether the client's last look-up is within the discovery time.
@@ -226,7 +253,7 @@ impl Config {
         let replaces = request.is_reclaim && server.wait == 0;
         let may_store = request.is_reclaim || !request.is_renewal;
         if is_own || replaces || may_store && server.key.is_none() {
-            server.key = Some((owner, LEASE));
+            server.key = Some((owner, self.lease()));
             let is_open = (server.closed == 0 || !self.rules.follows_discovery)
                 && !(server.is_promoted && self.rules.needs_fence);
             request.is_confirmed = server.wait == 0 || request.is_reclaim && is_open;
@@ -267,7 +294,10 @@ impl Model for Config {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        actions.extend([Action::Tick, Action::Evict]);
+        let awaits_holder =
+            self.has_short_pause && self.rules.renews_in_pause && state.has_late_holder();
+        actions.extend((!awaits_holder).then_some(Action::Tick));
+        actions.push(Action::Evict);
         actions.extend(state.old_writes.is_none().then_some(Action::Replace));
         actions.extend(self.has_one_proxy.then_some(Action::Return));
         for (index, client) in state.clients.iter().enumerate() {
@@ -301,7 +331,7 @@ impl Model for Config {
                 let client = &mut state.clients[client];
                 client.request = Some(Request {
                     is_renewal: client.validity > 0,
-                    validity: LEASE,
+                    validity: self.lease(),
                     is_confirmed: false,
                     is_reclaim: false,
                 });

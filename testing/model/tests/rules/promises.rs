@@ -220,6 +220,7 @@ fn of_new_servers() -> Vec<Named> {
             (it.is_unfenced, it.stale_for) = (true, Some(reclaims::HALF_WAIT));
         }),
         named::<reclaims::Config>("reclaims-return", SHORT, |it| it.has_one_proxy = true),
+        named::<reclaims::Config>("reclaims-short-pause", SHORT, |it| it.has_short_pause = true),
         named::<reclaims::values::Config>("reclaims-values", SHORT, |_| {}),
         named("generations-four-servers", LONG, |config| *config = generations(3, 4, false)),
         named("generations-five-nodes", LONG, |config| *config = generations(5, 2, false)),

@@ -79,6 +79,12 @@ fn an_eviction_lets_a_lock_be_reclaimed_too_early() {
 }
 
 #[test]
+fn a_holder_misses_a_short_pause() {
+    let rules = Rules { renews_in_pause: false, ..Rules::default() };
+    super::breaks(Config { rules, has_short_pause: true, ..Config::default() }, ONE_HOLDER);
+}
+
+#[test]
 fn a_lost_release_keeps_the_holder_out() {
     breaks(SUCCEEDS, |rules| rules.replaces_earlier = false);
 }
