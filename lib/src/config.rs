@@ -379,7 +379,7 @@ pub(crate) struct Settings {
     pub(crate) allow_eviction: bool,
     /// Whether clients can't reach the old primary after a failover.
     pub(crate) is_fenced: bool,
-    /// The parameter `init` of a single node's URL.
+    /// The parameters `init` and `pause` of a single node's URL.
     pub(crate) init: Option<Init>,
     pub(crate) prefix_mistake: Option<PrefixMistake>,
     /// Whether a proxy keeps deleted API keys and usage on the nodes.

@@ -1,13 +1,18 @@
 //! The environment of a client, which all of its parts share.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use tokio::sync::Notify;
 
 use crate::background::Background;
 use crate::clock::Clock;
 use crate::config::{AcquireOptions, Settings};
+use crate::core::members::settings::ClusterSettings;
+use crate::core::members::short_pause::short_wait;
 use crate::core::names::OwnerId;
+use crate::core::time::micros;
 use crate::entropy::{self, Entropy};
 use crate::observer::{Event, Observer, Trace};
 
@@ -20,6 +25,8 @@ pub(crate) struct Environment {
     pub(crate) background: Arc<Background>,
     /// Notified when the markers of all nodes should be compared soon.
     pub(crate) maintenance_due: Arc<Notify>,
+    /// The node's [`short_wait`] in microseconds; zero if it has none.
+    pub(crate) short_wait: Arc<AtomicU64>,
 }
 
 impl Environment {
@@ -28,6 +35,18 @@ impl Environment {
         if let Some(observer) = &self.observer {
             observer.event(event);
         }
+    }
+
+    /// Notes the newest settings of the nodes. Each connection does so before its first grant. The next round of
+    /// maintenance would be too late for a client that has started during an outage.
+    pub(crate) fn note_settings(&self, settings: Option<&ClusterSettings>) {
+        self.short_wait.store(settings.and_then(short_wait).map_or(0, micros), Ordering::Relaxed);
+    }
+
+    /// The recovery wait, if holders must reclaim their locks within it.
+    pub(crate) fn short_wait(&self) -> Option<Duration> {
+        let wait = self.short_wait.load(Ordering::Relaxed);
+        (wait > 0).then(|| Duration::from_micros(wait))
     }
 
     /// The owner id of these options, or a new one.

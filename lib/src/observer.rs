@@ -207,6 +207,15 @@ pub enum Event<'a> {
     GuardEnded { end: GuardEnd, held: Duration },
     /// An acquire is refused, since the client [is overloaded](crate::Error::is_overloaded).
     Overloaded,
+    /// A lock of this client could get a second holder in a failover, since its settings don't suit the node. A client
+    /// reports each problem once.
+    #[non_exhaustive]
+    UnsafeSetting {
+        /// The node.
+        node: &'a NodeId,
+        /// The problem and its remedy, for the log.
+        notice: &'a str,
+    },
 }
 
 impl Event<'_> {
@@ -216,6 +225,7 @@ impl Event<'_> {
             Self::CleanedUp { node, .. }
             | Self::NodeUp { node, .. }
             | Self::Initialised { node, .. }
+            | Self::UnsafeSetting { node, .. }
             | Self::NodeDown { node, .. }
             | Self::NodeGuarded { node, .. }
             | Self::Rebuilding { node, .. }

@@ -39,6 +39,8 @@ pub enum Renewed {
 #[derive(Debug)]
 pub struct Renewal {
     valid_until: Mutex<Moment>,
+    /// The next renewal begins no later than this.
+    again_by: Mutex<Option<Moment>>,
     interval: Option<Duration>,
     not_after: Option<Moment>,
     longest_retry: Duration,
@@ -58,6 +60,7 @@ impl Renewal {
     pub const fn new(valid_until: Moment) -> Self {
         Self {
             valid_until: Mutex::new(valid_until),
+            again_by: Mutex::new(None),
             interval: None,
             not_after: None,
             longest_retry: Duration::MAX,
@@ -91,6 +94,15 @@ impl Renewal {
     pub(crate) const fn on_grid(mut self, grid: Duration) -> Self {
         self.grid = Some(grid);
         self
+    }
+
+    /// Begins the next renewal by this moment, whether the present one succeeds or fails. A renewal that takes longer is
+    /// not given up. `None` removes the limit.
+    ///
+    /// To follow [`Redlock::renew_within`](crate::Redlock::renew_within), call this before
+    /// [`until_lost`](Self::until_lost), and in each renewal.
+    pub fn again_by(&self, latest: Option<Moment>) {
+        *self.again_by.lock() = latest;
     }
 
     /// The end of the validity.
@@ -195,6 +207,8 @@ impl Renewal {
             },
             _ => left.mul_f64(RETRY_AFTER).min(self.longest_retry),
         };
+        let again_by = *self.again_by.lock();
+        let pause = again_by.map_or(pause, |latest| pause.min(latest.saturating_since(now)));
         let due = now + pause.max(SHORTEST_PAUSE);
         match self.grid.filter(|grid| *grid * 10 <= pause) {
             Some(grid) => due - Duration::from_micros(micros(due.since_origin()) % micros(grid)),

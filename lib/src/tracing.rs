@@ -121,7 +121,9 @@ fn write_node(event: &Event<'_>, is_news: bool) {
         Event::MinHoldLost => {
             warn!(target: TARGET, "a minimum hold is lost, so its job can run again");
         }
-        Event::Initialised { node, notice } => warn!(target: TARGET, %node, "{notice}"),
+        Event::Initialised { node, notice } | Event::UnsafeSetting { node, notice } => {
+            warn!(target: TARGET, %node, "{notice}");
+        }
         Event::NodeDown { node, fault } if is_news => {
             warn!(target: TARGET, %node, %fault, "node is down");
         }

@@ -49,9 +49,11 @@ pub(crate) async fn extend(app: &App, caller: &Caller, request: ExtendRequest) -
         error => failure(app, "extend", &error, held.soft_fail),
     })?;
     let valid_from = SystemClock.now();
+    let validity = extension.remaining();
     let body = ExtendResponse {
         extended: true,
-        validity: Some(millis(extension.remaining())),
+        validity: Some(millis(validity)),
+        renew_within: app.redlock.renew_within(validity).map(millis),
         step: Some(step.to_string()),
         ..ExtendResponse::default()
     };
@@ -230,7 +232,7 @@ pub(crate) async fn acquire(
             let valid_from = SystemClock.now();
             let prefix = || grant.resource().as_str().len() - key.len();
             let prefix = (!config.also.is_empty()).then(prefix);
-            let mut body = AcquireResponse::granted(&grant, prefix);
+            let mut body = AcquireResponse::granted(&app.redlock, &grant, prefix);
             (body.config, body.step, body.receipt) =
                 (Some(config), Some(step.to_string()), receipt);
             let mut answer = Answer::json(StatusCode::OK, &body);

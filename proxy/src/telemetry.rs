@@ -249,7 +249,9 @@ impl Observer for Events {
             Event::MinHoldLost => {
                 tracing::warn!("a minimum hold is lost, so its job can run again");
             }
-            Event::Initialised { node, notice, .. } => tracing::warn!(%node, "{notice}"),
+            Event::Initialised { node, notice, .. } | Event::UnsafeSetting { node, notice, .. } => {
+                tracing::warn!(%node, "{notice}");
+            }
             // The other nodes may still grant the lock.
             Event::Answered { node, vote: Vote::NotALock, .. } if is_due(&self.not_a_lock) => {
                 tracing::warn!(%node, "the key of a lock contains something else");

@@ -15,6 +15,7 @@ use futures_util::future::join_all;
 
 use super::{Admissions, Cluster, InitOptions, STEP_TIMEOUT, within};
 use crate::core::members::admission::unfit_for_format_2;
+use crate::core::members::init::Init;
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::Marked;
 use crate::core::members::marker::{ClusterInfo, DEFAULT_MAX_LEASE, MarkerCommand, NotVoting};
@@ -256,7 +257,9 @@ impl Cluster {
             let new = ClusterSettings::new(max_lease, wait, addresses);
             let now = markers.iter().flatten().map(|marked| marked.time).max().unwrap_or_default();
             settings = Some(match options.format {
-                Some(4) if options.unattended => new.in_format_4_unattended(now),
+                Some(4) if options.unattended && !self.url_init.is_some_and(Init::has_pause) => {
+                    new.in_format_4_unattended(now)
+                }
                 Some(4) => new.in_format_4(),
                 _ => new,
             });

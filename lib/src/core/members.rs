@@ -11,4 +11,5 @@ pub(crate) mod moving;
 pub(crate) mod recovery;
 pub(crate) mod servers;
 pub(crate) mod settings;
+pub(crate) mod short_pause;
 pub(crate) mod succession;

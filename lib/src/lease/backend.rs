@@ -52,6 +52,12 @@ pub trait Backend: Send + Sync + 'static {
         hold: &Self::Hold,
     ) -> impl Future<Output = Result<Option<Moment>, LeaseError>> + Send;
 
+    /// The longest time from the start of one renewal to the start of the next, if the backend needs them more often than
+    /// the options say. By default `None`. A backend that wraps another one must pass this on.
+    fn renew_within(&self) -> Option<Duration> {
+        None
+    }
+
     /// Releases this term, and no other one. Returns `Ok` also if it was over before. The lease is not
     /// acquired again until this has succeeded.
     fn release(&self, hold: &Self::Hold) -> impl Future<Output = Result<(), LeaseError>> + Send;

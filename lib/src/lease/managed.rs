@@ -253,7 +253,7 @@ impl<B: Backend> Task<B> {
     /// future, and repeats a release that has not completed.
     async fn keep(&mut self) {
         while let Some((hold, term)) = self.present() {
-            let renew = || async { self.renew(hold).await.unwrap_or(Renewed::Unknown) };
+            let renew = || async { self.renew(hold, &term).await.unwrap_or(Renewed::Unknown) };
             let renewing = term.renewal.until_lost(&*self.shared.clock, renew);
             if let Some(reason) = term.ended.run_until_cancelled(renewing).await {
                 self.shared.lose(reason);
@@ -270,9 +270,16 @@ impl<B: Backend> Task<B> {
         self.hold.as_ref().zip(term)
     }
 
-    async fn renew(&self, hold: &B::Hold) -> Result<Renewed, LeaseError> {
+    async fn renew(&self, hold: &B::Hold, term: &Term) -> Result<Renewed, LeaseError> {
+        self.limit_interval(&term.renewal);
         let valid_until = limited(self.shared.backend.renew(hold)).await??;
         Ok(valid_until.map_or(Renewed::Gone, Renewed::Until))
+    }
+
+    /// Makes the next renewal begin as soon as the backend needs it, counted from now.
+    fn limit_interval(&self, renewal: &Renewal) {
+        let within = self.shared.backend.renew_within();
+        renewal.again_by(within.map(|within| self.shared.clock.now() + within));
     }
 
     /// Returns whether this owner holds the lease.
@@ -281,7 +288,7 @@ impl<B: Backend> Task<B> {
             // This owner holds the lease already, unless the renewal shows that it was lost.
             let mut result = Ok(true);
             let renewing = async {
-                self.renew(hold).await.unwrap_or_else(|error| {
+                self.renew(hold, &term).await.unwrap_or_else(|error| {
                     result = Err(error);
                     Renewed::Unknown
                 })
@@ -312,6 +319,7 @@ impl<B: Backend> Task<B> {
                 AcquireResult::Won(won) => {
                     self.hold = Some(won.hold);
                     let renewal = Renewal::new(won.valid_until);
+                    self.limit_interval(&renewal);
                     let term = Term {
                         token: won.token,
                         renewal: Arc::new(renewal.interval(options.interval(&defaults))),

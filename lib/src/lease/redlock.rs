@@ -149,6 +149,10 @@ impl Backend for RedlockBackend {
         }
     }
 
+    fn renew_within(&self) -> Option<Duration> {
+        self.redlock.renew_within(self.options.ttl())
+    }
+
     async fn release(&self, grant: &Grant) -> Result<(), LeaseError> {
         match self.redlock.release(grant).await {
             Ok(_) | Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(()),

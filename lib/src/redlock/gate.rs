@@ -159,7 +159,12 @@ impl Gate {
 
     /// Waits for a pass, like [`InLine::pass`].
     pub(crate) async fn turn(self: &Arc<Self>) -> Option<Pass> {
-        match self.enter(Rank::Ordinary) {
+        self.turn_as(Rank::Ordinary).await
+    }
+
+    /// The same in this part of the line.
+    pub(crate) async fn turn_as(self: &Arc<Self>, rank: Rank) -> Option<Pass> {
+        match self.enter(rank) {
             Ok(pass) => Some(pass),
             Err(place) => Box::pin(place.pass()).await,
         }

@@ -68,6 +68,12 @@ pub(crate) struct AcquireResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) validity: Option<u64>,
+    /// On success, if the pause of a single node is shorter than the validity: begin the next extension within this many
+    /// milliseconds, and repeat a failed one at least as often. Otherwise a restart or a failover can give the lock a
+    /// second holder.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, nullable = false)]
+    pub(crate) renew_within: Option<u64>,
     /// On success: send it with the next extension, release, upgrade or downgrade. With `step_outdated`: the present
     /// step.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -99,13 +105,14 @@ pub(crate) struct AcquireResponse {
 impl AcquireResponse {
     /// The response for a lock that is acquired. If it has several keys, `prefix` is the number of bytes before
     /// each key in its name on the nodes.
-    pub(crate) fn granted(grant: &Grant, prefix: Option<usize>) -> Self {
+    pub(crate) fn granted(redlock: &Redlock, grant: &Grant, prefix: Option<usize>) -> Self {
         let tokens = prefix.map(|prefix| {
             let tokens = grant.tokens().into_iter();
             let key = |name: &Resource| Some(name.as_str().get(prefix..)?.to_owned());
             let tokens = tokens.filter_map(|(name, token)| Some((key(&name)?, token.as_u64())));
             tokens.collect()
         });
+        let validity = grant.remaining();
         Self {
             acquired: true,
             lock_acquisition_attempts: Some(grant.attempts()),
@@ -113,7 +120,8 @@ impl AcquireResponse {
             fencing_tokens: tokens,
             permit: grant.permit(),
             permit_numbers: Some(grant.permits()).filter(|numbers| numbers.len() > 1),
-            validity: Some(millis(grant.remaining())),
+            validity: Some(millis(validity)),
+            renew_within: redlock.renew_within(validity).map(millis),
             ..Self::default()
         }
     }

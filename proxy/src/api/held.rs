@@ -234,6 +234,12 @@ pub(crate) struct ExtendResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) validity: Option<u64>,
+    /// On success, if the pause of a single node is shorter than the validity: begin the next extension within this many
+    /// milliseconds, and repeat a failed one at least as often. Otherwise a restart or a failover can give the lock a
+    /// second holder.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, nullable = false)]
+    pub(crate) renew_within: Option<u64>,
     /// On success: send it with the next request for this lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

@@ -147,6 +147,8 @@ pub(super) struct Acquired {
 #[derive(Debug)]
 pub(super) struct Extended {
     pub(super) valid_until: Moment,
+    /// `renewWithin` of the HTTP API.
+    pub(super) renew_within: Option<Duration>,
     pub(super) step: Option<String>,
 }
 

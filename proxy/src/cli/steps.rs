@@ -196,6 +196,9 @@ impl ExtendArgs {
         };
         let validity = left(extended.valid_until);
         let mut object = json!({"extended": true, "message": null, "validity": validity});
+        if let Some(within) = extended.renew_within {
+            object["renewWithin"] = millis(within).into();
+        }
         if let Some(step) = extended.step {
             object["step"] = step.into();
         }

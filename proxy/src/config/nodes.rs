@@ -21,7 +21,8 @@ pub struct NodeAccess {
     /// Redis node: redis://[USER:PASSWORD@]HOST:PORT, or redis+sentinel://HOST:PORT,…/NAME. Give all
     /// nodes: repeat the flag, or separate them by commas or spaces. Or give one Redis Cluster:
     /// redis+cluster://HOST:PORT,…. For TLS write rediss; ?prefix=TEXT goes before all keys. For one
-    /// server, ?init=30s or ?init=test replaces `cluster init`
+    /// server, ?init=30s or ?init=test replaces `cluster init`. ?init=30s&pause=5s shortens the pause after a
+    /// restart, but a holder that misses that pause can get a second holder
     #[arg(long, env = "EVERLOCK_NODES", value_name = "URL")]
     pub node: Vec<String>,
     /// File with the password for nodes whose URL has none. Changes apply without a restart

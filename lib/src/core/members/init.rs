@@ -1,4 +1,4 @@
-//! The parameter `init` of a URL, with which clients initialise a single server themselves.
+//! The parameters `init` and `pause` of a URL, with which clients initialise a single server themselves.
 //!
 //! A client can't tell a new server from an emptied one. If it knows the limits, it can do what is safe for both. One
 //! node needs no prepared marker: the first client's write wins.
@@ -11,16 +11,19 @@ use std::time::Duration;
 use super::marker::change::Change;
 use super::marker::stored::StoredMarker;
 use super::marker::{ClusterInfo, DEFAULT_MAX_LEASE, DataLoss};
-use super::settings::ClusterSettings;
+use super::settings::{ClusterSettings, SHORT_DISCOVERY};
+use super::short_pause::{SHORTEST_PAUSE, node_timeout_for, pause_for};
 use crate::core::time::WallTime;
 
-/// The value of the parameter.
+/// The values of the parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Init {
     /// No pause, now or after a loss of data.
     Test,
     /// The maximum lease, which is also the recovery wait.
     MaxLease(Duration),
+    /// A maximum lease, and a [pause that is shorter](super::short_pause).
+    ShortPause { max_lease: Duration, pause: Duration },
 }
 
 impl fmt::Display for Init {
@@ -28,12 +31,15 @@ impl fmt::Display for Init {
         match self {
             Self::Test => f.write_str("init=test"),
             Self::MaxLease(time) => write!(f, "init={}", shown(*time)),
+            Self::ShortPause { max_lease, pause } => {
+                write!(f, "init={}&pause={}", shown(*max_lease), shown(*pause))
+            }
         }
     }
 }
 
 /// A time as URLs and flags take it.
-fn shown(time: Duration) -> String {
+pub(super) fn shown(time: Duration) -> String {
     if time.subsec_nanos() == 0 {
         format!("{}s", time.as_secs())
     } else {
@@ -76,11 +82,26 @@ impl PrefixMistake {
 }
 
 impl Init {
+    /// `None` unless a URL may have this pause beside this maximum lease.
+    pub(crate) fn with_pause(max_lease: Duration, pause: Duration) -> Option<Self> {
+        (SHORTEST_PAUSE..max_lease)
+            .contains(&pause)
+            .then_some(Self::ShortPause { max_lease, pause })
+    }
+
+    /// Whether the URL has `pause`.
+    pub(crate) const fn has_pause(self) -> bool {
+        matches!(self, Self::ShortPause { .. })
+    }
+
     /// The maximum lease and the recovery wait.
     pub(crate) const fn limits(self) -> (Duration, Duration) {
         match self {
             Self::Test => (DEFAULT_MAX_LEASE, Duration::ZERO),
             Self::MaxLease(time) => (time, time),
+            Self::ShortPause { max_lease, pause } => {
+                (max_lease, pause.saturating_sub(SHORT_DISCOVERY))
+            }
         }
     }
 
@@ -88,7 +109,10 @@ impl Init {
     pub(crate) fn settings(self, address: u32, now: WallTime) -> ClusterSettings {
         let (max_lease, wait) = self.limits();
         let new = ClusterSettings::new(max_lease, wait, vec![address]);
-        if self == Self::Test { new.in_format_4() } else { new.in_format_4_unattended(now) }
+        match self {
+            Self::MaxLease(_) => new.in_format_4_unattended(now),
+            Self::Test | Self::ShortPause { .. } => new.in_format_4(),
+        }
     }
 
     /// How long a server does not vote after its initialisation.
@@ -97,12 +121,37 @@ impl Init {
         if self == Self::Test { Duration::ZERO } else { self.settings(0, now).wait(now) }
     }
 
+    /// How much longer an acquire waits in an outage by default. A short pause does not lower this time, since the
+    /// outage before the pause stays as long.
+    pub(crate) fn patience(self) -> Duration {
+        match self {
+            Self::ShortPause { max_lease, .. } => Self::MaxLease(max_lease).pause(),
+            _ => self.pause(),
+        }
+    }
+
+    /// The problem if a holder with this node timeout could miss the pause.
+    pub(crate) fn timeout_problem(self, node_timeout: Duration) -> Option<String> {
+        let Self::ShortPause { pause, .. } = self else { return None };
+        let needed = pause_for(node_timeout);
+        (pause < needed).then(|| {
+            format!(
+                "the URL's pause={} is too short for a node timeout of {}, since holders need four \
+                 timeouts and 3s to find a new server: write pause={} or more, or lower the node timeout to {}",
+                shown(pause),
+                shown(node_timeout),
+                shown(needed),
+                shown(node_timeout_for(pause))
+            )
+        })
+    }
+
     /// The change that gives an empty server this cluster.
     pub(crate) fn change(self, cluster: ClusterInfo, settings: ClusterSettings) -> Change {
         let loss = DataLoss { cluster, started: None, durable: false, nodes_time: None };
         match self {
             Self::Test => Change::VoteAtOnce(loss, settings),
-            Self::MaxLease(_) => Change::WaitAtOnce(loss, settings),
+            Self::MaxLease(_) | Self::ShortPause { .. } => Change::WaitAtOnce(loss, settings),
         }
     }
 
@@ -116,11 +165,38 @@ impl Init {
                  `everlock cluster set --max-lease {time} --recovery-wait {time}`, and give tests another prefix"
             ));
         }
-        let right = if wait.is_zero() { Self::Test } else { Self::MaxLease(wait) };
-        (right != self).then(|| {
+        if self.has_pause() {
+            return self.mismatch_of_pause(stored, wait);
+        }
+        (self.limits().1 != wait).then(|| {
+            let right = fitting(stored, wait);
             format!(
                 "the URL has {self}, but the server's recovery wait is {wait:?}: write {right}, use \
                  another database or prefix, or change the limits with `everlock cluster set`"
+            )
+        })
+    }
+
+    /// With `pause`, the maximum lease must be the same, too, and holders must be able to reclaim their locks.
+    fn mismatch_of_pause(self, stored: &StoredMarker, wait: Duration) -> Option<String> {
+        if stored.format() < 4 {
+            return Some(format!(
+                "the URL has {self}, but the server has format {}, in which holders can't keep their locks \
+                 through a pause: run `everlock cluster upgrade --format 4`, or remove pause",
+                stored.format()
+            ));
+        }
+        let (own_lease, own_wait) = self.limits();
+        ((own_lease, own_wait) != (stored.max_lease(), wait)).then(|| {
+            format!(
+                "the URL has {self}, but the server has a maximum lease of {} and a recovery wait of {}: \
+                 write {}, use another database or prefix, or change the limits with `everlock cluster set \
+                 --max-lease {} --recovery-wait {}`",
+                shown(stored.max_lease()),
+                shown(wait),
+                fitting(stored, wait),
+                shown(own_lease),
+                shown(own_wait)
             )
         })
     }
@@ -138,7 +214,23 @@ impl Init {
                  not be empty, check the URL's host, database and prefix",
                 self.pause().as_secs() + 1
             ),
+            Self::ShortPause { pause, .. } => format!(
+                "it grants locks in {}, when running holders have stored theirs again; if it should \
+                 not be empty, check the URL's host, database and prefix",
+                shown(pause)
+            ),
         };
         format!("the server was empty, and {self} has initialised it: {effect}")
+    }
+}
+
+/// The parameters that fit a server with this recovery wait. The server does not record whether `pause` has set the wait.
+fn fitting(stored: &StoredMarker, wait: Duration) -> String {
+    let plain = if wait.is_zero() { Init::Test } else { Init::MaxLease(wait) };
+    match Init::with_pause(stored.max_lease(), wait + SHORT_DISCOVERY) {
+        Some(short) if stored.format() == 4 => {
+            format!("{plain} or {short}, whichever the other clients have")
+        }
+        _ => plain.to_string(),
     }
 }

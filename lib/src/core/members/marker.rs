@@ -28,6 +28,7 @@
 //!   locks either until a quorum of nodes names the same cluster.
 
 pub(crate) mod change;
+mod clock_behind;
 mod command;
 pub(crate) mod evictions;
 pub(crate) mod stored;

@@ -6,7 +6,9 @@
 //! Invariant: after a promotion, the old primary counts as running until this client knows that the node has voted again.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use super::init::shown;
 use super::marker::stored::{ServerRun, StoredMarker};
 use crate::core::time::WallTime;
 
@@ -14,6 +16,23 @@ use crate::core::time::WallTime;
 pub(crate) const UNFENCED: &str = "holders can't keep their locks through this failover, since the old \
     primary may still grant them: use a Sentinel URL, or add ?failover=fenced to the URL (with & after another parameter) if no client \
     can write to an old primary";
+
+/// The warning for a lease above half of the recovery wait, if a stale address may lead to an old primary.
+///
+/// With a wait of 30 s, that primary may grant a lease of 25 s when its successor has already waited for 10 s. The lease
+/// then outlasts the wait.
+pub(crate) fn long_lease_notice(lease: Duration, wait: Duration) -> String {
+    format!(
+        "a lease of {} is more than half of the recovery wait of {}, so the lock can get a second holder if the \
+         address leads to the old primary for more than {} after a failover: use leases of up to {}, or raise \
+         init to {}; the minimum hold of a permit, a reader or an exclusive writer counts as its lease",
+        shown(lease),
+        shown(wait),
+        shown(wait.saturating_sub(lease)),
+        shown(wait / 2),
+        shown(lease * 2)
+    )
+}
 
 /// The server that the client has used last.
 #[derive(Clone, Debug)]

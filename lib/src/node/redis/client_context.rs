@@ -3,11 +3,13 @@
 //! Invariant: the client's cluster is the one that a quorum of its nodes named last. The first node to answer may
 //! belong to another cluster, and its grants must not count together with those of the others.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
 use crate::clock::WallTime;
+use crate::core::members::init::Init;
 use crate::core::members::marker::ClusterInfo;
 use crate::core::members::marker::stored::StoredMarker;
 use crate::core::members::moving::Retirement;
@@ -29,6 +31,8 @@ pub(crate) struct ClientContext {
     servers: Mutex<Vec<Server>>,
     /// The earlier servers, if the client has a single node.
     pub(super) succession: Mutex<Succession>,
+    /// Whether the client has warned of a lease that an old primary could grant for too long.
+    pub(super) has_warned_of_lease: AtomicBool,
 }
 
 /// The server that a node's connection leads to.
@@ -59,6 +63,7 @@ impl ClientContext {
             retirement: Mutex::default(),
             servers: Mutex::new(vec![Server::default(); nodes]),
             succession: Mutex::default(),
+            has_warned_of_lease: AtomicBool::new(false),
         })
     }
 
@@ -74,7 +79,14 @@ impl ClientContext {
 
     /// Whether holders must not reclaim their locks, since an old primary may still grant them.
     pub(super) fn forbids_reclaims(&self) -> bool {
-        !self.environment.settings.is_fenced && self.succession.lock().is_failing_over()
+        self.allows_for_old_primary() && self.succession.lock().is_failing_over()
+    }
+
+    /// Whether locks must be safe while a stale address leads clients to an old primary. A fence rules that out, and a
+    /// URL with `pause` accepts the risk.
+    pub(super) fn allows_for_old_primary(&self) -> bool {
+        let settings = &self.environment.settings;
+        !settings.is_fenced && !settings.init.is_some_and(Init::has_pause)
     }
 
     /// The median of the nodes' clocks, if it is known.
@@ -109,6 +121,7 @@ impl ClientContext {
                 *self.retirement.lock() = Retirement::default();
             }
             let settings = named.chain(before).filter_map(|named| named.settings.clone()).max();
+            self.environment.note_settings(settings.as_ref());
             *own = Some(Arc::new(Named { cluster: cluster.clone(), settings }));
         }
     }

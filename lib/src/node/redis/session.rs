@@ -8,6 +8,7 @@ pub(crate) mod discovery;
 pub(crate) mod hints;
 pub(crate) mod idle;
 mod late;
+mod long_leases;
 mod overlap;
 pub(crate) mod reconnect;
 mod refusals;

@@ -266,7 +266,7 @@ impl Server {
         let info = parameters::with_login(info, has_database, &parameters)?;
         let (address, access) = Access::of(&info)?;
         let files = TlsFiles::of(&parameters, access.encryption)?;
-        let init = parameters.get("init").map(|value| parameters::init(value)).transpose()?;
+        let init = parameters::init(&parameters)?;
         Ok(Self { info, address, access: Access { is_resp2, files, ..access }, parameters, init })
     }
 

@@ -74,6 +74,10 @@ impl RedlockBuilder {
             self.clock = Arc::new(RuntimeClock::current());
         }
         let opener = self.opener()?;
+        let init = opener.environment.settings.init;
+        if let Some(problem) = init.and_then(|init| init.timeout_problem(self.node_timeout)) {
+            return Err(ConfigError::BadUrl { index: 1, problem });
+        }
         let mut options = self.initialise.or(in_memory.then(InitOptions::new));
         let groups = if let Some(slot_groups) = self.slot_groups(&opener)? {
             let groups = Box::pin(slot_groups.open(options)).await?;
@@ -183,7 +187,7 @@ impl RedlockBuilder {
                 drift: drift.unwrap_or_default(),
                 patience: self
                     .patience
-                    .unwrap_or(DEFAULT_PATIENCE + init.map_or(Duration::ZERO, Init::pause)),
+                    .unwrap_or(DEFAULT_PATIENCE + init.map_or(Duration::ZERO, Init::patience)),
                 given_patience: self.patience,
                 max_lease: self.max_lease,
                 allow_eviction: self.allow_eviction,
@@ -199,6 +203,7 @@ impl RedlockBuilder {
                 self.network.is_none() && self.sources.iter().all(Source::survives),
             ),
             maintenance_due: Arc::default(),
+            short_wait: Arc::default(),
         };
         let has_own_nodes = self.sources.iter().any(|source| matches!(source, Source::Ready(_)));
         let format = if has_own_nodes { 2 } else { 3 };

@@ -59,6 +59,7 @@ impl RedlockBuilder {
     /// | `prefix=app:` | All keys begin with this text, also everlock's own. At most 64 printable ASCII characters. |
     /// | `init=30s` | A single server needs no `cluster init`. If it is empty, it gets this maximum lease, and grants locks after a pause. |
     /// | `init=test` | The same without any pause, so a restart can give a lock a second holder. |
+    /// | `init=30s&pause=5s` | The pause after a restart or a failover takes only 5 s. A holder that does not reach the server in that time can get a second holder. |
     /// | `failover=fenced` | See [`fenced_failover`](Self::fenced_failover). |
     /// | `protocol=resp2` | RESP3 is not tried. Without it, the client changes to RESP2 if a server refuses RESP3. |
     /// | `db=`, `username=`, `password=` | The same as the path and the login. |
@@ -239,6 +240,12 @@ impl RedlockBuilder {
         Some(self.only_target()?.init?.limits().1)
     }
 
+    /// Whether the URL has `pause`. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn has_pause(&self) -> bool {
+        self.only_target().and_then(|target| target.init).is_some_and(Init::has_pause)
+    }
+
     /// The warning if a URL has a parameter inside its prefix. This is not part of the stable interface.
     #[doc(hidden)]
     pub fn prefix_warning(&self) -> Option<String> {
@@ -258,7 +265,7 @@ impl RedlockBuilder {
             |source: &Source| matches!(source, Source::Target(Ok(it)) if it.init.is_some());
         let Some(index) = self.sources.iter().position(has_init) else { return Ok(None) };
         let Some(target) = self.only_target().filter(|target| !target.is_cluster()) else {
-            let problem = "the URL's init is only for a single server: remove it, and run `everlock \
+            let problem = "the URL's init is only for a single server: remove it and any pause, and run `everlock \
                            cluster init` once for several nodes or a Redis Cluster";
             return Err(ConfigError::BadUrl { index: index + 1, problem: problem.to_owned() });
         };

@@ -10,11 +10,13 @@ use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
 use crate::core::holding::extend::{Extend, Outcome};
 use crate::core::holding::step::Step;
+use crate::core::members::short_pause;
 use crate::core::op::NewLease;
 use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::token::FencingToken;
 use crate::error::{ConfigError, Error};
 use crate::observer::Event;
+use crate::redlock::gate::{Pass, Rank};
 use crate::redlock::grant::shared_validity::Validity;
 use crate::redlock::{Inner, LockRef, Redlock};
 
@@ -83,6 +85,15 @@ impl Redlock {
         self.extend_to(held.into(), NewLease::LongerBy(by)).await
     }
 
+    /// How often a lock with this remaining validity must be extended, if a single node has a shorter pause than that, as
+    /// with `?init=30s&pause=5s`. Otherwise `None`.
+    ///
+    /// Begin each extension at most this long after the last one began, also if that has failed. Otherwise the lock can
+    /// get a second holder when the node loses its data. Guards and leases do this by themselves.
+    pub fn renew_within(&self, validity: Duration) -> Option<Duration> {
+        short_pause::renew_within(self.inner.short_wait()?, validity)
+    }
+
     async fn extend_to(&self, held: LockRef, lease: NewLease) -> Result<Extension, Error> {
         let inner = &self.inner;
         let (field, time, shortest) = match lease {
@@ -140,7 +151,7 @@ impl Inner {
         held: &LockRef,
         lease: NewLease,
     ) -> Result<Extension, Error> {
-        let pass = if held.validity.is_none() { self.extensions.turn().await } else { None };
+        let pass = if held.validity.is_none() { self.turn_to_extend(held).await } else { None };
         let (started, floor) =
             (self.clock.now(), held.validity.as_ref().map_or(0, Validity::number));
         let operation = Operation::new(
@@ -149,9 +160,12 @@ impl Inner {
             Extend::new(held.follows, lease, floor, self.settings.drift),
         );
         let present = self.tokens.lock().number(started);
-        let (outcome, now) = operation.run(started, present, || ()).await;
+        let mut rounds = 0_u32;
+        let (outcome, now) = operation.run(started, present, || rounds += 1).await;
         if let Some(pass) = pass {
-            pass.end_after(now.saturating_since(started));
+            // A reclaim has two rounds. The gate would take the second for a queue, and let fewer holders through.
+            let rounds = if self.nodes.len() == 1 { rounds.max(1) } else { 1 };
+            pass.end_after(now.saturating_since(started) / rounds);
         }
         let report =
             |outcome| self.event(&Event::Extended { outcome, took: now.saturating_since(started) });
@@ -169,6 +183,12 @@ impl Inner {
                 Err(Error::Lost)
             }
         }
+    }
+
+    /// With a short pause, the holders that can reclaim their locks go first.
+    async fn turn_to_extend(&self, held: &LockRef) -> Option<Pass> {
+        let is_urgent = held.stated.is_some() && self.short_wait().is_some();
+        self.extensions.turn_as(if is_urgent { Rank::Urgent } else { Rank::Ordinary }).await
     }
 
     /// Extends the validity, unless the lock was lost, released or passed on meanwhile.

@@ -24,12 +24,14 @@ const FINISH_WITHIN: Duration = Duration::from_millis(200);
 /// The longest time by which a rebuild delays the exit.
 pub(super) const REBUILD_WITHIN: Duration = Duration::from_secs(3);
 
-/// Reports that this command has initialised a server.
+/// Reports that this command has initialised a server, or has settings that are not safe.
 pub(super) struct Notices;
 
 impl Observer for Notices {
     fn event(&self, event: &Event<'_>) {
-        if let Event::Initialised { node, notice, .. } = event {
+        if let Event::Initialised { node, notice, .. } | Event::UnsafeSetting { node, notice, .. } =
+            event
+        {
             print_stderr(&format!("warning: {node}: {notice}"));
         }
     }
@@ -60,7 +62,7 @@ pub(super) async fn acquire(
             let known = AcquireResponse {
                 step: Some(grant.step().to_string()),
                 receipt: receipt(redlock, || grant.receipt()),
-                ..AcquireResponse::granted(&grant, prefix)
+                ..AcquireResponse::granted(redlock, &grant, prefix)
             };
             Ok(Acquired {
                 answer: Granted { known, unknown: Map::new() },
@@ -90,11 +92,11 @@ pub(super) async fn extend(
     if let Some(receipt) = lock.owner.receipt.borrow().as_deref().and_then(Receipt::parse) {
         held = held.with_receipt(&receipt);
     }
-    Ok(redlock.extend(held, lease).await?.into())
+    Ok(extended(redlock, &redlock.extend(held, lease).await?))
 }
 
 pub(super) async fn extend_by(redlock: &Redlock, lock: &Lock, by: Duration) -> Result<Extended> {
-    Ok(redlock.extend_by(named(lock)?, by).await?.into())
+    Ok(extended(redlock, &redlock.extend_by(named(lock)?, by).await?))
 }
 
 /// Releases the lock, and then what a minority of the nodes has kept of it.
@@ -140,9 +142,11 @@ fn named(lock: &Lock) -> Result<LockRef, Error> {
     })
 }
 
-impl From<Extension> for Extended {
-    fn from(extension: Extension) -> Self {
-        Self { valid_until: extension.valid_until(), step: Some(extension.step().to_string()) }
+fn extended(redlock: &Redlock, extension: &Extension) -> Extended {
+    Extended {
+        valid_until: extension.valid_until(),
+        renew_within: redlock.renew_within(extension.remaining()),
+        step: Some(extension.step().to_string()),
     }
 }
 

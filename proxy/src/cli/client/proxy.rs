@@ -193,6 +193,7 @@ impl Proxy {
                 extended => extended?,
             };
             valid_until = extended.valid_until;
+            answer.known.renew_within = extended.renew_within.map(millis);
             answer.known.step = extended.step.or(answer.known.step);
         }
         Ok(Acquired { answer, lease, min_hold, valid_until })

@@ -52,8 +52,9 @@ impl Done {
     }
 
     pub(super) fn extended(&self) -> Result<Extended> {
-        let ExtendResponse { validity, step, .. } = self.read()?;
-        Ok(Extended { valid_until: self.valid_until(validity), step })
+        let ExtendResponse { validity, renew_within, step, .. } = self.read()?;
+        let renew_within = renew_within.map(Duration::from_millis);
+        Ok(Extended { valid_until: self.valid_until(validity), renew_within, step })
     }
 }
 

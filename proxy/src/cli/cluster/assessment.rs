@@ -8,7 +8,7 @@ use std::time::Duration;
 use everlock::majority;
 use serde::Serialize;
 
-pub(super) use self::one_node::{failover_note, old_primary_note};
+pub(super) use self::one_node::{failover_note, old_primary_note, short_pause_note};
 use super::{no_wait, shortened};
 use crate::config::shown;
 
@@ -33,6 +33,8 @@ pub(super) struct Server {
     pub(super) has_sentinels: bool,
     /// Its URL, unless they do, or that has `failover=fenced`.
     pub(super) unfenced_url: Option<String>,
+    /// Whether its URL has `pause`.
+    pub(super) has_pause: bool,
     /// Whether it has a replica, or was one.
     pub(super) replicates: bool,
     /// Whether Redis Cluster stops while a slot has no primary; `None` if that is not known.
@@ -91,6 +93,8 @@ pub(super) struct Assessment {
     ends: Vec<String>,
     /// What must be true so that no lock gets a second holder.
     needs: Vec<String>,
+    /// What the settings give up of the guarantee.
+    warnings: Vec<String>,
     change: Vec<String>,
 }
 
@@ -101,6 +105,7 @@ impl Assessment {
             ("pauses", &self.pauses),
             ("ends", &self.ends),
             ("needs", &self.needs),
+            ("warning", &self.warnings),
             ("change", &self.change),
         ];
         let lines = sections

@@ -11,7 +11,7 @@ use everlock::{ConfigError, FaultKind, NodeId};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::assessment::{counted, failover_note, old_primary_note};
+use super::assessment::{counted, failover_note, old_primary_note, short_pause_note};
 use super::{WaitArg, Waiting, no_wait, notes};
 use crate::cli::output::{Failure, JsonArg, Result, print_stderr, show_result};
 use crate::config::{NodeAccess, shown};
@@ -168,8 +168,14 @@ impl InitArgs {
 
 /// What a failover and an eviction do to a single server of format 4.
 async fn notes_on_server(cluster: &Cluster, access: &NodeAccess, wait: Duration) -> Vec<String> {
-    let unfenced_url = access.node.first().filter(|_| !access.builder().is_fenced());
-    let mut notes = vec![failover_note(unfenced_url.map(String::as_str))];
+    let has_pause = access.builder().has_pause();
+    let unfenced_url = access.node.first().filter(|_| !access.builder().is_fenced() && !has_pause);
+    let of_holders = if has_pause {
+        short_pause_note(wait)
+    } else {
+        failover_note(unfenced_url.map(String::as_str))
+    };
+    let mut notes = vec![of_holders];
     for (facts, _) in cluster.status().await.into_iter().flat_map(|node| node.answer) {
         notes.extend(unfenced_url.filter(|_| facts.replicas > 0).map(|_| old_primary_note(wait)));
         notes.extend(facts.evicts_any_key().map(|policy| {
@@ -190,9 +196,11 @@ fn other_wait(present: Duration, wanted: Duration) -> Failure {
 
 /// A single node has no peers that it could be rebuilt from.
 fn pause_of_one_node(overview: &Overview) -> String {
+    let flag =
+        if overview.recovery_wait < overview.max_lease { "recovery-wait" } else { "max-lease" };
     format!(
         "with one node, no new lock is granted for {} after a failover, an eviction of any key, or a restart \
-         unless the server syncs every write and has no replica; a lower --max-lease shortens this \
+         unless the server syncs every write and has no replica; a lower --{flag} shortens this \
          pause, also with `everlock cluster set`, and three nodes avoid it",
         shown(Duration::from_secs(overview.pause().as_secs()))
     )

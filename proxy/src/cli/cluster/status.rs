@@ -126,6 +126,7 @@ impl State {
                 .is_some_and(|(scheme, _)| scheme.ends_with("+sentinel")),
             unfenced_url: (!everlock::Redlock::builder().node_urls([url]).is_fenced())
                 .then(|| url.clone()),
+            has_pause: everlock::Redlock::builder().node_urls([url]).has_pause(),
             replicates: node
                 .answer
                 .as_ref()

@@ -24,6 +24,8 @@ const LONGEST_RENEWAL: Duration = Duration::from_secs(3);
 const RENEWALS: u32 = 5;
 /// After a failure, it is tried this often within that time.
 const RETRIES: u32 = 40;
+/// A lower `renewWithin` counts as this. No proxy sends one.
+const SHORTEST_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the release waits for a renewal in progress.
 const FINISH_RENEWAL_WITHIN: Duration = Duration::from_millis(500);
 
@@ -36,9 +38,11 @@ pub(super) struct HeldLock<'a> {
     /// `--max-hold`, and its end.
     max_hold: Option<(Duration, Moment)>,
     renewal: Renewal,
-    /// The time between renewals.
-    interval: Duration,
-    /// The time of the next one. It counts from the last request, since a slow response leaves less of the lease.
+    /// The time between renewals that the lease needs.
+    usual_interval: Duration,
+    /// `renewWithin` of the last success.
+    renew_within: Cell<Option<Duration>>,
+    /// The time of the next renewal. It counts from the last request, since a slow response leaves less of the lease.
     due: Cell<Moment>,
     /// The failure of the last renewal.
     failure: RefCell<Option<Failure>>,
@@ -56,25 +60,33 @@ impl<'a> HeldLock<'a> {
         let max_hold = max_hold.map(|time| (time, SystemClock.now() + time));
         // The first lease may cover a minimum hold. That must not delay the news of a revocation or a loss.
         let usable = acquired.lease.saturating_sub(kill_after);
-        let interval = usable / RENEWALS;
         let renewal = Renewal::new(acquired.valid_until)
             .not_after(max_hold.map(|(_, end)| end))
             .interval(Duration::ZERO)
             .retry_within(usable / RETRIES);
         let now = SystemClock.now();
         let used = acquired.lease.saturating_sub(acquired.valid_until.saturating_since(now));
-        Self {
+        let held = Self {
             client,
             lease: acquired.lease,
             min_hold: acquired.min_hold,
             max_hold,
             renewal,
-            interval,
-            due: Cell::new(now + interval.saturating_sub(used)),
+            usual_interval: usable / RENEWALS,
+            renew_within: Cell::new(acquired.answer.known.renew_within.map(Duration::from_millis)),
+            due: Cell::new(now),
             failure: RefCell::default(),
             is_renewing: Cell::new(false),
             has_started: Cell::new(false),
-        }
+        };
+        held.due.set(now + held.interval().saturating_sub(used));
+        held
+    }
+
+    /// The time from the start of one renewal to the start of the next.
+    fn interval(&self) -> Duration {
+        let within = self.renew_within.get().unwrap_or(Duration::MAX);
+        self.usual_interval.min(within.max(SHORTEST_INTERVAL))
     }
 
     pub(super) fn valid_until(&self) -> Moment {
@@ -106,7 +118,7 @@ impl<'a> HeldLock<'a> {
         self.until_due().await;
         self.is_renewing.set(true);
         let mut open = FuturesUnordered::from_iter([self.request()]);
-        let mut next = pin!(tokio::time::sleep(self.interval));
+        let mut next = pin!(tokio::time::sleep(self.interval()));
         let renewed = loop {
             tokio::select! {
                 biased;
@@ -116,7 +128,7 @@ impl<'a> HeldLock<'a> {
                 },
                 () = &mut next, if self.client.uses_proxy() => {
                     open.push(self.request());
-                    next.set(tokio::time::sleep(self.interval));
+                    next.set(tokio::time::sleep(self.interval()));
                 }
             }
         };
@@ -134,12 +146,14 @@ impl<'a> HeldLock<'a> {
 
     async fn request(&self) -> Renewed {
         let (sent, end) = (SystemClock.now(), self.valid_until());
+        self.renewal.again_by(self.renew_within.get().map(|_| sent + self.interval()));
         let within = LONGEST_RENEWAL.min(end.saturating_since(sent) / 2);
         let extended = self.client.renew(self.lease, self.min_hold, Some(end), within).await;
         let renewed = match &extended {
             Ok(extended) => {
                 let validity = extended.valid_until.saturating_since(sent);
-                self.due.set(sent + self.interval.min(validity / 2));
+                self.renew_within.set(extended.renew_within);
+                self.due.set(sent + self.interval().min(validity / 2));
                 Renewed::Until(extended.valid_until)
             }
             Err(failure) if failure.is_not_held() => Renewed::Gone,

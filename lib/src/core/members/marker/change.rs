@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::clock_behind::{allow_for_clock, shows_clock_behind};
 use super::evictions::EvictionRecord;
 use super::stored::{AT_ONCE, Claim, NO_POSITION, Phase, Recovery, ServerRun, StoredMarker};
 use super::{Cause, DataLoss, HEADROOM, MarkerCommand, NotVoting};
@@ -76,8 +77,11 @@ impl Change {
             Self::Command(command) => apply_command(command, stored, None, run, now),
             Self::Guard(loss, settings) => {
                 let evicted = stored.clone().filter(|it| it.has_only_evicted(run, now));
+                let is_behind = stored.as_ref().is_some_and(|it| shows_clock_behind(it, run, now));
                 apply_command(MarkerCommand::Guard(loss), stored, Some(settings), run, now);
-                if let (Some(before), Some(stored)) = (evicted.and_then(|it| it.recovery), stored) {
+                let Some(stored) = stored else { return };
+                allow_for_clock(stored, is_behind, now);
+                if let Some(before) = evicted.and_then(|it| it.recovery) {
                     wait_again(stored, &before, run, now);
                 }
             }

@@ -132,6 +132,7 @@ impl Session<'_> {
             let answered = Answered { barrier, ..Answered::without_requests(Ok(Vec::new())) };
             return self.writes.push_back(std::future::ready(answered).boxed());
         }
+        self.warn_of_long_lease(&requests);
         let needs_marker = requests.iter().any(|request| request.op.needs_marker());
         let sections = if needs_marker { self.sections(&requests) } else { Sections::NONE };
         let known = self.marker.marker.as_ref();

@@ -3,6 +3,7 @@
 //! Invariant: an error names a parameter only if that can't be the rest of a password.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use redis::ConnectionInfo;
 
@@ -12,18 +13,24 @@ use crate::core::members::marker::MIN_MAX_LEASE;
 use crate::core::members::settings::LONGEST_MAX_LEASE;
 
 pub(super) const PARAMETERS: &str = "the URL has a parameter or a fragment that is not known: it takes \
-     ?prefix=, init=, failover=, protocol=, db=, username= and password=; for Sentinel also \
+     ?prefix=, init=, pause=, failover=, protocol=, db=, username= and password=; for Sentinel also \
      sentinel_username=, sentinel_password= and sentinel_tls=; with TLS, which is rediss://, also \
      ssl_ca_certs=, ssl_certfile=, ssl_keyfile= and #insecure; a #, ? or & \
      of a password is percent-encoded, as %23, %3F or %26";
 pub(super) const INIT: &str = "the URL's init can't be used: it takes test, or the maximum lease from \
      100ms to 7d, such as 30s; join further parameters with &";
 pub(super) const INIT_TWICE: &str = "the URL has init with two values: remove one";
+const PAUSE: &str = "the URL's pause can't be used: it takes a time of at least 5s that is shorter than \
+     init, as in ?init=30s&pause=5s";
+const PAUSE_ALONE: &str = "the URL's pause needs init with the maximum lease, as in ?init=30s&pause=5s, \
+     and a single server";
+const PAUSE_TWICE: &str = "the URL has pause with two values: remove one, as in ?init=30s&pause=5s";
 
 pub(super) const CONFLICT: &str = "the URL has two databases, users or passwords: remove one";
 const DATABASE: &str = "the URL's db is no number: write it as in redis://host/2";
 
-const COMMON: [&str; 7] = ["protocol", "prefix", "failover", "init", "db", "username", "password"];
+const COMMON: [&str; 8] =
+    ["protocol", "prefix", "failover", "init", "pause", "db", "username", "password"];
 pub(super) const OF_SENTINEL: [&str; 3] =
     ["sentinel_username", "sentinel_password", "sentinel_tls"];
 /// The parameters of other clients that choose neither the server nor the database, the login or the encryption. They
@@ -49,6 +56,7 @@ pub(super) fn read(
             if earlier.is_some_and(|earlier| earlier != value) {
                 match name {
                     "init" => return Err(INIT_TWICE.to_owned()),
+                    "pause" => return Err(PAUSE_TWICE.to_owned()),
                     // In the URL of a socket, the last one counts.
                     "db" if !extra.contains(&name) => return Err(CONFLICT.to_owned()),
                     _ => {}
@@ -102,16 +110,23 @@ pub(super) fn inside(prefix: &str) -> Option<PrefixMistake> {
     names.find(|name| prefix.contains(&format!("?{name}="))).map(PrefixMistake)
 }
 
-/// Reads the value of `init`.
-pub(super) fn init(value: &str) -> Result<Init, &'static str> {
-    if value == "test" {
-        return Ok(Init::Test);
-    }
-    let time = humantime::parse_duration(value).map_err(|_| INIT)?;
-    // The marker has milliseconds.
+/// Reads `init` and `pause`.
+pub(super) fn init(all: &HashMap<String, String>) -> Result<Option<Init>, &'static str> {
+    let init = match all.get("init").map(String::as_str) {
+        None => None,
+        Some("test") => Some(Init::Test),
+        Some(value) => Some(Init::MaxLease(time(value).ok_or(INIT)?)),
+    };
+    let Some(pause) = all.get("pause") else { return Ok(init) };
+    let Some(Init::MaxLease(max_lease)) = init else { return Err(PAUSE_ALONE) };
+    time(pause).and_then(|pause| Init::with_pause(max_lease, pause)).map(Some).ok_or(PAUSE)
+}
+
+/// A time that the marker can store: whole milliseconds, within the bounds of a maximum lease.
+fn time(value: &str) -> Option<Duration> {
+    let time = humantime::parse_duration(value).ok()?;
     let is_whole = time.subsec_nanos().is_multiple_of(1_000_000);
-    let fits = is_whole && (MIN_MAX_LEASE..=LONGEST_MAX_LEASE).contains(&time);
-    fits.then_some(Init::MaxLease(time)).ok_or(INIT)
+    (is_whole && (MIN_MAX_LEASE..=LONGEST_MAX_LEASE).contains(&time)).then_some(time)
 }
 
 /// Decodes percent-encoded text. A `+` stays, since passwords often have one.

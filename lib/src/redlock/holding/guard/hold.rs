@@ -188,7 +188,8 @@ impl Hold {
 
     fn begin_term(self: &Arc<Self>, grant: Grant, now: Moment) -> Held {
         let held = Held { grant: grant.clone(), signal: Arc::clone(&self.signal) };
-        let (renewals, first) = Renewals::begin(&grant, &self.options, self.since, now);
+        let (renewals, first) =
+            Renewals::begin(&self.redlock, &grant, &self.options, self.since, now);
         let term = Arc::new(Term {
             grant,
             since: now,

@@ -28,6 +28,7 @@ pub(super) struct Renewals {
 impl Renewals {
     /// For an acquisition that began at `since`. Returns the time of the first turn, too.
     pub(super) fn begin(
+        redlock: &Redlock,
         grant: &Grant,
         options: &AcquireOptions,
         since: Moment,
@@ -39,6 +40,12 @@ impl Renewals {
         if covers_minimum {
             renewal = renewal.interval(lease.mul_f64(1.0 - RENEW_AT));
         }
+        let left = grant.valid_until().saturating_since(now);
+        if let Some(within) = redlock.renew_within(left) {
+            // The grant may be old: sections of `with_lock` pass it on, and each may end before its first renewal.
+            let age = lease.saturating_sub(redlock.drift_of(lease) + left);
+            renewal.again_by(Some(now + within.saturating_sub(age)));
+        }
         let renewals = Self { renewal, lease, limit: not_after.filter(|_| covers_minimum) };
         let first = renewals.follow(grant, now);
         (renewals, first)
@@ -48,7 +55,11 @@ impl Renewals {
     pub(super) async fn take_turn(&self, redlock: &Redlock, grant: &Grant) -> Result<Moment, Loss> {
         let (clock, is_revoked) = (&*redlock.inner.clock, AtomicBool::new(false));
         let renew = async {
-            match redlock.renew(grant, self.lease, &is_revoked).await {
+            let started = clock.now();
+            let renewed = redlock.renew(grant, self.lease, &is_revoked).await;
+            let within = redlock.renew_within(grant.valid_until().saturating_since(started));
+            self.renewal.again_by(within.map(|within| started + within));
+            match renewed {
                 Renewed::Until(until) => Renewed::Until(self.limited(until, clock.now())),
                 failed => failed,
             }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Assessment, Deployment, Server};
+use super::{Assessment, Deployment, SHORT_DISCOVERY, Server};
 use crate::config::{shown, url_with};
 
 /// DNS caches and load balancers may lead clients to an old primary for this long.
@@ -27,7 +27,18 @@ pub(in crate::cli::cluster) fn old_primary_note(recovery_wait: Duration) -> Stri
     let (half, whole) = (shown(recovery_wait / 2), shown(recovery_wait));
     format!(
         "after a failover, clients must leave the old primary within {half}, and within {whole} minus their \
-         lease, or a lock can get a second holder"
+         lease, or a lock can get a second holder; the minimum hold of a permit, a reader or an exclusive \
+         writer counts as its lease"
+    )
+}
+
+/// What a single node of format 4 gives up if its recovery wait is shorter than its maximum lease.
+pub(in crate::cli::cluster) fn short_pause_note(recovery_wait: Duration) -> String {
+    format!(
+        "each holder with a lease above {} must renew its lock within the pause of {}: if the holder is cut \
+         off, never renews, or has a client of release 0.6.0 or earlier, the lock can get a second holder",
+        shown(recovery_wait),
+        shown(recovery_wait + SHORT_DISCOVERY)
     )
 }
 
@@ -52,6 +63,7 @@ impl Deployment {
         if !self.recovery_wait.is_zero() {
             self.pauses(server, said);
             self.holders(server, said);
+            self.long_leases(server, said);
             self.old_primary(server, said);
             let more =
                 "for locks without a pause, use three nodes or a Redis Cluster of three primaries";
@@ -83,9 +95,11 @@ impl Deployment {
             said.change.extend((!self.has_old_format).then(|| upgrade.to_owned()));
             return;
         }
-        let mut survives =
-            |event: &str| said.survives.push(format!("{event}, with the locks that are renewed"));
-        let Some(url) = &server.unfenced_url else {
+        let when = if self.has_short_wait() { " within the pause" } else { "" };
+        let mut survives = |event: &str| {
+            said.survives.push(format!("{event}, with the locks that are renewed{when}"));
+        };
+        let Some(url) = server.unfenced_url.as_ref().filter(|_| !server.has_pause) else {
             survives("a short outage that loses data");
             return survives("a short failover");
         };
@@ -102,6 +116,34 @@ impl Deployment {
         said.change.push(failover_note(Some(url)));
     }
 
+    /// Whether leases can outlast the recovery wait. An empty server has no maximum lease yet.
+    fn has_short_wait(&self) -> bool {
+        self.is_initialised && self.recovery_wait < self.max_lease
+            || self.servers.iter().any(|server| server.has_pause)
+    }
+
+    fn long_leases(&self, server: &Server, said: &mut Assessment) {
+        if !self.has_short_wait() {
+            return;
+        }
+        let unprotected = |event: &str| {
+            format!(
+                "a lock with a lease above {} can get a second holder {event}",
+                shown(self.recovery_wait)
+            )
+        };
+        if !self.has_reclaims {
+            return said.warnings.push(unprotected("after a loss of data"));
+        }
+        said.warnings.push(short_pause_note(self.recovery_wait));
+        if server.unfenced_url.is_some() && !server.has_pause {
+            said.warnings.push(unprotected(
+                "in each event under `ends`, also if it is renewed: raise the recovery wait to the maximum \
+                 lease, or give the URL a pause, as in ?init=30s&pause=5s",
+            ));
+        }
+    }
+
     fn old_primary(&self, server: &Server, said: &mut Assessment) {
         if server.has_sentinels || self.has_old_format {
             return;
@@ -109,9 +151,15 @@ impl Deployment {
         if server.unfenced_url.is_none() {
             let fence = "no client may write to an old primary once its successor takes writes, as the URL states";
             said.needs.push(fence.to_owned());
+        } else if server.has_pause {
+            said.needs.push(format!(
+                "after a failover, all clients must leave the old primary and reach the new one within the \
+                 pause of {}: add the time that DNS and load balancers need to pause",
+                shown(self.pause())
+            ));
         } else if server.replicates {
             said.needs.push(old_primary_note(self.recovery_wait));
-            let longer = "a DNS cache can keep the old primary for longer: run `everlock cluster set --max-lease \
+            let longer = "if a DNS cache may keep the old primary for longer, run `everlock cluster set --max-lease \
                           5m --recovery-wait 5m`, and write init=300s into URLs that have init";
             said.change.extend((self.recovery_wait / 2 < STALE_ADDRESS).then(|| longer.to_owned()));
         }

@@ -1,0 +1,47 @@
+//! A pause that is shorter than the leases, on a single node of format 4. `?pause=` and `--recovery-wait` choose it.
+//!
+//! A full pause outlasts each lock that the node has forgotten. A short pause only gives holders the time to store their
+//! locks again. With `pause=5s`, a lease of 30 s, and a flush that a client notices at 0 s:
+//!
+//! ```text
+//! 0 s            2 s                    5 s
+//! ├─ discovery ──┼─── reclaims count ───┼─▶ new locks
+//! ```
+//!
+//! A holder that renews after a third of its lease would come up to 10 s later, when a rival already has the lock. So
+//! holders renew three times in each pause, here every 1.7 s. A holder that is cut off for the whole pause still gets a
+//! second holder: `docs/guarantees.md` lists what this choice gives up.
+
+use std::time::Duration;
+
+use super::settings::{ClusterSettings, SHORT_DISCOVERY};
+
+/// The lowest value of `pause=`.
+pub(crate) const SHORTEST_PAUSE: Duration = Duration::from_secs(5);
+const RENEWALS_IN_A_PAUSE: u32 = 3;
+/// A connection to a server that has gone silent ends after this many node timeouts.
+const TIMEOUTS_TO_RECONNECT: u32 = 4;
+/// After that, a holder needs this time to connect again and to reclaim its lock.
+const TIME_TO_RECLAIM: Duration = Duration::from_secs(3);
+
+/// The recovery wait, if the node has reclaims, and its wait is above zero and below the maximum lease.
+pub(crate) fn short_wait(settings: &ClusterSettings) -> Option<Duration> {
+    let wait = settings.recovery_wait;
+    (settings.format() == 4 && !wait.is_zero() && wait < settings.max_lease).then_some(wait)
+}
+
+/// The longest time from the start of one renewal to the start of the next, on a node with this [`short_wait`]. `None` if
+/// the wait outlasts the lock's validity.
+pub(crate) fn renew_within(wait: Duration, validity: Duration) -> Option<Duration> {
+    (wait < validity).then(|| (wait + SHORT_DISCOVERY) / RENEWALS_IN_A_PAUSE)
+}
+
+/// The shortest pause in which a holder with this node timeout finds a new server.
+pub(crate) fn pause_for(node_timeout: Duration) -> Duration {
+    node_timeout * TIMEOUTS_TO_RECONNECT + TIME_TO_RECLAIM
+}
+
+/// The longest node timeout for this pause.
+pub(crate) fn node_timeout_for(pause: Duration) -> Duration {
+    pause.saturating_sub(TIME_TO_RECLAIM) / TIMEOUTS_TO_RECONNECT
+}
