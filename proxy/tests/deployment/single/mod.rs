@@ -5,6 +5,7 @@
 
 mod host;
 mod plan;
+mod short_pause;
 mod socket;
 #[path = "../../../../lib/tests/simulation/support/wire_data.rs"]
 mod wire_data;

@@ -71,13 +71,15 @@ impl Recipe {
                     .map_or_else(|| "cluster init".to_owned(), |it| it.replace("everlock ", "")),
             }
         };
-        table("## Settings").into_iter().map(of_row).collect()
+        // `shortening.rs` has the recipe for Sentinel.
+        let rows = table("## Settings").into_iter().filter(|row| !row[1].contains("+sentinel"));
+        rows.map(of_row).collect()
     }
 
     /// Whether the page says that holders continue. `None` if it promises nothing.
     fn keeps_holders(&self, row: &str) -> Option<bool> {
-        let column =
-            if self.nodes > 1 { 3 } else { 1 + usize::from(self.query.contains("fenced")) };
+        let outlives_failover = self.query.contains("fenced") || self.query.contains("pause");
+        let column = if self.nodes > 1 { 3 } else { 1 + usize::from(outlives_failover) };
         let row =
             table("## What holders outlive").into_iter().find(|it| it[0].starts_with(row)).unwrap();
         (!self.query.contains("init=test")).then(|| row[column] == "continue")
@@ -191,7 +193,7 @@ async fn check(recipe: &Recipe, (event, has_replica, row): (Event, bool, &str)) 
 #[test]
 fn each_recipe_keeps_its_promises_through_ordinary_events() {
     let recipes = Recipe::all();
-    assert_eq!(recipes.len(), 5, "{recipes:?}");
+    assert_eq!(recipes.len(), 6, "{recipes:?}");
     std::thread::scope(|scope| {
         for (recipe, event) in recipes.iter().flat_map(|recipe| EVENTS.map(|it| (recipe, it))) {
             let thread = std::thread::Builder::new().name(format!("{recipe:?} {event:?}"));

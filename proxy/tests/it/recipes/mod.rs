@@ -4,6 +4,8 @@ mod cache;
 mod events;
 mod first_steps;
 mod jobs;
+mod short_pause;
+mod shortening;
 
 use everlock_testkit::{ProcessUnderTest, RedisServer, eventually};
 
@@ -14,8 +16,13 @@ const JOB: &str = "--if-held skip --min-hold 1h --patience 2m";
 
 /// Starts `everlock lock` with a shell script.
 fn lock(key_and_flags: &str, script: &str) -> ProcessUnderTest {
+    lock_with(BINARY, key_and_flags, script)
+}
+
+/// The same with this program.
+fn lock_with(program: &str, key_and_flags: &str, script: &str) -> ProcessUnderTest {
     let line = format!("lock {key_and_flags} -- sh -c");
-    ProcessUnderTest::spawn(BINARY, &[words(&line), vec![script]].concat(), &[])
+    ProcessUnderTest::spawn(program, &[words(&line), vec![script]].concat(), &[])
 }
 
 /// A command that runs until it is ended.
@@ -27,7 +34,12 @@ struct Holder {
 
 impl Holder {
     async fn start(key_and_flags: &str) -> Self {
-        let mut process = lock(key_and_flags, "echo running $$ $EVERLOCK_TOKEN; exec sleep 3600");
+        Self::start_with(BINARY, key_and_flags).await
+    }
+
+    async fn start_with(program: &str, key_and_flags: &str) -> Self {
+        let mut process =
+            lock_with(program, key_and_flags, "echo running $$ $EVERLOCK_TOKEN; exec sleep 3600");
         let line = process.wait_for_line(|line| line.starts_with("running"), SOON).await;
         Self { process, pid: words(&line)[1].to_owned(), token: words(&line)[2].parse().unwrap() }
     }

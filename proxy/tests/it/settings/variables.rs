@@ -12,13 +12,14 @@ use crate::support::{Proxy, run};
 const SOURCES: [&str; 6] =
     ["proxy/src", "sdk/typescript/src", "scripts", "deploy", "Dockerfile", "docker-compose.yml"];
 /// Variables that only scripts and tests for development use.
-const OF_DEVELOPMENT: [&str; 12] = [
+const OF_DEVELOPMENT: [&str; 13] = [
     "EVERLOCK_CLUSTER_PORT",
     "EVERLOCK_IMAGE_PORT",
     "EVERLOCK_IMAGE_TARGET",
     "EVERLOCK_LEASE_SEEDS",
     "EVERLOCK_MUTATIONS",
     "EVERLOCK_OPERATIONS",
+    "EVERLOCK_PAUSE_SEEDS",
     "EVERLOCK_RECLAIM_SEEDS",
     "EVERLOCK_REVISION",
     "EVERLOCK_SCRIPT_SEEDS",
