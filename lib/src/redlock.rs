@@ -186,7 +186,7 @@ impl Redlock {
     }
 
     /// Problems of the configuration that don't prevent a quorum: nodes that can't be used, an even number
-    /// of nodes, a recovery wait of zero, a parameter inside a URL's prefix,
+    /// of nodes, a recovery wait of zero, a URL with too few Sentinels, a parameter inside a URL's prefix,
     /// and the use of a name that has the [prefix](RedlockBuilder::global_prefix) already. The
     /// last one is also written to standard error, once.
     pub fn warnings(&self) -> Vec<String> {
@@ -200,9 +200,12 @@ impl Redlock {
         let unfit = self.groups.iter().flat_map(|group| Admissions::last(&group.nodes).unusable());
         let unfit = unfit.map(|(node, problem)| format!("node {node} is not used: {problem}"));
         let (own, of_nodes) = (&self.inner.settings, self.inner.maintenance.settings());
+        let wait =
+            of_nodes.as_ref().map(|it| it.recovery_wait).or(self.inner.maintenance.max_lease());
+        let sentinels = wait.and_then(|wait| self.inner.nodes[0].data()?.sentinel_warning(wait));
         let no_wait = of_nodes.and_then(|settings| unprotected(&settings, own.init));
         let prefix = own.prefix_mistake.map(PrefixMistake::warning);
-        let others = [no_wait, prefix, self.inner.namespace.warning()];
+        let others = [no_wait, sentinels, prefix, self.inner.namespace.warning()];
         even.into_iter().chain(unfit).chain(others.into_iter().flatten()).collect()
     }
 

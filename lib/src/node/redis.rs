@@ -26,6 +26,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Mutex, mpsc, watch};
 
@@ -37,6 +38,7 @@ pub(crate) use self::connect::link::{Connect, from_function};
 #[doc(hidden)]
 pub use self::data::DataNode;
 pub(crate) use self::locate::endpoint::{Endpoint, Located};
+pub(crate) use self::locate::sentinel::Asker;
 pub(crate) use self::locate::slots::Slots;
 use self::session::hints::Hints;
 use self::session::reconnect::{self, along_with};
@@ -81,7 +83,7 @@ pub struct RedisNode {
 impl RedisNode {
     /// `index` is the node's place among the client's nodes.
     pub(crate) fn new(endpoint: Endpoint, index: usize, context: &Arc<ClientContext>) -> Self {
-        let Endpoint { id, prefix, connect, route, look_up, can_subscribe, moves, watcher } =
+        let Endpoint { id, prefix, connect, route, look_up, can_subscribe, moves, sentinels } =
             endpoint;
         let keys = Keys::new(&prefix);
         let subscribers = can_subscribe.then(Subscribers::default);
@@ -89,9 +91,10 @@ impl RedisNode {
         let (checks, checks_asked) = watch::channel(0);
         let (status_sender, status) = watch::channel(Status::default());
         let (change_sender, changed) = mpsc::unbounded_channel();
-        let fails_over = watcher.is_some() || route.is_some();
+        let fails_over = sentinels.is_some() || route.is_some();
         let node_timeout = context.environment.settings.node_timeout;
         let data = DataNode::new(Arc::clone(&connect), keys.clone(), fails_over, node_timeout);
+        let data = data.under(sentinels.clone());
         let connector = Connector::new(connect, node_timeout).through(route);
         let connector = connector.looking_up_with(look_up);
         let (look_up, hints) = (connector.look_up(), Arc::default());
@@ -100,9 +103,9 @@ impl RedisNode {
             index,
             connector,
             keys,
-            moves,
+            moves: moves.clone(),
             data: data.clone(),
-            longest_pause: watcher
+            longest_pause: sentinels
                 .as_ref()
                 .map_or(reconnect::LONGEST_PAUSE, |_| reconnect::LONGEST_WATCHED_PAUSE),
             hints: Arc::clone(&hints),
@@ -117,7 +120,9 @@ impl RedisNode {
         // The background task may be started again on another runtime. Waiting commands must survive that.
         let task = Arc::new(Mutex::new(task));
         context.environment.background.spawn(move || {
-            let (task, watching) = (Arc::clone(&task), watcher.as_ref().map(|start| start()));
+            let (task, moves) = (Arc::clone(&task), moves.clone());
+            let watching =
+                sentinels.clone().map(|it| async move { it.watch(&moves).await }.boxed());
             async move { Box::pin(along_with(task.lock().await.run(), watching)).await }
         });
         let subscriptions = subscribers.map(|subscribers| (subscribers, change_sender));

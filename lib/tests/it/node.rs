@@ -13,6 +13,7 @@ pub(crate) mod prefix;
 pub(crate) mod redis_cluster;
 pub(crate) mod rotation;
 pub(crate) mod sentinel;
+mod sentinel_majority;
 pub(crate) mod shared_calls;
 mod tls;
 pub(crate) mod wrong_servers;

@@ -10,6 +10,7 @@ use redis::aio::MultiplexedConnection;
 
 use super::codec::keys::Keys;
 use super::connect::link::Connect;
+use super::locate::sentinel::Sentinels;
 use crate::core::members::marker::Marker;
 
 /// A node, for data of its user. This is not part of the stable interface.
@@ -20,6 +21,7 @@ pub struct DataNode {
     keys: Keys,
     fails_over: bool,
     node_timeout: Duration,
+    sentinels: Option<Arc<Sentinels>>,
     sessions: Arc<AtomicU64>,
     epoch: Arc<AtomicU64>,
 }
@@ -36,9 +38,19 @@ impl DataNode {
             keys,
             fails_over,
             node_timeout,
+            sentinels: None,
             sessions: Arc::default(),
             epoch: Arc::default(),
         }
+    }
+
+    pub(super) fn under(self, sentinels: Option<Arc<Sentinels>>) -> Self {
+        Self { sentinels, ..self }
+    }
+
+    /// The problem if it is the only node, and its URL lists too few Sentinels.
+    pub fn sentinel_warning(&self, recovery_wait: Duration) -> Option<String> {
+        self.sentinels.as_ref()?.warning(recovery_wait)
     }
 
     /// Whether Sentinel or a Redis Cluster may put a replica in the place of its server.

@@ -13,7 +13,7 @@ use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::NodeId;
 use crate::error::ConfigError;
 use crate::node::Node;
-use crate::node::redis::{Endpoint, Located, Target, from_function};
+use crate::node::redis::{Asker, Endpoint, Located, Target, from_function};
 
 /// Where one node comes from.
 pub(super) enum Source {
@@ -283,7 +283,10 @@ impl RedlockBuilder {
         target: &Result<Target, String>,
         index: usize,
     ) -> Result<Located, ConfigError> {
-        let locate = |target: Target| target.locate(&self.node_tls, self.credentials.as_ref());
+        let asker =
+            Asker { has_one_node: self.sources.len() == 1, node_timeout: self.node_timeout };
+        let locate =
+            |target: Target| target.locate(&self.node_tls, self.credentials.as_ref(), asker);
         let mut located = target.clone().and_then(locate);
         if let (Ok(Located::Node(endpoint)), Some(connect)) = (&mut located, &self.network) {
             (endpoint.connect, endpoint.can_subscribe) = (Arc::clone(connect), false);

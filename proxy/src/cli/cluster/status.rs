@@ -72,6 +72,9 @@ impl State {
             for (row, node) in rows.iter_mut().zip(&overview.nodes) {
                 row.complete(overview, node);
             }
+            for (row, node) in rows.iter_mut().zip(cluster.data_nodes().await.unwrap_or_default()) {
+                row.warnings.extend(node.sentinel_warning(overview.recovery_wait));
+            }
         }
         // Either request may have failed alone. Then the status has one entry with the reason.
         let placement = placement.ok().flatten().filter(|placement| {

@@ -1,6 +1,6 @@
 //! The way from a first try to production, with the URLs that people have.
 
-use everlock_testkit::{RedisServer, TlsFiles};
+use everlock_testkit::{RedisServer, Sentinels, TlsFiles};
 
 use super::{assert_says, fails, initialised, replica_of, succeeds};
 
@@ -36,6 +36,28 @@ async fn a_server_without_a_recovery_wait_is_reported_until_the_advice_is_follow
         &succeeds(&format!("cluster upgrade --dry-run --json {node}")).await,
         r#""maxLease":30000,"#,
     );
+}
+
+#[tokio::test]
+async fn a_url_with_too_few_sentinels_is_reported_until_the_advice_is_followed() {
+    let node = Sentinels::builder().sentinels(3).replicas(0);
+    let node = node.down_after(std::time::Duration::from_mins(1)).start();
+    let (all, one) = (node.url(), format!("redis+sentinel://{}/locks", node.sentinels()[0].addr()));
+    initialised(&all, "30s").await;
+    let lines = |url: &str| {
+        [format!("cluster status --node {url}"), format!("lock k --node {url} -- true")]
+    };
+    for line in lines(&one) {
+        assert_says(&succeeds(&line).await, "the URL lists 1 of 3 Sentinels");
+    }
+    let assert_no_warning = async |url: &str| {
+        for line in lines(url) {
+            assert!(!succeeds(&line).await.contains("the URL lists"), "{line}");
+        }
+    };
+    assert_no_warning(&all).await;
+    succeeds(&format!("cluster set --max-lease 5m --recovery-wait 5m --node {one}")).await;
+    assert_no_warning(&one).await;
 }
 
 #[tokio::test]

@@ -2,6 +2,8 @@
 //!
 //! All methods block until their change has taken effect.
 
+mod partition;
+
 use std::time::Duration;
 
 use super::builder::{Mode, RedisBuilder};
@@ -18,6 +20,7 @@ pub struct SentinelsBuilder {
     replicas: usize,
     sentinels: usize,
     down_after: Duration,
+    is_separable: bool,
     server: RedisBuilder,
     sentinel: RedisBuilder,
 }
@@ -68,22 +71,24 @@ impl SentinelsBuilder {
         let servers: Vec<_> = (0..=self.replicas).map(|_| server.clone().start()).collect();
         // Sentinel learns of replicas from the primary: at its start, and then only every ten seconds.
         replicate(&servers, 0);
-        let sentinels = (0..self.sentinels).map(|_| self.start_sentinel(&servers[0])).collect();
+        let sentinels =
+            (0..self.sentinels).map(|index| self.start_sentinel(index, &servers[0])).collect();
         let deployment = Sentinels { servers, sentinels, options: self };
         wait_for("discovery by Sentinel", || deployment.check_discovery());
         deployment
     }
 
-    fn start_sentinel(&self, primary: &RedisServer) -> RedisServer {
+    fn start_sentinel(&self, index: usize, primary: &RedisServer) -> RedisServer {
         let name = Sentinels::NAME;
+        let user = if self.is_separable { partition::user(index) } else { ADMIN_USER.to_owned() };
         let quorum = self.sentinels / 2 + 1;
         let directives = [
             format!("monitor {name} 127.0.0.1 {} {quorum}", primary.port()),
             format!("down-after-milliseconds {name} {}", self.down_after.as_millis()),
             format!("failover-timeout {name} 5000"),
-            format!("auth-user {name} {ADMIN_USER}"),
+            format!("auth-user {name} {user}"),
             format!("auth-pass {name} -"),
-            format!("sentinel-user {ADMIN_USER}"),
+            format!("sentinel-user {user}"),
             "sentinel-pass -".to_owned(),
         ];
         let builder = self.sentinel.clone().mode(Mode::Sentinel);
@@ -127,6 +132,7 @@ impl Sentinels {
             replicas: 1,
             sentinels: 1,
             down_after: Duration::from_secs(1),
+            is_separable: false,
             server: RedisServer::builder(),
             sentinel: RedisServer::builder(),
         }

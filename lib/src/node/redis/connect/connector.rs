@@ -47,7 +47,7 @@ impl Connector {
         Self {
             look_up: Arc::clone(&connect),
             connect,
-            connect_timeout: SHORTEST_CONNECT_TIMEOUT.max(node_timeout * 4),
+            connect_timeout: connect_timeout(node_timeout),
             response_timeout: SHORTEST_RESPONSE_TIMEOUT.max(node_timeout * 4),
             route: None,
             earlier: None,
@@ -132,6 +132,11 @@ impl LookUp {
         let opened = Connection::open(Arc::clone(&self.connect), self.timeout);
         tokio::time::timeout(self.timeout, opened).await.unwrap_or_else(|_| Err(too_slow()))
     }
+}
+
+/// The time for a connection, including the look-up of its address.
+pub(crate) fn connect_timeout(node_timeout: Duration) -> Duration {
+    SHORTEST_CONNECT_TIMEOUT.max(node_timeout * 4)
 }
 
 fn too_slow() -> Fault {

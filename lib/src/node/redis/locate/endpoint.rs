@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::future::FutureExt;
 
 use super::moves::Moves;
-use super::sentinel::Sentinels;
+use super::sentinel::{Asker, Sentinels};
 use crate::config::{NodeTls, Provider};
 use crate::core::names::NodeId;
 use crate::node::redis::connect::connector::Route;
@@ -13,9 +13,6 @@ use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::link::Connect;
 use crate::node::redis::connect::login::Login;
 use crate::node::redis::url::{Access, Address, Servers, Target};
-
-/// Starts a task that signals moves. It runs along with the node's task.
-pub(crate) type Watcher = Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 #[derive(Clone)]
 pub(crate) struct Endpoint {
@@ -29,7 +26,8 @@ pub(crate) struct Endpoint {
     pub(crate) look_up: Option<Connect>,
     pub(crate) can_subscribe: bool,
     pub(crate) moves: Moves,
-    pub(crate) watcher: Option<Watcher>,
+    /// The node's task listens for their failovers.
+    pub(crate) sentinels: Option<Arc<Sentinels>>,
 }
 
 impl Endpoint {
@@ -43,7 +41,7 @@ impl Endpoint {
             look_up: None,
             can_subscribe: true,
             moves,
-            watcher: None,
+            sentinels: None,
         }
     }
 
@@ -69,6 +67,7 @@ impl Target {
         self,
         tls: &NodeTls,
         provider: Option<&Provider>,
+        asker: Asker,
     ) -> Result<Located, String> {
         let id = self.id();
         let Self { servers, access, prefix, .. } = self;
@@ -83,7 +82,7 @@ impl Target {
                 Endpoint::new(id, Arc::new(connect))
             }
             Servers::Sentinel { sentinels, name } => {
-                through(Sentinels::new(sentinels, name, tls)?, id, dialer)
+                through(Sentinels::new(sentinels, name, tls, asker)?, id, dialer)
             }
             Servers::Cluster(seeds) => {
                 return Ok(Located::Cluster { seeds, dialer: dialer.for_cluster(), prefix });
@@ -118,11 +117,5 @@ fn through(sentinels: Sentinels, id: NodeId, dialer: Dialer) -> Endpoint {
         let (dialer, sentinels) = (dialer.clone(), Arc::clone(&asked));
         async move { dialer.open(&sentinels.primary().await?).await }.boxed()
     };
-    let endpoint = Endpoint::new(id, Arc::new(connect));
-    let moves = endpoint.moves.clone();
-    let watcher = move || {
-        let (sentinels, moves) = (Arc::clone(&sentinels), moves.clone());
-        async move { sentinels.watch(&moves).await }.boxed()
-    };
-    Endpoint { watcher: Some(Arc::new(watcher)), ..endpoint }
+    Endpoint { sentinels: Some(sentinels), ..Endpoint::new(id, Arc::new(connect)) }
 }

@@ -3,19 +3,23 @@
 //! The redis crate's client for Sentinel asks one after the other, and believes the first. Then a hung Sentinel delays each
 //! connection, and one that is cut off together with the old primary confirms that primary for ever.
 
+mod coverage;
 mod view;
 
 use std::time::Duration;
 
 use futures_util::future::{Fuse, FusedFuture, FutureExt, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
+use self::coverage::Coverage;
 use self::view::{View, Views};
 use super::moves::Moves;
 use crate::config::{Credentials, NodeTls};
-use crate::core::vote::{Fault, FaultKind};
+use crate::core::vote::{Fault, FaultKind, majority};
 use crate::node::redis::codec::errors;
+use crate::node::redis::connect::connector::connect_timeout;
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::feed::Heard;
 use crate::node::redis::connect::login::Login;
@@ -33,10 +37,20 @@ const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(8);
 
+/// The client that asks the Sentinels.
+#[derive(Clone, Copy)]
+pub(crate) struct Asker {
+    pub(crate) has_one_node: bool,
+    pub(crate) node_timeout: Duration,
+}
+
 pub(crate) struct Sentinels {
     all: Vec<Sentinel>,
     /// Their name for the primary.
     name: String,
+    asker: Asker,
+    /// That of the last look-up that has succeeded.
+    coverage: Mutex<Option<Coverage>>,
 }
 
 struct Sentinel {
@@ -50,13 +64,15 @@ impl Sentinels {
         sentinels: Vec<(Address, Access)>,
         name: String,
         tls: &NodeTls,
+        asker: Asker,
     ) -> Result<Self, String> {
         let sentinel = |(address, access): (Address, Access)| {
             let credentials = access.credentials();
             let dialer = Dialer::new(&access, tls, &[], Login::Fixed(credentials.clone()))?;
             Ok(Sentinel { address, dialer, credentials })
         };
-        Ok(Self { all: sentinels.into_iter().map(sentinel).collect::<Result<_, String>>()?, name })
+        let all = sentinels.into_iter().map(sentinel).collect::<Result<_, String>>()?;
+        Ok(Self { all, name, asker, coverage: Mutex::default() })
     }
 
     /// Asks all Sentinels at once.
@@ -83,15 +99,44 @@ impl Sentinels {
                     if std::mem::replace(&mut is_late, true) && views.fewest_heard().is_some() {
                         break;
                     }
-                    timer.set(sleep(LAST_CHANCE).fuse());
+                    timer.set(sleep(self.last_chance(&views)).fuse());
                 }
             }
             let is_over = is_late || answers.is_empty();
-            if let Some(primary) = views.agreed().or_else(|| views.latest().filter(|_| is_over)) {
+            let primary = if self.needs_majority(&views) {
+                views.confirmed()
+            } else {
+                views.agreed().or_else(|| views.latest().filter(|_| is_over))
+            };
+            if let Some(primary) = primary {
+                *self.coverage.lock() = self.coverage_of(&views);
                 return Ok(primary.clone());
             }
         }
-        Err(failure(&views, &faults))
+        Err(failure(&views, &faults, self.needs_majority(&views)))
+    }
+
+    /// `None` if there are other nodes.
+    fn coverage_of(&self, views: &Views) -> Option<Coverage> {
+        self.asker.has_one_node.then(|| Coverage { addresses: self.all.len(), all: views.all() })
+    }
+
+    fn needs_majority(&self, views: &Views) -> bool {
+        self.coverage_of(views).is_some_and(Coverage::needs_majority)
+    }
+
+    /// A longer node timeout also gives distant Sentinels more time, if nothing can replace their answers.
+    fn last_chance(&self, views: &Views) -> Duration {
+        if self.needs_majority(views) && views.too_few().is_some() {
+            LAST_CHANCE.max(connect_timeout(self.asker.node_timeout) / 2)
+        } else {
+            LAST_CHANCE
+        }
+    }
+
+    /// The problem if the URL of a single node lists too few Sentinels.
+    pub(crate) fn warning(&self, recovery_wait: Duration) -> Option<String> {
+        self.coverage.lock().and_then(|coverage| coverage.warning(recovery_wait))
     }
 
     /// Signals each failover. It never ends.
@@ -101,30 +146,49 @@ impl Sentinels {
 }
 
 /// Why these answers name no primary.
-fn failure(views: &Views, faults: &[(&Address, Fault)]) -> Fault {
-    if let Some(heard) = views.fewest_heard() {
-        let all = views.all();
-        let why = format!(
+fn failure(views: &Views, faults: &[(&Address, Fault)], needs_majority: bool) -> Fault {
+    let (all, fault) = (views.all(), main_fault(faults));
+    let Some(heard) = views.fewest_heard() else {
+        return fault
+            .unwrap_or_else(|| Fault::unsent(FaultKind::Unreachable, "there is no Sentinel"));
+    };
+    let why = match views.too_few() {
+        None if needs_majority => {
+            let named = views.named().into_iter();
+            let named: Vec<_> = named.map(|(epoch, it)| format!("{it} in epoch {epoch}")).collect();
+            format!(
+                "no majority of the {all} Sentinels names the latest primary ({}): unless a failover is \
+                 under way, let them reach each other, and give them the same address for it",
+                named.join(", ")
+            )
+        }
+        Some(answers) if needs_majority && heard >= majority(all) => format!(
+            "only {answers} of {all} Sentinels answer, and a single node needs a majority: list each \
+             Sentinel in the URL, and let this client reach them{}",
+            fault.map(|fault| format!(" ({})", fault.detail)).unwrap_or_default()
+        ),
+        _ => format!(
             "a Sentinel answers, but it hears only {heard} of {all} Sentinels, so it may have missed \
              a failover: start the others; if they are gone for good, remove them from the URL and \
              with SENTINEL RESET, and lower a quorum that needs them"
-        );
-        return Fault::unsent(FaultKind::Unreachable, why);
-    }
+        ),
+    };
+    Fault::unsent(FaultKind::Unreachable, why)
+}
+
+/// The one that an operator should see.
+fn main_fault(faults: &[(&Address, Fault)]) -> Option<Fault> {
     let needs_operator = |fault: &Fault| {
         use FaultKind::{NoPermission, NotAuthenticated, Unsuitable};
         matches!(fault.kind, NotAuthenticated | NoPermission | Unsuitable)
     };
     // The order of the answers varies, and a fault that changes is logged again.
-    match faults.iter().min_by_key(|(address, fault)| (!needs_operator(fault), *address)) {
-        Some((address, Fault { kind, detail, .. })) => {
-            let remedy = "Sentinels have their own login: check sentinel_password= and \
-                          sentinel_username= in the URL";
-            let detail = detail.replace(errors::LOGIN, remedy);
-            Fault::unsent(*kind, format!("Sentinel {address}: {detail}"))
-        }
-        None => Fault::unsent(FaultKind::Unreachable, "there is no Sentinel"),
-    }
+    let (address, Fault { kind, detail, .. }) =
+        faults.iter().min_by_key(|(address, fault)| (!needs_operator(fault), *address))?;
+    let remedy = "Sentinels have their own login: check sentinel_password= and \
+                  sentinel_username= in the URL";
+    let detail = detail.replace(errors::LOGIN, remedy);
+    Some(Fault::unsent(*kind, format!("Sentinel {address}: {detail}")))
 }
 
 impl Sentinel {

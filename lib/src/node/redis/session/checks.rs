@@ -86,6 +86,9 @@ impl Session<'_> {
         if stored.is_some_and(|it| it.format() == 4) && self.task.context.forbids_reclaims() {
             warnings.push(UNFENCED.to_owned());
         }
+        let wait =
+            stored.map(|it| it.settings().map_or_else(|| it.max_lease(), |it| it.recovery_wait));
+        warnings.extend(wait.and_then(|wait| self.task.data.sentinel_warning(wait)));
         let (version, warnings) = (&*facts.version, &*warnings);
         if state.is_some() && self.reported.as_deref() != Some(warnings) {
             environment.event(&Event::NodeUp { node, version, warnings });

@@ -1,10 +1,12 @@
 //! Decides which Sentinels to believe.
 //!
 //! Invariant: an address counts only if a majority of all Sentinels names it, or one that has just heard from a majority.
-//! A failover needs a majority, too. So Sentinels that are cut off soon stop confirming the old primary. One of them may
-//! have forgotten the others, so *all* are those that the URL names or any of them knows.
+//! One of them may have forgotten the others, so *all* are those that the URL names or any of them knows.
+//!
+//! A Sentinel that was just cut off still seems to hear the others, and `SENTINEL FAILOVER` needs no majority. Other nodes
+//! notice a wrong server, but a single node needs [`Views::confirmed`].
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use redis::{RedisResult, Value, from_redis_value};
 
@@ -68,6 +70,15 @@ impl View {
                 .collect(),
         })
     }
+
+    /// Whether both are from one Sentinel. Without an id, the others that it knows tell it apart from each of them.
+    fn has_same_source(&self, other: &Self) -> bool {
+        if self.id.is_some() && other.id.is_some() {
+            return self.id == other.id;
+        }
+        let [own, of_other] = [self, other].map(|it| it.others.iter().collect::<BTreeSet<_>>());
+        !own.is_empty() && own == of_other
+    }
 }
 
 /// The views of the Sentinels that have answered so far.
@@ -83,7 +94,7 @@ impl Views {
     }
 
     pub(super) fn add(&mut self, view: View) {
-        if view.id.is_some() && self.answered.iter().any(|other| other.id == view.id) {
+        if self.answered.iter().any(|other| other.has_same_source(&view)) {
             self.listed -= 1;
         } else {
             self.answered.push(view);
@@ -104,10 +115,33 @@ impl Views {
         self.answered.iter().map(|view| view.heard).min()
     }
 
+    /// The number of Sentinels that have answered, if they are no majority.
+    pub(super) fn too_few(&self) -> Option<usize> {
+        Some(self.answered.len()).filter(|answers| *answers < majority(self.all()))
+    }
+
+    /// Each address that is named, with its epoch.
+    pub(super) fn named(&self) -> BTreeSet<(u64, &Address)> {
+        self.answered.iter().map(|view| (view.epoch, &view.primary)).collect()
+    }
+
+    /// The address of the latest failover, if a majority knows of that failover.
+    ///
+    /// A Sentinel's epoch never falls, and two majorities share a Sentinel. So no later look-up confirms an earlier
+    /// primary. The same address from an earlier epoch does not count: its Sentinel may yet learn of one in between.
+    pub(super) fn confirmed(&self) -> Option<&Address> {
+        let epoch = self.answered.iter().map(|view| view.epoch).max()?;
+        self.agreed_since(epoch)
+    }
+
     /// The address that a majority names.
     pub(super) fn agreed(&self) -> Option<&Address> {
+        self.agreed_since(0)
+    }
+
+    fn agreed_since(&self, epoch: u64) -> Option<&Address> {
         let needed = majority(self.all());
-        let primaries = self.answered.iter().map(|view| &view.primary);
+        let primaries = self.answered.iter().filter(|it| it.epoch >= epoch).map(|it| &it.primary);
         primaries.clone().find(|named| primaries.clone().filter(|it| it == named).count() >= needed)
     }
 
@@ -156,6 +190,16 @@ mod tests {
         assert_eq!(views(3, [view("abc", 1, 1)]).latest(), None);
         assert_eq!(views(3, [view("abc", 1, 3), view("bac", 2, 2)]).latest(), Some(&primary(2)));
         assert_eq!(views(3, [view("abc", 1, 3), view("bac", 2, 1)]).latest(), None);
+    }
+
+    #[test]
+    fn only_a_majority_with_the_latest_epoch_confirms_an_address() {
+        let two = || [view("abc", 1, 3), view("bac", 1, 3)].into_iter();
+        assert_eq!(views(3, two().take(1)).confirmed(), None);
+        assert_eq!(views(3, two().chain([view("cab", 0, 3)])).confirmed(), Some(&primary(1)));
+        assert_eq!(views(3, two().chain([view("cab", 2, 3)])).confirmed(), None);
+        let after_failback = View { epoch: 3, ..view("cab", 1, 3) };
+        assert_eq!(views(3, [view("abc", 1, 3), after_failback]).confirmed(), None);
     }
 
     #[test]
