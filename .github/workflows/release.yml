@@ -38,6 +38,8 @@ jobs:
           - scripts/chaos --rolling 100 --light
           - scripts/chaos --on cluster --faults 1000 --light
           - scripts/chaos --on sentinel --faults 1000 --light
+          - scripts/chaos --on one-primary --faults 100 --light
+          - scripts/chaos --on one-primary --pause 5 --faults 100 --light
     steps:
       - uses: actions/checkout@v4
         with:

@@ -14,7 +14,7 @@
 //!
 //! With `--rolling`, three nodes without persistence are restarted in turn instead. Then each acquire of a free
 //! name must succeed, too. The same holds with `--on`, which fails over Sentinel deployments or a Redis Cluster,
-//! and moves slots.
+//! and moves slots. Only `--on one-primary` has a pause after each failover.
 //!
 //! `--balanced` checks the whole API behind a load balancer, against the specification of the test kit.
 //! `--handover` injects no faults. It acquires names on one proxy, releases them on another, and looks for keys that stay.

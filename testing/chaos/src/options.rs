@@ -12,6 +12,11 @@ use everlock_testkit::workload::single;
 use crate::programs::{Programs, built_sdk};
 use crate::{LONG_LEASE, LONGEST_LEASE};
 
+/// The time of `init=` on one primary. It is also the lease of long holds, which must cover a failover.
+const INIT: Duration = Duration::from_secs(30);
+/// The pause of a single node exceeds its recovery wait by this time.
+const DISCOVERY: Duration = Duration::from_secs(2);
+
 /// A deployment in which Redis replaces servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Deployment {
@@ -19,6 +24,8 @@ pub(crate) enum Deployment {
     Sentinel,
     /// A Redis Cluster of three primaries, each with a replica
     Cluster,
+    /// A single node: a primary with a replica and three Sentinels, with `?init=30s`
+    OnePrimary,
 }
 
 /// How a new primary of a Redis Cluster gets its slots.
@@ -63,6 +70,9 @@ pub(crate) struct RunOptions {
     /// With --on: ends after this many faults, however long they take
     #[arg(long, value_name = "N", requires = "on", conflicts_with = "seconds")]
     pub(crate) faults: Option<u64>,
+    /// With --on one-primary: adds `pause=` to the URL
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(5..INIT.as_secs()))]
+    pause: Option<u64>,
     /// With --on cluster: adds a fourth primary, in place of the other faults
     #[arg(long, value_name = "HOW", requires = "on", conflicts_with_all = ["seconds", "faults"])]
     pub(crate) add_primary: Option<Resharding>,
@@ -119,6 +129,9 @@ impl RunOptions {
         if self.add_primary.is_some() && self.on != Some(Deployment::Cluster) {
             return Err("--add-primary needs --on cluster");
         }
+        if self.pause.is_some() && !self.has_one_primary() {
+            return Err("--pause needs --on one-primary");
+        }
         if self.format() > self.programs.format()
             || self.format() < 3 && (self.expects_availability() || self.balanced)
         {
@@ -127,10 +140,34 @@ impl RunOptions {
         Ok(())
     }
 
-    /// Whether faults affect only one of three nodes at a time, and neither clients nor proxies. Each acquire
-    /// of a free name must then succeed.
+    /// Whether faults affect only one node at a time, and neither clients nor proxies.
     pub(crate) fn expects_availability(&self) -> bool {
         self.rolling.is_some() || self.on.is_some()
+    }
+
+    /// Whether each acquire of a free name must succeed.
+    pub(crate) fn takes_free_names(&self) -> bool {
+        self.expects_availability() && !self.has_one_primary()
+    }
+
+    pub(crate) fn has_one_primary(&self) -> bool {
+        self.on == Some(Deployment::OnePrimary)
+    }
+
+    /// The parameters in the URL of one primary.
+    pub(crate) fn parameters(&self) -> String {
+        let pause = self.pause.map(|seconds| format!("&pause={seconds}s")).unwrap_or_default();
+        format!("?init={}s{pause}", INIT.as_secs())
+    }
+
+    /// How long the successor of one primary grants no locks.
+    pub(crate) fn pause(&self) -> Duration {
+        self.pause.map_or(INIT + DISCOVERY, Duration::from_secs)
+    }
+
+    /// The lease of the locks that are held for long.
+    pub(crate) fn long_lease(&self) -> Duration {
+        if self.has_one_primary() { INIT } else { LONG_LEASE }
     }
 
     /// Whether several nodes of a group may move at once, so that lost and refused locks are only reported.
@@ -181,6 +218,7 @@ impl fmt::Display for RunOptions {
         match self.on {
             Some(Deployment::Sentinel) => f.write_str(" on Sentinel"),
             Some(Deployment::Cluster) => f.write_str(" on Redis Cluster"),
+            Some(Deployment::OnePrimary) => write!(f, " on one primary with {}", self.parameters()),
             None if self.nodes == 1 => {
                 write!(f, " behind HAProxy, on one node, {}", self.schedule())
             }

@@ -29,6 +29,8 @@ pub(crate) const LOG: &str = "log";
 
 /// The longest rest of a client between two locks with `--light`, in milliseconds.
 const LIGHT_REST: u64 = 1_000;
+/// The same on one primary, where most requests meet a pause.
+const LONG_REST: u64 = 3_000;
 
 /// A process that can be stopped, killed and replaced.
 pub(crate) struct Process {
@@ -105,11 +107,16 @@ impl Launcher {
                     seed: self.dice.below(u64::MAX),
                     notes: self.notes.join(id.to_string()),
                     register: self.register,
-                    rest: if self.options.light { LIGHT_REST } else { 20 },
+                    rest: match (self.options.light, self.options.has_one_primary()) {
+                        (true, true) => LONG_REST,
+                        (true, false) => LIGHT_REST,
+                        (false, _) => 20,
+                    },
                     short_rivals: self.options.short_rivals,
                     // Releases of format 2 don't copy locks to the nodes that lack them.
                     has_holders: self.options.programs.format() > 2 || matches!(api, Api::Library),
-                    takes_free_names: self.options.expects_availability(),
+                    takes_free_names: self.options.takes_free_names(),
+                    long_lease: self.options.long_lease(),
                     to: match api {
                         Api::Library => self.node_urls[0].clone(),
                         Api::Http => ports.collect(),

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use crate::nemesis::Nemesis;
 use crate::options::RunOptions;
 use crate::register::Service;
-use crate::servers::NODES;
 use crate::world::World;
 use crate::{now, verdict};
 
@@ -37,8 +36,8 @@ pub(crate) async fn run(options: RunOptions) -> ExitCode {
         until,
         majority: options.majority,
         schedule: options.schedule(),
-        quorum: if options.expects_availability() { 2 } else { NODES / 2 + 1 },
-        takes_free_names: options.expects_availability(),
+        quorum: everlock::majority(world.servers.nodes()),
+        takes_free_names: options.takes_free_names(),
         allows_outages: options.allows_outages(),
         pauses: probes.pauses(),
         crashed,

@@ -53,6 +53,10 @@ pub(crate) enum Servers {
     Independent(Arc<RedisCluster>),
     /// One deployment for each node.
     Sentinel(Vec<Arc<Sentinels>>),
+    OnePrimary {
+        node: Arc<Sentinels>,
+        url: String,
+    },
     Cluster {
         cluster: Arc<ClusterMode>,
         /// The servers with which it began.
@@ -63,10 +67,14 @@ pub(crate) enum Servers {
 impl Servers {
     /// Blocks until the servers run.
     pub(crate) fn start(options: &RunOptions) -> Self {
+        // Sentinel may need a second to connect to a new primary, and must not replace that one, too.
+        let node = Sentinels::builder().down_after(std::time::Duration::from_secs(2));
         match options.on {
+            Some(Deployment::OnePrimary) => {
+                let node = Arc::new(node.sentinels(3).start());
+                Self::OnePrimary { url: node.url() + &options.parameters(), node }
+            }
             Some(Deployment::Sentinel) => {
-                // Sentinel may need a second to connect to a new primary, and must not replace that one, too.
-                let node = Sentinels::builder().down_after(std::time::Duration::from_secs(2));
                 Self::Sentinel((0..FEW_NODES).map(|_| Arc::new(node.clone().start())).collect())
             }
             Some(Deployment::Cluster) => {
@@ -82,11 +90,17 @@ impl Servers {
         }
     }
 
+    /// The number of nodes that vote on a lock.
+    pub(crate) fn nodes(&self) -> usize {
+        if matches!(self, Self::Cluster { .. }) { FEW_NODES } else { self.urls().len() }
+    }
+
     /// The URLs of the nodes.
     pub(crate) fn urls(&self) -> Vec<String> {
         match self {
             Self::Independent(nodes) => nodes.urls(),
             Self::Sentinel(nodes) => nodes.iter().map(|node| node.url()).collect(),
+            Self::OnePrimary { url, .. } => vec![url.clone()],
             Self::Cluster { cluster, .. } => vec![cluster.url()],
         }
     }
@@ -96,6 +110,7 @@ impl Servers {
         match self {
             Self::Independent(nodes) => nodes.servers().iter().collect(),
             Self::Sentinel(nodes) => nodes.iter().flat_map(|node| node.servers()).collect(),
+            Self::OnePrimary { node, .. } => node.servers().iter().collect(),
             Self::Cluster { servers, .. } => servers.iter().map(Arc::as_ref).collect(),
         }
     }

@@ -51,6 +51,15 @@ pub(crate) struct Facts {
     pub(crate) journal: Journal,
 }
 
+impl Facts {
+    /// The part of this time in which locks must be granted.
+    fn time_with_locks(&self, from: u64, until: u64) -> u64 {
+        let pauses = self.journal.without_locks.iter();
+        let paused = pauses.map(|it| it.end.min(until).saturating_sub(it.start.max(from)));
+        until - from - paused.sum::<u64>()
+    }
+}
+
 /// The records of all clients.
 #[derive(Default)]
 struct Notes {
@@ -171,18 +180,31 @@ impl Notes {
         }
     }
 
-    /// The longest time without a new holder of any lock.
+    /// The longest time without a new holder of any lock, apart from the pauses of a single node.
     fn longest_gap(&self, facts: &Facts) -> u64 {
         let within = self.acquired.iter().copied();
         let within = within.filter(|at| (facts.from..facts.until).contains(at));
         let marks = std::iter::once(facts.from).chain(within).chain([facts.until]);
         let marks: Vec<_> = marks.collect();
-        let gaps = marks.windows(2).map(|pair| pair[1] - pair[0]);
+        let gaps = marks.windows(2).map(|pair| facts.time_with_locks(pair[0], pair[1]));
         gaps.max().unwrap_or_default()
     }
 
+    /// For each pause of a single node, the time from its end to a new lock; `None` if the next fault came first.
+    fn comebacks(&self, facts: &Facts) -> Vec<Option<u64>> {
+        let pauses = &facts.journal.without_locks;
+        let next_faults = pauses.iter().skip(1).map(|it| it.start).chain([facts.until]);
+        let rests = pauses.iter().zip(next_faults).map(|(pause, next)| pause.end..next);
+        // An interrupt may end a run within a pause.
+        rests
+            .filter(|rest| !rest.is_empty())
+            .map(|rest| Some(self.acquired.iter().find(|at| rest.contains(at))? - rest.start))
+            .collect()
+    }
+
     fn a_minute(&self, facts: &Facts) -> u64 {
-        self.acquired.len() as u64 * 60_000_000 / (facts.until - facts.from).max(1)
+        self.acquired.len() as u64 * 60_000_000
+            / facts.time_with_locks(facts.from, facts.until).max(1)
     }
 
     /// Describes why too few locks were acquired; empty if there were enough.
@@ -197,6 +219,9 @@ impl Notes {
         let (gap, rate) = (self.longest_gap(facts), self.a_minute(facts));
         if gap > LONGEST_GAP {
             faults.push(format!("no lock was acquired for {} ms", gap / 1_000));
+        }
+        if self.comebacks(facts).contains(&None) {
+            faults.push("no lock was acquired between a pause and the next fault".to_owned());
         }
         if rate < LEAST_A_MINUTE {
             faults.push(format!("only {rate} locks were acquired per minute"));
@@ -225,6 +250,12 @@ fn report(facts: &Facts, notes: &Notes, violations: &[Finding], order: &Order) {
         notes.a_minute(facts),
         notes.longest_gap(facts) / 1_000
     );
+    if let Some(slowest) = notes.comebacks(facts).into_iter().flatten().max() {
+        println!(
+            "  that leaves out the pauses; new locks followed each within {} ms",
+            slowest / 1_000
+        );
+    }
     println!("  not acquired: {:?}", notes.missed);
     let count = |rule| violations.iter().filter(|found| found.rule == rule).count();
     println!(

@@ -67,7 +67,10 @@ impl World {
         };
         let builder = || Redlock::builder().node_urls(urls(own_links.iter().collect()));
         let operator: Cluster = builder().cluster().unwrap();
-        operator.init_with(options.init_options()).await.unwrap();
+        // The clients initialise one primary by its URL.
+        if !options.has_one_primary() {
+            operator.init_with(options.init_options()).await.unwrap();
+        }
         let mut monitor = None;
         if has_links {
             // A node that loses its marker waits for another `cluster init`. So wait until it is synced.
@@ -84,8 +87,10 @@ impl World {
         }
         let is_rolling = options.rolling.is_some();
         let apis = if is_rolling { &[Api::Http][..] } else { &[Api::Library, Api::Http] };
-        // Each client looks after all groups of a Redis Cluster, which takes more CPU than its locks.
-        let is_small = options.light && options.on == Some(Deployment::Cluster);
+        // Each client looks after all groups of a Redis Cluster, or asks three Sentinels each second. That takes more
+        // CPU than its locks.
+        let is_small = options.light
+            && matches!(options.on, Some(Deployment::Cluster | Deployment::OnePrimary));
         let apis = apis.repeat(if is_small { 1 } else { CLIENTS });
         let clients = apis.into_iter().map(Role::Client);
         let clients = clients.map(|role| Mutex::new(launcher.start(role))).collect();

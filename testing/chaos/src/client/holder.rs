@@ -40,13 +40,15 @@ impl<L: Locks> Holder<'_, L> {
     pub(super) async fn run(self) {
         let dice = Dice::stream(self.config.seed, self.number as u64);
         let (kind, longest) = HOLDS[self.number];
+        // With a longer lease, the holds must span a longer pause.
+        let longest = longest * self.config.long_lease.as_secs() / LONG_LEASE.as_secs();
         for round in 0_u64.. {
             let owner = format!("{}-holder{}-{round}", self.config.id, self.number);
             let request = AcquireRequest {
                 worker: 0,
                 key: FIRST_KEY + self.number,
                 owner: &owner,
-                lease: LONG_LEASE,
+                lease: self.config.long_lease,
                 retries: 2,
                 is_unnamed: dice.one_in(2),
                 fifo: false,
@@ -126,7 +128,7 @@ impl<L: Locks> Holder<'_, L> {
             if asked >= hold.valid_until {
                 break OutageKind::Expired;
             }
-            let renewed = self.locks.renew(grant, hold.valid_until).await;
+            let renewed = self.locks.renew(grant, self.config.long_lease, hold.valid_until).await;
             let acquired = now();
             match renewed {
                 Ok(valid_until) => return Ok(Hold { asked, acquired, valid_until, ..hold }),

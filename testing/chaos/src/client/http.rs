@@ -12,7 +12,7 @@ use super::{
 };
 use crate::http::Client;
 use crate::pauses::Wait;
-use crate::{LEASE, LONG_LEASE, micros, now};
+use crate::{LEASE, micros, now};
 use everlock_testkit::Dice;
 
 /// Timeout of a request. The proxy may be stopped or killed.
@@ -74,8 +74,8 @@ impl Http {
 }
 
 impl Locks for Http {
-    /// The fields that name the lock and its owner.
-    type Grant = Value;
+    /// The fields that name the lock and its owner, and the receipt of a single node.
+    type Grant = (Value, Option<Value>);
 
     async fn acquire(
         &self,
@@ -105,7 +105,7 @@ impl Locks for Http {
                     permit: answer["permit"].as_u64().map(|permit| permit.try_into().unwrap()),
                     next: answer["fencingTokens"][format!("chaos-{}", request.key + 1)].as_u64(),
                 };
-                Ok((lock, data))
+                Ok(((lock, answer.get("receipt").cloned()), data))
             }
             Some((409, _)) => Err("contended"),
             Some((503, _)) => Err("unavailable"),
@@ -123,7 +123,7 @@ impl Locks for Http {
             "shared": kind == Kind::Reader,
         });
         match self.post("/lock/acquire", &lock, ALL_RETRIES).await {
-            Some((200, _)) => Ok(lock),
+            Some((200, _)) => Ok((lock, None)),
             answer => Err(format!("{answer:?}")),
         }
     }
@@ -133,7 +133,7 @@ impl Locks for Http {
         waits.iter().filter(|(of, _)| of == owner).map(|(_, wait)| wait.clone()).collect()
     }
 
-    async fn extend(&self, lock: &Self::Grant) -> Option<u64> {
+    async fn extend(&self, (lock, _): &Self::Grant) -> Option<u64> {
         let mut body = lock.clone();
         body["extendBy"] = json!(millis(LEASE));
         let asked = now();
@@ -143,9 +143,17 @@ impl Locks for Http {
         }
     }
 
-    async fn renew(&self, lock: &Self::Grant, until: u64) -> Result<u64, Refusal> {
+    async fn renew(
+        &self,
+        (lock, receipt): &Self::Grant,
+        lease: Duration,
+        until: u64,
+    ) -> Result<u64, Refusal> {
         let mut body = lock.clone();
-        body["lease"] = json!(millis(LONG_LEASE));
+        body["lease"] = json!(millis(lease));
+        if let Some(receipt) = receipt {
+            body["receipt"] = receipt.clone();
+        }
         for proxy in (self.dice.index(self.proxies.len())..).take(self.proxies.len()) {
             let asked = now();
             body["validFor"] = json!(until.saturating_sub(asked).div_ceil(1_000));
@@ -163,7 +171,7 @@ impl Locks for Http {
         Err(Refusal::NoAnswer)
     }
 
-    async fn release(&self, lock: Self::Grant) {
+    async fn release(&self, (lock, _): Self::Grant) {
         let _ = self.post("/lock/release", &lock, ANSWER_WITHIN).await;
     }
 

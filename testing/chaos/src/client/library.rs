@@ -10,7 +10,7 @@ use super::{
     AcquireRequest, DELAY, GrantData, JITTER, Kind, Locks, Miss, PERMITS, Refusal, WORKERS,
 };
 use crate::record::Stay;
-use crate::{LEASE, LONG_LEASE, micros};
+use crate::{LEASE, micros};
 
 pub(crate) struct Library {
     shared: Redlock,
@@ -118,8 +118,13 @@ impl Locks for Library {
         Some(micros(extension.valid_until().since_origin()))
     }
 
-    async fn renew(&self, (grant, redlock): &Self::Grant, _: u64) -> Result<u64, Refusal> {
-        match redlock.extend(grant, LONG_LEASE).await {
+    async fn renew(
+        &self,
+        (grant, redlock): &Self::Grant,
+        lease: Duration,
+        _: u64,
+    ) -> Result<u64, Refusal> {
+        match redlock.extend(grant, lease).await {
             Ok(extension) => Ok(micros(extension.valid_until().since_origin())),
             Err(error @ Error::Unavailable { .. }) => Err(Refusal::Unavailable(error.to_string())),
             Err(error) => Err(Refusal::Gone(format!("{error:?}"))),

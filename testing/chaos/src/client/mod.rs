@@ -63,6 +63,8 @@ pub(crate) struct Config {
     pub(crate) to: Vec<String>,
     /// The longest rest between two locks, in milliseconds.
     pub(crate) rest: u64,
+    /// The lease of long holds.
+    pub(crate) long_lease: Duration,
     /// Whether it asks with a short lease before a long hold.
     pub(crate) short_rivals: bool,
     /// Whether it also holds locks for long.
@@ -148,8 +150,9 @@ pub(crate) trait Locks {
     /// Extends the lock by one lease. Returns the end of its validity.
     async fn extend(&self, grant: &Self::Grant) -> Option<u64>;
 
-    /// Lets the lock last for the long lease from now. Takes the end of its validity, and returns the new one.
-    async fn renew(&self, grant: &Self::Grant, until: u64) -> Result<u64, Refusal>;
+    /// Lets the lock last for this lease from now. Takes the end of its validity, and returns the new one.
+    async fn renew(&self, grant: &Self::Grant, lease: Duration, until: u64)
+    -> Result<u64, Refusal>;
 
     async fn release(&self, grant: Self::Grant);
 

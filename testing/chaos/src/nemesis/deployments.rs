@@ -25,18 +25,24 @@ impl Nemesis {
         let dice = Dice::new(self.seed);
         // The holders get their locks first.
         sleep(Duration::from_secs(1)).await;
-        let until = now() + micros(Duration::from_secs(self.options.seconds));
         let outcome: Step = async {
             if let (Servers::Cluster { cluster, .. }, Some(how)) =
                 (&*self.world.servers, self.options.add_primary)
             {
                 return self.add_primary(cluster, how).await;
             }
+            if self.options.has_one_primary() {
+                self.await_first_pause().await?;
+            }
+            let until = now() + micros(Duration::from_secs(self.options.seconds));
             while self.options.faults.map_or(now() < until, |faults| self.injected() < faults) {
                 match &*self.world.servers {
                     Servers::Sentinel(nodes) => self.inject_into_sentinel(nodes, &dice).await?,
                     Servers::Cluster { cluster, .. } => {
                         self.inject_into_cluster(cluster, &dice).await?;
+                    }
+                    Servers::OnePrimary { node, .. } => {
+                        self.fail_over_one_primary(node, &dice).await?
                     }
                     Servers::Independent(_) => unreachable!("--on chooses another deployment"),
                 }
@@ -47,7 +53,7 @@ impl Nemesis {
         self.journal.lock().unwrap().missing.extend(outcome.err());
     }
 
-    fn injected(&self) -> u64 {
+    pub(super) fn injected(&self) -> u64 {
         self.journal.lock().unwrap().counts.values().sum()
     }
 

@@ -8,10 +8,12 @@ mod deployments;
 mod failover;
 mod kinds;
 mod nodes;
+mod one_primary;
 mod redis_cluster;
 mod sentinel;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -65,6 +67,8 @@ pub(crate) struct Journal {
     pub(crate) counts: BTreeMap<&'static str, u64>,
     /// The times at which nodes may have lost tickets.
     pub(crate) losses: Vec<Loss>,
+    /// The times in which a single node need not grant locks: from each fault until its pause should end.
+    pub(crate) without_locks: Vec<Range<u64>>,
     /// Nodes that did not vote again in time.
     pub(crate) missing: Vec<String>,
     /// Nodes that delayed a rolling restart.

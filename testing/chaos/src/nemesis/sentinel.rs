@@ -31,13 +31,7 @@ impl Nemesis {
         if !fails_back && dice.one_in(2) {
             self.until_all_vote(dice.one_in(2)).await?;
         }
-        match fault {
-            SentinelFault::Kill => {
-                blocking(deployment, move |deployment| deployment.servers()[old].restart()).await?;
-            }
-            SentinelFault::Stop => server.resume(),
-            SentinelFault::Failover | SentinelFault::StaleFailover => {}
-        }
+        blocking(deployment, move |deployment| revive(deployment, old, fault)).await?;
         sleep(dice.mostly_short(1, 1_000)).await;
         blocking(deployment, Sentinels::settle).await?;
         self.set_faulty(server, false);
@@ -51,8 +45,22 @@ impl Nemesis {
     }
 }
 
+/// Lets the old primary run again.
+pub(super) fn revive(deployment: &Sentinels, old: usize, fault: SentinelFault) {
+    match fault {
+        SentinelFault::Kill => deployment.servers()[old].restart(),
+        SentinelFault::Stop => deployment.servers()[old].resume(),
+        SentinelFault::Failover | SentinelFault::StaleFailover => {}
+    }
+}
+
 /// Returns when Sentinel names the replica as the primary.
-fn replace_primary(deployment: &Sentinels, old: usize, fault: SentinelFault, stale_for: Duration) {
+pub(super) fn replace_primary(
+    deployment: &Sentinels,
+    old: usize,
+    fault: SentinelFault,
+    stale_for: Duration,
+) {
     let (primary, replica) = (&deployment.servers()[old], &deployment.servers()[1 - old]);
     match fault {
         SentinelFault::Failover => {

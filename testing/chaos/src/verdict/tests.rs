@@ -49,6 +49,17 @@ fn a_long_time_without_a_lock_fails_the_run() {
 }
 
 #[test]
+fn new_locks_must_follow_each_pause_of_a_single_node() {
+    let mut facts = facts(80);
+    facts.journal.without_locks = vec![SECOND..36 * SECOND, 41 * SECOND..76 * SECOND];
+    let from = |second: u64| (0..40).map(move |tenth| second * SECOND + tenth * SECOND / 10);
+    assert_eq!(notes(from(37).chain(from(77))).too_little(&facts), [""; 0]);
+    for second in [37, 77] {
+        assert_eq!(notes(from(second)).too_little(&facts).len(), 1, "{second}");
+    }
+}
+
+#[test]
 fn rare_locks_fail_the_run() {
     let rare = notes((1..=30).step_by(2).map(|second| second * SECOND));
     assert_eq!(rare.too_little(&facts(30)).len(), 1);
