@@ -28,6 +28,42 @@ tests:
         alertname: EverlockNoQuorum
         exp_alerts: []
 
+  - name: EverlockNoQuorum goes on when a server returns, and then names the pause
+    interval: 15s
+    input_series:
+      - series: everlock_quorum_available{instance="a",job="everlock"}
+        values: 0x8 1x4
+      - series: everlock_node_up{instance="a",job="everlock",node="n1"}
+        values: 0x3 1x9
+      - series: everlock_node_guarded{instance="a",job="everlock",node="n1"}
+        values: 0x3 1x4 0x4
+    alert_rule_test:
+      - eval_time: 45s
+        alertname: EverlockNoQuorum
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, job: everlock}
+            exp_annotations:
+              runbook_url: docs/operations.md#everlocknoquorum
+              summary: a reaches no quorum of nodes
+              description: >-
+                This proxy can't acquire or extend locks, in a Redis Cluster those of some groups.
+                everlock_node_up, everlock_node_guarded and /readyz of the admin listener show
+                which nodes are missing.
+      - eval_time: 1m
+        alertname: EverlockNoQuorum
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, job: everlock}
+            exp_annotations:
+              runbook_url: docs/operations.md#everlocknoquorum
+              summary: "a: new locks are paused"
+              description: >-
+                Nodes may have forgotten held locks, so they grant no new ones until their wait ends.
+                Holders on a single server can usually renew and release their locks.
+                `everlock cluster status` shows the cause, the end, and what holders can do.
+      - eval_time: 3m
+        alertname: EverlockNoQuorum
+        exp_alerts: []
+
   - name: nodes that are down or do not vote
     interval: 1m
     input_series:

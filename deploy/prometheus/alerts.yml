@@ -17,17 +17,28 @@ groups:
           description: The process has stopped, or its admin listener can't be reached.
 
       - alert: EverlockNoQuorum
-        expr: everlock_quorum_available == 0
+        # The value is 1 in the pause: a majority of the nodes answers, but some wait.
+        expr: >-
+          (everlock_quorum_available == 0) + on (instance) group_left ()
+          max by (instance) (everlock_node_guarded) * min by (instance) (
+          avg by (instance, group) (everlock_node_up) > bool 0.5)
+          or everlock_quorum_available == 0
         for: 30s
         labels:
           severity: critical
         annotations:
           runbook_url: docs/operations.md#everlocknoquorum
-          summary: "{{ $labels.instance }} reaches no quorum of nodes"
+          summary: "{{ $labels.instance }}{{ if $value }}: new locks are paused{{ else }} reaches no quorum of nodes{{ end }}"
           description: >-
+            {{ if $value -}}
+            Nodes may have forgotten held locks, so they grant no new ones until their wait ends.
+            Holders on a single server can usually renew and release their locks.
+            `everlock cluster status` shows the cause, the end, and what holders can do.
+            {{- else -}}
             This proxy can't acquire or extend locks, in a Redis Cluster those of some groups.
             everlock_node_up, everlock_node_guarded and /readyz of the admin listener show
             which nodes are missing.
+            {{- end }}
 
       - alert: EverlockOneFailureFromNoQuorum
         expr: >-

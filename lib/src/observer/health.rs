@@ -10,6 +10,9 @@ use super::Event;
 use crate::core::names::NodeId;
 use crate::core::vote::{FaultKind, Vote};
 
+/// The bit in the state of a node that was guarded, and has not voted since. It stays while the node is down.
+const WAITS: u8 = 0x80;
+
 /// Whether a node can grant locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NodeHealth {
@@ -97,12 +100,8 @@ impl ClusterMonitor {
                 let Some(state) = event.node().and_then(|node| self.state(node)) else {
                     return false;
                 };
-                let before = health(state);
-                let after = before.after(event);
-                if before != after {
-                    state.store(after as u8, Ordering::Relaxed);
-                }
-                before != after
+                let changed = |before| Some(next(before, event)).filter(|after| *after != before);
+                state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, changed).is_ok()
             }
         }
     }
@@ -147,7 +146,22 @@ impl ClusterMonitor {
 }
 
 fn health(state: &AtomicU8) -> NodeHealth {
-    NodeHealth::ALL[usize::from(state.load(Ordering::Relaxed))]
+    NodeHealth::ALL[usize::from(state.load(Ordering::Relaxed) & !WAITS)]
+}
+
+/// The state of a node after an event: its health, and [`WAITS`].
+fn next(state: u8, event: &Event<'_>) -> u8 {
+    // A node that waits accepts connections, too, and extends the locks that holders reclaim.
+    let may_wait = state & WAITS != 0
+        && matches!(
+            event,
+            Event::NodeUp { .. } | Event::Answered { vote: Vote::Extended { .. }, .. }
+        );
+    match NodeHealth::ALL[usize::from(state & !WAITS)].after(event) {
+        NodeHealth::Up if !may_wait => NodeHealth::Up as u8,
+        NodeHealth::Up | NodeHealth::Guarded => NodeHealth::Guarded as u8 | WAITS,
+        other => other as u8 | (state & WAITS),
+    }
 }
 
 #[cfg(test)]

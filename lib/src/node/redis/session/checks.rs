@@ -14,13 +14,13 @@ use crate::core::members::marker::stored::Marked;
 use crate::core::members::moving::is_retired;
 use crate::core::members::succession::UNFENCED;
 use crate::core::op::Op;
-use crate::core::vote::{Fault, FaultKind};
-use crate::node::Admission;
+use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::node::redis::client_context::Named;
 use crate::node::redis::connect::connector::LOOK_UP_AGE;
 use crate::node::redis::connect::info::Facts;
 use crate::node::redis::inspect::check::{Check, Checker};
 use crate::node::redis::inspect::marker::CachedMarker;
+use crate::node::{Admission, Checked};
 use crate::observer::Event;
 
 /// The regular checks of the nodes on one server share its facts for this long.
@@ -64,6 +64,7 @@ impl Session<'_> {
     pub(super) fn checked(&mut self, check: Check) {
         let Check { facts: Facts { server: facts, changes, .. }, admission, state } = check;
         self.task.hints.lock().checked.clone_from(&state);
+        let took = state.as_ref().map(Checked::round_trip).unwrap_or_default();
         let state = state.map(|checked| checked.marked);
         self.changes = changes;
         self.discovery.replicates = self.connection.latest().replicates;
@@ -91,6 +92,11 @@ impl Session<'_> {
         warnings.extend(wait.and_then(|wait| self.task.data.sentinel_warning(wait)));
         let (version, warnings) = (&*facts.version, &*warnings);
         if state.is_some() && self.reported.as_deref() != Some(warnings) {
+            // Observers must know of the wait first, or they would count the node for a moment.
+            if let Some(NotVoting::Guarded(left)) = state.as_ref().and_then(Marked::not_voting) {
+                let vote = &Vote::Guarded { remaining: Some(left), taken: false };
+                environment.event(&Event::Answered { node, operation: "mark", vote, took });
+            }
             environment.event(&Event::NodeUp { node, version, warnings });
             self.reported = Some(warnings.to_owned());
         }
