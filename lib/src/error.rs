@@ -115,8 +115,8 @@ fn is_backlog(report: &Report) -> bool {
 fn waiting(report: &Report) -> String {
     report.votes_in().map_or_else(String::new, |left| {
         format!(
-            ". Nodes may have lost data, and vote again in {} s. `everlock cluster status` shows why; \
-             if it shows a wait and no lock is held, `everlock cluster resume` ends that",
+            ". New locks are paused: nodes may have lost data, and vote again in {} s. `everlock cluster status` \
+             shows why, and what holders can do; `everlock cluster resume` is safe only if all of them have stopped",
             left.as_millis().div_ceil(1_000)
         )
     })

@@ -48,7 +48,7 @@ pub use crate::redlock::{
     Leftover, ListedHolder, ListedLock, LockPage, Occupants, Revocation, UpgradeError,
 };
 #[doc(hidden)]
-pub use crate::redlock::{Presence, Tentative};
+pub use crate::redlock::{Pause, Presence, Tentative};
 
 /// The commands, the votes and the rules of the protocol.
 ///

@@ -122,6 +122,12 @@ pub trait Node: Send + Sync + fmt::Debug {
         None
     }
 
+    /// Whether holders must not reclaim their locks now, since an old primary may still grant them.
+    #[doc(hidden)]
+    fn forbids_reclaims(&self) -> bool {
+        false
+    }
+
     /// Direct access to the server, for upgrades. Only Redis nodes have it. Other nodes keep their format.
     #[doc(hidden)]
     fn server(&self) -> NodeFuture<'_, Option<crate::node::redis::format::Server>> {

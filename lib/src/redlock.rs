@@ -31,6 +31,7 @@ pub use self::holding::release::Released;
 pub use self::holding::with_lock::Outcome;
 pub use self::operator::force::Occupants;
 pub use self::operator::list::{ListedLock, LockPage};
+pub use self::operator::pause::Pause;
 pub use self::operator::presence::Presence;
 pub use self::operator::revoke::Revocation;
 pub use self::operator::status::{Holder, LockStatus};

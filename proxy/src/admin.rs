@@ -32,7 +32,7 @@ use crate::app::App;
 use crate::body;
 use crate::config::{Settings, ShownSetting};
 use crate::connections::{ConnectionPermit, Service};
-use crate::handlers::health;
+use crate::handlers::{health, pause};
 use crate::metrics;
 use crate::middleware::catch_panics;
 use crate::middleware::headers;
@@ -186,12 +186,13 @@ impl AdminState {
         let body = body::bytes(&parts.headers, body, &app.limits).await?;
         match path {
             "/console/activity" => {
-                let rebuilds = app.redlock.rebuilds().await;
+                let (rebuilds, pause) = tokio::join!(app.redlock.rebuilds(), pause::current(app));
                 let rebuilds: Vec<_> = rebuilds
                     .iter()
                     .map(|(node, copied)| json!({"node": node.as_str(), "copiedLocks": copied}))
                     .collect();
-                let activity = json!({"rebuilds": rebuilds, "seen": app.insights.recent()});
+                let activity =
+                    json!({"rebuilds": rebuilds, "pause": pause, "seen": app.insights.recent()});
                 Ok(Answer::json(StatusCode::OK, &activity))
             }
             "/console/locks" => {

@@ -85,7 +85,8 @@ If only a minority of the nodes has failed, restore nothing: start them empty, a
 const RESUME_AFTER: &str = "\
 These nodes may have forgotten locks, and grant them again: a lock that is still held can get a
 second holder. Use it for the first start after `cluster init --unattended`, or after all holders
-have stopped. Exits with 0 if a quorum of the nodes votes.";
+have stopped: `cluster status` shows the known ones. This command names them on standard error, and
+asks nothing. Exits with 0 if a quorum of the nodes votes.";
 const MOVE_AFTER: &str = "\
 Run it with --prepare, start the proxies of the new nodes, stop all clients of the old nodes, and run
 it without --prepare. The old nodes then refuse all clients. But one that is emptied forgets that,
@@ -161,7 +162,7 @@ enum ClusterCommands {
     /// Make nodes safe that were restored from a backup; run it before any client reaches them
     #[command(after_help = RESTORED_AFTER)]
     Restored(cluster::RestoredArgs),
-    /// End the wait of nodes that can't be rebuilt; run it only if no lock is held
+    /// End the wait of nodes that can't be rebuilt; run it only if all holders have stopped
     #[command(after_help = RESUME_AFTER)]
     Resume(cluster::ResumeArgs),
     /// Change the maximum lease or the recovery wait, while clients run

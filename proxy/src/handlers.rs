@@ -6,6 +6,7 @@ mod limited;
 mod linked;
 pub(crate) mod listing;
 mod outage;
+pub(crate) mod pause;
 
 use everlock::clock::{Clock as _, SystemClock};
 use everlock::config::QueuePlace;

@@ -193,8 +193,14 @@ fn recovery(all: Markers<'_>, node: usize, marked: &Marked, failure: Option<&Fau
     } else if !all.0.iter().flatten().all(is_upgraded) {
         "a rebuild needs format 3: run `everlock cluster upgrade`".to_owned()
     } else {
-        "too few other nodes vote to rebuild it; if no lock is held, `everlock cluster resume` ends the wait"
-            .to_owned()
+        let why = if all.0.len() == 1 {
+            "it is the only node"
+        } else {
+            "too few other nodes vote to rebuild it"
+        };
+        format!(
+            "{why}; `everlock cluster resume` ends the wait, which is safe only if all holders have stopped"
+        )
     };
     let reason = match marked.eviction_problem() {
         Some(problem) => format!("{problem}; {reason}"),

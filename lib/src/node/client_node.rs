@@ -207,6 +207,10 @@ impl Node for ClientNode {
         Some(checked)
     }
 
+    fn forbids_reclaims(&self) -> bool {
+        self.0.node.forbids_reclaims()
+    }
+
     fn facts(&self) -> NodeFuture<'_, ServerFacts> {
         self.0.node.facts()
     }

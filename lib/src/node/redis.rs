@@ -78,6 +78,7 @@ pub struct RedisNode {
     /// The subscribers, and the locks that one was added to or removed from. `None` if the node can't subscribe.
     subscriptions: Option<(Subscribers, mpsc::UnboundedSender<Resource>)>,
     data: DataNode,
+    context: Arc<ClientContext>,
 }
 
 impl RedisNode {
@@ -126,7 +127,8 @@ impl RedisNode {
             async move { Box::pin(along_with(task.lock().await.run(), watching)).await }
         });
         let subscriptions = subscribers.map(|subscribers| (subscribers, change_sender));
-        Self { id, requests, checks, status, look_up, hints, subscriptions, data }
+        let context = Arc::clone(context);
+        Self { id, requests, checks, status, look_up, hints, subscriptions, data, context }
     }
 
     /// The present connection. During the first attempt to connect, it waits for the result.
@@ -210,6 +212,10 @@ impl Node for RedisNode {
 
     fn take_checked(&self) -> Option<Checked> {
         self.hints.lock().checked.take()
+    }
+
+    fn forbids_reclaims(&self) -> bool {
+        self.context.forbids_reclaims()
     }
 
     fn facts(&self) -> NodeFuture<'_, ServerFacts> {

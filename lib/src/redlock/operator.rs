@@ -2,6 +2,7 @@
 
 pub(crate) mod force;
 pub(crate) mod list;
+pub(crate) mod pause;
 pub(crate) mod presence;
 pub(crate) mod revoke;
 pub(crate) mod status;

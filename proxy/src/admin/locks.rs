@@ -4,6 +4,7 @@
 
 use std::cmp::Reverse;
 
+use everlock::LockPage;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -14,8 +15,8 @@ use crate::api::{
     ListResponse, ListedLock, MAX_KEY_BYTES, check_acquisition, check_length, keep_first,
 };
 use crate::app::App;
-use crate::handlers::failure;
 use crate::handlers::listing::revoke_key;
+use crate::handlers::{failure, pause};
 use crate::problem::{Answer, Handled, Problem};
 
 /// The locks in each table.
@@ -27,6 +28,8 @@ const MAX_HOLDERS: usize = 20;
 pub(super) struct Search {
     /// A part of an identity, a key or a note, in any case.
     search: Option<String>,
+    /// During the pause, return the known locks instead of an error.
+    partial: Option<bool>,
 }
 
 #[derive(Default)]
@@ -73,40 +76,70 @@ impl Locks {
         }
         let (search, start) = (search.to_lowercase(), app.start_of_keys());
         let _reading = self.reading.lock().await;
-        let (mut held, mut awaited, mut cursor) = (Vec::new(), Vec::new(), None);
-        let (mut total, mut matching, mut with_waiters) = (0, 0, 0);
-        loop {
-            let page = app.redlock.list_with_leftovers(&start, cursor.as_deref()).await;
-            let page = page.map_err(|error| failure(app, "list", &error, false))?;
-            let page = ListResponse::of(page, start.len());
-            for mut lock in page.locks {
-                total += 1;
-                // The nodes know only one waiter of this proxy.
-                if let Some((identity, key)) = lock.key.split_once(':').filter(|_| lock.waiters > 0)
-                {
-                    lock.waiters = lock.waiters.max(app.insights.waiting_for(identity, key));
-                    with_waiters += 1;
-                    awaited.push(lock.clone());
+        let (mut tables, mut cursor) = (Tables::default(), None);
+        let error = loop {
+            match app.redlock.list_with_leftovers(&start, cursor.as_deref()).await {
+                Ok(mut page) => {
+                    cursor = page.cursor.take();
+                    tables.add(app, page, &search);
                 }
-                if matches(&lock, &search) {
-                    matching += 1;
-                    held.push(lock);
-                }
+                Err(error) => break error,
             }
-            keep_first(&mut held, MAX_LOCKS, ListedLock::by_age);
-            keep_first(&mut awaited, MAX_LOCKS, |lock| (Reverse(lock.waiters), lock.by_age()));
-            cursor = page.cursor;
             if cursor.is_none() {
-                break;
+                return Ok(tables.answer(can_revoke));
+            }
+        };
+        if request.partial == Some(true)
+            && let Some(pause) = pause::behind(&app.redlock, &error).await
+        {
+            let mut tables = Tables { is_partial: true, ..Tables::default() };
+            if pause.locks(&start, |page| tables.add(app, page, &search)).await.is_ok() {
+                // Nodes that wait take no revocations.
+                return Ok(tables.answer(false));
             }
         }
+        Err(failure(app, "list", &error, false))
+    }
+}
+
+/// The first locks of the console's two tables, and the numbers of all.
+#[derive(Default)]
+struct Tables {
+    held: Vec<ListedLock>,
+    awaited: Vec<ListedLock>,
+    total: usize,
+    matching: usize,
+    with_waiters: usize,
+    is_partial: bool,
+}
+
+impl Tables {
+    fn add(&mut self, app: &App, page: LockPage, search: &str) {
+        for mut lock in ListResponse::of(page, app.start_of_keys().len()).locks {
+            self.total += 1;
+            // The nodes know only one waiter of this proxy.
+            if let Some((identity, key)) = lock.key.split_once(':').filter(|_| lock.waiters > 0) {
+                lock.waiters = lock.waiters.max(app.insights.waiting_for(identity, key));
+                self.with_waiters += 1;
+                self.awaited.push(lock.clone());
+            }
+            if matches(&lock, search) {
+                self.matching += 1;
+                self.held.push(lock);
+            }
+        }
+        keep_first(&mut self.held, MAX_LOCKS, ListedLock::by_age);
+        keep_first(&mut self.awaited, MAX_LOCKS, |lock| (Reverse(lock.waiters), lock.by_age()));
+    }
+
+    fn answer(self, can_revoke: bool) -> Answer {
         let rows = |locks: Vec<ListedLock>| locks.into_iter().map(Row::of).collect::<Vec<_>>();
         let body = json!({
-            "total": total, "matching": matching, "held": rows(held),
-            "withWaiters": with_waiters, "awaited": rows(awaited),
-            "canRevoke": can_revoke,
+            "total": self.total, "matching": self.matching, "held": rows(self.held),
+            "withWaiters": self.with_waiters, "awaited": rows(self.awaited),
+            "canRevoke": can_revoke, "partial": self.is_partial,
         });
-        Ok(Answer::json(StatusCode::OK, &body))
+        Answer::json(StatusCode::OK, &body)
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod assessment;
 mod init;
+mod known_locks;
 mod moving;
 mod operations;
 mod row;

@@ -114,18 +114,11 @@ async fn show_first(client: &ListClient, limit: usize) -> Result<()> {
             break;
         }
     }
-    let head = HEAD.map(str::to_owned);
-    let mut widths = HEAD.map(str::len);
-    for row in locks.iter().flat_map(rows) {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().clamp(*width, MAX_WIDTH);
-        }
-    }
     match (locks.is_empty(), is_json()) {
         (true, true) => {}
         (true, false) => println!("no lock is held"),
-        (false, true) => println!("{}", text(&locks, &widths)),
-        (false, false) => println!("{}\n{}", line(&head, &widths), text(&locks, &widths)),
+        (false, true) => println!("{}", text(&locks, &WIDTHS)),
+        (false, false) => println!("{}", table(&locks)),
     }
     if total > limit {
         print_stderr(&format!(
@@ -133,6 +126,19 @@ async fn show_first(client: &ListClient, limit: usize) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+/// The titles, and a row for each holder.
+pub(super) fn table(locks: &[ListedLock]) -> String {
+    let head = HEAD.map(str::to_owned);
+    let mut widths = HEAD.map(str::len);
+    for row in locks.iter().flat_map(rows) {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = cell.chars().count().clamp(*width, MAX_WIDTH);
+        }
+    }
+    let all = std::iter::once(head).chain(locks.iter().flat_map(rows));
+    all.map(|row| line(&row, &widths)).collect::<Vec<_>>().join("\n")
 }
 
 /// A line of JSON for each lock, or a row for each holder.

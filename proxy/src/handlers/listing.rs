@@ -7,6 +7,7 @@ use hyper::StatusCode;
 use ring::digest::{SHA256, digest};
 
 use super::failure;
+use super::pause::of_failed_list;
 use crate::api::{ListRequest, ListResponse, RevokeRequest, RevokeResponse};
 use crate::app::App;
 use crate::identity::{Caller, Identity, Namespaces};
@@ -40,7 +41,16 @@ pub(crate) async fn list(app: &App, caller: &Caller, request: ListRequest) -> Ha
     } else {
         app.redlock.list(start.as_str(), cursor.as_deref()).await
     };
-    let page = page.map_err(|error| failure(app, "list", &error, false))?;
+    let page = match page {
+        Ok(page) => page,
+        Err(error) => {
+            let mut problem = failure(app, "list", &error, false);
+            if let Some(message) = Box::pin(of_failed_list(&app.redlock, &error)).await {
+                problem.message = message.into();
+            }
+            return Err(problem);
+        }
+    };
     Ok(Answer::json(StatusCode::OK, &ListResponse::of(page, start.as_str().len() - prefix.len())))
 }
 

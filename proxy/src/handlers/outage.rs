@@ -22,8 +22,8 @@ pub(super) fn problem(report: &Report) -> Problem {
     let seconds = millis_up(left).div_ceil(1_000);
     let message = format!(
         "{NO_QUORUM}: nodes may have lost data, and vote again in {seconds} s. \
-         `everlock cluster status` shows why; if no lock is held, `everlock cluster resume` ends \
-         the wait"
+         New locks are paused until then. `everlock cluster status` shows why, and what holders can do; \
+         `everlock cluster resume` is safe only if all of them have stopped"
     );
     let header = Some((RETRY_AFTER, seconds.into()));
     Problem { header: header.map(Box::new), ..Problem::new(Code::Unavailable, message) }

@@ -287,6 +287,32 @@ test('the page requires the admin token', { timeout: 3 * SOON }, async () => {
   await guarded.stop();
 });
 
+test('the pause is shown with its cause, its end and the reclaimed locks', { timeout: 4 * SOON }, async (t) => {
+  const server = await cluster(1);
+  t.after(server.stop);
+  const own = await proxy([...server.flags, '--node-timeout', '5s', '--admin-listen', '127.0.0.1:0', '--allow-force-release']);
+  t.after(own.stop);
+  const lock = { key: 'import', uuid: 's3cret#web-1', lease: 240_000 };
+  const { receipt } = await ask(own, '/lock/acquire', lock);
+  server.flush(0);
+  await until('a reclaim', async () => (await ask(own, '/lock/extend', { ...lock, receipt, validFor: 120_000 })).status === 200);
+  const { page, close } = await open({ url: own.admin });
+  await page.waitForSelector('#verdict.bad');
+  assert.equal(await text(page, '#verdict'), 'Paused: no new locks');
+  assert.match(await text(page, '#paused'), /return in [\d.]+ min, at \d.*lost its data.*by renewing/);
+  await page.waitForSelector('#held tr >> text=web-1');
+  await page.waitForSelector('#partial:visible');
+  assert.equal(await page.locator('#held button').count(), 0);
+  assert.doesNotMatch(await text(page, 'body'), /marker|are needed|resume|s3cret|outdated/);
+  assert.deepEqual(await violations(page), []);
+  await shoot(page, 'paused');
+  server.endPause();
+  await live(page);
+  await page.waitForSelector('#held button');
+  assert.equal(await page.locator('#paused:visible, #partial:visible').count(), 0);
+  await close();
+});
+
 test('dead nodes and a lost quorum are shown within seconds', { timeout: 4 * SOON }, async () => {
   const { page, close } = await open();
   await live(page);

@@ -77,6 +77,7 @@ export async function cluster(count, { durable = false } = {}) {
     names: ports.map((port) => `127.0.0.1:${port}`),
     kill: async (number) => { nodes[number].kill('SIGKILL'); await nodes[number].ended; },
     flush: (number) => spawnSync('redis-cli', ['-p', String(ports[number]), 'flushall']),
+    endPause: () => spawnSync(binary(), ['cluster', 'resume', ...flags]),
     pause: (number) => nodes[number].kill('SIGSTOP'),
     resume: (number) => nodes[number].kill('SIGCONT'),
     stop: async () => {

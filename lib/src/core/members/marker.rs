@@ -82,7 +82,7 @@ pub struct Marker {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Cause {
     /// It had no marker: it is new, or lost its data.
-    #[display("it had no marker: it is new, or lost its data")]
+    #[display("it is new, or lost its data")]
     Lost,
     /// The server was restarted, and may have lost data.
     #[display("the server was restarted or replaced")]

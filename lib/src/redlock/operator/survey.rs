@@ -21,7 +21,7 @@ use crate::node::{RecoveryClient, serves};
 use crate::redlock::{Inner, quorum};
 
 /// A value counts as a leftover if it is still there after this time. Attempts and releases that are under way take less.
-const SETTLE: Duration = Duration::from_millis(50);
+pub(super) const SETTLE: Duration = Duration::from_millis(50);
 
 impl FromStr for Acquisition {
     type Err = ConfigError;

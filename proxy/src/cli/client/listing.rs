@@ -8,6 +8,7 @@ use crate::api::{ForceReleaseResponse, ListResponse, RevokeResponse};
 use crate::cli::http::warn_about_plain;
 use crate::handlers::force::{HAS_CHANGED, IS_FREE};
 use crate::handlers::listing::{HAS_ENDED, NOT_HELD};
+use crate::handlers::pause::of_failed_list;
 use crate::routes::Operation;
 
 /// The client for all locks whose keys have a prefix.
@@ -24,12 +25,19 @@ impl ListClient {
     /// One page, with the keys as other commands take them.
     pub(in crate::cli) async fn page(&self, cursor: Option<&str>) -> Result<ListResponse> {
         match &self.server {
-            Server::Nodes(redlock) if self.with_leftovers => {
-                let page = redlock.list_with_leftovers(&self.start, cursor).await?;
-                Ok(ListResponse::of(page, self.prefix))
-            }
             Server::Nodes(redlock) => {
-                Ok(ListResponse::of(redlock.list(&self.start, cursor).await?, self.prefix))
+                let page = if self.with_leftovers {
+                    redlock.list_with_leftovers(&self.start, cursor).await
+                } else {
+                    redlock.list(&self.start, cursor).await
+                };
+                match page {
+                    Ok(page) => Ok(ListResponse::of(page, self.prefix)),
+                    Err(error) => Err(match of_failed_list(redlock, &error).await {
+                        Some(message) => Failure::from(error).with("message", message),
+                        None => error.into(),
+                    }),
+                }
             }
             Server::Proxy(proxy) => {
                 let body = json!({"prefix": self.start, "cursor": cursor, "leftovers": self.with_leftovers});

@@ -7,14 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use everlock::ConfigError;
 use everlock::cluster::{Cluster, LONGEST_MAX_LEASE, Limits, Overview, Recovery};
 use everlock::observer::{Event, Observer};
 use everlock::protocol::MIN_MAX_LEASE;
+use everlock::{ConfigError, Pause};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::known_locks::KnownLocks;
 use super::status::State;
 use super::{WaitArg, Waiting, failure, notes, shortened};
 use crate::cli::output::{Failure, JsonArg, Result, is_json, print_stderr};
@@ -129,6 +130,7 @@ impl RestoredArgs {
 impl ResumeArgs {
     pub(in crate::cli) async fn run(self) -> Result<ExitCode> {
         let cluster = observed(&self.nodes.checked()?)?;
+        warn_about_locks(&cluster).await;
         let overview = cluster.resume().await.map_err(failure)?;
         let state = State::read(&cluster, Some(overview)).await;
         print(&state, &[]);
@@ -154,6 +156,21 @@ impl SetArgs {
         }
         print(&State::read(&cluster, Some(overview)).await, &notes);
         Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Names the locks that the nodes have in the pause. They show that not all holders have stopped.
+async fn warn_about_locks(cluster: &Cluster) {
+    // This connects, and begins the wait if no client has. `resume` reports the same errors.
+    if !cluster.overview().await.is_ok_and(|overview| !overview.has_quorum()) {
+        return;
+    }
+    let Some(pause) = Pause::of(cluster).await else { return };
+    let known = KnownLocks::read(&pause).await;
+    if known.total > 0 || known.error.is_some() {
+        let risk =
+            "this ends the pause, so a lock that the nodes have forgotten can get a second holder";
+        print_stderr(&format!("warning: {risk}; {}", known.text()));
     }
 }
 

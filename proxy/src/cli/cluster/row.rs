@@ -6,6 +6,8 @@ use everlock::protocol::{NotVoting, ServerFacts};
 use serde::Serialize;
 
 use super::assessment::Assessment;
+use super::known_locks::KnownLocks;
+use crate::handlers::pause::PauseNotice;
 use crate::millis::{millis, millis_up};
 
 const VOTES: &str = "votes";
@@ -54,6 +56,12 @@ pub(super) struct Row {
     /// The same in all rows, since the output is a list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) deployment: Option<Assessment>,
+    /// During the pause, the same in all rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) pause: Option<PauseNotice>,
+    /// Likewise, but only in `cluster status`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) known_locks: Option<KnownLocks>,
 }
 
 /// A node in a Redis Cluster.
@@ -200,8 +208,9 @@ impl Row {
         let votes_in = self.votes_in.map(|left| left.div_ceil(1_000));
         let rebuilding =
             self.copied_locks.map(|locks| format!(", being rebuilt ({locks} locks so far)"));
+        let is_paused = self.state == GUARDED && self.pause.is_some();
         let state = [
-            Some(self.state.to_owned()),
+            Some(if is_paused { "paused" } else { self.state }.to_owned()),
             rebuilding.or_else(|| votes_in.map(|seconds| format!(" for {seconds} s"))),
             self.why.as_ref().map(|why| format!(": {why}")),
         ];

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use clap::Args;
 use everlock::cluster::{Cluster, NodeStatus, Overview, Placement, is_ready};
-use everlock::majority;
 use everlock::protocol::DEFAULT_MAX_LEASE;
+use everlock::{Pause, majority};
 
 use super::assessment::{Deployment, Move, Server, Slots};
+use super::known_locks::KnownLocks;
 use super::row::Row;
 use crate::cli::output::{JsonArg, Result, is_json};
 use crate::config::{NodeAccess, shown};
+use crate::handlers::pause::PauseNotice;
 
 /// The time for each answer of a node.
 const NODE_TIME: Duration = Duration::from_secs(2);
@@ -33,12 +35,20 @@ impl StatusArgs {
         let mut state = State::read(&cluster, cluster.overview().await.ok()).await;
         state.rows.iter_mut().for_each(|row| row.warnings.extend(nodes.builder().prefix_warning()));
         let assessment = state.deployment(&nodes.node).map(|deployment| deployment.assess());
+        let known = match &state.pause {
+            Some(pause) => Some(KnownLocks::read(pause).await),
+            None => None,
+        };
         if is_json() {
+            state.rows.iter_mut().for_each(|row| row.known_locks.clone_from(&known));
             state.rows.iter_mut().for_each(|row| row.deployment.clone_from(&assessment));
             let json = serde_json::to_string_pretty(&state.rows);
             println!("{}", json.expect("these types can be written as JSON"));
         } else {
             state.print_table();
+            if let Some(known) = known {
+                println!("{}", known.text());
+            }
             if let Some(assessment) = assessment {
                 println!("\n{}", assessment.lines().join("\n"));
             }
@@ -60,6 +70,7 @@ pub(super) struct State {
     spare: Vec<Option<usize>>,
     /// The number of nodes that don't vote.
     silent: usize,
+    pause: Option<Pause>,
 }
 
 impl State {
@@ -86,9 +97,16 @@ impl State {
             let votes = rows.iter().filter(|row| row.votes).count();
             votes.checked_sub(majority(size)).filter(|_| is_ready(nodes))
         });
-        let (spare, silent) = (spare.collect(), rows.iter().filter(|row| !row.votes).count());
-        let rows = placement.as_ref().map(|placement| by_primary(placement, &rows)).unwrap_or(rows);
-        Self { overview, rows, nodes, placement, spare, silent }
+        let (spare, silent): (Vec<_>, _) =
+            (spare.collect(), rows.iter().filter(|row| !row.votes).count());
+        let mut rows =
+            placement.as_ref().map(|placement| by_primary(placement, &rows)).unwrap_or(rows);
+        let may_pause = overview.is_some() && spare.contains(&None);
+        let pause = if may_pause { Pause::of(cluster).await } else { None };
+        for row in &mut rows {
+            row.pause = pause.as_ref().map(PauseNotice::of);
+        }
+        Self { overview, rows, nodes, placement, spare, silent, pause }
     }
 
     /// Whether the nodes grant all locks.
@@ -197,6 +215,9 @@ impl State {
             (failed, all) => {
                 println!("no quorum of nodes can grant locks in {failed} of {all} groups");
             }
+        }
+        if let Some(notice) = self.pause.as_ref().map(PauseNotice::of) {
+            println!("\n{}: {}\nholders {}", notice.headline(), notice.why, notice.holders);
         }
     }
 }

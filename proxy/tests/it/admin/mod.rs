@@ -11,6 +11,7 @@ mod force_release;
 mod insights;
 mod metrics;
 mod pages;
+mod pause;
 
 use std::net::SocketAddr;
 

@@ -1,7 +1,7 @@
 // The console: requests the state of the proxy every two seconds, and shows it.
 
 import { showCharts } from './charts.js';
-import { TOKEN, byId, duration, element, number, pause, post, request, table, time } from './dom.js';
+import { TOKEN, byId, duration, element, number, pause, post, request, say, table, time } from './dom.js';
 import { followLocks } from './locks.js';
 
 const INTERVAL = 2_000;
@@ -16,7 +16,7 @@ function verdict(kind, text) {
   shown.className = kind;
 }
 
-const STATES = { up: 'good', guarded: 'warn', rebuilding: 'warn', degraded: 'warn', down: 'bad' };
+const STATES = { up: 'good', guarded: 'warn', paused: 'warn', rebuilding: 'warn', degraded: 'warn', down: 'bad' };
 
 function details({ votesIn, why, copiedLocks }) {
   if (copiedLocks !== undefined) return `${why}, ${number(copiedLocks)} locks are copied so far`;
@@ -37,7 +37,14 @@ function groupTile(group, nodes, quorum) {
     ...missing.map((node) => `${node.node}: ${details(node)}`));
 }
 
-function showNodes({ ready, message, warning, quorum, nodes }, rebuilds) {
+function showPause(paused) {
+  byId('paused').hidden = !paused;
+  if (!paused) return;
+  const { endsIn, why, holders } = paused;
+  say('paused', `New locks return in ${duration(endsIn)}, at ${time(Date.now() + endsIn)}: ${why}. Holders ${holders}.`);
+}
+
+function showNodes({ ready, code, message, warning, quorum, nodes }, rebuilds, paused) {
   for (const { node, copiedLocks } of rebuilds) {
     const guarded = nodes.find((other) => other.node === node && other.state === 'guarded');
     if (guarded) Object.assign(guarded, { state: 'rebuilding', copiedLocks });
@@ -45,13 +52,16 @@ function showNodes({ ready, message, warning, quorum, nodes }, rebuilds) {
   const voting = nodes.filter((node) => node.state === 'up').length;
   const groups = [...new Set(nodes.map((node) => node.group).filter(Boolean))];
   const votes = `${voting} of ${nodes.length} nodes vote`;
-  if (!ready) verdict('bad', `Not ready: ${message}. ${votes}, ${quorum} are needed${groups.length ? ' in each group' : ''}.`);
+  if (paused && !paused.groups && code !== 'draining') verdict('bad', 'Paused: no new locks');
+  else if (paused?.groups && ready) verdict('bad', `Paused in ${paused.groups} groups${warning ? `; ${warning}` : ''}`);
+  else if (!ready && nodes.length === 1) verdict('bad', `Not ready: ${message}.`);
+  else if (!ready) verdict('bad', `Not ready: ${message}. ${votes}, ${quorum} are needed${groups.length ? ' in each group' : ''}.`);
   else if (warning) verdict('bad', `Ready, but ${warning}`);
   else if (voting < nodes.length) verdict('warn', `Quorum, but only ${votes}`);
   else verdict('good', `Quorum: ${votes}`);
   byId('nodes').replaceChildren(...groups.length
     ? groups.map((group) => groupTile(group, nodes.filter((node) => node.group === group), quorum))
-    : nodes.map((node) => tile(node.node, node.state, details(node))));
+    : nodes.map((node) => tile(node.node, paused && node.state === 'guarded' ? 'paused' : node.state, details(node))));
 }
 
 function showInsights({ load, waiting, longestWaitMs, keys, version }) {
@@ -103,7 +113,8 @@ async function update() {
   // Without a quorum the status is 503, with the same body.
   // Behind a host name and without a token, the proxy refuses the routes that take POST. The tables of locks say so.
   const [readiness, activity] = await Promise.all([request('/readyz'), post('activity', {}).catch(() => null)]);
-  showNodes(await readiness.json(), activity?.rebuilds ?? []);
+  showNodes(await readiness.json(), activity?.rebuilds ?? [], activity?.pause);
+  showPause(activity?.pause);
   showInsights(await insights.json());
   byId('content').hidden = false;
   byId('stale').hidden = true;

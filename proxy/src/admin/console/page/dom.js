@@ -34,13 +34,13 @@ function shortened(text) {
 }
 
 /** Fills a table's body. Cells are texts or elements. Those that are unchanged stay, with their focus and selection. */
-export function table(id, rows) {
+export function table(id, rows, empty = 'None') {
   const body = byId(id);
   const heads = [...body.parentElement.tHead.rows[0].cells];
   // On a narrow screen, each cell shows the name of its column.
   const cell = (content, column) => element('td', { 'data-name': heads[column].textContent },
     content instanceof Node ? content : shortened(String(content)));
-  const wanted = rows.length ? rows.map((cells) => cells.map(cell)) : [[element('td', { colspan: heads.length }, 'None')]];
+  const wanted = rows.length ? rows.map((cells) => cells.map(cell)) : [[element('td', { colspan: heads.length }, empty)]];
   while (body.rows.length > wanted.length) body.lastElementChild.remove();
   wanted.forEach((cells, index) => {
     const row = body.rows[index] ?? body.insertRow();

@@ -52,13 +52,14 @@ const part = (shown, all) => (shown < all ? `the first ${number(shown)} of ${num
 
 async function update() {
   const search = byId('search').value;
-  const { total, matching, held, withWaiters, awaited, canRevoke } = await post('locks', { search }, TIMEOUT);
-  table('held', rows(held, canRevoke));
+  const { total, matching, held, withWaiters, awaited, canRevoke, partial } = await post('locks', { search, partial: true }, TIMEOUT);
+  table('held', rows(held, canRevoke), partial ? 'None is known' : 'None');
   table('awaited', rows(awaited, canRevoke));
   const found = part(held.length, matching);
   say('held-count', `${search ? `${found} found among ${number(total)}` : found}, longest first, at ${time(Date.now())}`);
   say('awaited-count', `${part(awaited.length, withWaiters)}, most waiters first`);
-  byId('no-revoke').hidden = canRevoke;
+  byId('no-revoke').hidden = canRevoke || partial;
+  byId('partial').hidden = !partial;
 }
 
 /** Asks before it revokes. The dialog keeps its acquisition, also if the tables change behind it. */
