@@ -1,12 +1,12 @@
 """The locks that go through the faults, behind one interface, with the settings of docs/redis.md."""
 
+import logging
 import subprocess
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
 from plain_lock import PlainClient
-from setups import Node
+from setups import Route
 
 import everlock
 
@@ -47,7 +47,10 @@ class EverlockClient:
     def try_lock(self, name: str) -> Hold | None:
         try:
             return EverlockHold(self._client.lock(name, lease=self._lease, wait=0).hold())
-        except (everlock.Contended, everlock.Unavailable):
+        except everlock.Contended:
+            return None
+        except everlock.Unavailable as error:
+            logging.getLogger("everlock.bench").info("%s", error)
             return None
 
 
@@ -56,28 +59,35 @@ class Contender:
     title: str
     nodes: int = 1
     is_everlock: bool = True
-    # Replaces the recommended value of `?init=`.
-    init: str | None = None
+    # The parameters of a single node's URL.
+    query: str = ""
+    # The seconds by which everlock's new locks may be back later than those of a plain lock.
+    max_delay: int = 2
 
-    def set_up(self, program: str, nodes: list[Node], lease: float) -> Callable[[], Client]:
-        """Prepares the nodes, and returns a function that makes clients."""
+    @property
+    def has_short_pause(self) -> bool:
+        return "pause=" in self.query
+
+    def set_up(self, program: str, routes: list[Route]) -> None:
         if not self.is_everlock:
-            return lambda: PlainClient(nodes[0], lease)
-        if len(nodes) == 1:
-            init = self.init or ("300s" if nodes[0].sentinels else "30s")
-            urls, flags = [f"{nodes[0].url}?init={init}"], []
-        else:
-            urls, flags = [node.url for node in nodes], ["--max-lease=1m"]
+            return
+        flags = [] if self.query else ["--max-lease=1m"]
         # With `?init=`, this skips the first pause of a new server.
-        command = [program, "cluster", "init", "--wait=30s", *flags, *(f"--node={url}" for url in urls)]
+        command = [program, "cluster", "init", "--wait=30s", *flags, *(f"--node={url}" for url in self._urls(routes))]
         if (done := subprocess.run(command, capture_output=True, text=True)).returncode:
             raise RuntimeError(f"cluster init has failed: {done.stderr}")
-        return lambda: EverlockClient(urls, lease)
+
+    def connect(self, routes: list[Route], lease: float) -> Client:
+        return EverlockClient(self._urls(routes), lease) if self.is_everlock else PlainClient(routes[0], lease)
+
+    def _urls(self, routes: list[Route]) -> list[str]:
+        return [route.url + self.query for route in routes]
 
 
 CONTENDERS = {
     "plain": Contender("plain lock", is_everlock=False),
-    "one": Contender("everlock, one server"),
-    "three": Contender("everlock, three servers", nodes=3),
-    "unsafe": Contender("everlock, `?init=test`", init="test"),
+    "three": Contender("three servers", nodes=3),
+    "one": Contender("one primary", query="?init=30s", max_delay=35),
+    "pause": Contender("one primary, `pause=5s`", query="?init=30s&pause=5s", max_delay=6),
+    "unsafe": Contender("one primary, `init=test`", query="?init=test"),
 }

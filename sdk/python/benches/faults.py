@@ -5,36 +5,20 @@ sdk/python/scripts/check --faults runs it. docs/internals/plain-lock.md has the 
 
 import argparse
 import logging
-import math
+import multiprocessing
 import shutil
 import signal
-import statistics
 import sys
-from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
-from typing import NamedTuple
+from concurrent.futures import CancelledError
+from contextlib import ExitStack
+from multiprocessing.queues import SimpleQueue
 
 import trial
-from contenders import CONTENDERS, Contender
-from injections import FAULTS, Fault
-from trial import HOLDERS, Outcome
+from contenders import CONTENDERS
+from injections import FAULTS
+from results import Case, markdown, problems
+from trial import Outcome
 from waiting import sleep, stopping
-
-# Rounds overlap, but start one by one, which keeps the load low.
-START_EVERY = 5
-START_LONG_EVERY = 1
-
-
-class Case(NamedTuple):
-    fault: Fault
-    contender: Contender
-
-    @property
-    def is_long(self) -> bool:
-        """Whether it has the pause of five minutes."""
-        return self.fault.is_failover and self.contender is CONTENDERS["one"]
-
-    def __str__(self) -> str:
-        return f"{self.fault.title} ({self.contender.title})"
 
 
 def arguments() -> argparse.Namespace:
@@ -43,81 +27,68 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--fault", nargs="+", action="extend", choices=FAULTS, help="default: all but failover-planned")
     parser.add_argument("--lock", nargs="+", action="extend", choices=CONTENDERS, help="default: all but unsafe")
     parser.add_argument("--rounds", type=int, default=3, help="for each case; default: 3")
+    # Rounds overlap, but start one by one, which keeps the load low.
+    parser.add_argument("--start-every", type=int, default=3, metavar="SECONDS", help="between rounds; default: 3")
+    parser.add_argument("--verbose", action="store_true", help="log why everlock was unavailable, and its warnings")
     options = parser.parse_args()
-    if options.rounds < 1:
-        parser.error("--rounds must be at least 1")
+    if min(options.rounds, options.start_every) < 1:
+        parser.error("--rounds and --start-every must be at least 1")
     for program in (options.everlock, "redis-server"):
         if not shutil.which(program):
             parser.error(f"can't find the program {program}")
     return options
 
 
-def run_round(program: str, case: Case, phase: float) -> Outcome | None:
-    """Returns None for a round that could not be measured, so that the others still count."""
+def run_round(program: str, case: Case, phase: float, finished: "SimpleQueue[tuple[Case, Outcome]]") -> None:
+    """A round that can't be measured has no outcome. The others still count."""
+    multiprocessing.current_process().name = f"{case}, phase {phase:.2f}"
     try:
         outcome = trial.run(program, case.fault, case.contender, phase)
     except Exception:
-        if stopping.is_set():
-            raise CancelledError from None
-        logging.exception("%s: the round has failed", case)
-        return None
-    logging.info("%s: %s", case, outcome)
-    return outcome
+        if not stopping.is_set():
+            logging.exception("the round has failed")
+    else:
+        logging.info("%s", outcome)
+        finished.put((case, outcome))
 
 
-def measure(program: str, cases: list[Case], rounds: int) -> dict[Case, list[Outcome]]:
-    started: dict[Case, list[Future[Outcome | None]]] = {case: [] for case in cases}
-    with ThreadPoolExecutor(len(started) * rounds) as pool:
-        for case in sorted(started, key=lambda case: not case.is_long):
-            for number in range(rounds):
-                started[case].append(pool.submit(run_round, program, case, (number + 0.5) / rounds))
-                sleep(START_LONG_EVERY if case.is_long else START_EVERY)
-    return {case: [outcome for run in runs if (outcome := run.result())] for case, runs in started.items()}
-
-
-def row(case: Case, outcomes: list[Outcome]) -> str:
-    holders = HOLDERS * len(outcomes)
-    gaps = [outcome.seconds_without_locks for outcome in outcomes]
-    median, least, most = (
-        "no end" if math.isinf(gap) else f"{gap:.1f}" for gap in (statistics.median(gaps), min(gaps), max(gaps))
-    )
-    cells = [
-        case.fault.title,
-        case.contender.title,
-        f"{sum(outcome.second_holders for outcome in outcomes)} of {holders}",
-        f"{sum(outcome.lost_holders for outcome in outcomes)} of {holders}",
-        median if least == most else f"{median} ({least} to {most})",
-    ]
-    return f"| {' | '.join(cells)} |"
-
-
-def problem(case: Case, outcomes: list[Outcome], rounds: int) -> str | None:
-    if case.contender.is_everlock:
-        if any(outcome.second_holders for outcome in outcomes):
-            return f"{case}: a lock had a second holder"
-        if any(math.isinf(outcome.seconds_without_locks) for outcome in outcomes):
-            return f"{case}: no new lock within {trial.GIVE_UP_AFTER} s"
-    return f"{case}: only {len(outcomes)} of {rounds} rounds were measured" if len(outcomes) < rounds else None
+def measure(program: str, cases: list[Case], rounds: int, start_every: int) -> dict[Case, list[Outcome]]:
+    """Each round has a process, since all clients of a process share one thread of the library."""
+    # A fork inherits the signal handlers, so a terminated round stops its servers.
+    context = multiprocessing.get_context("fork")
+    finished: SimpleQueue[tuple[Case, Outcome]] = context.SimpleQueue()
+    results: dict[Case, list[Outcome]] = {case: [] for case in cases}
+    waiting = [(case, (number + 0.5) / rounds) for number in range(rounds) for case in results]
+    with ExitStack() as stack:
+        while waiting or context.active_children() or not finished.empty():
+            if waiting:
+                process = context.Process(target=run_round, args=(program, *waiting.pop(0), finished))
+                process.start()
+                stack.callback(process.terminate)
+            sleep(start_every)
+            while not finished.empty():
+                case, outcome = finished.get()
+                results[case].append(outcome)
+    return results
 
 
 def main() -> None:
     options = arguments()
-    logging.basicConfig(level=logging.INFO, format="%(message)s")
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(processName)s: %(message)s")
     # The clients would warn of each fault.
-    logging.getLogger("everlock").setLevel(logging.ERROR)
+    logging.getLogger("everlock").setLevel(logging.INFO if options.verbose else logging.ERROR)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: stopping.set())
     faults = options.fault or [fault for fault in FAULTS if fault != "failover-planned"]
-    locks = options.lock or ["plain", "one", "three"]
+    locks = options.lock or [lock for lock in CONTENDERS if lock != "unsafe"]
     cases = [Case(FAULTS[fault], CONTENDERS[lock]) for fault in faults for lock in locks]
     try:
-        results = measure(options.everlock, cases, options.rounds).items()
+        results = measure(options.everlock, cases, options.rounds, options.start_every)
     except CancelledError:
         sys.exit("stopped")
-    print("| fault | lock | second holders | lost holders | seconds without new locks |\n|---|---|---|---|---|")
-    print("\n".join(row(case, outcomes) for case, outcomes in results if outcomes))
-    if problems := [text for case, outcomes in results if (text := problem(case, outcomes, options.rounds))]:
-        sys.exit("\n".join(problems))
+    print(markdown(results), flush=True)
+    if missed := [f"{case}: {text}" for case in results for text in problems(case, results[case], options.rounds)]:
+        sys.exit("\n".join(missed))
 
 
 if __name__ == "__main__":

@@ -60,11 +60,16 @@ class Fault:
     settings: tuple[str, ...] = ()
     is_failover: bool = False
     loses_data: bool = False
+    # From just before the strike, the holders reach no server.
+    cuts_holders_off: bool = False
 
     @property
     def lease(self) -> int:
-        """everlock's default, or one that covers the failover, as docs/redis.md asks under "Held locks"."""
-        return 30 if self.is_failover else 10
+        """everlock's default, or one that covers the failover, as docs/redis.md asks under "Held locks".
+
+        Holders that are cut off have the longest lease that `?init=30s` allows, which is the worst case.
+        """
+        return 30 if self.is_failover or self.cuts_holders_off else 10
 
     def inject(self, node: Node) -> None:
         """Returns when the fault is over. A key shows that it did what its title says."""
@@ -85,4 +90,5 @@ FAULTS = {
     "failover": Fault("failover, replica up to date", fail_over_in_sync, is_failover=True),
     "failover-lagging": Fault("failover, replica lags", fail_over, cut_replication, is_failover=True, loses_data=True),
     "failover-planned": Fault("planned failover", switch_over, is_failover=True),
+    "cut-off": Fault("data lost, holders cut off", crash, loses_data=True, cuts_holders_off=True),
 }

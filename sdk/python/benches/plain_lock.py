@@ -10,7 +10,7 @@ from redis.backoff import NoBackoff
 from redis.exceptions import LockNotOwnedError
 from redis.lock import Lock
 from redis.retry import Retry
-from setups import SERVICE, Node
+from setups import SERVICE, Route
 
 # As in everlock.
 RENEWALS_PER_LEASE = 3
@@ -58,14 +58,14 @@ class PlainHold:
 
 
 class PlainClient:
-    def __init__(self, node: Node, lease: float) -> None:
+    def __init__(self, route: Route, lease: float) -> None:
         self._lease = lease
         # The default backoff would add up to a second to each outage.
         options: dict[str, Any] = {"socket_timeout": 1, "retry": Retry(NoBackoff(), 1)}
-        if sentinels := [(sentinel.host, sentinel.port) for sentinel in node.sentinels]:
-            self._redis = redis.Sentinel(sentinels, **options).master_for(SERVICE)
+        if route.sentinels:
+            self._redis = redis.Sentinel(route.sentinels, **options).master_for(SERVICE)
         else:
-            self._redis = redis.Redis(node.primary.host, node.primary.port, **options)
+            self._redis = redis.Redis.from_url(route.url, **options)
 
     def try_lock(self, name: str) -> PlainHold | None:
         lock, sent = Lock(self._redis, name, timeout=self._lease, thread_local=False), time.monotonic()

@@ -6,7 +6,7 @@ import subprocess
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import redis
 from redis.backoff import NoBackoff
@@ -15,6 +15,13 @@ from waiting import PATIENCE, until
 
 SERVICE = "locks"
 SENTINELS = 3
+
+
+class Route(NamedTuple):
+    """How a client reaches a node."""
+
+    url: str
+    sentinels: tuple[tuple[str, int], ...] = ()
 
 
 class Server:
@@ -59,7 +66,7 @@ class Node:
     def __init__(self, stack: ExitStack, settings: tuple[str, ...], *, is_replicated: bool = False) -> None:
         self.primary = Server(stack, *settings)
         self.sentinels: list[Server] = []
-        self.url = self.primary.url
+        self.route = Route(self.primary.url)
         if is_replicated:
             self._replicate(stack)
 
@@ -76,8 +83,9 @@ class Node:
         self.sentinels = [Server(stack, *settings, is_sentinel=True) for _ in range(SENTINELS)]
         self._await_sentinels("slaves", 1)
         self._await_sentinels("sentinels", SENTINELS)
-        hosts = ",".join(f"{sentinel.host}:{sentinel.port}" for sentinel in self.sentinels)
-        self.url = f"redis+sentinel://{hosts}/{SERVICE}"
+        addresses = tuple((sentinel.host, sentinel.port) for sentinel in self.sentinels)
+        hosts = ",".join(f"{host}:{port}" for host, port in addresses)
+        self.route = Route(f"redis+sentinel://{hosts}/{SERVICE}", addresses)
 
     def await_promotion(self) -> None:
         self._await_sentinels("address", f"{self.replica.host}:{self.replica.port}")

@@ -10,25 +10,36 @@ from dataclasses import dataclass
 
 from contenders import Client, Contender, Hold
 from injections import Fault
-from plain_lock import RENEWALS_PER_LEASE
-from setups import Node
+from link import Link
+from plain_lock import RENEWALS_PER_LEASE, PlainClient
+from setups import Node, Route
 from waiting import sleep, until
 
 HOLDERS = 4
 RIVAL_EVERY = 1
 PROBE_EVERY = 0.2
+WATCH_EVERY = 0.05
 # A longer time between two grants is a gap, even if no try has failed.
 LONGEST_STEP = 1
 # The longest pause, a lease and a margin.
-GIVE_UP_AFTER = 350
+GIVE_UP_AFTER = 120
 
 
 @dataclass(frozen=True)
 class Outcome:
-    second_holders: int
+    # The seconds with two holders, for each lock that had two.
+    overlaps: list[float]
     lost_holders: int
     # Infinite if the locks never came back.
     seconds_without_locks: float
+    # The same for a plain lock on the same primary. It has met the same outage, however long Sentinel's election took.
+    seconds_without_plain_locks: float
+    # The resident bytes of each server that was added to the primary.
+    added_memory: list[int]
+
+    @property
+    def delay(self) -> float:
+        return max(0.0, self.seconds_without_locks - self.seconds_without_plain_locks)
 
 
 def try_new_name(client: Client) -> float | None:
@@ -59,31 +70,48 @@ def probe(client: Client, lease: float, fault_is_over: threading.Event, ended: t
     return gaps
 
 
-def rival(client: Client, name: str, first: Hold, ended: threading.Event) -> bool:
-    """Tries to take a held lock, and returns whether it became a second holder."""
+def overlap(first: Hold, second: Hold, ended: threading.Event) -> float | None:
+    """The seconds from now on for which both are valid, or None if one has ended already."""
+    start, seconds = time.monotonic(), None
+    # A hold never becomes valid again, so both were valid at the first of these checks.
+    while first.is_valid() and second.is_valid():
+        seconds = time.monotonic() - start
+        if ended.wait(WATCH_EVERY):
+            break
+    return seconds
+
+
+def rival(client: Client, name: str, first: Hold, taken: set[str], ended: threading.Event) -> float | None:
+    """Tries to take a held lock. If it became a second holder, it returns for how long."""
     while not ended.wait(RIVAL_EVERY):
         if second := client.try_lock(name):
-            # A hold never becomes valid again, so both were valid at the first of these checks.
-            overlaps = first.is_valid() and second.is_valid()
+            seconds = overlap(first, second, ended)
+            taken.add(name)
             ended.wait()
             second.release()
-            return overlaps
-    return False
+            return seconds
+    return None
 
 
 def run(program: str, fault: Fault, contender: Contender, phase: float) -> Outcome:
     """`phase`, from 0 to 1, shifts the fault against the renewals."""
     with ExitStack() as stack:
         victim = Node(stack, fault.settings, is_replicated=fault.is_failover)
-        others = [Node(stack, fault.settings) for _ in range(contender.nodes - 1)]
-        connect = contender.set_up(program, [victim, *others], fault.lease)
-        holding, rivalling, probing = clients = connect(), connect(), connect()
-        until("the first locks", lambda: all(map(try_new_name, clients)))
+        added = [Node(stack, ()) for _ in range(contender.nodes - 1)]
+        nodes = [victim, *added]
+        routes = [node.route for node in nodes]
+        contender.set_up(program, routes)
+        links = [Link(stack, node.primary.host, node.primary.port) for node in nodes if fault.cuts_holders_off]
+        holding = contender.connect([Route(link.url) for link in links] or routes, fault.lease)
+        rivalling, probing = contender.connect(routes, fault.lease), contender.connect(routes, fault.lease)
+        plain = PlainClient(victim.route, fault.lease)
+        until("the first locks", lambda: all(map(try_new_name, (holding, rivalling, probing, plain))))
 
-        threads = stack.enter_context(ThreadPoolExecutor(HOLDERS + 1))
+        threads = stack.enter_context(ThreadPoolExecutor(HOLDERS + 2))
         fault_is_over, ended = threading.Event(), threading.Event()
         stack.callback(ended.set)
         holds, rivals = [], []
+        taken: set[str] = set()
         spacing = fault.lease / RENEWALS_PER_LEASE / HOLDERS
         for number in range(HOLDERS):
             if number == HOLDERS // 2:
@@ -91,14 +119,21 @@ def run(program: str, fault: Fault, contender: Contender, phase: float) -> Outco
             if not (hold := holding.try_lock(name := f"held{number}")):
                 raise RuntimeError("a free lock was refused before the fault")
             holds.append(hold)
-            rivals.append(threads.submit(rival, rivalling, name, hold, ended))
+            rivals.append(threads.submit(rival, rivalling, name, hold, taken, ended))
             sleep(spacing if len(holds) < HOLDERS else spacing * phase)
 
-        gaps = threads.submit(probe, probing, fault.lease, fault_is_over, ended)
+        probes = [threads.submit(probe, client, fault.lease, fault_is_over, ended) for client in (probing, plain)]
+        for link in links:
+            link.cut()
         fault.inject(victim)
         fault_is_over.set()
-        seconds = gaps.result()
+        seconds, plain_seconds = (gaps.result() for gaps in probes)
+        if math.isinf(plain_seconds):
+            raise RuntimeError("the primary has not come back")
+        if fault.cuts_holders_off:
+            until("the rivals to take over all locks", lambda: len(taken) == HOLDERS)
+        memory = [node.primary.call("INFO", "memory")["used_memory_rss"] for node in added]
         ended.set()
         # The rivals end before the holders release their locks.
-        second_holders = sum(overlaps.result() for overlaps in rivals)
-        return Outcome(second_holders, sum(not hold.release() for hold in holds), seconds)
+        overlaps = [both for future in rivals if (both := future.result()) is not None]
+        return Outcome(overlaps, sum(not hold.release() for hold in holds), seconds, plain_seconds, memory)
