@@ -31,6 +31,7 @@ public final class Held implements AutoCloseable {
 
     /** Guards the following fields. It is private, so that the application can't block the timer. */
     private final Object state = new Object();
+    private final RenewalLimit limit = new RenewalLimit();
     private Moment validUntil;
     /** Null while no renewal is planned. */
     private Moment renewAt;
@@ -161,15 +162,19 @@ public final class Held implements AutoCloseable {
                 renewAt = null;
                 failure = "maxHold is over";
             }
-            if (left > 0 && renewAt != null && renewAt.left() == 0) {
+            if (left > 0 && untilRenewal() == 0) {
                 renew(left);
             }
             timer.cancel(false);
             if (left > 0) {
-                long next = Math.min(left, renewAt == null ? left : renewAt.left());
+                long next = Math.min(left, untilRenewal());
                 timer = Threads.after(Math.min(next, CHECK_EVERY), this::tick);
             }
         }
+    }
+
+    private long untilRenewal() {
+        return renewAt == null ? Long.MAX_VALUE : Math.min(renewAt.left(), limit.left());
     }
 
     private JsonObject extension() {
@@ -188,6 +193,7 @@ public final class Held implements AutoCloseable {
         var own = new Renewal(client.transport().current(), Moment.now());
         long timeout = Math.min(left, Transport.RESPONSE_TIMEOUT);
         pending = own;
+        limit.begin();
         renewAt = own.sent.plus(Math.max(timeout / 3, 2 * MIN_PAUSE));
         CompletableFuture<Reply> reply = client.transport().postAsync("extend", extension(), timeout);
         renewal = reply;
@@ -209,13 +215,15 @@ public final class Held implements AutoCloseable {
             } else if (pending == own) {
                 pending = null;
                 failure = reply.failure();
-                renewAt = own.sent.plus(Math.min(Math.max(left / 8, MIN_PAUSE), MAX_PAUSE));
+                long pause = Math.min(Math.max(left / 8, MIN_PAUSE), MAX_PAUSE);
+                renewAt = own.sent.plus(Math.min(pause, limit.afterFailure()));
             }
             tick();
         }
     }
 
     private void accept(Reply reply) {
+        limit.follow(reply);
         // No more than a lease counts, and responses may arrive out of order.
         Moment until = reply.validUntil().plus(-Math.max(reply.validUntil().left() - lease, 0));
         validUntil = validUntil == null || until.left() > validUntil.left() ? until : validUntil;

@@ -11,6 +11,9 @@ import java.util.concurrent.Future;
  * <p>The nodes keep it for its minimum hold, so it does not end with its validity, as a {@link Held} does. The validity
  * only decides what a request may do. Within it, a renewal may store the lock on nodes that lack it, and an acquire may
  * raise the minimum. After it, only an ordinary extension is sent, which must find the owner's key.
+ *
+ * <p>A node that restarts with its data confirms no ordinary extension during its pause, but lengthens the key all the
+ * same. So the renewals go on until the pause is over, even if the stored minimum ends before.
  */
 final class Job {
     private static final long RETRY_AFTER = 250;
@@ -23,14 +26,18 @@ final class Job {
     /** The first grant. With its receipt, the nodes count each minimum from {@link #began}, also after a restart. */
     private final JsonObject grant;
     private final Moment began;
+    private final RenewalLimit renewalLimit = new RenewalLimit();
     private long lease;
     private Moment validUntil;
     /** The end of lockAtMostFor, and the last one that the nodes have confirmed. */
     private Moment end;
     private Moment storedEnd;
+    /** The end of a pause plus one lease. The renewals in the pause keep the key until then, if it exists. */
+    private Moment keptUntil;
     /** The acquires that are under way, or may still be executed. */
     private int unclear;
     private Future<?> timer = CompletableFuture.completedFuture(null);
+    private Moment renewAt;
     private Future<?> renewal = timer;
     private int proxy;
     /** Why the latest extension has not taken effect. */
@@ -47,6 +54,8 @@ final class Job {
         validUntil = grant.validUntil();
         end = began.plus(Json.number(request, "minHold"));
         storedEnd = end;
+        keptUntil = began;
+        renewalLimit.follow(grant);
         renewAfter(lease / 5);
     }
 
@@ -72,7 +81,7 @@ final class Job {
                     throw failure.exception(request);
                 }
                 Warnings.log(request, "the extension is repeated in the background, and must succeed within "
-                        + Math.max(storedEnd.left(), validUntil.left()) / 1_000 + " s: " + failure.failure());
+                        + mayLast() / 1_000 + " s: " + failure.failure());
             }
             return loss == null;
         }
@@ -99,9 +108,15 @@ final class Job {
         }
     }
 
+    /** The time for which the lock may still exist if no further request succeeds. */
+    private long mayLast() {
+        return Math.max(Math.max(validUntil.left(), storedEnd.left()), keptUntil.left());
+    }
+
     private synchronized void renewAfter(long delay) {
         timer.cancel(false);
-        timer = Threads.after(delay, this::tick);
+        renewAt = Moment.now().plus(delay);
+        timer = Threads.after(Math.min(delay, renewalLimit.left()), this::tick);
     }
 
     private synchronized void tick() {
@@ -115,7 +130,7 @@ final class Job {
 
     private synchronized CompletableFuture<Void> renew() {
         long valid = validUntil.left();
-        if (!isOver && valid == 0 && storedEnd.left() == 0) {
+        if (!isOver && mayLast() == 0) {
             lose("lockAtMostFor has ended before an extension succeeded");
         }
         if (isOver) {
@@ -127,6 +142,7 @@ final class Job {
             fields.addProperty("validFor", valid);
             fields.add("receipt", grant.get("receipt"));
         }
+        renewalLimit.begin();
         renewAfter(Math.max(lease / 5, RETRY_AFTER));
         proxy = client.transport().current();
         CompletableFuture<Reply> reply = client.transport().postAsync("extend", fields, Transport.RESPONSE_TIMEOUT);
@@ -139,6 +155,7 @@ final class Job {
             return CompletableFuture.completedFuture(null);
         }
         if (reply.isSuccess() && (!reliesOnValidity || validUntil.left() > 0)) {
+            keptUntil = began;
             accept(reply);
             if (storedEnd != end && validUntil.left() > 0) {
                 return store(end);
@@ -147,6 +164,9 @@ final class Job {
             lose(reply.failure());
         } else if (!reply.isSuccess()) {
             failure = reply;
+            if (reply.restOfPause() > 0) {
+                keptUntil = Moment.now().plus(reply.restOfPause() + lease);
+            }
             if (reply.isUnknown()) {
                 renewAfter(RETRY_AFTER);
             }
@@ -181,6 +201,9 @@ final class Job {
 
     private void accept(Reply reply) {
         validUntil = reply.validUntil().left() > validUntil.left() ? reply.validUntil() : validUntil;
+        // A new limit also applies to the renewal that is planned.
+        renewalLimit.follow(reply);
+        renewAfter(renewAt.left());
     }
 
     /** The job may still run, so what is left of its lock stays. */

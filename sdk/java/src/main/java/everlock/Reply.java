@@ -82,6 +82,11 @@ record Reply(int status, JsonObject body, String failure, long retryAfter, Momen
         return !isSuccess() && (is("") || status == 504) && 1_000 <= sent.elapsed() && sent.elapsed() < wait;
     }
 
+    /** The rest of the nodes' pause in milliseconds, or 0. In any other outage, Retry-After is one second. */
+    long restOfPause() {
+        return is("unavailable") && retryAfter > 1_000 ? retryAfter : 0;
+    }
+
     boolean isGone() {
         return GONE.contains(Json.text(body, "code"));
     }

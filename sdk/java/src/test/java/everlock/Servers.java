@@ -143,6 +143,11 @@ final class Servers implements AutoCloseable {
             start(words);
         }
 
+        void restartWith(String... options) throws Exception {
+            kill();
+            start(command(words).command(), List.of(options));
+        }
+
         String address() {
             return host + ":" + port;
         }

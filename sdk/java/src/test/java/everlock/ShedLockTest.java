@@ -2,14 +2,19 @@ package everlock;
 
 import static everlock.Servers.PATIENCE;
 import static everlock.Servers.eventually;
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.google.gson.JsonParser;
+import com.sun.net.httpserver.HttpServer;
+import java.net.InetSocketAddress;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.concurrent.Callable;
 import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicInteger;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import net.javacrumbs.shedlock.support.KeepAliveLockProvider;
@@ -17,6 +22,7 @@ import net.javacrumbs.shedlock.support.LockException;
 import net.javacrumbs.shedlock.support.Utils;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 class ShedLockTest {
@@ -56,6 +62,29 @@ class ShedLockTest {
         }
     }
 
+    /** The validity ends in the outage, and the stored 30 s end in the pause that follows. */
+    @Test
+    void aRunningJobOutlivesASlowRestartFromTheAppendOnlyFile() throws Exception {
+        var timer = Executors.newSingleThreadScheduledExecutor();
+        try (var servers = new Servers(1, "--max-lease=15s")) {
+            var node = servers.nodes.get(0);
+            node.redis("CONFIG", "SET", "appendonly", "yes");
+            eventually("the file exists", () -> node.redis("INFO").contains("aof_rewrite_in_progress:0"));
+            Lock rival = servers.proxy().client().mutex("job");
+            var provider = new KeepAliveLockProvider(new EverlockLockProvider(servers.proxy().client()), timer);
+            SimpleLock lock = provider.lock(job(30, 0)).orElseThrow();
+            Thread.sleep(5_000);
+            node.kill();
+            Thread.sleep(12_000);
+            node.restartWith("--appendonly", "yes");
+            assertTrue(rival.tryAcquire(Duration.ofSeconds(27)).isEmpty(), "the rival has the lock during the job");
+            lock.unlock();
+            rival.tryAcquire().orElseThrow().close();
+        } finally {
+            timer.shutdownNow();
+        }
+    }
+
     @Test
     void aLockThatWasForgottenAfterItsValidityIsNotTakenAgain() throws Exception {
         try (var servers = new Servers(1, "--max-lease=5s")) {
@@ -72,6 +101,37 @@ class ShedLockTest {
             other.acquire().close();
             assertTrue(lock.extend(PATIENCE, Duration.ZERO).isEmpty());
             provider.lock(job(60, 0)).orElseThrow().unlock();
+        }
+    }
+
+    /** Without the limit, a job renews its lock every 2 s. */
+    @ParameterizedTest
+    @CsvSource({"200, 8, 40", "1, 8, 80", "0, 1, 4", "-5, 1, 4", "soon, 1, 4"})
+    void aJobFollowsRenewWithin(String value, int least, int most) throws Exception {
+        var relay = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+        var renewals = new AtomicInteger();
+        try (var servers = new Servers(1)) {
+            var proxy = servers.proxy();
+            relay.createContext("/", exchange -> Servers.inThread(() -> {
+                String operation = exchange.getRequestURI().getPath().split("/")[2];
+                renewals.addAndGet(operation.equals("extend") ? 1 : 0);
+                try (exchange) {
+                    String request = new String(exchange.getRequestBody().readAllBytes(), UTF_8);
+                    var answer = Json.parse(proxy.post(operation, request));
+                    answer.add("renewWithin", JsonParser.parseString(value));
+                    exchange.sendResponseHeaders(200, 0);
+                    exchange.getResponseBody().write(answer.toString().getBytes(UTF_8));
+                }
+                return null;
+            }));
+            relay.start();
+            Everlock locks = Everlock.builder().urls("http://127.0.0.1:" + relay.getAddress().getPort()).build();
+            SimpleLock lock = new EverlockLockProvider(locks).lock(job(60, 0)).orElseThrow();
+            Thread.sleep(6_000);
+            lock.unlock();
+            assertTrue(least <= renewals.get() && renewals.get() <= most, renewals + " renewals");
+        } finally {
+            relay.stop(0);
         }
     }
 
