@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import math
 import os
 import re
 import sys
@@ -43,6 +44,12 @@ def millis(seconds: float) -> int:
     return max(int(seconds * 1000), 0)
 
 
+def renew_within(answer: Json) -> float:
+    """The longest time between the starts of two renewals. A server with a short pause limits it."""
+    stated = answer.get("renewWithin")
+    return max(stated / 1000, 0.1) if isinstance(stated, int) and stated > 0 else math.inf
+
+
 class Lock:
     """One acquisition. Use `hold` to get one."""
 
@@ -58,6 +65,7 @@ class Lock:
         self._step: str | None = None
         self._receipt: str | None = None
         self._valid_until = 0.0
+        self._renew_within = math.inf
         self._validity = threading.Lock()
         self._is_done = threading.Event()
 
@@ -111,19 +119,19 @@ class Lock:
                 time.sleep(PAUSE)
             else:
                 self.token, self._step = answer["fencingToken"], answer.get("step")
-                self._receipt = answer.get("receipt")
+                self._receipt, self._renew_within = answer.get("receipt"), renew_within(answer)
                 return
 
     def _renew(self) -> None:
-        pause = self.remaining() / 3
+        pause = min(self.remaining() / 3, self._renew_within)
         while not self._is_done.wait(pause) and (left := self.remaining()) > 0:
-            before = self._valid_until
+            before, began = self._valid_until, now()
             # A slow request stays open, while the next one may reach another proxy.
             request = threading.Thread(target=self._extend, args=(left,), daemon=True)
             request.start()
-            request.join(left / 2)
-            share = 3 if self._valid_until > before else 4
-            pause = 0.01 if request.is_alive() else max(self.remaining() / share, 0.01)
+            request.join(min(left / 2, self._renew_within))
+            share, within = (3, self._renew_within) if self._valid_until > before else (4, self._renew_within / 2)
+            pause = 0.01 if request.is_alive() else max(min(self.remaining() / share, began + within - now()), 0.01)
 
     def _extend(self, left: float) -> None:
         fields = {"lease": millis(self._lease), "validFor": millis(left), "step": self._step}
@@ -137,6 +145,7 @@ class Lock:
                     self._valid_until = 0.0
             return
         with self._validity:
+            self._renew_within = renew_within(answer)
             # The work may have seen the end of the validity already.
             if now() < self._valid_until < valid_until:
                 self._valid_until, self._step = valid_until, answer.get("step")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -156,6 +157,31 @@ func TestSlowRenewalsCount(t *testing.T) {
 	lock := take(t, client, "a", everlock.Lease(15*time.Second))
 	time.Sleep(16 * time.Second)
 	is(t, lock.Unlock(t.Context()), nil)
+}
+
+func TestAnUnusableRenewWithinIsIgnored(t *testing.T) {
+	t.Parallel()
+	urls := []string{startCluster(t, 1).startProxy(t).url()}
+	for _, value := range []string{"0", "-5", "null", `"soon"`, "1e300", "9223372036854775807"} {
+		add := func(r *http.Request) (*http.Response, error) {
+			if r.URL.Path == "/lock/extend" {
+				t.Error("an early renewal after", value)
+			}
+			response, err := http.DefaultTransport.RoundTrip(r)
+			if err != nil {
+				return nil, err
+			}
+			defer response.Body.Close()
+			text, err := io.ReadAll(response.Body)
+			response.Body = io.NopCloser(strings.NewReader(strings.Replace(string(text), "{", `{"renewWithin":`+value+",", 1)))
+			return response, err
+		}
+		client, err := everlock.New(everlock.Config{URLs: urls, Transport: roundTripper(add)})
+		is(t, err, nil)
+		lock := take(t, client, "a", everlock.Lease(patience))
+		time.Sleep(300 * time.Millisecond)
+		is(t, lock.Unlock(t.Context()), nil)
+	}
 }
 
 func TestAPIKeys(t *testing.T) {

@@ -40,6 +40,10 @@ type Lock struct {
 	pending             *renewal // the latest one, until it fails or any succeeds
 	isRevoked           bool
 	failure             error // why the last renewal has not succeeded
+
+	// The next renewal begins at most renewWithin after the start of the last one, or after the grant.
+	began       time.Time
+	renewWithin time.Duration
 }
 
 type renewal struct {
@@ -48,13 +52,13 @@ type renewal struct {
 }
 
 func newLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
-	l := &Lock{client: c, wish: w, grant: grant, since: time.Now()}
+	l := &Lock{client: c, wish: w, grant: grant, since: time.Now(), began: time.Now()}
 	l.outer, _ = ctx.Value(enclosing{}).(*Lock)
 	l.ctx, l.end = context.WithCancelCause(context.WithValue(context.WithoutCancel(ctx), enclosing{}, l))
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.accept(grant)
-	l.timer = time.AfterFunc(min(until(l.renewAt), checkEvery), l.tick)
+	l.timer = time.AfterFunc(min(l.untilRenewal(), checkEvery), l.tick)
 	return l
 }
 
@@ -120,7 +124,7 @@ func (l *Lock) tick() {
 		return
 	}
 	next := min(left, checkEvery)
-	switch due := until(l.renewAt); {
+	switch due := l.untilRenewal(); {
 	case time.Since(l.since) >= l.wish.maxHold:
 		l.failure = errors.New("MaxHold is over")
 	case due > 0:
@@ -131,8 +135,9 @@ func (l *Lock) tick() {
 			l.client.leave(l.pending.proxy)
 		}
 		slow := min(max(left/3, 2*minPause), responseTimeout)
-		l.pending, l.renewAt = &renewal{l.client.current.Load(), l.validUntil}, time.Now().Add(slow)
-		next = min(next, slow)
+		l.began = time.Now()
+		l.pending, l.renewAt = &renewal{l.client.current.Load(), l.validUntil}, l.began.Add(slow)
+		next = min(next, slow, l.renewWithin)
 		go l.renew(l.pending)
 	}
 	l.timer.Reset(next)
@@ -153,13 +158,19 @@ func (l *Lock) renew(own *renewal) {
 		l.isRevoked = r.Code == "revoked"
 		l.lose(r.err.Error())
 	case l.pending == own:
-		l.pending, l.failure, l.renewAt = nil, r.err, sent.Add(min(max(left/8, minPause), maxPause))
+		// Several attempts must fit into a short pause.
+		l.pending, l.failure, l.renewAt = nil, r.err, sent.Add(min(max(left/8, minPause), maxPause, l.renewWithin/2))
 	}
 }
 
 // The callers of the following methods hold the mutex.
 
+func (l *Lock) untilRenewal() time.Duration {
+	return min(until(l.renewAt), until(l.began.Add(l.renewWithin)))
+}
+
 func (l *Lock) accept(r *reply) {
+	l.renewWithin = r.renewWithin()
 	// No more than a lease counts, and responses may arrive out of order.
 	if end := r.validUntil.Add(-max(until(r.validUntil)-l.wish.lease, 0)); end.After(l.validUntil) {
 		l.validUntil, l.renewAt = end, end.Add(-l.wish.lease*2/3)

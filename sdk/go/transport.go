@@ -16,6 +16,8 @@ const (
 	// A response must arrive within this time, besides the wait for the lock.
 	responseTimeout  = 10 * time.Second
 	maxResponseBytes = 1 << 20
+	// The bounds of renewWithin, in milliseconds. The upper one is a year, and stands for no limit.
+	minRenewWithin, maxRenewWithin = 100, 365 * 24 * 3600 * 1000
 )
 
 // request has the fields of all three requests, and those of a grant's config. Times are in milliseconds.
@@ -56,6 +58,7 @@ type body struct {
 	PermitNumbers []int             `json:"permitNumbers"`
 	Validity      *int64            `json:"validity"`
 	Receipt       string            `json:"receipt"`
+	RenewWithin   any               `json:"renewWithin"` // A value of another type must not spoil a success.
 	Place         string            `json:"place"`
 	Precedence    string            `json:"precedence"`
 	MinHoldLost   bool              `json:"minHoldLost"`
@@ -70,6 +73,14 @@ func (b *body) confirms(operation, uuid string) bool {
 		return b.Extended && b.Validity != nil
 	}
 	return b.Released
+}
+
+// renewWithin returns the longest time between the starts of two renewals. A node with a short pause limits it.
+func (b *body) renewWithin() time.Duration {
+	if n, _ := b.RenewWithin.(float64); n > 0 {
+		return millis(int64(min(max(n, minRenewWithin), maxRenewWithin)))
+	}
+	return millis(maxRenewWithin)
 }
 
 // reply is the outcome of one request.

@@ -1,5 +1,6 @@
 """Runs the example of docs/other-languages.md against a proxy. testing/docs/python-client starts it."""
 
+import json
 import os
 import re
 import signal
@@ -117,6 +118,13 @@ class ClientTest(unittest.TestCase):
             time.sleep(9.5)
             self.assertGreater(lock.remaining(), 0)
         self.assertEqual(self.everlock("status", "k"), "free")
+
+    def test_renewals_and_their_retries_follow_renew_within(self) -> None:
+        load, lost = json.load, self.lose_responses("extend", 3)
+        with patch("json.load", side_effect=lambda body: load(body) | {"renewWithin": 200}) as responses:
+            with hold(self.url, "k", lease=5 * PATIENCE):
+                self.until(lambda: responses.call_count > 3)
+            self.assertEqual(len(lost), 3)
 
     def test_an_error_of_the_work_releases_the_lock(self) -> None:
         with self.assertRaises(KeyError), hold(self.url, "k", lease=PATIENCE):

@@ -14,7 +14,7 @@
 import { elapsedSince, timer, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, LockLostError, NotHeldError } from "./errors.js";
 import { type Operations, endsWithin } from "./operations.js";
-import { Renewals } from "./renewals.js";
+import { Renewals, renewWithinOf } from "./renewals.js";
 import { isTransient } from "./retry.js";
 import type { Reply } from "./transport.js";
 import type { Abortable, AcquireOptions, Acquired, Extended, HeldLock } from "./types.js";
@@ -56,6 +56,8 @@ export interface Term {
   readonly isAcquiredAgain: () => boolean;
   step: string | undefined;
   validity: Validity;
+  /** The longest time between two renewals that the server allows, in milliseconds. */
+  renewWithin: number;
   /** The kind of lock that the owner may have instead, after a conversion that has not succeeded here. */
   perhaps?: HeldLock;
 }
@@ -108,7 +110,13 @@ export class Hold {
   async extend(term: Term, lease: number, { signal }: Abortable): Promise<void> {
     this.#require(term);
     try {
-      this.#extended(term, await this.#sendExtension(term, lease, either(term.over.signal, signal)), lease);
+      const reply = await this.#sendExtension(term, lease, either(term.over.signal, signal));
+      this.#extended(term, reply, lease);
+      // Only a renewal lifts the limit: this response may be about a shorter lease than the lock has.
+      if (this.#options.renew && renewWithinOf(reply.body) < term.renewWithin) {
+        term.renewWithin = renewWithinOf(reply.body);
+        term.renewals.hurry();
+      }
     } catch (error) {
       this.#require(term);
       this.#loseIfGone(error);
@@ -177,11 +185,13 @@ export class Hold {
       renewals: new Renewals({
         lease: this.#options.lease,
         remainingMs: () => (performance.now() < this.#renewsUntil ? this.remainingMs(term) : 0),
+        withinMs: () => term.renewWithin,
         renew: (signal, slowMs) => this.#renew(term, signal, slowMs),
       }),
       isAcquiredAgain: this.#operations.releases.watch(lock),
       step: granted.body.step,
       validity: validityOf(granted, lease, this.#longestValidity()),
+      renewWithin: renewWithinOf(granted.body),
     };
     return term;
   }
@@ -267,6 +277,7 @@ export class Hold {
     try {
       const reply = await this.#sendExtension(term, lease, signal, slowMs);
       this.#extended(term, reply, lease, this.#longestValidity());
+      term.renewWithin = renewWithinOf(reply.body);
       return elapsedSince(reply.sentAt);
     } catch (error) {
       if (!term.over.signal.aborted) {

@@ -17,6 +17,10 @@ const SLOW_AFTER = 1 / 2;
 const MIN_PAUSE = 20;
 /** The shortest time after which a renewal is slow, in milliseconds. */
 const MIN_SLOW = 50;
+/** A lower `renewWithin` counts as this many milliseconds. No proxy sends one. */
+const MIN_WITHIN = 100;
+/** After a failure, this fraction of `renewWithin` is the limit, so that several attempts fit into a short pause. */
+const RETRY_WITHIN = 1 / 2;
 /** How long a release or a downgrade waits for the renewals in progress, in milliseconds. */
 const FINISH_WITHIN = 500;
 
@@ -25,8 +29,15 @@ export interface Renewable {
   readonly lease: number;
   /** The time for which the lock is valid, or 0 if it must not be renewed any more. */
   remainingMs(): number;
+  /** The longest time between the starts of two renewals. */
+  withinMs(): number;
   /** Sends one renewal. Resolves with the time that it took, or with `undefined` if it failed. */
   renew(signal: AbortSignal, slowMs: number): Promise<number | undefined>;
+}
+
+/** The longest time between the starts of two renewals that a response allows, in milliseconds. */
+export function renewWithinOf({ renewWithin }: { readonly renewWithin?: unknown }): number {
+  return typeof renewWithin === "number" && renewWithin > 0 ? Math.max(renewWithin, MIN_WITHIN) : Infinity;
 }
 
 /** The renewals of one lock. */
@@ -36,6 +47,8 @@ export class Renewals {
   readonly #inProgress = new Set<Promise<void>>();
   #cancelTimer: () => void = () => {};
   #isStopped = false;
+  /** The start of the last renewal, or else the grant, on the monotonic clock. */
+  #beganAt = performance.now();
 
   constructor(lock: Renewable) {
     this.#lock = lock;
@@ -45,6 +58,11 @@ export class Renewals {
   start(): void {
     const { lease } = this.#lock;
     this.#schedule(Math.max(Math.min(lease * RENEW_AFTER, this.#lock.remainingMs() * SLOW_AFTER), MIN_PAUSE));
+  }
+
+  /** Renews the lock at once, after its `withinMs` has fallen. */
+  hurry(): void {
+    this.#schedule(0);
   }
 
   /** Sends no more renewals, and gives those in progress a moment to end. */
@@ -67,7 +85,8 @@ export class Renewals {
     this.#cancelTimer();
   }
 
-  #schedule(delayMs: number): void {
+  #schedule(wantedMs: number, withinMs: number = this.#lock.withinMs()): void {
+    const delayMs = Math.min(wantedMs, Math.ceil(this.#beganAt + withinMs - performance.now()));
     this.#cancelTimer();
     if (this.#isStopped) {
       return;
@@ -83,19 +102,20 @@ export class Renewals {
   #renew(): void {
     const remainingMs = this.#lock.remainingMs();
     if (remainingMs > 0) {
-      const slowMs = Math.max(remainingMs * SLOW_AFTER, MIN_SLOW);
+      const slowMs = Math.min(Math.max(remainingMs * SLOW_AFTER, MIN_SLOW), this.#lock.withinMs());
       const renewal: Promise<void> = this.#lock.renew(this.#cancelled.signal, slowMs).then((tookMs) => {
         this.#inProgress.delete(renewal);
         return this.#ended(tookMs);
       });
       this.#inProgress.add(renewal);
+      this.#beganAt = performance.now();
       this.#schedule(slowMs);
     }
   }
 
   #ended(tookMs: number | undefined): void {
     if (tookMs === undefined) {
-      this.#schedule(Math.max(this.#lock.remainingMs() * RETRY_AFTER, MIN_PAUSE));
+      this.#schedule(Math.max(this.#lock.remainingMs() * RETRY_AFTER, MIN_PAUSE), this.#lock.withinMs() * RETRY_WITHIN);
     } else {
       this.#schedule(Math.max(this.#lock.lease * RENEW_AFTER, MIN_PAUSE) - tookMs);
     }

@@ -74,7 +74,13 @@ class Hold {
     async extend(term, lease, { signal }) {
         this.#require(term);
         try {
-            this.#extended(term, await this.#sendExtension(term, lease, either(term.over.signal, signal)), lease);
+            const reply = await this.#sendExtension(term, lease, either(term.over.signal, signal));
+            this.#extended(term, reply, lease);
+            // Only a renewal lifts the limit: this response may be about a shorter lease than the lock has.
+            if (this.#options.renew && (0, renewals_js_1.renewWithinOf)(reply.body) < term.renewWithin) {
+                term.renewWithin = (0, renewals_js_1.renewWithinOf)(reply.body);
+                term.renewals.hurry();
+            }
         }
         catch (error) {
             this.#require(term);
@@ -141,11 +147,13 @@ class Hold {
             renewals: new renewals_js_1.Renewals({
                 lease: this.#options.lease,
                 remainingMs: () => (performance.now() < this.#renewsUntil ? this.remainingMs(term) : 0),
+                withinMs: () => term.renewWithin,
                 renew: (signal, slowMs) => this.#renew(term, signal, slowMs),
             }),
             isAcquiredAgain: this.#operations.releases.watch(lock),
             step: granted.body.step,
             validity: (0, validity_js_1.validityOf)(granted, lease, this.#longestValidity()),
+            renewWithin: (0, renewals_js_1.renewWithinOf)(granted.body),
         };
         return term;
     }
@@ -226,6 +234,7 @@ class Hold {
         try {
             const reply = await this.#sendExtension(term, lease, signal, slowMs);
             this.#extended(term, reply, lease, this.#longestValidity());
+            term.renewWithin = (0, renewals_js_1.renewWithinOf)(reply.body);
             return (0, clock_js_1.elapsedSince)(reply.sentAt);
         }
         catch (error) {

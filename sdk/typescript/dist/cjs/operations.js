@@ -101,7 +101,8 @@ class Operations {
         const { config, step } = granted.body;
         const { body, ...reply } = await this.extend({ ...config, lease, step, signal });
         const later = { validity: body.validity, ...(body.step !== undefined && { step: body.step }) };
-        return { ...reply, body: { ...granted.body, ...later, config: { ...config, lease } } };
+        const limit = body.renewWithin !== undefined && { renewWithin: body.renewWithin };
+        return { ...reply, body: { ...granted.body, ...later, ...limit, config: { ...config, lease } } };
     }
     /** Releases a lock. The signal ends only the caller's wait for the response. */
     release(options) {

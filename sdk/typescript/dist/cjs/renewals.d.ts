@@ -9,15 +9,23 @@ export interface Renewable {
     readonly lease: number;
     /** The time for which the lock is valid, or 0 if it must not be renewed any more. */
     remainingMs(): number;
+    /** The longest time between the starts of two renewals. */
+    withinMs(): number;
     /** Sends one renewal. Resolves with the time that it took, or with `undefined` if it failed. */
     renew(signal: AbortSignal, slowMs: number): Promise<number | undefined>;
 }
+/** The longest time between the starts of two renewals that a response allows, in milliseconds. */
+export declare function renewWithinOf({ renewWithin }: {
+    readonly renewWithin?: unknown;
+}): number;
 /** The renewals of one lock. */
 export declare class Renewals {
     #private;
     constructor(lock: Renewable);
     /** Renews the lock from now on. */
     start(): void;
+    /** Renews the lock at once, after its `withinMs` has fallen. */
+    hurry(): void;
     /** Sends no more renewals, and gives those in progress a moment to end. */
     finish(): Promise<void>;
     /** Sends no more renewals, and aborts those in progress. */

@@ -38,6 +38,8 @@ export interface Term {
     readonly isAcquiredAgain: () => boolean;
     step: string | undefined;
     validity: Validity;
+    /** The longest time between two renewals that the server allows, in milliseconds. */
+    renewWithin: number;
     /** The kind of lock that the owner may have instead, after a conversion that has not succeeded here. */
     perhaps?: HeldLock;
 }

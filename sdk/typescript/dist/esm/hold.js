@@ -13,7 +13,7 @@
 import { elapsedSince, timer, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, LockLostError, NotHeldError } from "./errors.js";
 import { endsWithin } from "./operations.js";
-import { Renewals } from "./renewals.js";
+import { Renewals, renewWithinOf } from "./renewals.js";
 import { isTransient } from "./retry.js";
 import { remaining, validityOf } from "./validity.js";
 /**
@@ -71,7 +71,13 @@ export class Hold {
     async extend(term, lease, { signal }) {
         this.#require(term);
         try {
-            this.#extended(term, await this.#sendExtension(term, lease, either(term.over.signal, signal)), lease);
+            const reply = await this.#sendExtension(term, lease, either(term.over.signal, signal));
+            this.#extended(term, reply, lease);
+            // Only a renewal lifts the limit: this response may be about a shorter lease than the lock has.
+            if (this.#options.renew && renewWithinOf(reply.body) < term.renewWithin) {
+                term.renewWithin = renewWithinOf(reply.body);
+                term.renewals.hurry();
+            }
         }
         catch (error) {
             this.#require(term);
@@ -138,11 +144,13 @@ export class Hold {
             renewals: new Renewals({
                 lease: this.#options.lease,
                 remainingMs: () => (performance.now() < this.#renewsUntil ? this.remainingMs(term) : 0),
+                withinMs: () => term.renewWithin,
                 renew: (signal, slowMs) => this.#renew(term, signal, slowMs),
             }),
             isAcquiredAgain: this.#operations.releases.watch(lock),
             step: granted.body.step,
             validity: validityOf(granted, lease, this.#longestValidity()),
+            renewWithin: renewWithinOf(granted.body),
         };
         return term;
     }
@@ -223,6 +231,7 @@ export class Hold {
         try {
             const reply = await this.#sendExtension(term, lease, signal, slowMs);
             this.#extended(term, reply, lease, this.#longestValidity());
+            term.renewWithin = renewWithinOf(reply.body);
             return elapsedSince(reply.sentAt);
         }
         catch (error) {

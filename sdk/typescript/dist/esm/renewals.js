@@ -15,8 +15,16 @@ const SLOW_AFTER = 1 / 2;
 const MIN_PAUSE = 20;
 /** The shortest time after which a renewal is slow, in milliseconds. */
 const MIN_SLOW = 50;
+/** A lower `renewWithin` counts as this many milliseconds. No proxy sends one. */
+const MIN_WITHIN = 100;
+/** After a failure, this fraction of `renewWithin` is the limit, so that several attempts fit into a short pause. */
+const RETRY_WITHIN = 1 / 2;
 /** How long a release or a downgrade waits for the renewals in progress, in milliseconds. */
 const FINISH_WITHIN = 500;
+/** The longest time between the starts of two renewals that a response allows, in milliseconds. */
+export function renewWithinOf({ renewWithin }) {
+    return typeof renewWithin === "number" && renewWithin > 0 ? Math.max(renewWithin, MIN_WITHIN) : Infinity;
+}
 /** The renewals of one lock. */
 export class Renewals {
     #lock;
@@ -24,6 +32,8 @@ export class Renewals {
     #inProgress = new Set();
     #cancelTimer = () => { };
     #isStopped = false;
+    /** The start of the last renewal, or else the grant, on the monotonic clock. */
+    #beganAt = performance.now();
     constructor(lock) {
         this.#lock = lock;
     }
@@ -31,6 +41,10 @@ export class Renewals {
     start() {
         const { lease } = this.#lock;
         this.#schedule(Math.max(Math.min(lease * RENEW_AFTER, this.#lock.remainingMs() * SLOW_AFTER), MIN_PAUSE));
+    }
+    /** Renews the lock at once, after its `withinMs` has fallen. */
+    hurry() {
+        this.#schedule(0);
     }
     /** Sends no more renewals, and gives those in progress a moment to end. */
     async finish() {
@@ -49,7 +63,8 @@ export class Renewals {
         this.#isStopped = true;
         this.#cancelTimer();
     }
-    #schedule(delayMs) {
+    #schedule(wantedMs, withinMs = this.#lock.withinMs()) {
+        const delayMs = Math.min(wantedMs, Math.ceil(this.#beganAt + withinMs - performance.now()));
         this.#cancelTimer();
         if (this.#isStopped) {
             return;
@@ -65,18 +80,19 @@ export class Renewals {
     #renew() {
         const remainingMs = this.#lock.remainingMs();
         if (remainingMs > 0) {
-            const slowMs = Math.max(remainingMs * SLOW_AFTER, MIN_SLOW);
+            const slowMs = Math.min(Math.max(remainingMs * SLOW_AFTER, MIN_SLOW), this.#lock.withinMs());
             const renewal = this.#lock.renew(this.#cancelled.signal, slowMs).then((tookMs) => {
                 this.#inProgress.delete(renewal);
                 return this.#ended(tookMs);
             });
             this.#inProgress.add(renewal);
+            this.#beganAt = performance.now();
             this.#schedule(slowMs);
         }
     }
     #ended(tookMs) {
         if (tookMs === undefined) {
-            this.#schedule(Math.max(this.#lock.remainingMs() * RETRY_AFTER, MIN_PAUSE));
+            this.#schedule(Math.max(this.#lock.remainingMs() * RETRY_AFTER, MIN_PAUSE), this.#lock.withinMs() * RETRY_WITHIN);
         }
         else {
             this.#schedule(Math.max(this.#lock.lease * RENEW_AFTER, MIN_PAUSE) - tookMs);

@@ -202,6 +202,11 @@ export interface Acquired {
     step?: string;
     /** On a single node: for each extension. */
     receipt?: string;
+    /**
+     * On a single node with a short pause: begin an extension at least this often, in milliseconds, also after a
+     * failure. `lock` and `withLock` do so.
+     */
+    renewWithin?: number;
 }
 /** Why an operation failed, with `softFail`. */
 export interface Failure {
@@ -238,6 +243,8 @@ export interface Extended {
     validity: number;
     /** For the next request for this lock. Servers of earlier releases send none. */
     step?: string;
+    /** See {@link Acquired.renewWithin}. The last response decides. */
+    renewWithin?: number;
 }
 /** The lock was not extended. */
 export interface NotExtended extends Failure {
