@@ -138,6 +138,11 @@
                   <artifactId>shedlock-core</artifactId>
                   <version>6.3.1</version>
                 </artifactItem>
+                <artifactItem>
+                  <groupId>org.slf4j</groupId>
+                  <artifactId>slf4j-api</artifactId>
+                  <version>1.7.36</version>
+                </artifactItem>
               </artifactItems>
             </configuration>
           </execution>

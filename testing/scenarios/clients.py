@@ -50,8 +50,8 @@ class Client:
         self.asked = time.monotonic()
         self.process.stdin.write(f"{line}\n".encode())
 
-    def ask(self, wait=-1, lease=0, min_hold=0, kind="plain"):
-        self.send(" ".join([self.key, kind, *(str(round(it * 1000)) for it in (wait, lease, min_hold))]))
+    def ask(self, wait=-1, lease=0, min_hold=0, kind="plain", key=None):
+        self.send(" ".join([key or self.key, kind, *(str(round(it * 1000)) for it in (wait, lease, min_hold))]))
 
     async def expect(self, word):
         """Returns the time since the last request."""

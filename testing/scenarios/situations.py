@@ -1,8 +1,10 @@
 """The contract of docs/clients.md. Times are in seconds. The longest situations come first."""
 
 import asyncio
+import json
 import time
 from asyncio import sleep
+from collections import deque
 from functools import partial
 
 from clients import ALL, ON_NODES, OVER_HTTP
@@ -56,6 +58,50 @@ async def a_gateway_times_out(stage):
 
     await stage.each(play)
     assert not spare.ends, "a client has taken the proxy for dead"
+
+
+@situation(OVER_HTTP)
+async def renewals_follow_the_limit_of_the_last_success(stage):
+    """Without `renewWithin`, the first renewal of this lease would come after a minute or more."""
+    await stage.start(proxy := await stage.primary_with_short_pause("300s"), linked=True)
+
+    async def answering(status, **body):
+        content = f"content-type application/json string '{json.dumps(body)}'"
+        return await stage.gateway([], f"http-request return status {status} {content} hdr Retry-After 60")
+
+    throttling = await answering(429, extended=False, code="too_many_requests", message="later")
+    (silent := await stage.gateway([])).freeze()
+    too_short = await answering(200, extended=True, validity=297_000, renewWithin=1)
+    unlimited = await answering(200, extended=True, validity=297_000)
+
+    async def play(client):
+        link = client.link
+
+        async def renews_on(server, count):
+            link.server, link.renewals, began = server, 0, time.monotonic()
+            link.disconnect()
+            while link.renewals < count:
+                assert time.monotonic() < began + 19, f"only {link.renewals} of {count} renewals have begun"
+                await sleep(0.1)
+            return time.monotonic() - began
+
+        async def is_quiet():
+            link.renewals = 0
+            await sleep(2.5)
+            return link.renewals == 0
+
+        await client.gets("held", lease=300)
+        await renews_on(proxy, 2)
+        await renews_on(throttling, 3)
+        await renews_on(silent, 3)
+        await renews_on(too_short, 2)
+        assert await renews_on(too_short, 20) > 0.35, "the client renews in a busy loop"
+        await renews_on(unlimited, 1)
+        await until("the client returns to its normal interval", is_quiet)
+        await renews_on(proxy, 0)
+        await client.release()
+
+    await stage.each(play)
 
 
 @situation(ALL, one=1, three=3)
@@ -349,3 +395,69 @@ async def a_holder_waits_for_itself(stage):
         assert client.said(client.key, "for itself") == 1
 
     await stage.each(play)
+
+
+async def outlives_a_short_pause(stage, entry, delay):
+    """The server restarts `delay` after the grants. Its pause ends before a third of the lease is over."""
+    is_over = asyncio.Event()
+
+    def locks(client):
+        kinds = ["plain", "read", "permit", *["job", "kept-alive-job"] * (client.name == "java")]
+        # On a slow machine, only the long lease surely has no regular renewal in the pause.
+        leases = [*((kind, 30) for kind in kinds), ("plain", 120)]
+        return {f"{client.key}-{kind}-{lease}": (kind, lease) for kind, lease in leases}
+
+    async def hold(client):
+        for key, (kind, lease) in locks(client).items():
+            await client.gets("held", lease=lease, kind=kind, key=key)
+
+    async def rival(client):
+        """Tries each lock in turn, until all have been busy after the pause."""
+        tries = deque((key, kind) for key, (kind, _) in locks(client).items())
+
+        async def all_are_busy():
+            (key, kind), was_over = tries.popleft(), is_over.is_set()
+            fields = {"permits": 2, "take": 2} if kind == "permit" else {}
+            answer = await entry.post("acquire", key, wait=0, **fields)
+            assert not answer["acquired"], f"{key} has a second holder"
+            if not was_over or answer["code"] != "contended":
+                tries.append((key, kind))
+                await sleep(0.5)
+            return not tries
+
+        await until("the rival finds all locks busy", all_are_busy)
+
+    async def restart():
+        await stage.nodes[0].restart()
+        await until("new locks are granted", entry.grants)
+        # The holders renew their locks once more.
+        await sleep(2)
+        is_over.set()
+
+    async def play(client):
+        await rival(client)
+        for key in reversed(locks(client)):
+            await client.release()
+            answer = await entry.post("acquire", key, wait=5000)
+            assert answer["acquired"], f"{key} stays after its release: {answer}"
+        assert not client.said("outlasted its lock")
+        client.ask(wait=5)
+        await client.passes()
+
+    await stage.each(hold)
+    await asyncio.gather(stage.each(play), after(delay, restart))
+
+
+# Holders have only 3 s in these two situations. So they come last, when all other clients have started.
+@situation(ALL)
+async def holders_outlive_a_short_pause_of_their_only_server(stage):
+    await stage.start(proxy := await stage.primary_with_short_pause("120s"))
+    await outlives_a_short_pause(stage, proxy, delay=0)
+
+
+@situation(OVER_HTTP)
+async def holders_outlive_a_short_pause_behind_the_load_balancer(stage):
+    balancer = await stage.balancer(await stage.primary_with_short_pause("120s"), await stage.proxy())
+    await stage.start(balancer)
+    # The limit now comes from a renewal, and not from the grant.
+    await outlives_a_short_pause(stage, balancer, delay=2)

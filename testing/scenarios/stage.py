@@ -9,6 +9,7 @@ import socket
 import time
 from asyncio.subprocess import DEVNULL, PIPE, STDOUT
 from contextlib import suppress
+from pathlib import Path
 
 EVERLOCK = os.environ["EVERLOCK"]
 # Only a situation that fails waits this many seconds.
@@ -64,6 +65,9 @@ class Address:
         answer = await self.post("release", key, uuid=uuid, **fields)
         assert answer["released"], answer
 
+    async def grants(self) -> bool:
+        return (await self.post("acquire", "new", wait=0, lease=1000))["acquired"]
+
     async def until_status(self, key, field, value):
         async def has_value():
             return (await self.post("status", key)).get(field) == value
@@ -99,6 +103,7 @@ class Link(Address):
         super().__init__(server.scheme, "127.0.0.1" if server.scheme == "https" else None)
         self.server, self.ends, self.silent = server, [], set()
         self.is_down = self.fails_at_response = False
+        self.renewals = 0
 
     async def serve(self, *near):
         self.ends.append(near[1])
@@ -113,6 +118,7 @@ class Link(Address):
     async def copy(self, reader, writer, is_response):
         with suppress(OSError):
             while data := await reader.read(65536):
+                self.renewals += data.count(b"POST /lock/extend")
                 if is_response and self.fails_at_response:
                     self.fail()
                 elif writer not in self.silent and not writer.is_closing():
@@ -136,6 +142,7 @@ class Link(Address):
 class Stage:
     def __init__(self, folder):
         self.folder, self.processes, self.listeners, self.environment = folder, [], [], dict(os.environ)
+        self.node_timeout = "2s"
 
     async def spawn(self, *command, **options):
         options |= {"cwd": self.folder, "env": self.environment, "preexec_fn": os.setpgrp}
@@ -165,9 +172,27 @@ class Stage:
         await run(EVERLOCK, "cluster", "init", "--wait=1m", "--max-lease", max_lease, *self.flags)
         return await self.proxy()
 
+    async def primary_with_short_pause(self, max_lease: str) -> Server:
+        """Starts one node with `pause=5s` in its URL, and a proxy."""
+        self.nodes = [node := await self.redis()]
+        node.url += f"?init={max_lease}&pause=5s"
+        self.flags = [f"--node={node.url}"]
+        # That pause allows no longer timeout.
+        self.node_timeout, self.environment["NODE_TIMEOUT"] = "500ms", "500"
+        proxy = await self.proxy()
+        await until("the first pause ends", proxy.grants)
+        return proxy
+
+    async def balancer(self, first: Server, second: Server) -> Server:
+        """HAProxy with the configuration that users get."""
+        it, file = Server("http"), Path(__file__).resolve().parents[2] / "deploy/haproxy.cfg"
+        servers = {"BIND": it, "PROXY_1": first, "PROXY_2": second}
+        variables = [f"EVERLOCK_{name}={server.address}" for name, server in servers.items()]
+        return await it.start(self, "env", *variables, "haproxy", "-db", "-f", file)
+
     async def proxy(self, *options):
-        it = Server("http")
-        await it.start(self, EVERLOCK, "serve", "--node-timeout=2s", "--listen", it.address, *self.flags, *options)
+        it, timeout = Server("http"), f"--node-timeout={self.node_timeout}"
+        await it.start(self, EVERLOCK, "serve", timeout, "--listen", it.address, *self.flags, *options)
         return it
 
     async def gateway(self, proxies, *rules, scheme="http"):

@@ -6,6 +6,7 @@ const [build, , ...urls] = process.argv.slice(2);
 const { ContendedError, Everlock, LockLostError, UnavailableError } = await import(build);
 const everlock = new Everlock({ endpoint: urls.join() });
 const lines = createInterface(process.stdin)[Symbol.asyncIterator]();
+const kinds = { fifo: { fifo: true }, read: { shared: true }, permit: { permits: 2 } };
 const words = Object.entries({ busy: ContendedError, unavailable: UnavailableError, lost: LockLostError, error: Error });
 
 async function serve(greeting) {
@@ -14,7 +15,7 @@ async function serve(greeting) {
   if (value !== "release") {
     const [key, kind, ...times] = value.split(" ");
     const [wait, lease, minHold] = times.map(Number);
-    const options = { key, fifo: kind === "fifo", wait: wait < 0 ? 86_400_000 : wait, lease: lease || undefined, minHold };
+    const options = { key, ...kinds[kind], wait: wait < 0 ? 86_400_000 : wait, lease: lease || undefined, minHold };
     await serve(await everlock.withLock(options, () => serve("held")).then(() => "done", describe));
   }
 }

@@ -8,9 +8,10 @@ use everlock::blocking::Redlock;
 
 fn main() -> Result<(), Error> {
     let arguments: Vec<_> = std::env::args().collect();
+    let node_timeout = std::env::var("NODE_TIMEOUT").ok().and_then(|it| time(&it));
     let mut builder = everlock::Redlock::builder()
         .node_urls(&arguments[2..])
-        .node_timeout(Duration::from_secs(1));
+        .node_timeout(node_timeout.unwrap_or(Duration::from_secs(1)));
     if let Some(patience) = time(&arguments[1]).filter(|it| !it.is_zero()) {
         builder = builder.patience(patience);
     }
@@ -32,15 +33,26 @@ fn serve(locks: &Redlock) {
         else {
             return;
         };
-        let mut lock =
-            locks.mutex(name).fifo(kind == "fifo").min_hold(time(min_hold).unwrap_or_default());
-        if let Some(lease) = time(lease).filter(|it| !it.is_zero()) {
-            lock = lock.lease(lease);
+        // The handles have the same setters, but no common trait.
+        macro_rules! with_options {
+            ($handle:expr) => {{
+                let mut lock =
+                    $handle.fifo(kind == "fifo").min_hold(time(min_hold).unwrap_or_default());
+                if let Some(lease) = time(lease).filter(|it| !it.is_zero()) {
+                    lock = lock.lease(lease);
+                }
+                lock.max_wait(time(wait).unwrap_or(Duration::MAX))
+            }};
         }
-        let outcome = lock.max_wait(time(wait).unwrap_or(Duration::MAX)).with_lock(|_| {
+        let work = || {
             println!("held");
             serve(locks);
-        });
+        };
+        let outcome = match kind {
+            "read" => with_options!(locks.rw_lock(name)).with_read(|_| work()),
+            "permit" => with_options!(locks.semaphore(name, 2)).with_permit(|_| work()),
+            _ => with_options!(locks.mutex(name)).with_lock(|_| work()),
+        };
         match outcome {
             Ok(()) => println!("done"),
             Err(error @ Error::Contended { .. }) => println!("busy {error}"),

@@ -30,8 +30,13 @@ func serve(ctx context.Context, client *everlock.Client, input *bufio.Scanner) {
 			log.Fatal(err)
 		}
 		options := []everlock.Option{everlock.MinHold(minHold * time.Millisecond)}
-		if kind == "fifo" {
+		switch kind {
+		case "fifo":
 			options = append(options, everlock.FIFO())
+		case "read":
+			options = append(options, everlock.Shared())
+		case "permit":
+			options = append(options, everlock.Permits(2))
 		}
 		if wait >= 0 {
 			options = append(options, everlock.Wait(wait*time.Millisecond))

@@ -1,8 +1,12 @@
 package everlock;
 
 import java.time.Duration;
+import java.time.Instant;
 import java.util.Arrays;
 import java.util.Scanner;
+import java.util.concurrent.Executors;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.support.KeepAliveLockProvider;
 
 /** The Java client of testing/scenarios, whose README describes its lines. */
 final class Driver {
@@ -17,10 +21,21 @@ final class Driver {
 
     private static void serve(Everlock locks, Scanner input) throws InterruptedException {
         for (String name = input.next(); !name.equals("release"); name = input.next()) {
-            Lock lock = input.next().equals("fifo") ? locks.writeLock(name).fifo() : locks.writeLock(name);
+            String kind = input.next();
             Duration wait = Duration.ofMillis(input.nextLong());
             Duration lease = Duration.ofMillis(input.nextLong());
-            lock = (lease.isZero() ? lock : lock.lease(lease)).minHold(Duration.ofMillis(input.nextLong()));
+            Duration minHold = Duration.ofMillis(input.nextLong());
+            if (kind.endsWith("job")) {
+                runJob(locks, input, new LockConfiguration(Instant.now(), name, lease, minHold), kind);
+                continue;
+            }
+            Lock lock = switch (kind) {
+                case "fifo" -> locks.writeLock(name).minHold(minHold).fifo();
+                case "read" -> locks.readLock(name);
+                case "permit" -> locks.semaphore(name, 2);
+                default -> locks.writeLock(name).minHold(minHold);
+            };
+            lock = lease.isZero() ? lock : lock.lease(lease);
             String outcome = "done";
             try (Held held = wait.isNegative() ? lock.acquire() : lock.acquire(wait)) {
                 System.out.println("held " + held.token());
@@ -34,5 +49,17 @@ final class Driver {
             }
             System.out.println(outcome);
         }
+    }
+
+    private static void runJob(Everlock locks, Scanner input, LockConfiguration job, String kind)
+            throws InterruptedException {
+        var timer = Executors.newSingleThreadScheduledExecutor();
+        var provider = new EverlockLockProvider(locks);
+        var lock = (kind.equals("job") ? provider : new KeepAliveLockProvider(provider, timer)).lock(job).orElseThrow();
+        System.out.println("held");
+        serve(locks, input);
+        lock.unlock();
+        timer.shutdownNow();
+        System.out.println("done");
     }
 }
