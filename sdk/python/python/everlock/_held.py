@@ -49,7 +49,7 @@ class Held(_native.HeldBase):
     def wait_lost(self, timeout: Seconds | None = None) -> bool:
         """Waits for a loss. Returns False if the release or the timeout comes first."""
         limit = _arguments.limit("timeout", timeout)
-        return self._process is not _process.current() or block(self._hold.lost(limit))
+        return self._process is not _process.current() or block(self._hold.lost(limit), waits_for_others=limit > 0)
 
     async def wait_lost_async(self) -> bool:
         """`wait_lost` for asyncio."""

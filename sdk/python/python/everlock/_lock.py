@@ -36,7 +36,7 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         """Acquires the lock, or raises `Contended`. Any thread or task may release the result, also by `with`."""
         attempt = _Attempt(self, self._wait, caller())
         try:
-            return attempt.take(block(attempt.call))
+            return attempt.take(block(attempt.call, attempt.waits))
         except BaseException as error:
             attempt.call.cancel()
             attempt.fail(error)
@@ -50,7 +50,7 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         """Returns whether the lock was acquired. Without a timeout, the lock's `wait` applies."""
         attempt = _Attempt(self, self._wait_for(blocking, timeout), who := caller())
         try:
-            self._open.add_acquired(attempt.take(block(attempt.call)), who)
+            self._open.add_acquired(attempt.take(block(attempt.call, attempt.waits)), who)
         except Contended:
             self._open.note_refusal(who)
             return False
@@ -86,7 +86,7 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         origin = Origin(sys._getframe(1), caller())
         attempt = _Attempt(self, self._wait, origin.caller)
         try:
-            return attempt.take(block(attempt.call), origin)
+            return attempt.take(block(attempt.call, attempt.waits), origin)
         except BaseException as error:
             attempt.call.cancel()
             attempt.fail(error)
@@ -127,6 +127,7 @@ class _Attempt:
     """
 
     def __init__(self, lock: Lock, wait: float, who: object) -> None:
+        self.waits = wait > 0
         self._lock = lock
         self._held: Held | None = None
         self._holders: list[object] = [(id(lock._connection), who, name) for name in lock._names]

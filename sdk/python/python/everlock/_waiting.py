@@ -23,12 +23,20 @@ _LONGEST_SLICE = 10.0
 _LINGER = 1.0
 
 
-def block(call: _native.Call[T]) -> T:
+def block(call: _native.Call[T], waits_for_others: bool = False) -> T:
+    """Signal handlers may run in the hub of gevent or eventlet, which can't switch to another greenlet.
+
+    There, a call stops the whole thread. One that `waits_for_others` might never end then, so it gets the hub's error.
+    """
     process = _process.current()
     try:
         if (monkey := sys.modules.get("gevent.monkey")) and monkey.is_module_patched("socket"):
+            if not waits_for_others and _is_gevent_hub():
+                return _block_hub(call)
             _wait_in_gevent(call)
         elif (patcher := sys.modules.get("eventlet.patcher")) and patcher.is_monkey_patched("socket"):
+            if not waits_for_others and _is_eventlet_hub():
+                return _block_hub(call)
             _wait_in_eventlet(call)
         elif not call.wait(_SLICE):
             while not call.wait(_slice()):
@@ -96,6 +104,25 @@ def _watch_in_thread(descriptor: int, callback: Callback, call_soon: Callable[[C
 
     threading.Thread(target=watch, name="everlock-bell", daemon=True).start()
     return close
+
+
+def _is_gevent_hub() -> bool:
+    import gevent
+
+    return gevent.getcurrent() is gevent.get_hub()
+
+
+def _is_eventlet_hub() -> bool:
+    import eventlet.hubs
+
+    return eventlet.getcurrent() is eventlet.hubs.get_hub().greenlet
+
+
+def _block_hub(call: _native.Call[T]) -> T:
+    """Leaves the warnings to a later call, since handlers of `logging` may switch."""
+    while not call.wait(_SLICE):
+        pass
+    return call.result()
 
 
 def _wait_in_gevent(call: _native.Call[object]) -> None:
