@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
 use crate::bell::{Bell, Channel};
+use crate::gate::Pass;
 use crate::hold::Hold;
 use crate::local::Local;
 use crate::locked;
@@ -21,6 +22,15 @@ pub(crate) mod errors {
     pyo3::import_exception!(everlock._errors, EverlockError);
     pyo3::import_exception!(everlock._errors, LockLost);
     pyo3::import_exception!(everlock._errors, Unavailable);
+
+    /// An import at the first `raise` would give up the GIL after the function has returned its pass.
+    pub(crate) fn import(py: pyo3::Python<'_>) {
+        py.get_type::<ConfigurationError>();
+        py.get_type::<Contended>();
+        py.get_type::<EverlockError>();
+        py.get_type::<LockLost>();
+        py.get_type::<Unavailable>();
+    }
 }
 
 /// A result that becomes a Python object when it is collected.
@@ -104,7 +114,7 @@ impl Call {
     /// Waits without the GIL, and returns whether the call is done.
     fn wait(&self, py: Python<'_>, seconds: f64) -> PyResult<bool> {
         let (slot, _) = self.0.require()?;
-        Ok(py.detach(|| {
+        Ok(Pass::new(py).detach(|| {
             let (state, time) = (locked(&slot.state), duration(seconds));
             let waited = slot.done.wait_timeout_while(state, time, |state| !state.is_done);
             waited.unwrap_or_else(PoisonError::into_inner).0.is_done
@@ -123,6 +133,7 @@ impl Call {
     }
 
     fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let _pass = Pass::new(py);
         let outcome = locked(&self.0.require()?.0.state).outcome.take();
         let result = outcome
             .ok_or_else(|| PyRuntimeError::new_err("everlock has panicked: see stderr"))?(

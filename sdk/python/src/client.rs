@@ -13,6 +13,7 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use crate::call::{Call, duration};
+use crate::gate::Pass;
 use crate::hold::{Enclosing, Hold, Request};
 use crate::local::Local;
 use crate::reports::{Holder, Lock, Status};
@@ -67,7 +68,9 @@ pub(crate) struct Settings(Arc<Fields>);
 #[pymethods]
 impl Settings {
     #[new]
-    fn new(fields: Fields) -> PyResult<Self> {
+    fn new(fields: &Bound<'_, PyAny>) -> PyResult<Self> {
+        let _pass = Pass::new(fields.py());
+        let fields: Fields = fields.extract()?;
         match fields.builder().node_problems().first() {
             Some(problem @ (ConfigError::BadUrl { .. } | ConfigError::NoNodes)) => {
                 Err(PyValueError::new_err(format!("urls: {problem}")))

@@ -7,6 +7,8 @@ use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyTuple};
 
+use crate::gate::Pass;
+
 /// The base of `everlock.Lock`.
 #[pyclass(frozen, subclass)]
 pub(crate) struct LockBase;
@@ -26,6 +28,7 @@ impl LockBase {
         _rest: &Bound<'_, PyTuple>,
     ) -> PyResult<()> {
         let py = this.py();
+        let _pass = Pass::new(py);
         let frame = this.call_method0(intern!(py, "_present_frame"))?;
         let open = this.getattr(intern!(py, "_open"))?.cast_into::<PyDict>()?;
         let mut own = None;
@@ -66,6 +69,7 @@ impl HeldBase {
         kind: &Bound<'_, PyAny>,
         _rest: &Bound<'_, PyTuple>,
     ) -> PyResult<()> {
+        let _pass = Pass::new(this.py());
         let exited = this.call_method1(intern!(this.py(), "_exit"), (kind,));
         exited.map(drop).or_else(|error| abandon(this).and(Err(error)))
     }

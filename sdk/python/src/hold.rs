@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::call::errors::LockLost;
 use crate::call::{Call, duration};
+use crate::gate::Pass;
 use crate::local::Local;
 use crate::locked;
 
@@ -80,7 +81,14 @@ impl Request {
 #[pymethods]
 impl Request {
     #[new]
-    fn new(names: Vec<String>, sharing: Option<Sharing>, fields: Fields) -> PyResult<Self> {
+    fn new(
+        names: &Bound<'_, PyAny>,
+        sharing: &Bound<'_, PyAny>,
+        fields: &Bound<'_, PyAny>,
+    ) -> PyResult<Self> {
+        let _pass = Pass::new(names.py());
+        let (names, sharing, fields): (Vec<String>, Option<Sharing>, Fields) =
+            (names.extract()?, sharing.extract()?, fields.extract()?);
         let names = names.into_iter().map(Resource::new).collect::<Result<_, _>>();
         let names = names.map_err(|error| PyValueError::new_err(format!("name: {error}")))?;
         let mut plain = AcquireOptions::new().fifo(fields.fifo).like_handle();

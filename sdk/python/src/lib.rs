@@ -4,6 +4,7 @@
 //! - That thread never calls Python, so renewals need no GIL. Python collects results and warnings.
 //! - A grant that nobody collects is released.
 //! - The child of a fork neither uses nor drops what it has inherited.
+//! - Code that may give up the GIL has a pass of `gate.rs`.
 
 // The tests are in Python. A test program of cargo could not be linked without an interpreter.
 #![cfg(not(test))]
@@ -12,6 +13,7 @@ mod bell;
 mod call;
 mod client;
 mod exits;
+mod gate;
 mod hold;
 mod local;
 mod log;
@@ -23,15 +25,25 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[pyo3::pymodule(name = "_native")]
 mod native {
+    use pyo3::prelude::*;
+
     #[pymodule_export]
     use crate::{
         bell::Bell,
         call::Call,
         client::{Client, Settings},
         exits::{HeldBase, LockBase},
+        gate::{close_gate, reset_gate},
         hold::{Hold, Request},
         runtime::Runtime,
     };
+
+    #[pymodule_init]
+    #[allow(clippy::unnecessary_wraps, reason = "PyO3 expects a result")]
+    fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        crate::call::errors::import(module.py());
+        Ok(())
+    }
 }
 
 /// The mutexes of `parking_lot` share a table, which a fork could copy while another thread has locked it.

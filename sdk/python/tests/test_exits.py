@@ -1,0 +1,91 @@
+"""The end of a program with daemon threads. Some crashes only show in the wheel: see scripts/check-wheel."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from servers import PATIENCE, ROOT, Server, output
+
+
+@pytest.mark.timeout(3600)
+def test_daemon_threads_do_not_crash_the_exit():
+    count = os.environ.get("EVERLOCK_EXITS", "12")
+    with Server() as server:
+        command = [sys.executable, ROOT / "testing/platforms/probe/exits.py", f"{server.url}?init=test", count]
+        assert f"{count} of {count} exits are clean" in subprocess.check_output(command, text=True)
+
+
+@pytest.mark.parametrize("section", ["lock", "lock.hold()"])
+@pytest.mark.parametrize("delay", [0.5, 3600], ids=["slow", "stuck"])
+def test_the_exit_outlives_a_thread_at_the_end_of_its_with(nodes, name, section, delay):
+    code = f"""
+        import threading
+        class SlowEnd:
+            def __del__(self, sleep=time.sleep):
+                sleep(1)
+        def linger(frame, event, _):
+            if event == "call":
+                sys.setprofile(None)
+                is_inside.set()
+                time.sleep({delay})
+        def work():
+            with {section}:
+                sys.setprofile(linger)
+        sys.slow_end, lock, is_inside = SlowEnd(), locks.lock({name!r}), threading.Event()
+        threading.Thread(target=work, daemon=True).start()
+        print(is_inside.wait({PATIENCE}))
+    """
+    assert output(nodes, code) == ["True"]
+
+
+def test_the_last_exit_handler_can_wait_for_a_thread_that_locks(nodes, name):
+    code = f"""if True:
+        import atexit, threading
+        # Handlers run in reverse order, so this one follows that of everlock.
+        atexit.register(lambda: (is_ending.set(), worker.join()))
+        import everlock
+        def work():
+            is_ending.wait()
+            with everlock.Client({[node.url for node in nodes]}, node_timeout=10).lock({name!r}):
+                print("held")
+        is_ending, worker = threading.Event(), threading.Thread(target=work, daemon=True)
+        worker.start()
+    """
+    assert subprocess.check_output([sys.executable, "-c", code], text=True, timeout=PATIENCE) == "held\n"
+
+
+def test_a_finalizer_releases_a_lock_at_the_exit(nodes, rival, name):
+    code = f"""
+        class Owner:
+            def __del__(self):
+                self.held.release()
+        owner = Owner()
+        owner.held = locks.lock({name!r}, lease=300).hold()
+    """
+    output(nodes, code)
+    rival.lock(name, wait=PATIENCE).hold().release()
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        "multiprocessing.get_context('fork').Process(target=main).start()",
+        "atexit._clear(); main()",
+        "atexit._run_exitfuncs(); main()",
+    ],
+    ids=["multiprocessing", "cleared", "run"],
+)
+def test_threads_go_on_if_the_exit_handlers_are_dropped_early(nodes, name, start):
+    code = f"""
+        import atexit, multiprocessing, threading
+        def work():
+            with locks.lock({name!r}):
+                print("held")
+        def main():
+            (worker := threading.Thread(target=work, daemon=True)).start()
+            worker.join({PATIENCE})
+        {start}
+    """
+    assert output(nodes, code) == ["held"]
