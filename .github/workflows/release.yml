@@ -78,6 +78,32 @@ jobs:
           name: ${{ matrix.target }}
           path: dist/
 
+  wheel:
+    needs: packages
+    strategy:
+      fail-fast: false
+      matrix:
+        cpu: [x86_64, aarch64]
+        python: ["3.10", "3.13"]
+    runs-on: ubuntu-24.04${{ matrix.cpu == 'aarch64' && '-arm' || '' }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/rust
+      - uses: actions/setup-python@v5
+        with:
+          python-version: ${{ matrix.python }}
+      - uses: actions/download-artifact@v4
+        with:
+          name: ${{ matrix.cpu }}-unknown-linux-gnu
+          path: dist
+      - run: |
+          tar -xzf dist/*.tar.gz
+          EVERLOCK=$(realpath everlock-*/everlock) sdk/python/scripts/check-wheel dist
+        env:
+          EVERLOCK_PYTHONS: ${{ matrix.python }}
+
   linux:
     needs: packages
     strategy:
@@ -102,7 +128,8 @@ jobs:
           docker run --network "$NETWORK" --volume "$PWD:/src" --workdir /src "$IMAGE" sh -ec '
             python3.12 -m venv /venv
             /venv/bin/pip install dist/*.whl
-            /venv/bin/python testing/platforms/probe/probe.py "redis://redis?init=test" /venv/bin/everlock'
+            /venv/bin/python testing/platforms/probe/probe.py "redis://redis?init=test" /venv/bin/everlock
+            /venv/bin/python testing/platforms/probe/exits.py "redis://redis?init=test" 50'
         env:
           NETWORK: ${{ job.services.redis.network }}
           IMAGE: quay.io/pypa/${{ matrix.system.image }}_${{ matrix.cpu }}
@@ -129,6 +156,7 @@ jobs:
           python3 -m venv venv
           venv/bin/pip install dist/*.whl
           venv/bin/python testing/platforms/probe/probe.py 'redis://localhost?init=test' ./everlock-*/everlock
+          venv/bin/python testing/platforms/probe/exits.py 'redis://localhost?init=test' 50
 
   windows:
     needs: packages
@@ -161,7 +189,7 @@ jobs:
           NODE: redis://localhost:6380?init=test
 
   draft:
-    needs: [ci, checks, linux, macos, windows]
+    needs: [ci, checks, wheel, linux, macos, windows]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
