@@ -208,7 +208,10 @@ impl Renewal {
             _ => left.mul_f64(RETRY_AFTER).min(self.longest_retry),
         };
         let again_by = *self.again_by.lock();
-        let pause = again_by.map_or(pause, |latest| pause.min(latest.saturating_since(now)));
+        // After a failure, the node may be in its pause. One slow request must not use up the time for a reclaim.
+        let tries = if renewed == Renewed::Unknown { 2 } else { 1 };
+        let pause =
+            again_by.map_or(pause, |latest| pause.min(latest.saturating_since(now) / tries));
         let due = now + pause.max(SHORTEST_PAUSE);
         match self.grid.filter(|grid| *grid * 10 <= pause) {
             Some(grid) => due - Duration::from_micros(micros(due.since_origin()) % micros(grid)),
@@ -341,6 +344,23 @@ mod tests {
         let (reason, times) = run(&clock, &renewal, extend).await;
         assert_eq!((reason, times.len()), (LossReason::HeldTooLong, 4));
         assert!((13_000..13_100).contains(&clock.millis()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_limit_brings_renewals_forward_and_retries_even_more() {
+        let (clock, renewal) = (TestClock::start(), Renewal::new(at(30_000)));
+        renewal.again_by(Some(at(1_000)));
+        let (_, times) = run(&clock, &renewal, |number, now| {
+            renewal.again_by((number < 3).then_some(at(now + 1_000)));
+            match number {
+                1 | 3 => Renewed::Until(at(now + 30_000)),
+                2 => Renewed::Unknown,
+                _ => Renewed::Gone,
+            }
+        })
+        .await;
+        let tenths: Vec<_> = times.iter().map(|millis| (millis + 50) / 100).collect();
+        assert_eq!(tenths, [10, 20, 25, 125]);
     }
 
     #[tokio::test(start_paused = true)]

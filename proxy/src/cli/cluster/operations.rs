@@ -151,7 +151,8 @@ impl SetArgs {
         notes.extend(shortened(overview.extra_wait).map(|longer| format!("nodes wait {longer}")));
         if cluster.nodes().len() == 1 {
             let urls = "if URLs have ?init=, give them this recovery wait: clients with another one don't \
-                        start, and would set theirs on an emptied server";
+                        start, and would set theirs on an emptied server. With &pause=, init is the maximum lease, \
+                        and pause is the recovery wait plus 2s";
             notes.push(urls.to_owned());
         }
         print(&State::read(&cluster, Some(overview)).await, &notes);
