@@ -73,6 +73,9 @@ pub(crate) struct RunOptions {
     /// With --on one-primary: adds `pause=` to the URL
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(5..INIT.as_secs()))]
     pause: Option<u64>,
+    /// With --on: the node timeout of clients and proxies, for a busy machine
+    #[arg(long, value_name = "MS", requires = "on")]
+    pub(crate) node_timeout: Option<u64>,
     /// With --on cluster: adds a fourth primary, in place of the other faults
     #[arg(long, value_name = "HOW", requires = "on", conflicts_with_all = ["seconds", "faults"])]
     pub(crate) add_primary: Option<Resharding>,

@@ -96,7 +96,11 @@ impl Launcher {
             Role::Proxy(number) => {
                 let program = self.options.programs.of_proxy(number, PROXIES);
                 let listen = self.ports[number].addr();
-                (start_proxy(&program, listen, &self.node_urls[1]), Target::Proxy(number))
+                let flag = self.options.node_timeout.map(|it| format!("--node-timeout={it}ms"));
+                (
+                    start_proxy_with(&program, listen, &self.node_urls[1], flag.as_deref()),
+                    Target::Proxy(number),
+                )
             }
             Role::Client(api) => {
                 let id = self.started.fetch_add(1, Ordering::Relaxed);
@@ -117,6 +121,7 @@ impl Launcher {
                     has_holders: self.options.programs.format() > 2 || matches!(api, Api::Library),
                     takes_free_names: self.options.takes_free_names(),
                     long_lease: self.options.long_lease(),
+                    node_timeout: self.options.node_timeout.map(Duration::from_millis),
                     to: match api {
                         Api::Library => self.node_urls[0].clone(),
                         Api::Http => ports.collect(),
@@ -137,8 +142,18 @@ pub(crate) fn start_proxy(
     listen: SocketAddr,
     nodes: &[String],
 ) -> ProcessUnderTest {
+    start_proxy_with(program, listen, nodes, None)
+}
+
+fn start_proxy_with(
+    program: &Path,
+    listen: SocketAddr,
+    nodes: &[String],
+    flag: Option<&str>,
+) -> ProcessUnderTest {
     let (listen, nodes) = (listen.to_string(), nodes.join(","));
-    start_bound(program, &["serve", "--log-level", "warn", "--listen", &listen, "--node", &nodes])
+    let usual = ["serve", "--log-level", "warn", "--listen", &listen, "--node", &nodes];
+    start_bound(program, &[&usual[..], flag.as_slice()].concat())
 }
 
 /// Starts a program that ends with the run.

@@ -28,6 +28,8 @@ pub(crate) struct Http {
     client: Client,
     proxies: Vec<String>,
     dice: Dice,
+    /// Requests have this much more time, if the proxies have a longer node timeout.
+    extra_time: Duration,
     /// Each with its owner.
     waits: Mutex<VecDeque<(Value, Wait)>>,
 }
@@ -42,6 +44,7 @@ impl Http {
             client: Client::new(),
             proxies: config.to.clone(),
             dice: Dice::new(!config.seed),
+            extra_time: config.node_timeout.unwrap_or_default() * 2,
             waits: Mutex::default(),
         }
     }
@@ -60,7 +63,7 @@ impl Http {
     ) -> Option<(u16, Value)> {
         let (proxy, from) = (proxy % self.proxies.len(), now());
         let answer = self.client.post(&self.proxies[proxy], path, body);
-        let answer = timeout(within, answer).await.ok().flatten();
+        let answer = timeout(within + self.extra_time, answer).await.ok().flatten();
         let answer = answer.map(|response| (response.status, response.body));
         // The holder rests before it repeats a request that was refused at once.
         let until = now() + if answer.is_none() { micros(holder::RETRY_AFTER) } else { 0 };

@@ -7,7 +7,7 @@ use everlock::{AcquireOptions, Error, Grant, OwnerId, Redlock};
 
 use super::places::Places;
 use super::{
-    AcquireRequest, DELAY, GrantData, JITTER, Kind, Locks, Miss, PERMITS, Refusal, WORKERS,
+    AcquireRequest, Config, DELAY, GrantData, JITTER, Kind, Locks, Miss, PERMITS, Refusal, WORKERS,
 };
 use crate::record::Stay;
 use crate::{LEASE, micros};
@@ -20,21 +20,24 @@ pub(crate) struct Library {
 
 impl Library {
     /// Retries until the client is connected, since the nodes may have faults.
-    pub(crate) async fn connect(nodes: &[String]) -> Self {
+    pub(crate) async fn connect(config: &Config) -> Self {
         let mut fifo = Vec::new();
         for _ in 0..WORKERS {
             let places = Arc::new(Places::default());
-            let client = connect(nodes, Some(&places)).await;
+            let client = connect(config, Some(&places)).await;
             fifo.push((client, places));
         }
-        let shared = connect(nodes, None).await;
+        let shared = connect(config, None).await;
         Self { shared, fifo }
     }
 }
 
-async fn connect(nodes: &[String], places: Option<&Arc<Places>>) -> Redlock {
+async fn connect(config: &Config, places: Option<&Arc<Places>>) -> Redlock {
     loop {
-        let mut builder = Redlock::builder().node_urls(nodes);
+        let mut builder = Redlock::builder().node_urls(&config.to);
+        if let Some(timeout) = config.node_timeout {
+            builder = builder.node_timeout(timeout);
+        }
         if let Some(places) = places {
             builder = builder.observer(Arc::<Places>::clone(places));
         }

@@ -63,6 +63,8 @@ pub(crate) struct Config {
     pub(crate) to: Vec<String>,
     /// The longest rest between two locks, in milliseconds.
     pub(crate) rest: u64,
+    /// `None` for the default.
+    pub(crate) node_timeout: Option<Duration>,
     /// The lease of long holds.
     pub(crate) long_lease: Duration,
     /// Whether it asks with a short lease before a long hold.
@@ -163,7 +165,7 @@ pub(crate) trait Locks {
 pub(crate) async fn run(config: Config) -> ExitCode {
     let notes = Notes::create(&config.notes);
     let ended = match config.api {
-        Api::Library => work(&config, &notes, &library::Library::connect(&config.to).await).await,
+        Api::Library => work(&config, &notes, &library::Library::connect(&config).await).await,
         Api::Http => work(&config, &notes, &http::Http::new(&config)).await,
     };
     // An error means that the registers are closed, so the run is over.
