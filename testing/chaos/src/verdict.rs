@@ -112,6 +112,10 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
         faults.push("the register that checks tokens refuses updates of lock holders".to_owned());
     }
     faults.extend(notes.too_little(facts));
+    // The replica has most long holds, so a missing pause rarely shows as a second holder.
+    let is_guarded = |at: &&u64| facts.journal.guarded.iter().any(|pause| pause.contains(at));
+    let early = notes.acquired.iter().find(is_guarded);
+    faults.extend(early.map(|at| format!("a lock was acquired during a pause, at {at}")));
 
     report(facts, &notes, &violations, &order);
     report_outages(facts, &notes, &outages, &excused);

@@ -69,6 +69,8 @@ pub(crate) struct Journal {
     pub(crate) losses: Vec<Loss>,
     /// The times in which a single node need not grant locks: from each fault until its pause should end.
     pub(crate) without_locks: Vec<Range<u64>>,
+    /// The parts of these in which it must grant none.
+    pub(crate) guarded: Vec<Range<u64>>,
     /// Nodes that did not vote again in time.
     pub(crate) missing: Vec<String>,
     /// Nodes that delayed a rolling restart.

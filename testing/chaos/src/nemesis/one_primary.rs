@@ -14,6 +14,8 @@ use crate::{micros, now};
 
 /// The time for new locks between a pause and the next fault.
 const REST: Duration = Duration::from_secs(5);
+/// By this time after a failover, the clients have recorded the last grants of the old primary.
+const LAST_GRANT: Duration = Duration::from_secs(10);
 /// The kinds take turns, since a run has time for few failovers.
 const FAULTS: [SentinelFault; 4] = [
     SentinelFault::StaleFailover,
@@ -45,6 +47,7 @@ impl Nemesis {
         self.note("the Sentinels name the other server".to_owned());
         let pause = self.options.pause();
         self.journal.lock().unwrap().without_locks.push(from..now() + micros(pause));
+        self.journal.lock().unwrap().guarded.push(now() + micros(LAST_GRANT)..from + micros(pause));
         let pause = sleep(pause);
 
         blocking(node, move |node| revive(node, old, fault)).await?;
