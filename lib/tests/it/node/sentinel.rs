@@ -195,9 +195,9 @@ async fn a_sentinel_with_two_addresses_counts_once() {
     let twin = FaultProxy::in_front_of(alone).await;
     let url = format!("redis+sentinel://{},{},{}/locks", first.addr(), alone.addr(), twin.addr());
     operator([&url]).init(Some(MAX_LEASE)).await.unwrap();
-    second.kill();
-    is_usable(&url).await;
     first.kill();
+    is_usable(&url).await;
+    second.kill();
     is_refused(&url, "hears only 1 of 3 Sentinels").await;
 }
 

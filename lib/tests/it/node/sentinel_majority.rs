@@ -122,12 +122,16 @@ async fn holders_outlive_a_failover_while_one_sentinel_is_dead_or_hung() {
     join_all(runs).await.into_iter().for_each(Result::unwrap);
 }
 
-/// A URL that reaches the first two Sentinels through these links.
+/// A URL that reaches the first two Sentinels through these links. The second link has a host name.
 async fn behind_links(node: &Sentinels) -> ([FaultProxy; 2], String) {
     let [first, second, last] = node.sentinels() else { panic!("there are three") };
     let links = [FaultProxy::in_front_of(first).await, FaultProxy::in_front_of(second).await];
-    let url =
-        format!("redis+sentinel://{},{},{}/locks", links[0].addr(), links[1].addr(), last.addr());
+    let url = format!(
+        "redis+sentinel://{},localhost:{},{}/locks",
+        links[0].addr(),
+        links[1].port(),
+        last.addr()
+    );
     (links, url)
 }
 

@@ -6,6 +6,7 @@
 mod coverage;
 mod view;
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::{Fuse, FusedFuture, FutureExt, join_all};
@@ -118,7 +119,11 @@ impl Sentinels {
 
     /// `None` if there are other nodes.
     fn coverage_of(&self, views: &Views) -> Option<Coverage> {
-        self.asker.has_one_node.then(|| Coverage { addresses: self.all.len(), all: views.all() })
+        // A stale name may lead to another Sentinel of the list for a while, which must not weaken the rule. Two IP
+        // addresses of one Sentinel are no such accident: that list is really shorter.
+        let has_names = self.all.iter().any(Sentinel::has_name);
+        let addresses = if has_names { self.all.len() } else { views.listed() };
+        self.asker.has_one_node.then(|| Coverage { addresses, all: views.all() })
     }
 
     fn needs_majority(&self, views: &Views) -> bool {
@@ -192,6 +197,10 @@ fn main_fault(faults: &[(&Address, Fault)]) -> Option<Fault> {
 }
 
 impl Sentinel {
+    fn has_name(&self) -> bool {
+        matches!(&self.address, Address::Tcp(host, _) if host.parse::<IpAddr>().is_err())
+    }
+
     async fn view(&self, name: &str) -> Result<View, Fault> {
         let mut redis = self.dialer.resp2(&self.address, self.credentials.as_ref()).await?;
         let commands = View::commands(name);

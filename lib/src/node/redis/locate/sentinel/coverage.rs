@@ -11,7 +11,7 @@ const SHORTEST_LIST: usize = 3;
 
 #[derive(Clone, Copy)]
 pub(super) struct Coverage {
-    /// The addresses of the URL. Two count also while they lead to one Sentinel, or a stale name could weaken the rule.
+    /// The number of Sentinels that the URL lists.
     pub(super) addresses: usize,
     /// The number of Sentinels that there are at least.
     pub(super) all: usize,

@@ -101,6 +101,10 @@ impl Views {
         }
     }
 
+    pub(super) const fn listed(&self) -> usize {
+        self.listed
+    }
+
     /// The number of Sentinels that there are at least.
     pub(super) fn all(&self) -> usize {
         let views = self.answered.iter();
