@@ -2,8 +2,9 @@
 //!
 //! Invariant: it contains no address of a node, and no name of a lock.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, UNIX_EPOCH};
 
+use everlock::clock::{Clock as _, SystemClock};
 use everlock::{Error, Pause, Readiness, Redlock};
 use serde::Serialize;
 
@@ -50,7 +51,8 @@ impl PauseNotice {
     /// Such as `new locks are paused for 28 s, until 2027-01-01T04:00:32Z`.
     pub(crate) fn headline(&self) -> String {
         let seconds = self.ends_in.div_ceil(1_000);
-        let end = SystemTime::now() + Duration::from_secs(seconds);
+        let now = UNIX_EPOCH + Duration::from_micros(SystemClock.wall().as_micros());
+        let end = now + Duration::from_secs(seconds);
         let groups = self.groups.as_ref().map(|groups| format!(" in {groups} groups"));
         let (groups, end) = (groups.unwrap_or_default(), humantime::format_rfc3339_seconds(end));
         format!("new locks are paused{groups} for {seconds} s, until {end}")

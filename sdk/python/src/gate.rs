@@ -11,8 +11,9 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use everlock::clock::{Clock as _, SystemClock};
 use pyo3::prelude::*;
 
 /// A thread with a pass may run the application's code, such as a handler of `logging` that never returns.
@@ -83,8 +84,8 @@ fn stop() {
 pub(crate) fn close_gate(py: Python<'_>) {
     HAS_CLOSED.set(true);
     IS_CLOSED.store(true, SeqCst);
-    let began = Instant::now();
-    while PASSES.load(SeqCst) > OWN_PASSES.get() && began.elapsed() < CLOSES_WITHIN {
+    let deadline = SystemClock.now() + CLOSES_WITHIN;
+    while PASSES.load(SeqCst) > OWN_PASSES.get() && SystemClock.now() < deadline {
         py.detach(|| thread::sleep(CHECK_EVERY));
     }
 }

@@ -23,6 +23,7 @@ const LISTED_MOVES: usize = 8;
 
 /// A node, or a primary of a Redis Cluster.
 #[derive(Clone, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Server {
     pub(super) name: String,
     /// `None` if it does not answer.

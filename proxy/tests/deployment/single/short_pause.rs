@@ -198,7 +198,7 @@ async fn sections_that_pass_a_lock_on_renew_it_in_the_pause() {
     };
     let (mut owners, ()) = tokio::join!(join_all((0..8).map(section)), fault);
     owners.dedup();
-    assert_eq!(owners.len(), 1, "the lock was passed on");
+    assert_eq!(owners.len(), 1, "a waiter has got the lock from the node, and not from a section");
 }
 
 #[tokio::test(start_paused = true)]
