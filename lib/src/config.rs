@@ -24,7 +24,7 @@ pub use self::namespace::{DEFAULT_GLOBAL_PREFIX, DEFAULT_IDENTITY};
 #[doc(hidden)]
 pub use self::place::QueuePlace;
 pub use self::tls::NodeTls;
-pub(crate) use self::tls::crypto_provider;
+pub(crate) use self::tls::provider::crypto_provider;
 use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::OwnerId;
 use crate::core::quorum::adoption::Adoption;

@@ -1,11 +1,11 @@
 //! Certificates for nodes with TLS. They are checked before the client connects.
 
 mod hosts;
+pub(crate) mod provider;
 
 use std::sync::{Arc, LazyLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring::sign::any_supported_type;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -55,6 +55,7 @@ impl NodeTls {
     }
 
     /// The trusted authorities in PEM format, for the redis crate. It refuses all of them if it can't parse one.
+    #[cfg(not(everlock_own_tls))]
     pub(crate) fn authorities(&self) -> Vec<u8> {
         let pem = |certificate: CertificateDer<'_>| {
             let text = data_encoding::BASE64_MIME.encode(&certificate);
@@ -80,7 +81,8 @@ impl NodeTls {
             let chain = certificates(chain);
             let chain = chain.ok_or(bad("the client's certificate is no certificate in PEM"))?;
             let key = PrivateKeyDer::from_pem_slice(key).ok();
-            let key = key.and_then(|key| any_supported_type(&key).ok());
+            let keys = provider::current().map_err(bad)?.key_provider;
+            let key = key.and_then(|key| keys.load_private_key(key).ok());
             let key = key.ok_or(bad("the client's key is no private key in PEM"))?;
             let matches = CertifiedKey::new(chain, key).keys_match();
             matches.map_err(|_| bad("the client's key is not that of its certificate"))?;
@@ -92,10 +94,10 @@ impl NodeTls {
     /// may also have a certificate for one of these `hosts`.
     pub(crate) fn settings(
         &self,
+        provider: Arc<CryptoProvider>,
         is_insecure: bool,
         hosts: &[&str],
     ) -> Result<ClientConfig, rustls::Error> {
-        let provider = crypto_provider();
         let algorithms = provider.signature_verification_algorithms;
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()?;
@@ -118,17 +120,6 @@ impl NodeTls {
         authorities.add_parsable_certificates(certificates(pem).unwrap_or_default());
         Arc::new(authorities)
     }
-}
-
-/// The process's provider of cryptography. It is `ring`, unless the application has installed another one.
-#[allow(
-    deprecated,
-    reason = "later versions of rustls prefer a provider that needs CMake to build"
-)]
-pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
-    let ring = rustls::crypto::ring::default_provider;
-    let _ = ring().install_default();
-    CryptoProvider::get_default().map_or_else(|| Arc::new(ring()), Arc::clone)
 }
 
 /// Accepts any certificate without parsing it. Self-signed ones often have a version that rustls can't parse.

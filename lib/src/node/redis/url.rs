@@ -13,13 +13,11 @@ use std::fmt;
 use std::path::PathBuf;
 
 use redis::io::tcp::TcpSettings;
-use redis::{
-    Client, ClientTlsConfig, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, TlsCertificates,
-};
+use redis::{Client, ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
 use self::parameters::{PARAMETERS, decoded};
 use self::tls::TlsFiles;
-use crate::config::{Credentials, NodeTls, crypto_provider};
+use crate::config::{Credentials, NodeTls};
 use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::NodeId;
 
@@ -239,7 +237,7 @@ struct Server {
 impl Server {
     /// `extra` are the parameters that only this kind of URL has.
     fn parse(url: &str, extra: &[&str]) -> Result<Self, String> {
-        let url = redis::parse_redis_url(url).ok_or(NOT_A_URL)?;
+        let mut url = redis::parse_redis_url(url).ok_or(NOT_A_URL)?;
         let extra = if url.scheme().ends_with("unix") { &["db", "user", "pass"] } else { extra };
         let parameters = parameters::read(url.query().unwrap_or_default(), url.fragment(), extra)?;
         let is_tls = matches!(url.scheme(), "rediss" | "valkeys");
@@ -262,7 +260,12 @@ impl Server {
         }
         let has_database =
             !url.scheme().ends_with("unix") && !url.path().trim_matches('/').is_empty();
+        if is_tls {
+            // The redis crate refuses the scheme if the application has given it no TLS.
+            url.set_scheme("redis").map_err(|()| NOT_A_URL)?;
+        }
         let info = url.into_connection_info().map_err(|_| NOT_A_URL)?;
+        let info = if is_tls { tls::encrypted(info, is_insecure).ok_or(NOT_A_URL)? } else { info };
         let info = parameters::with_login(info, has_database, &parameters)?;
         let (address, access) = Access::of(&info)?;
         let files = TlsFiles::of(&parameters, access.encryption)?;
@@ -323,6 +326,8 @@ impl NodeTls {
     /// on the same nodes. It does not connect yet.
     ///
     /// The URLs of Sentinels and of a Redis Cluster are refused. The error has no part of the URL.
+    ///
+    /// With [`--cfg everlock_own_tls`](crate#tls), the client has the application's TLS, and certificates are refused.
     pub fn client(&self, url: &str) -> Result<Client, String> {
         if !matches!(Target::parse(url)?.servers, Servers::One(_)) {
             return Err(NOT_ONE_SERVER.to_owned());
@@ -334,17 +339,9 @@ impl NodeTls {
         }
         let tcp = TcpSettings::default().set_nodelay(true);
         let info = info.set_redis_settings(settings).set_tcp_settings(tcp);
-        let client = if access.encryption == Encryption::None {
-            Client::open(info)
-        } else {
-            crypto_provider();
-            let tls = access.files.added_to(self)?;
-            let identity = tls.identity.clone();
-            let client_tls = identity
-                .map(|(client_cert, client_key)| ClientTlsConfig { client_cert, client_key });
-            let root_cert = Some(tls.authorities());
-            Client::build_with_tls(info, TlsCertificates { client_tls, root_cert })
-        };
-        client.map_err(|error| error.category().to_owned())
+        if access.encryption == Encryption::None {
+            return Client::open(info).map_err(|error| error.category().to_owned());
+        }
+        tls::client(info, &access.files.added_to(self)?)
     }
 }

@@ -22,7 +22,7 @@ use super::handshake::Handshakes;
 use super::link::Link;
 use super::listener::Listener;
 use super::login::{Login, auth};
-use crate::config::{Credentials, NodeTls};
+use crate::config::{Credentials, NodeTls, crypto_provider};
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::errors;
 use crate::node::redis::url::{Access, Address, Encryption};
@@ -55,9 +55,10 @@ impl Dialer {
     ) -> Result<Self, String> {
         let settings = match access.encryption {
             Encryption::None => None,
-            encryption => Some(
-                access.files.added_to(tls)?.settings(encryption == Encryption::Insecure, hosts),
-            ),
+            encryption => {
+                let tls = access.files.added_to(tls)?;
+                Some(tls.settings(crypto_provider()?, encryption == Encryption::Insecure, hosts))
+            }
         };
         let settings = settings.transpose().map_err(|error| format!("TLS: {error}"))?;
         Ok(Self {

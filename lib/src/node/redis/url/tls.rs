@@ -1,8 +1,10 @@
-//! The parameters for TLS that redis-py and Celery have.
+//! TLS in URLs, with the parameters that redis-py and Celery have.
 //!
 //! Invariant: none of them turns a check off, or is ignored if it asks for one.
 
 use std::collections::HashMap;
+
+use redis::{Client, ConnectionAddr, ConnectionInfo};
 
 use super::Encryption;
 use crate::config::NodeTls;
@@ -76,4 +78,32 @@ impl TlsFiles {
         }
         Ok(tls)
     }
+}
+
+/// The same settings with TLS. `None` unless they are for TCP.
+pub(super) fn encrypted(info: ConnectionInfo, insecure: bool) -> Option<ConnectionInfo> {
+    let ConnectionAddr::Tcp(host, port) = info.addr().clone() else { return None };
+    Some(info.set_addr(ConnectionAddr::TcpTls { host, port, insecure, tls_params: None }))
+}
+
+/// A client of the redis crate with these certificates.
+#[cfg(not(everlock_own_tls))]
+pub(super) fn client(info: ConnectionInfo, tls: &NodeTls) -> Result<Client, String> {
+    crate::config::crypto_provider()?;
+    // Imports would break an application's `cargo doc`, which does not pass the `--cfg` to rustdoc.
+    let identity = |(client_cert, client_key)| redis::ClientTlsConfig { client_cert, client_key };
+    let (client_tls, root_cert) = (tls.identity.clone().map(identity), Some(tls.authorities()));
+    let client = Client::build_with_tls(info, redis::TlsCertificates { client_tls, root_cert });
+    client.map_err(|error| error.category().to_owned())
+}
+
+/// A client of the redis crate, which takes certificates only with rustls.
+#[cfg(everlock_own_tls)]
+pub(super) fn client(info: ConnectionInfo, tls: &NodeTls) -> Result<Client, String> {
+    if tls.ca.is_some() || tls.identity.is_some() {
+        let problem = "with `--cfg everlock_own_tls`, certificates can't be passed to the redis \
+                       crate: create the client with that crate";
+        return Err(problem.to_owned());
+    }
+    Client::open(info).map_err(|error| error.category().to_owned())
 }
