@@ -7,6 +7,9 @@
 //!
 //! Tasks must tolerate being dropped at any await point and started again.
 
+pub(crate) mod movable;
+pub(crate) mod watchdog;
+
 use std::future::{Future, pending};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
@@ -16,6 +19,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
+
+use self::movable::MovableTasks;
+use crate::clock::Moment;
 
 /// The longest time for which the shutdown of a runtime waits; [`Guard`](crate::Guard) documents it.
 /// A new connection needs about seven round trips, also with TLS over long distances. Only if a
@@ -32,6 +38,8 @@ pub(crate) struct Background {
     runtime: Handle,
     /// The number of tasks in that runtime.
     tasks: AtomicUsize,
+    /// These tasks, if the [`watchdog`] checks on this client.
+    movable: Option<Arc<MovableTasks>>,
     /// Whether tasks are started again when it shuts down.
     survives: bool,
     /// Whether the process may end: the nodes have responded.
@@ -42,10 +50,11 @@ pub(crate) struct Background {
 
 impl Background {
     /// Runs tasks in the present runtime.
-    pub(crate) fn new(survives: bool) -> Arc<Self> {
+    pub(crate) fn new(survives: bool, is_watched: bool) -> Arc<Self> {
         Arc::new(Self {
             runtime: Handle::current(),
             tasks: AtomicUsize::new(0),
+            movable: is_watched.then(MovableTasks::new),
             survives,
             may_end: Mutex::default(),
             timed_out: AtomicBool::new(false),
@@ -66,7 +75,39 @@ impl Background {
         self.tasks.fetch_add(1, Ordering::SeqCst);
         let task =
             Task { background: Arc::clone(self), start: Some(Box::new(move || Box::pin(start()))) };
-        self.runtime.spawn(task.run());
+        match &self.movable {
+            Some(movable) => movable.spawn(Box::pin(task.run())),
+            None => drop(self.runtime.spawn(task.run())),
+        }
+    }
+
+    /// The tasks in the client's runtime; `None` if the client is not watched.
+    pub(crate) const fn movable(&self) -> Option<&Arc<MovableTasks>> {
+        self.movable.as_ref()
+    }
+
+    /// Gives a check to the [`watchdog`], if the client is watched. It ends with the client's runtime at the latest.
+    pub(crate) fn watch(
+        self: &Arc<Self>,
+        check: impl Fn(Moment) -> Option<Moment> + Send + 'static,
+    ) {
+        if self.movable.is_some() {
+            let this = Arc::clone(self);
+            let check = move |now| (this.tasks.load(Ordering::SeqCst) > 0).then(|| check(now))?;
+            watchdog::watch(self.runtime.clone(), check);
+        }
+    }
+
+    /// Whether the client's runtime has begun to shut down, while the caller goes on in another one.
+    pub(crate) fn has_outlived_runtime(&self) -> bool {
+        if !self.survives || self.is_current_runtime() {
+            return false;
+        }
+        // A runtime refuses new tasks before it drops the first of its own.
+        let probe = self.runtime.spawn(pending::<()>());
+        let is_refused = probe.is_finished();
+        probe.abort();
+        is_refused
     }
 
     /// Whether the caller runs in the runtime that the client was built in.

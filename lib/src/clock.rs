@@ -18,6 +18,13 @@ pub trait Clock: Send + Sync + fmt::Debug {
     fn now(&self) -> Moment;
     /// The time of the wall clock, which may be wrong and may jump.
     fn wall(&self) -> WallTime;
+
+    /// Whether this is [`SystemClock`]. Other clocks may be paused, or wrong on another thread. This is not part of the
+    /// stable interface.
+    #[doc(hidden)]
+    fn is_system_clock(&self) -> bool {
+        false
+    }
 }
 
 /// The clocks of the machine.
@@ -38,6 +45,10 @@ impl Clock for SystemClock {
         let since_epoch = std::time::SystemTime::now().duration_since(UNIX_EPOCH);
         let micros = since_epoch.map_or(0, |elapsed| elapsed.as_micros());
         WallTime::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
+    }
+
+    fn is_system_clock(&self) -> bool {
+        true
     }
 }
 

@@ -117,6 +117,8 @@ pub trait Lease: Send + Sync + fmt::Debug {
     /// in the order in which they were added, and should not block. Panics of a handler are caught.
     /// If the lease was lost before and not acquired, denied or released since, the handler is
     /// called at once. Losses after the end of the runtime in which the lease was created are not reported.
+    ///
+    /// Handlers may run on a [thread of the library](crate#runtimes-and-blocking-work).
     fn on_lost(&self, handler: LostHandler) -> Subscription;
 
     /// Waits without a limit until this owner holds the lease, also through outages of the backend. It fails only if

@@ -12,6 +12,7 @@ mod holding;
 mod operator;
 mod quorum;
 mod request;
+mod runtime;
 mod shared;
 mod waiting;
 

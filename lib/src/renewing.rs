@@ -41,6 +41,7 @@ pub struct Renewal {
     valid_until: Mutex<Moment>,
     /// The next renewal begins no later than this.
     again_by: Mutex<Option<Moment>>,
+    due: Mutex<Option<Moment>>,
     interval: Option<Duration>,
     not_after: Option<Moment>,
     longest_retry: Duration,
@@ -61,6 +62,7 @@ impl Renewal {
         Self {
             valid_until: Mutex::new(valid_until),
             again_by: Mutex::new(None),
+            due: Mutex::new(None),
             interval: None,
             not_after: None,
             longest_retry: Duration::MAX,
@@ -111,6 +113,11 @@ impl Renewal {
         *self.valid_until.lock()
     }
 
+    /// The time of the turn that [`Self::until_lost`] waits for or takes. `None` before that has begun.
+    pub(crate) fn due(&self) -> Option<Moment> {
+        *self.due.lock()
+    }
+
     /// Calls `renew` until the lock is lost, and returns the reason.
     ///
     /// `renew` requests the full lease from now. It is called again if the outcome is unknown, so a
@@ -126,6 +133,7 @@ impl Renewal {
     {
         let mut time = self.next_turn(clock.now(), Renewed::Until(self.valid_until()));
         loop {
+            *self.due.lock() = Some(time);
             sleep_until(clock, time).await;
             let next = match self.turn(clock.now()) {
                 Turn::Renew => self.after(self.renew(clock, renew()).await, clock.now()),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +17,9 @@ use super::backend::{AcquireResult, Backend};
 use super::options::LeaseOptions;
 use super::token::LeaseToken;
 use super::{Lease, LeaseError, LeaseFuture, LostHandler, Subscription};
-use crate::clock::Clock;
+use crate::background::movable::MovableTasks;
+use crate::background::watchdog::{self, GRACE, OVERDUE_AFTER};
+use crate::clock::{Clock, Moment};
 use crate::core::validity::LossReason;
 use crate::renewing::{Renewal, Renewed};
 
@@ -37,6 +40,10 @@ struct Shared<B: Backend> {
     options: LeaseOptions,
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
+    /// The tasks that a renewal needs: that of the lease, and those of its backend.
+    tasks: Vec<Arc<MovableTasks>>,
+    /// Locked while the watchdog reports a loss, so that no term begins before the handlers have returned.
+    reporting: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -79,11 +86,27 @@ impl<B: Backend> ManagedLease<B> {
     ///
     /// Must be called within a tokio runtime, which then runs the renewals.
     pub fn new(backend: B, options: LeaseOptions) -> Self {
-        let shared =
-            Arc::new(Shared { clock: backend.clock(), backend, options, state: Mutex::default() });
+        Self::with_tasks(backend, options, None)
+    }
+
+    /// A lease on a backend that needs these tasks for a renewal.
+    pub(super) fn with_tasks(
+        backend: B,
+        options: LeaseOptions,
+        of_backend: Option<Arc<MovableTasks>>,
+    ) -> Self {
+        let own = MovableTasks::new();
+        let shared = Arc::new(Shared {
+            clock: backend.clock(),
+            backend,
+            options,
+            state: Mutex::default(),
+            tasks: of_backend.into_iter().chain([Arc::clone(&own)]).collect(),
+            reporting: Mutex::default(),
+        });
         let (requests, received) = mpsc::unbounded_channel();
         let task = Task { shared: Arc::clone(&shared), hold: None };
-        tokio::spawn(task.run(received));
+        own.spawn(Box::pin(task.run(received)));
         Self { shared, requests }
     }
 
@@ -127,6 +150,35 @@ impl<B: Backend> Shared<B> {
     fn valid_term(&self) -> Option<Term> {
         let state = self.state.lock();
         state.term.clone().filter(|term| self.is_valid(term))
+    }
+
+    fn begin(self: &Arc<Self>, term: Term) {
+        let _reported = self.reporting.lock();
+        if self.clock.is_system_clock() {
+            let (shared, renewal) = (Arc::downgrade(self), Arc::clone(&term.renewal));
+            watchdog::watch(Handle::current(), move |now| shared.upgrade()?.check(&renewal, now));
+        }
+        let mut state = self.state.lock();
+        state.lost = None;
+        state.term = Some(term);
+    }
+
+    /// The watchdog's check of one term: reports its loss, or moves the tasks if its renewal is overdue.
+    fn check(&self, renewal: &Arc<Renewal>, now: Moment) -> Option<Moment> {
+        let _reporting = self.reporting.lock();
+        let is_present = |it: &Term| Arc::ptr_eq(&it.renewal, renewal) && !it.ended.is_cancelled();
+        if !self.state.lock().term.as_ref().is_some_and(is_present) {
+            return None;
+        }
+        let end = renewal.valid_until() + GRACE;
+        if end <= now {
+            self.lose(LossReason::Expired);
+            return None;
+        }
+        if renewal.due().is_none_or(|due| due + OVERDUE_AFTER <= now) {
+            self.tasks.iter().for_each(MovableTasks::move_to_free_worker);
+        }
+        Some(end)
     }
 
     /// Ends the present term, and calls the handlers. Does nothing if it was released.
@@ -326,9 +378,7 @@ impl<B: Backend> Task<B> {
                         ended: ended.clone(),
                     };
                     if self.shared.is_valid(&term) {
-                        let mut state = self.shared.state.lock();
-                        state.lost = None;
-                        state.term = Some(term);
+                        self.shared.begin(term);
                     }
                     return Ok(true);
                 }

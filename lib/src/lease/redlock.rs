@@ -62,7 +62,7 @@ impl Redlock {
     pub fn lease(&self, mut options: LeaseOptions) -> Result<RedlockLease, ConfigError> {
         let longest = self.max_lease().unwrap_or(LONGEST_MAX_LEASE);
         options.0.ttl.get_or_insert(DEFAULT_TTL.min(longest));
-        Ok(ManagedLease::new(self.lease_backend(&options)?, options))
+        Ok(ManagedLease::with_tasks(self.lease_backend(&options)?, options, self.movable_tasks()))
     }
 
     /// The backend of [`Self::lease`], for tests that wrap it.

@@ -76,6 +76,8 @@ pub struct RedlockBuilder {
     clock: Arc<dyn Clock>,
     #[setters(skip)]
     has_own_clock: bool,
+    #[setters(skip)]
+    has_own_runtime: bool,
     /// The source of random numbers, for tests.
     entropy: Arc<dyn Entropy>,
     /// Receives events.
@@ -101,6 +103,7 @@ impl Default for RedlockBuilder {
             initialise: None,
             clock: Arc::new(SystemClock),
             has_own_clock: false,
+            has_own_runtime: false,
             entropy: Arc::new(SystemEntropy),
             observer: None,
         }
@@ -127,6 +130,14 @@ impl RedlockBuilder {
     /// The source of time, for tests.
     pub fn clock(self, value: Arc<dyn Clock>) -> Self {
         Self { clock: value, has_own_clock: true, ..self }
+    }
+
+    /// States that no work of the application runs in the client's runtime, so that it needs no watchdog thread. This is
+    /// for the Python package, and not part of the stable interface.
+    #[doc(hidden)]
+    pub const fn in_own_runtime(mut self) -> Self {
+        self.has_own_runtime = true;
+        self
     }
 
     /// Makes `connect` initialise new nodes, as `everlock cluster init` does. `max_lease` must be the maximum lease

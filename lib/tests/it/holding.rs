@@ -3,6 +3,7 @@
 pub(crate) mod aborted;
 mod alarms;
 mod applications;
+mod blocked_workers;
 pub(crate) mod blocking;
 mod by_name;
 pub(crate) mod converting;
@@ -18,6 +19,7 @@ pub(crate) mod one_owner;
 pub(crate) mod refill;
 pub(crate) mod renewals;
 pub(crate) mod repetitions;
+mod runtimes;
 pub(crate) mod scenarios;
 pub(crate) mod stale;
 pub(crate) mod suspended;

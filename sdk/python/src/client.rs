@@ -57,7 +57,7 @@ impl Fields {
         if let Some((certificate, key)) = self.certificate.clone() {
             tls = tls.identity(certificate, key);
         }
-        builder.node_tls(tls)
+        builder.node_tls(tls).in_own_runtime()
     }
 }
 

@@ -44,7 +44,8 @@ impl Request {
         if self.options.is_single_try {
             let patient_until = self.began + settings.given_patience.unwrap_or_default();
             let reconnects = self.options.outlasts == Outlasts::Everything
-                || self.inner.rests.lock().precede(self.began);
+                || self.inner.rests.lock().precede(self.began)
+                || self.inner.background.has_outlived_runtime();
             return Persistence::of_single_try(
                 patient_until,
                 reconnects.then(|| self.inner.clock.now()),

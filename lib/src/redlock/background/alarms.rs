@@ -1,7 +1,7 @@
 //! One timer for the renewals of all guards of a client. So a guard needs no task until it is renewed.
 //!
 //! Invariant: an alarm rings at its time by the client's clock, and within [`READ_CLOCK_EVERY`] after a suspension of the
-//! machine that has passed that time.
+//! machine that has passed that time. If the runtime is blocked, the watchdog notices that.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::background::watchdog::{GRACE, OVERDUE_AFTER, PERIOD};
 use crate::clock::Moment;
 use crate::redlock::Inner;
 use crate::renewing::READ_CLOCK_EVERY;
@@ -16,6 +17,10 @@ use crate::renewing::READ_CLOCK_EVERY;
 /// Is told that its time has come. It must not block.
 pub(crate) trait Sleeper: Send + Sync {
     fn wake(self: Arc<Self>);
+
+    /// Reports the loss of its lock if that has expired by this time. Otherwise returns when it does, which is never before
+    /// its alarm.
+    fn expire(self: Arc<Self>, by: Moment) -> Option<Moment>;
 }
 
 /// Names an alarm that was set: its time, and a number.
@@ -32,25 +37,42 @@ pub(crate) struct Alarms {
 #[derive(Default)]
 struct State {
     set: BTreeMap<Alarm, Arc<dyn Sleeper>>,
+    /// The alarms that have rung, while their renewals are under way.
+    rung: BTreeMap<Alarm, Arc<dyn Sleeper>>,
     last_number: u64,
     has_task: bool,
+    has_watch: bool,
 }
 
 impl Alarms {
-    /// Does nothing if the alarm has rung.
+    /// Each alarm needs this, also after it has rung.
     pub(crate) fn cancel(&self, alarm: Alarm) {
-        let sleeper = self.state.lock().set.remove(&alarm);
+        let mut state = self.state.lock();
+        let sleeper = state.rung.remove(&alarm).or_else(|| state.set.remove(&alarm));
+        drop(state);
         drop(sleeper);
     }
 
     /// Takes the sleepers whose time has come. Returns the time of the next one, too. If there is none, the task must end.
     fn take_due(&self, now: Moment) -> (Vec<Arc<dyn Sleeper>>, Option<Moment>) {
-        let mut state = self.state.lock();
-        let due = state.set.extract_if(..=Alarm(now, u64::MAX), |_, _| true);
-        let due = due.map(|(_, sleeper)| sleeper).collect();
+        let state = &mut *self.state.lock();
+        let mut due = Vec::new();
+        for (alarm, sleeper) in state.set.extract_if(..=Alarm(now, u64::MAX), |_, _| true) {
+            state.rung.insert(alarm, Arc::clone(&sleeper));
+            due.push(sleeper);
+        }
         let next = state.set.first_key_value().map(|(Alarm(time, _), _)| *time);
         state.has_task = next.is_some();
         (due, next)
+    }
+
+    /// The sleepers with an alarm up to this time. `None` if there is no alarm at all, and the watch must end.
+    fn up_to(&self, time: Moment) -> Option<Vec<(Moment, Arc<dyn Sleeper>)>> {
+        let mut state = self.state.lock();
+        state.has_watch = !(state.set.is_empty() && state.rung.is_empty());
+        let found = state.rung.iter().chain(state.set.range(..=Alarm(time, u64::MAX)));
+        let found = found.map(|(Alarm(time, _), sleeper)| (*time, Arc::clone(sleeper)));
+        state.has_watch.then(|| found.collect())
     }
 }
 
@@ -68,6 +90,7 @@ impl Inner {
         state.set.insert(alarm, sleeper);
         let is_sooner = time < now + READ_CLOCK_EVERY && state.set.keys().next() == Some(&alarm);
         let has_task = std::mem::replace(&mut state.has_task, true);
+        let has_watch = std::mem::replace(&mut state.has_watch, true);
         drop(state);
         if !has_task {
             let client = Arc::downgrade(self);
@@ -75,7 +98,22 @@ impl Inner {
         } else if is_sooner {
             self.alarms.is_sooner.notify_one();
         }
+        if !has_watch {
+            let client = Arc::downgrade(self);
+            self.background.watch(move |now| client.upgrade()?.check_alarms(now));
+        }
         alarm
+    }
+
+    /// The watchdog's check: reports losses, and moves the client's tasks if a renewal is overdue.
+    fn check_alarms(&self, now: Moment) -> Option<Moment> {
+        let next = now + PERIOD;
+        let sleepers = self.alarms.up_to(next)?;
+        if sleepers.iter().any(|(time, _)| *time + OVERDUE_AFTER <= now) {
+            self.background.movable()?.move_to_free_worker();
+        }
+        let ends = sleepers.into_iter().filter_map(|(_, sleeper)| sleeper.expire(now - GRACE));
+        Some(ends.min().unwrap_or(next) + GRACE)
     }
 }
 

@@ -201,6 +201,7 @@ impl RedlockBuilder {
             observer: self.observer.clone().map(with_old_events),
             background: Background::new(
                 self.network.is_none() && self.sources.iter().all(Source::survives),
+                self.clock.is_system_clock() && !self.has_own_runtime,
             ),
             maintenance_due: Arc::default(),
             short_wait: Arc::default(),

@@ -23,7 +23,7 @@ use crate::redlock::{Inner, LockRef};
 /// One extension or release. It exists until the last node has replied.
 pub(super) struct Operation<M> {
     inner: Arc<Inner>,
-    held: LockRef,
+    pub(super) held: LockRef,
     machine: Mutex<M>,
 }
 

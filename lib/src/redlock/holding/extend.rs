@@ -127,7 +127,12 @@ impl Redlock {
         if !held.parts.is_empty() {
             return self.extend_all(held, lease).await;
         }
-        self.group(&held.resource).extend_key(held, lease).await
+        let extend = || self.group(&held.resource).extend_key(held, lease);
+        match extend().await {
+            Err(error) if matches!(lease, NewLease::AtLeast(_)) && inner.is_cut_off(&error) => {}
+            result => return result,
+        }
+        Box::pin(inner.repeat(extend)).await
     }
 
     /// Extends locks that are held together. All of them must succeed.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::driver::{Caller, Operation};
-use crate::core::holding::release::{Outcome, Release};
+use crate::core::holding::release::{Bounds, Outcome, Release};
 use crate::core::holding::step::{RELEASED, Step};
 use crate::core::quorum::hold_outcome::HoldOutcome;
 use crate::core::quorum::replies::Replies;
@@ -235,8 +235,8 @@ impl Inner {
         }
         let started = self.clock.now();
         let present = self.tokens.lock().number(started);
+        let bounds = held.bounds(started, present);
         let (operation, mut after_release) = {
-            let bounds = held.bounds(started, present);
             let mut release = Release::new(self.nodes.len(), bounds, started, present);
             let Some(after_release) = self.prepare(&held, &mut release, bounds.first) else {
                 return Err(Error::NotHeld { report: Report::default() });
@@ -264,6 +264,16 @@ impl Inner {
                 Ok(Ended { held_for, rest: rest.map(Step::one), has_met_shares, min_hold_lost })
             }
             Outcome::Failed { why, since, replies } => {
+                let error = Error::unavailable(quorum::report(&self.nodes, replies.votes()));
+                let confirm = || self.confirm_release(&operation.held, bounds);
+                if why == HoldOutcome::Unavailable
+                    && operation.held.validity.is_some()
+                    && self.is_cut_off(&error)
+                    && Box::pin(self.repeat(confirm)).await.is_ok()
+                {
+                    report(HoldOutcome::Done, since);
+                    return Ok(Ended { held_for: age, ..Ended::default() });
+                }
                 report(why, since);
                 Err(self.hold_error("release", why, &replies))
             }
@@ -271,6 +281,27 @@ impl Inner {
             Outcome::Unanswered(replies) => {
                 Err(Error::unavailable(quorum::report(&self.nodes, replies.votes())))
             }
+        }
+    }
+
+    /// Repeats the release of a grant. The first one may have deleted the lock, so it is no error if that is gone.
+    async fn confirm_release(
+        self: &Arc<Self>,
+        held: &LockRef,
+        bounds: Bounds,
+    ) -> Result<(), Error> {
+        let (present, now) = (self.number(), self.clock.now());
+        let mut release = Release::new(self.nodes.len(), bounds, now, present);
+        if let Some(time) = self.tokens.lock().nodes_time(now) {
+            release.nodes_time = time.as_micros();
+        }
+        match Operation::new(self, held.clone(), release).run(now, present, || ()).await.0 {
+            Outcome::Failed { why: HoldOutcome::Unavailable, replies, .. }
+            | Outcome::Unanswered(replies) => {
+                Err(Error::unavailable(quorum::report(&self.nodes, replies.votes())))
+            }
+            Outcome::Outdated(step) => Err(Error::StepOutdated { step: Step::one(step) }),
+            Outcome::Released { .. } | Outcome::Failed { .. } => Ok(()),
         }
     }
 

@@ -96,6 +96,10 @@ impl Redlock {
         R: TryInto<Resource, Error: Into<Error>>,
     {
         let name = resource.try_into().map_err(Into::into)?;
+        self.inner.repeat(|| Box::pin(self.status_of(name.clone()))).await
+    }
+
+    async fn status_of(&self, name: Resource) -> Result<LockStatus, Error> {
         let resource = self.inner.namespace.key(&name)?;
         let group = self.group(&resource);
         let inspect = Op::Inspect { lock: resource.clone() };

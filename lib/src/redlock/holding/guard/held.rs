@@ -50,6 +50,7 @@ impl Held {
 
     /// Calls `handler` once when the lock is lost, or at once if it was lost before. It is not called for a
     /// release. [`Grant::is_valid`] is `false` by then. The handler must not block; its panic is caught.
+    /// It may run on a [thread of the library](crate#runtimes-and-blocking-work).
     pub fn on_lost(&self, handler: impl FnOnce(LossReason) + Send + 'static) {
         self.signal.handlers.lock().push(Box::new(handler));
         self.signal.notify();

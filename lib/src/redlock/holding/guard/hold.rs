@@ -71,6 +71,17 @@ impl Sleeper for Term {
             renewing
         });
     }
+
+    fn expire(self: Arc<Self>, by: Moment) -> Option<Moment> {
+        let reason = match self.renewals.end(&self.grant, by) {
+            Ok(end) => return Some(end),
+            Err(reason) => reason,
+        };
+        #[cfg(feature = "tracing")]
+        let _entered = self.span.enter();
+        self.hold.upgrade()?.lose(&self, Loss { reason, is_revoked: false });
+        None
+    }
 }
 
 enum State {
@@ -208,7 +219,10 @@ impl Hold {
     fn renew_at(&self, term: &Arc<Term>, now: Moment, time: Moment) {
         // The alarm may ring on another thread at once, and that must not store its next one before this.
         let mut alarm = term.alarm.lock();
-        *alarm = Some(self.redlock.inner.set_alarm(now, time, Arc::<Term>::clone(term)));
+        let next = self.redlock.inner.set_alarm(now, time, Arc::<Term>::clone(term));
+        if let Some(last) = alarm.replace(next) {
+            self.redlock.inner.alarms.cancel(last);
+        }
     }
 
     /// One turn of the renewals.

@@ -76,6 +76,17 @@ impl Renewals {
         }
     }
 
+    /// When the lock is lost without another renewal, or why it is lost by `now`.
+    pub(super) fn end(&self, grant: &Grant, now: Moment) -> Result<Moment, LossReason> {
+        match self.renewal.turn(now) {
+            Turn::Renew => Ok(self.renewal.valid_until()),
+            Turn::Rest(Err(LossReason::Expired)) if now < grant.valid_until() => {
+                Ok(grant.valid_until())
+            }
+            Turn::Rest(end) => end,
+        }
+    }
+
     /// Takes over the grant's validity. Returns the time of the next turn.
     fn follow(&self, grant: &Grant, now: Moment) -> Moment {
         self.renewal.restart(self.limited(grant.valid_until(), now), now)
