@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::core::holding::step::Step;
 use crate::core::names::{InvalidName, NodeId};
 use crate::core::stored::codes::Blocker;
-use crate::core::vote::{Fault, FaultKind, Report, Vote};
+use crate::core::vote::{Fault, FaultKind, Report, Vote, majority};
 
 /// Why an operation failed.
 ///
@@ -101,6 +101,13 @@ fn unavailable(report: &Report) -> String {
         return "overloaded: this client has more requests than it can send to the nodes in time. \
                 Make fewer at once, or let them wait longer"
             .to_owned();
+    }
+    let granted = report.nodes.iter().filter(|(_, vote)| *vote == Some(Vote::Granted));
+    if granted.count() >= majority(report.nodes.len()) {
+        return format!(
+            "the lock was granted, but too late to use it: the nodes were slow, the process was paused, or \
+             the future was not polled. Try again, or take a longer lease ({report})"
+        );
     }
     format!("no quorum of nodes can grant locks: {report}{}", waiting(report))
 }
@@ -287,7 +294,9 @@ pub enum ConfigError {
         "the nodes are not initialised: run `everlock cluster init` with all of them. If they have lost \
          their data, or an `allkeys-` policy has evicted it, repeat their --max-lease, --recovery-wait and --format, and add `--unattended`, so that they \
          wait until earlier leases have ended. In Rust, the builder's `initialise` and `initialise_with` do the \
-         same. With a single server, clients do it themselves if its URL has the maximum lease, as in `?init=30s`"
+         same. With a single server, clients do it themselves if its URL has the maximum lease, as in `?init=30s`. \
+         A pool in Rust hides its URL, also `?init=` and `?prefix=`: if it has these, don't initialise, but use `node_config` \
+         instead of `node_pool`"
     )]
     NotInitialised,
     /// Nodes that don't answer are needed to initialise the cluster.

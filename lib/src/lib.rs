@@ -15,12 +15,18 @@ pub mod lease;
 pub mod metrics;
 pub mod node;
 pub mod observer;
+mod parsing;
 mod redlock;
 pub mod renewing;
 mod subscription;
 pub mod sync;
 #[cfg(feature = "tracing")]
 pub mod tracing;
+
+/// The version of deadpool-redis whose configurations and pools the [builder](RedlockBuilder) takes.
+pub use deadpool_redis;
+/// The version of the redis crate that this crate's interface has.
+pub use redis;
 
 #[allow(deprecated, reason = "old names")]
 pub use crate::compat::deprecated::Holding;

@@ -43,6 +43,8 @@ impl Mutex {
     }
 
     /// Acquires the lock if it is free. `None` if it is not.
+    ///
+    /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
     pub fn try_lock(&self) -> Result<Option<MutexGuard>, Error> {
         Ok(try_lock(&self.handle, Access::Lock)?.map(MutexGuard))
     }
@@ -91,11 +93,15 @@ impl RwLock {
     }
 
     /// Acquires the lock for reading. `None` if a writer holds it or waits for it.
+    ///
+    /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
     pub fn try_read(&self) -> Result<Option<RwLockReadGuard>, Error> {
         Ok(try_lock(&self.handle, Access::Read)?.map(RwLockReadGuard))
     }
 
     /// Acquires the lock for writing. `None` if it is not free.
+    ///
+    /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
     pub fn try_write(&self) -> Result<Option<RwLockWriteGuard>, Error> {
         Ok(try_lock(&self.handle, Access::Write)?.map(RwLockWriteGuard))
     }
@@ -138,6 +144,8 @@ impl Semaphore {
     }
 
     /// Acquires a permit if one is free. `None` if none is.
+    ///
+    /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
     pub fn try_acquire(&self) -> Result<Option<SemaphorePermit>, Error> {
         Ok(try_lock(&self.handle, self.access(1))?.map(SemaphorePermit))
     }
@@ -148,6 +156,8 @@ impl Semaphore {
     }
 
     /// Acquires `count` permits if so many are free. `None` if they are not.
+    ///
+    /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
     pub fn try_acquire_many(&self, count: u32) -> Result<Option<SemaphorePermit>, Error> {
         Ok(try_lock(&self.handle, self.access(count))?.map(SemaphorePermit))
     }

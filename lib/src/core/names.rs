@@ -5,6 +5,7 @@
 
 use std::borrow::Borrow;
 use std::fmt;
+use std::str::FromStr;
 use std::sync::Arc;
 
 use super::attachment::{Attached, Attachment};
@@ -202,6 +203,20 @@ macro_rules! try_from_text {
             }
         }
 
+        impl FromStr for $name {
+            type Err = InvalidName;
+
+            fn from_str(text: &str) -> Result<Self, InvalidName> {
+                Self::new(text)
+            }
+        }
+
+        impl AsRef<str> for $name {
+            fn as_ref(&self) -> &str {
+                &self.0
+            }
+        }
+
         impl TryFrom<&$name> for $name {
             type Error = InvalidName;
 
@@ -217,6 +232,12 @@ try_from_text!(OwnerId, &str, String);
 /// A node's name in reports and logs: its address without credentials.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub struct NodeId(Arc<str>);
+
+impl AsRef<str> for NodeId {
+    fn as_ref(&self) -> &str {
+        &self.0
+    }
+}
 
 impl NodeId {
     /// A node's name. It must not contain a secret.

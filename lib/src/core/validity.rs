@@ -47,13 +47,16 @@ impl Drift {
 }
 
 /// Why a held lock was lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, derive_more::Display)]
 pub enum LossReason {
     /// Its validity ended before a renewal succeeded.
+    #[display("the lock expired before it was renewed")]
     Expired,
     /// The nodes responded that it is not held, held by another owner, or revoked.
+    #[display("the lock is gone from the nodes, or was revoked")]
     Gone,
     /// It was held for the longest time that the options allow.
+    #[display("the lock was held for its maximum time")]
     HeldTooLong,
 }
 

@@ -30,6 +30,12 @@ impl LeaseToken {
     }
 }
 
+impl AsRef<str> for LeaseToken {
+    fn as_ref(&self) -> &str {
+        &self.0
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

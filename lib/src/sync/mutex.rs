@@ -52,14 +52,21 @@ impl Mutex {
 
     /// Acquires the lock if it is free. `None` if it is not.
     ///
+    /// **Check the `Option`, and keep the guard.** The compiler does not warn if you drop it.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), everlock::Error> {
     /// # let redlock = everlock::Redlock::builder().memory_nodes(5).connect().await?;
     /// let mutex = redlock.mutex("cleanup");
-    /// let guard = mutex.try_lock().await?;
-    /// assert!(guard.is_some());
-    /// assert!(mutex.try_lock().await?.is_none());
+    ///
+    /// // Wrong: this goes on without the lock, whether it was free or not.
+    /// mutex.try_lock().await?;
+    ///
+    /// if let Some(guard) = mutex.try_lock().await? {
+    ///     // The work.
+    ///     guard.release().await?;
+    /// }
     /// # Ok(())
     /// # }
     /// ```

@@ -113,6 +113,8 @@ impl RwLock {
 
     /// Acquires the lock for reading. `None` if a writer holds it or waits for it.
     ///
+    /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), everlock::Error> {
@@ -133,6 +135,8 @@ impl RwLock {
     }
 
     /// Acquires the lock for writing. `None` if it is not free. [`try_read`](Self::try_read) has an example.
+    ///
+    /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
     ///
     /// # Cancel safety
     ///

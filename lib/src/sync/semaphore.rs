@@ -61,6 +61,8 @@ impl Semaphore {
 
     /// Acquires a permit if one is free. `None` if none is.
     ///
+    /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), everlock::Error> {
@@ -102,6 +104,8 @@ impl Semaphore {
     }
 
     /// Acquires `count` permits if so many are free. `None` if they are not.
+    ///
+    /// [Check the `Option`, and keep the guard](crate::sync::Mutex::try_lock).
     ///
     /// # Cancel safety
     ///

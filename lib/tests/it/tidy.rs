@@ -66,7 +66,7 @@ fn the_core_has_no_dependencies() {
 #[test]
 fn each_dependency_is_used_only_where_it_belongs() {
     let redis = "redis:: deadpool_redis";
-    absent("src", redis, "src/node/redis src/redlock/builder");
+    absent("src", redis, "src/node/redis src/redlock/builder src/lib.rs");
     absent("src/node", "crate::redlock", "");
     let clocks = "Instant::now SystemTime clock_gettime elapsed()";
     absent("src", clocks, "src/clock.rs");

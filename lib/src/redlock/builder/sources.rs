@@ -134,6 +134,10 @@ impl RedlockBuilder {
 
     /// Adds a Redis node that an application's own pool connects to. The name is for reports and logs.
     ///
+    /// **A pool hides its URL**, so everlock's parameters in it, such as `init` and `prefix`, have no effect. Without the
+    /// prefix, this client does not exclude those that got the same URL by [`node_urls`](Self::node_urls). For such a URL, use
+    /// [`node_config`](Self::node_config).
+    ///
     /// The client opens its own connections with the pool's settings and timeouts. They don't count for the pool's size.
     /// Waiters have a second connection for releases. The database is that of the settings, whatever a hook selects.
     ///

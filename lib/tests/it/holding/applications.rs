@@ -59,3 +59,45 @@ async fn a_lock_is_passed_on_between_sections_with_the_same_note_only() {
     let owners = join_all(["a", "a", "a", "b", "b", ""].map(section)).await;
     assert!(owners[1] == owners[2] && owners[3] == owners[4]);
 }
+
+#[tokio::test]
+async fn the_error_for_a_pool_leads_to_a_client_that_shares_the_locks_of_its_url() {
+    use everlock::deadpool_redis::{Config, Runtime};
+
+    let server = RedisServer::start();
+    let url = format!("{}?init=test&prefix=test:", server.url());
+    let by_url = bare().node_urls([&url]).connect().await.unwrap();
+    let _guard = by_url.mutex("r").lock().await.unwrap();
+    let config = Config::from_url(url);
+    let pool = config.create_pool(Some(Runtime::Tokio1)).unwrap();
+    let error = bare().node_pool("pool", pool).connect().await.unwrap_err();
+    assert_eq!(error, ConfigError::NotInitialised);
+    let error = error.to_string();
+    assert!(error.contains("hides its URL") && error.contains("`node_config`"), "{error}");
+    let by_config = bare().node_config(&config).connect().await.unwrap();
+    assert!(by_config.mutex("r").try_lock().await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn a_try_that_is_not_polled_for_its_lease_does_not_blame_the_quorum() {
+    let (_cluster, client) = real_for_a_crowd(1).await;
+    let mutex = client.mutex("r").lease(ms(200));
+    let mut trying = Box::pin(mutex.try_lock());
+    assert!(futures_util::FutureExt::now_or_never(&mut trying).is_none());
+    sleep(ms(300)).await;
+    let error = trying.await.unwrap_err().to_string();
+    assert!(error.contains("too late") && error.contains("not polled"), "{error}");
+}
+
+#[tokio::test]
+async fn the_values_of_a_grant_can_be_passed_on_as_text() {
+    let grant = in_memory().await.acquire("r", once()).await.unwrap();
+    assert_eq!(grant.token().to_string().parse(), Ok(grant.token()));
+    assert_eq!(grant.owner().as_ref().parse().as_ref(), Ok(grant.owner()));
+    assert_eq!(grant.resource().as_ref().parse().as_ref(), Ok(grant.resource()));
+    assert_eq!("7:9:1-3".parse::<everlock::Receipt>().unwrap().to_string(), "7:9:1-3");
+    for text in ["", "-1", "9007199254740992"] {
+        assert!(text.parse::<FencingToken>().is_err(), "{text}");
+        assert!(text.parse::<everlock::Receipt>().is_err(), "{text}");
+    }
+}
