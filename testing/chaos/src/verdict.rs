@@ -54,8 +54,8 @@ pub(crate) struct Facts {
 impl Facts {
     /// The part of this time in which locks must be granted.
     fn time_with_locks(&self, from: u64, until: u64) -> u64 {
-        let pauses = self.journal.without_locks.iter();
-        let paused = pauses.map(|it| it.end.min(until).saturating_sub(it.start.max(from)));
+        let stretches = self.journal.without_locks.iter();
+        let paused = stretches.map(|it| it.end.min(until).saturating_sub(it.start.max(from)));
         until - from - paused.sum::<u64>()
     }
 }

@@ -42,7 +42,7 @@ impl Nemesis {
                         self.inject_into_cluster(cluster, &dice).await?;
                     }
                     Servers::OnePrimary { node, .. } => {
-                        self.fail_over_one_primary(node, &dice).await?
+                        self.fail_over_one_primary(node, &dice).await?;
                     }
                     Servers::Independent(_) => unreachable!("--on chooses another deployment"),
                 }
