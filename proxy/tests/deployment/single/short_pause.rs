@@ -152,12 +152,17 @@ async fn holders_outlive_two_faults(seed: u64) {
         client.lease(LeaseOptions::builder("lease", "a").ttl(LEASE).build().unwrap()).unwrap();
     assert!(lease.acquire().await.unwrap());
     let mut token = new_lock(&client).await;
-    for kind in [seed % 6, dice.below(6)] {
+    let faults = [seed % 6, dice.below(6)];
+    for kind in faults {
+        // If a newcomer has initialised the emptied server, the snapshot is that of an earlier deployment. A client that
+        // knows both begins the pause again when it finds the snapshot, up to 2 s after the others.
+        let begins_again = kind == 2 && [0, 3].contains(&faults[0]);
+        let longest = PAUSE + SECOND * if begins_again { 3 } else { 1 };
         sleep(dice.mostly_short(1, 12_000)).await;
         let rival = deployment.fail(kind, snapshot.clone(), dice).await;
         let back = Instant::now();
         let before = std::mem::replace(&mut token, new_lock(&rival).await);
-        assert!(token > before && back.elapsed() < PAUSE + SECOND, "{case}: {:?}", back.elapsed());
+        assert!(token > before && back.elapsed() < longest, "{case}: {:?}", back.elapsed());
         for name in kinds.iter().map(|(name, _)| *name).chain(["one", "other", "lease"]) {
             assert_held(&rival, name, case).await;
         }
