@@ -70,7 +70,7 @@ impl Observer for Places {
                 vote:
                     Vote::Queued { .. } | Vote::Granted | Vote::Held { .. } | Vote::Unfenced { .. },
                 took,
-            } => state.stands(&node.to_string(), now - micros(*took), now),
+            } => state.stands(node.as_str(), now - micros(*took), now),
             // The next attempt uses another ticket, unless this one was accepted.
             Event::Attempted { .. } if !state.accepted => state.ended = Some(now),
             Event::Queued { .. } => {
