@@ -134,10 +134,9 @@ pub enum Action {
 }
 
 impl State {
-    /// Whether the pause ends with the next tick, and the server lacks the lock of a holder. A client whose grant is still
+    /// Whether this server's pause ends with the next tick, and it lacks the lock of a holder. A client whose grant is still
     /// under way is a holder, too.
-    fn has_late_holder(&self) -> bool {
-        let Server { key, wait, .. } = self.servers[0];
+    fn has_late_holder(&self, Server { key, wait, .. }: Server) -> bool {
         let is_late = |(owner, client): (usize, &Client)| {
             let granted = client.request.filter(|it| it.is_confirmed).map_or(0, |it| it.validity);
             client.validity.max(granted) > 1 && key.is_none_or(|(holder, _)| holder != owner)
@@ -294,8 +293,10 @@ impl Model for Config {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        let awaits_holder =
-            self.has_short_pause && self.rules.renews_in_pause && state.has_late_holder();
+        // The old server counts, too: it may have been replaced during its own pause, and still be in use when that ends.
+        let awaits_holder = self.has_short_pause
+            && self.rules.renews_in_pause
+            && state.servers.iter().any(|it| state.has_late_holder(*it));
         actions.extend((!awaits_holder).then_some(Action::Tick));
         actions.push(Action::Evict);
         actions.extend(state.old_writes.is_none().then_some(Action::Replace));
