@@ -11,7 +11,7 @@ jobs:
   version:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: scripts/version --check "$GITHUB_REF_NAME"
@@ -41,14 +41,14 @@ jobs:
           - scripts/chaos --on one-primary --faults 100 --light
           - scripts/chaos --on one-primary --pause 5 --faults 100 --light
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # Earlier releases are built from their commits.
           fetch-depth: 0
       - uses: ./.github/actions/rust
       # The scripts install servers and linters with it.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: ${{ matrix.command }}
 
   packages:
@@ -66,14 +66,14 @@ jobs:
           - { target: x86_64-pc-windows-gnu, runner: ubuntu-24.04, parts: --python }
     runs-on: ${{ matrix.runner }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/rust
       - run: scripts/release --target ${{ matrix.target }} ${{ matrix.parts }}
       - if: endsWith(matrix.target, 'linux-gnu')
         run: testing/docs/packages dist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.target }}
           path: dist/
@@ -87,14 +87,14 @@ jobs:
         python: ["3.10", "3.13"]
     runs-on: ubuntu-24.04${{ matrix.cpu == 'aarch64' && '-arm' || '' }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/rust
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version: ${{ matrix.python }}
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: ${{ matrix.cpu }}-unknown-linux-gnu
           path: dist
@@ -117,10 +117,10 @@ jobs:
       redis:
         image: redis:7
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: ${{ matrix.cpu }}-unknown-linux-${{ matrix.system.libc }}
           path: dist
@@ -142,10 +142,10 @@ jobs:
         cpu: [x86_64, aarch64]
     runs-on: macos-15${{ matrix.cpu == 'x86_64' && '-intel' || '' }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: ${{ matrix.cpu }}-apple-darwin
           path: dist
@@ -162,19 +162,19 @@ jobs:
     needs: packages
     runs-on: windows-2025
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/rust
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: x86_64-pc-windows-gnu
           path: dist
       # Redis does not run on Windows. Version 1 of WSL shares the machine's ports.
-      - uses: Vampire/setup-wsl@v6
+      - uses: Vampire/setup-wsl@v7
         with:
           distribution: Ubuntu-24.04
           wsl-version: 1
@@ -194,11 +194,11 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/rust
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: dist
           merge-multiple: true
