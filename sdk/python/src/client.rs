@@ -26,7 +26,7 @@ const DRAIN_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
-struct Fields {
+pub(crate) struct Fields {
     /// `None` for nodes in memory.
     urls: Option<Vec<String>>,
     global_prefix: Option<String>,

@@ -5,9 +5,28 @@
 
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyTuple};
+use pyo3::types::{PyDict, PyString, PyTuple};
 
 use crate::gate::Pass;
+
+/// The attributes that the exits use.
+pub(crate) struct Names<'py> {
+    present_frame: &'py Bound<'py, PyString>,
+    open: &'py Bound<'py, PyString>,
+    exit: &'py Bound<'py, PyString>,
+    pop: &'py Bound<'py, PyString>,
+}
+
+impl<'py> Names<'py> {
+    pub(crate) fn get(py: Python<'py>) -> Self {
+        Self {
+            present_frame: intern!(py, "_present_frame"),
+            open: intern!(py, "_open"),
+            exit: intern!(py, "_exit"),
+            pop: intern!(py, "pop"),
+        }
+    }
+}
 
 /// The base of `everlock.Lock`.
 #[pyclass(frozen, subclass)]
@@ -29,17 +48,18 @@ impl LockBase {
     ) -> PyResult<()> {
         let py = this.py();
         let _pass = Pass::new(py);
-        let frame = this.call_method0(intern!(py, "_present_frame"))?;
-        let open = this.getattr(intern!(py, "_open"))?.cast_into::<PyDict>()?;
+        let names = Names::get(py);
+        let frame = this.call_method0(names.present_frame)?;
+        let open = this.getattr(names.open)?.cast_into::<PyDict>()?;
         let mut own = None;
         for (held, origin) in open.copy()? {
             if origin.get_item(0)?.is(&frame) {
                 own = Some(held);
             }
         }
-        match (this.call_method1(intern!(py, "_exit"), (frame, kind)), own) {
+        match (this.call_method1(names.exit, (frame, kind)), own) {
             (Err(error), Some(held)) => {
-                open.call_method1(intern!(py, "pop"), (&held, py.None()))?;
+                open.call_method1(names.pop, (&held, py.None()))?;
                 abandon(&held).and(Err(error))
             }
             (exited, _) => exited.map(drop),
@@ -70,7 +90,7 @@ impl HeldBase {
         _rest: &Bound<'_, PyTuple>,
     ) -> PyResult<()> {
         let _pass = Pass::new(this.py());
-        let exited = this.call_method1(intern!(this.py(), "_exit"), (kind,));
+        let exited = this.call_method1(Names::get(this.py()).exit, (kind,));
         exited.map(drop).or_else(|error| abandon(this).and(Err(error)))
     }
 }

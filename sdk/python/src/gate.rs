@@ -4,8 +4,8 @@
 //! thread's stack, and the process crashes if the stack has Rust frames. So the gate closes just before, and stops
 //! these threads for good, as later versions of Python do.
 //!
-//! Invariant: native code has a [`Pass`] while it may give up the GIL. It may do so whenever it calls Python, and in
-//! derived conversions, which intern their keys at the first use.
+//! Invariant: native code has a [`Pass`] while it may give up the GIL. It may do so whenever it calls Python, as
+//! conversions may.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::SeqCst;

@@ -22,7 +22,7 @@ const NESTED_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
-struct Fields {
+pub(crate) struct Fields {
     lease: Option<f64>,
     min_hold: Option<f64>,
     max_hold: Option<f64>,

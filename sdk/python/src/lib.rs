@@ -5,6 +5,7 @@
 //! - A grant that nobody collects is released.
 //! - The child of a fork neither uses nor drops what it has inherited.
 //! - Code that may give up the GIL has a pass of `gate.rs`.
+//! - No Python object is made lazily for a static value: `statics.rs` makes them all during the import.
 
 // The tests are in Python. A test program of cargo could not be linked without an interpreter.
 #![cfg(not(test))]
@@ -20,6 +21,7 @@ mod log;
 mod reports;
 mod runtime;
 mod socket;
+mod statics;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -39,10 +41,8 @@ mod native {
     };
 
     #[pymodule_init]
-    #[allow(clippy::unnecessary_wraps, reason = "PyO3 expects a result")]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
-        crate::call::errors::import(module.py());
-        Ok(())
+        crate::statics::make(module.py())
     }
 }
 

@@ -3,7 +3,7 @@
 use everlock::{ListedHolder, ListedLock, LockStatus};
 use pyo3::prelude::*;
 
-#[derive(IntoPyObject)]
+#[derive(Default, IntoPyObject)]
 pub(crate) struct Holder {
     note: Option<String>,
     held_for: Option<f64>,
@@ -36,7 +36,7 @@ impl From<everlock::Holder> for Holder {
     }
 }
 
-#[derive(IntoPyObject)]
+#[derive(Default, IntoPyObject)]
 pub(crate) struct Status {
     finished: bool,
     queue_length: u32,
@@ -53,7 +53,7 @@ impl From<LockStatus> for Status {
     }
 }
 
-#[derive(IntoPyObject)]
+#[derive(Default, IntoPyObject)]
 pub(crate) struct Lock {
     name: String,
     kind: String,

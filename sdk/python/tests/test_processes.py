@@ -2,6 +2,8 @@
 
 import os
 import signal
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -68,7 +70,7 @@ def test_ctrl_c_ends_a_wait(nodes, rival, name, wait):
 
 def test_children_take_locks_and_leave_that_of_their_parent(nodes, name):
     code = f"""
-        import signal, threading
+        import faulthandler, signal, threading
         def churn(number):
             while True:
                 with locks.lock(f"{name}-churn{{number}}"):
@@ -76,16 +78,68 @@ def test_children_take_locks_and_leave_that_of_their_parent(nodes, name):
         for number in range(3):
             threading.Thread(target=churn, args=[number], daemon=True).start()
         with locks.lock({name!r}) as held:
-            for _ in range(30):
+            for child in range(30):
                 if os.fork() == 0:
+                    faulthandler.register(signal.SIGALRM, chain=True)
                     signal.alarm({PATIENCE})
                     assert not held.valid and not locks.lock({name!r}).acquire(blocking=False)
                     with locks.lock("{name}-child", lease=300):
                         sys.exit()
-                assert os.wait()[1] == 0
+                end = os.waitstatus_to_exitcode(os.wait()[1])
+                assert end == 0, f"child {{child}} has ended with {{signal.Signals(-end).name if end < 0 else end}}"
             print(held.valid, locks.lock({name!r}).locked())
     """
     assert output(nodes, code) == ["True", "True"]
+
+
+FIRST_USE = """
+import collections, ctypes, faulthandler, operator, os, signal, sys, threading, everlock
+from functools import partial
+from everlock import _native
+
+fields = collections.defaultdict(type(None), fifo=False)
+
+def entered():
+    lock = everlock.Client.memory().lock("a")
+    lock.__enter__()
+    return lock
+
+def report(method):
+    call = getattr(entered()._connection.client(), method)("a")
+    assert call.wait({patience})
+    return call.result
+
+# No bytecode runs between the two steps. So the thread passes on the GIL when the native call first gives it up.
+keep_gil = ctypes.PyDLL(None).usleep
+steps = map(operator.methodcaller("__call__"), [partial(keep_gil, 300_000), {call}])
+sys.setswitchinterval(0.2)
+threading.Thread(target=list, args=[steps]).start()
+# This thread then has it until the fork, while the other goes as far as it can without.
+keep_gil(50_000)
+if os.fork() == 0:
+    faulthandler.register(signal.SIGALRM, chain=True)
+    signal.alarm({patience})
+    {call}()
+    os._exit(0)
+print(os.waitstatus_to_exitcode(os.wait()[1]))
+"""
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "partial(_native.Settings, fields)",
+        "partial(_native.Request, ['a'], True, fields)",
+        "partial(entered().__exit__, None)",
+        "partial(everlock.Client.memory().lock('a').hold().__exit__, None)",
+        "report('status')",
+        "report('list')",
+    ],
+    ids=["client", "lock", "end of a lock", "end of a hold", "status", "list"],
+)
+def test_a_child_works_if_another_thread_was_in_its_first_native_call(call):
+    command = [sys.executable, "-c", FIRST_USE.format(call=call, patience=PATIENCE)]
+    assert subprocess.check_output(command, text=True, timeout=5 * PATIENCE) == "0\n"
 
 
 def test_the_exit_leaves_the_lock_of_a_thread_that_works(nodes, rival, name):
