@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 
 from . import _native, _reports
 from ._arguments import File, Seconds, content, count, flag, limit, optional_text, path, seconds, text, texts
+from ._errors import ConfigurationError
 from ._lock import Lock, RwLock
 from ._once import Once
 from ._process import Connection
@@ -17,12 +18,20 @@ from ._waiting import block, suspend
 # Other commas belong to a password, or to the hosts of one URL.
 _BETWEEN_URLS = re.compile(r"[,\s]+(?=[A-Za-z+]+://)")
 
+_MEMORY = "memory://"
+# By global prefix and identity, which also separate the locks on Redis.
+_in_memory: dict[tuple[str | None, str | None], Connection] = {}
+
 
 class Client:
     """Locks on one Redis server, or on a quorum of independent ones.
 
     It connects at its first use in each process. Threads, tasks and the children of a fork may share it.
+
+    For tests, the URL `memory://` needs no Redis. All clients with that URL in one process share their locks.
     """
+
+    _connection: Connection
 
     def __init__(
         self,
@@ -39,9 +48,11 @@ class Client:
     ) -> None:
         if not (nodes := [url for listed in texts("urls", urls) for url in _BETWEEN_URLS.split(listed.strip())]):
             raise ValueError("urls must have at least one URL, such as redis://127.0.0.1:6379")
+        if nodes != [_MEMORY] and any(url.lower().startswith(_MEMORY) for url in nodes):
+            raise ValueError(f"urls must be exactly {_MEMORY} for locks in memory, without a host or another URL")
         has_certificate = cert_file is not None or key_file is not None
         self._configure(
-            urls=nodes,
+            urls=None if nodes == [_MEMORY] else nodes,
             global_prefix=optional_text("global_prefix", global_prefix),
             identity=optional_text("identity", identity),
             node_timeout=seconds("node_timeout", node_timeout),
@@ -50,9 +61,11 @@ class Client:
             ca=None if ca_file is None else content("ca_file", ca_file),
             certificate=(content("cert_file", cert_file), content("key_file", key_file)) if has_certificate else None,
         )
+        if self._is_in_memory:
+            self._connection = _in_memory.setdefault((global_prefix, identity), self._connection)
 
     def _configure(self, **fields: object) -> None:
-        self._is_in_memory = not fields
+        self._is_in_memory = fields.get("urls") is None
         self._connection = Connection(_native.Settings(defaultdict(lambda: None, fields)))
 
     @classmethod
@@ -61,6 +74,15 @@ class Client:
         client = cls.__new__(cls)
         client._configure()
         return client
+
+    def reset(self) -> None:
+        """Forgets all locks in memory, also their minimum holds. Call it between tests: holders are not told.
+
+        A client of Redis raises `ConfigurationError`, and changes nothing.
+        """
+        if not self._is_in_memory:
+            raise ConfigurationError(f"this client uses Redis, so it can't be reset: in tests, use the URL {_MEMORY}")
+        self._connection.close()
 
     def lock(
         self,
