@@ -1,14 +1,15 @@
 """Real Celery and gunicorn, whose workers inherit a client that holds a lock. Also the examples of the README."""
 
 import http.client
-import re
+import os
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import celery
 
-from servers import PATIENCE, ROOT, Server, free_address, listens, running, source, until
+import readme
+from servers import PATIENCE, Server, free_address, listens, running, source, until
 
 APPLICATION = """
 import redis
@@ -104,9 +105,17 @@ asyncio.run(fifty())
 
 
 def test_the_examples_of_the_readme():
-    examples = re.findall(r"```python\n(.*?)```", (ROOT / "sdk/python/README.md").read_text(), re.DOTALL)
+    tested_apart = ["Django and transactions", "Testing your code"]
+    examples = [example for title in readme.SECTIONS if title not in tested_apart for example in readme.examples(title)]
     with Server() as server:
-        code = "\n".join([*examples, "report(); report(); test_busy(); test_lost()", FIFTY_REQUESTS])
+        code = "\n".join([*examples, "report(); report()", FIFTY_REQUESTS])
         code = code.replace("redis://127.0.0.1:6379", server.url)
         printed = subprocess.check_output([sys.executable, "-c", code], text=True, timeout=PATIENCE)
     assert (printed.count("token "), printed.count("reporting")) == (2, 1)
+
+
+def test_the_unit_tests_of_the_readme_pass_without_a_server(tmp_path):
+    for example in readme.examples("Testing your code"):
+        (tmp_path / example.splitlines()[0].removeprefix("# ")).write_text(example)
+    command, variables = [sys.executable, "-m", "pytest"], {**os.environ, "LOCKS_URL": "memory://"}
+    assert "3 passed" in subprocess.check_output(command, cwd=tmp_path, env=variables, text=True, timeout=PATIENCE)
