@@ -9,7 +9,7 @@ const EXAMPLES: &[&str] = &[
     "serve --dev",
     "serve --node redis://n1,redis://n2,redis://n3 --admin-listen 127.0.0.1:9090",
     "lock migrations --wait 10m -- ./migrate.sh",
-    "lock nightly-report --if-held skip --min-hold 23h --patience 10m -- ./report.sh",
+    "lock nightly-report --if-held skip --min-hold 1h --patience 10m -- ./report.sh",
     "lock exports --permits 3 -- ./export.sh",
     "acquire report --lease 60s",
     "extend report --uuid UUID --lease 60s",

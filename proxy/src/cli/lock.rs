@@ -81,7 +81,8 @@ pub(super) struct LockArgs {
     #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, LONGEST_MAX_LEASE / 2))]
     kill_after: Option<Duration>,
     /// Hold the lock for at least this time, up to 31 days, also if the command ends earlier. With it, a
-    /// job that several machines start at about the same time runs once
+    /// job that several machines start at about the same time runs once. Choose more than the spread of
+    /// their starts plus --patience, and at most half of the job's period
     #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, MAX_MIN_HOLD))]
     min_hold: Option<Duration>,
     /// End the command if it runs for longer than this time, and exit with 76 [default: no limit]

@@ -4,6 +4,7 @@ mod cache;
 mod events;
 mod first_steps;
 mod jobs;
+mod periods;
 mod short_pause;
 mod shortening;
 
