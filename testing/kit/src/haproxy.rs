@@ -66,7 +66,7 @@ fn configuration(listen: SocketAddr, proxies: &[SocketAddr]) -> String {
         let line = match line.split_whitespace().next() {
             _ if is_resolver => continue,
             Some("server") => continue,
-            Some("default-server") => line.replace(" resolvers docker", "") + &servers,
+            Some("default-server") => line.replace(" resolvers system", "") + &servers,
             Some("bind") => format!("    bind {listen}"),
             Some("maxconn") => "    maxconn 450\n    nbthread 1".to_owned(),
             Some("acl") => line.replace("fe_conn gt 8000", "fe_conn gt 400"),
@@ -90,7 +90,10 @@ mod tests {
             |line: &&str| ["127.", "${", "resolvers"].iter().any(|word| line.contains(word));
         let addresses: Vec<_> = lines.filter(is_about_addresses).collect();
         let servers = ["server 0 127.0.0.1:2", "server 1 127.0.0.1:3"];
-        assert_eq!(addresses, [&["bind 127.0.0.1:1"][..], &servers, &servers, &servers].concat());
+        assert_eq!(
+            addresses,
+            [&["bind 127.0.0.1:1"][..], &servers, &servers, &servers, &servers].concat()
+        );
         assert!(text.contains("option abortonclose") && text.contains("uri /readyz"), "{text}");
     }
 }

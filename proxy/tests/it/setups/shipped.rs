@@ -1,12 +1,13 @@
-//! Hazard: the commands in the files for Compose and systemd don't do what those promise.
+//! Hazard: the commands in the files for Compose, HAProxy and systemd don't do what those promise.
 
-use everlock_testkit::RedisCluster;
+use everlock_testkit::{ProcessUnderTest, RedisCluster, ReservedPort, TempDir};
 use serde_json::Value;
 
 use super::operate;
-use crate::support::{cluster, run, words};
+use crate::support::{Client, Proxy, SOON, cluster, run, words};
 
 const COMPOSE: &str = include_str!("../../../../docker-compose.yml");
+const HAPROXY: &str = include_str!("../../../../deploy/haproxy.cfg");
 const UNIT: &str = include_str!("../../../../deploy/systemd/everlock-lock.service");
 
 /// Runs the service `init` of Compose for these nodes.
@@ -49,4 +50,28 @@ async fn the_timers_of_three_machines_run_the_job_once() {
         let (status, output) = run(&words(&line), &[("EVERLOCK_NODES", &nodes.urls()[0])]).await;
         assert!(status.success() && output.contains("working") == (machine == 0), "{output}");
     }
+}
+
+#[tokio::test]
+async fn the_balancer_keeps_proxies_whose_names_are_not_in_dns() {
+    let (proxy, port, dir) = (Proxy::dev("", &[]).await, ReservedPort::take(), TempDir::new("dns"));
+    // HAProxy gives up on this name server after one second instead of 30.
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let resolver =
+        format!("nameserver silent {}\n    hold timeout 1s", silent.local_addr().unwrap());
+    assert!(HAPROXY.contains("parse-resolv-conf"));
+    let text =
+        HAPROXY.replace("parse-resolv-conf", &resolver).replace("maxconn 9000", "maxconn 50");
+    let file = dir.path().join("haproxy.cfg");
+    std::fs::write(&file, text).unwrap();
+    let (bind, name) = (port.addr().to_string(), format!("ipv4@localhost:{}", proxy.addr.port()));
+    let env = [("EVERLOCK_BIND", &*bind), ("EVERLOCK_PROXY_1", &name), ("EVERLOCK_PROXY_2", &name)];
+    let mut balancer =
+        ProcessUnderTest::spawn("haproxy", &["-db", "-f", file.to_str().unwrap()], &env);
+    let has_given_up = |line: &str| line.contains("unchecked") && line.contains("has no server");
+    balancer.wait_for_line(has_given_up, SOON).await;
+    let client = Client::new(port.addr());
+    client.until_ready(200).await;
+    assert_eq!(client.try_acquire("k", "a").await.status, 200);
+    assert_eq!(client.release("k", "a").await.status, 200);
 }
