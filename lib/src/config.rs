@@ -4,6 +4,8 @@
 
 mod credentials;
 mod kinds;
+#[doc(hidden)]
+pub mod mistakes;
 mod namespace;
 mod place;
 #[doc(hidden)]

@@ -92,7 +92,11 @@ impl AdminState {
     pub fn new(app: &Arc<App>, settings: &Settings) -> Option<Self> {
         Some(Self {
             app: Arc::clone(app),
-            access: Access { listen: settings.admin_listen?, token: settings.admin_token.clone() },
+            access: Access {
+                listen: settings.admin_listen?,
+                token: settings.admin_token.clone(),
+                hosts: settings.admin_host.clone(),
+            },
             allow_force_release: settings.allow_force_release,
             events: Events::new(app, settings.allow_force_release),
             locks: Locks::default(),

@@ -193,7 +193,9 @@ pub fn run() -> ExitCode {
     match arguments.next().as_ref().and_then(|command| command.to_str()) {
         Some(lock::STAGE) => return lock::stage(arguments),
         Some(lock::WARDEN) => return finish(Some(1), lock::warden(arguments)),
-        _ => {}
+        // It has a log for its warnings.
+        Some("serve") => {}
+        _ => warn_about_quotes(),
     }
     let mut command = command();
     let matches = command.try_get_matches_from_mut(std::env::args_os());
@@ -266,6 +268,15 @@ fn with_nested_commands(mut error: clap::Error, everlock: &Command) -> clap::Err
         error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(nested));
     }
     error
+}
+
+/// Warns about each variable in quotes. This comes first, since it may explain why a value is refused.
+fn warn_about_quotes() {
+    let warnings = std::env::vars_os()
+        .filter_map(|(name, value)| config::quotes::warning(name.to_str()?, value.to_str()?));
+    for warning in warnings {
+        output::print_stderr(&format!("warning: {warning}"));
+    }
 }
 
 /// Warns about each time with the unit `M`, which people type for minutes.

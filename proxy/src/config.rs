@@ -16,6 +16,7 @@ mod listen;
 mod lists;
 mod nodes;
 mod parse;
+pub(crate) mod quotes;
 mod redacted;
 pub(crate) mod secrets;
 mod sources;
@@ -113,11 +114,11 @@ pub struct Settings {
     /// The Redis nodes. Empty in development mode.
     #[command(flatten)]
     pub nodes: NodeAccess,
-    /// Development mode: keep all locks in the memory of this process, without Redis. Loopback
-    /// addresses only
+    /// Development mode: keep all locks in the memory of this process, without Redis. Addresses
+    /// other than loopback, as in a container, need --allow-unauthenticated
     #[arg(long)]
     pub dev: bool,
-    /// Allow --auth none on addresses that other machines can reach
+    /// Allow --auth none or --dev on addresses that other machines can reach
     #[arg(long)]
     allow_unauthenticated: bool,
     /// First part of all keys on the nodes, which are GLOBAL-PREFIX:IDENTITY:KEY. 1 to 64 of A-Z a-z
@@ -140,6 +141,10 @@ pub struct Settings {
     /// Allow an admin listener without a token on an address that other machines can reach
     #[arg(long)]
     allow_unauthenticated_admin: bool,
+    /// Let the admin listener answer only for this host name, localhost and IP addresses, so that web
+    /// pages can't read it by DNS rebinding. May be given several times
+    #[arg(long, value_name = "NAME", value_parser = parse::host)]
+    pub(crate) admin_host: Vec<String>,
     /// Serve `everlock release --force`, and let the console revoke locks and release them by force.
     /// If the proxy has an admin token, these need it. Otherwise each client may release all locks of
     /// its identity
@@ -221,15 +226,24 @@ impl Settings {
                 let problem = format!("can't be combined with nodes, which come from {nodes}");
                 reader.problem("dev", &problem);
             }
-            (true, true, Some(listen)) => {
-                let problem = format!("serves on loopback only, not on {listen}");
+            (true, true, Some(listen)) if !self.allow_unauthenticated => {
+                let problem = format!(
+                    "serves on loopback only, not on {listen}. For tests in a container, add \
+                     --allow-unauthenticated"
+                );
                 reader.problem("dev", &problem);
             }
             (false, true, _) if !reader.has_broken_file => {
-                let problem = "there are no nodes: give --node URL for each Redis server (or all in \
-                               EVERLOCK_NODES), or --dev to try everlock without \
-                               any";
-                reader.problem("node", problem);
+                // Arguments replace the command of an image, and a published port does not reach loopback.
+                let dev = match remote {
+                    Some(at) => format!("run `serve --dev --listen {at} --allow-unauthenticated`"),
+                    None => "--dev".to_owned(),
+                };
+                let problem = format!(
+                    "there are no nodes: give --node URL for each Redis server (or all in \
+                     EVERLOCK_NODES), or {dev} to try everlock without any"
+                );
+                reader.problem("node", &problem);
             }
             (false, false, Some(listen)) if is_open => {
                 let problem = format!(
@@ -250,7 +264,7 @@ impl Settings {
         let token = reader.token(flag, self.admin_token_file.as_ref(), ADMIN_TOKEN_ENV);
         self.admin_token = token.and_then(|token| reader.accept(flag, secrets::secret(&token)));
         let Some(listen) = self.admin_listen else {
-            let flags = [flag, "allow-unauthenticated-admin"];
+            let flags = [flag, "allow-unauthenticated-admin", "admin-host"];
             let flags = &flags[usize::from(self.allow_force_release)..];
             return reader.refuse(flags, "has no effect without --admin-listen");
         };

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use everlock::config::mistakes::{QUOTED_URL, certificate_remedy, has_quotes};
 use everlock::config::text::strict_pem;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Bytes;
@@ -167,7 +168,11 @@ impl HttpClient {
             let causes =
                 std::iter::successors(Some(&error as &dyn StdError), |&error| error.source());
             let first = causes.last().map(ToString::to_string).unwrap_or_default();
-            HttpError { is_unsent: error.is_connect(), ..self.error("unavailable", &first) }
+            let reason = match certificate_remedy(&first) {
+                Some(remedy) => format!("{first}; {remedy}"),
+                None => first,
+            };
+            HttpError { is_unsent: error.is_connect(), ..self.error("unavailable", &reason) }
         })?;
         let (status, headers) = (response.status(), response.headers().clone());
         let body = Limited::new(Body::from(response), self.max_body).collect().await;
@@ -184,6 +189,9 @@ impl HttpClient {
 
 fn parse(base: &str) -> Result<Url, String> {
     let url = Url::parse(base).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    if url.is_none() && has_quotes(base.trim()) {
+        return Err(QUOTED_URL.to_owned());
+    }
     let url =
         url.ok_or("it is no URL: write http://host:port, https://host or unix:/path/to.sock")?;
     let has_user = !url.username().is_empty() || url.password().is_some();

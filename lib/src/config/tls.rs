@@ -85,7 +85,13 @@ impl NodeTls {
             let key = key.and_then(|key| keys.load_private_key(key).ok());
             let key = key.ok_or(bad("the client's key is no private key in PEM"))?;
             let matches = CertifiedKey::new(chain, key).keys_match();
-            matches.map_err(|_| bad("the client's key is not that of its certificate"))?;
+            matches.map_err(|error| match error {
+                rustls::Error::InvalidCertificate(_) => bad(
+                    "the client's certificate is not one of X.509 version 3: make a new one with an \
+                     extension, such as basicConstraints=CA:FALSE",
+                ),
+                _ => bad("the client's key is not that of its certificate"),
+            })?;
         }
         Ok(())
     }

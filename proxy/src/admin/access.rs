@@ -3,7 +3,8 @@
 //! With a token, every request except health checks and files must contain it. Without a token, the
 //! listener is on loopback or in a trusted network. Pages of other sites in the operator's browser could
 //! then send requests to it, under a host name that resolves to this address (DNS rebinding). So on
-//! loopback the host must be `localhost` or an IP address.
+//! loopback the host must be `localhost` or an IP address. `--admin-host` adds names, and applies that check on
+//! any address, such as that of a container whose port is published on loopback.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -21,6 +22,8 @@ const CONSOLE: HeaderName = HeaderName::from_static("x-everlock-console");
 pub(super) struct Access {
     pub(super) listen: SocketAddr,
     pub(super) token: Option<String>,
+    /// The names of `--admin-host`.
+    pub(super) hosts: Vec<String>,
 }
 
 impl Access {
@@ -44,11 +47,18 @@ impl Access {
             return Err(Problem::invalid("a request has one Host header"));
         }
         let local = self.listen.ip().to_canonical().is_loopback();
-        if self.token.is_some() || !local || is_local_or_address(host) {
+        let allows_any = self.hosts.is_empty() && (self.token.is_some() || !local);
+        if allows_any || is_local_or_address(host) || self.is_listed(host) {
             return Ok(());
         }
-        let message = "without a token the admin listener answers for localhost and addresses only";
+        let message = "the admin listener answers for localhost and addresses only: add other host \
+                       names with --admin-host";
         Err(Problem::invalid(message))
+    }
+
+    fn is_listed(&self, host: &str) -> bool {
+        let Ok(authority) = host.parse::<Authority>() else { return false };
+        self.hosts.iter().any(|name| name.eq_ignore_ascii_case(authority.host()))
     }
 
     /// Returns an error if a page of another site may have sent the request.

@@ -81,6 +81,11 @@ async fn serve(mut settings: Settings) -> Result<ExitCode> {
     if settings.dev && settings.auth.mode == AuthMode::None {
         print_banner(&listeners.addresses(), tls);
     }
+    if settings.dev && !settings.listen.iter().all(Listen::is_local) {
+        tracing::warn!(
+            "--dev is for tests only: a restart or a second proxy grants held locks again"
+        );
+    }
     let count = started.as_ref().map(|(redlock, _)| redlock.node_count());
     for listen in listeners.addresses() {
         let tls = tls && matches!(listen, Listen::Tcp(_));

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use everlock::config::mistakes::certificate_remedy;
 use everlock::config::text::strict_pem;
 use rustls::Error::InvalidCertificate;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
@@ -129,6 +130,10 @@ impl Pem {
                 "is not the key of the first certificate of --tls-cert, which must be the \
                  server's own",
             ),
+            InvalidCertificate(error) => {
+                let error = error.to_string();
+                wrong(CERTIFICATE)(certificate_remedy(&error).unwrap_or(error))
+            }
             error => wrong(KEY)(error),
         })?;
         // Each configuration has its own session tickets, so clients see a new certificate at their next

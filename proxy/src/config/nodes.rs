@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use everlock::config::mistakes::QUOTES;
 use everlock::config::{MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
 use everlock::protocol::MAX_DRIFT_FACTOR;
 use everlock::{NodeTls, Redlock, RedlockBuilder};
@@ -151,5 +152,7 @@ impl NodeAccess {
 }
 
 fn is_secure(url: &str) -> bool {
+    // Quotes have an error of their own.
+    let url = url.trim_start_matches(QUOTES);
     url.starts_with("rediss") || url.starts_with("valkeys") || url.contains("sentinel_tls=true")
 }

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 
 use clap::{Arg, ArgAction};
+use hyper::http::uri::Authority;
 
 use super::text::trim;
 
@@ -23,6 +24,18 @@ pub(super) fn address(text: &str) -> Parsed<SocketAddr> {
     numeric
         .parse()
         .map_err(|_| format!("{text:?} is not an address to listen on: write 127.0.0.1:8080"))
+}
+
+/// Parses a host name or an IP address, and drops its port, which differs behind a published port.
+pub(super) fn host(text: &str) -> Parsed<String> {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
+    match text.parse::<Authority>() {
+        Ok(it) if text.bytes().all(allowed) && !it.host().is_empty() => Ok(it.host().to_owned()),
+        _ => Err(format!(
+            "{text:?} is not a host name: write localhost or proxy.example.com, without a scheme \
+             or a wildcard"
+        )),
+    }
 }
 
 /// Returns a parser of numbers within these bounds.

@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::file::SettingsFile;
 use super::redacted::{self, REDACTED};
-use super::{COMMAND, CONFIG, Problems, lists, parse, text, time};
+use super::{COMMAND, CONFIG, Problems, lists, parse, quotes, text, time};
 use crate::deprecated::settings::IGNORED_VARIABLES;
 
 /// The variables with secrets. A blank one counts as not set.
@@ -264,8 +264,9 @@ impl<'a> Reader<'a> {
 
     /// The warnings and all settings, or the problems if there are any.
     pub(super) fn finish(self) -> Result<(Vec<String>, Vec<ShownSetting>), Problems> {
+        let quoted = self.sources.env.iter().filter_map(|(name, it)| quotes::warning(name, it));
         if !self.problems.is_empty() {
-            return Err(Problems(self.problems));
+            return Err(Problems(self.problems.into_iter().chain(quoted).collect()));
         }
         // Unknown variables are not errors: Kubernetes sets variables with this prefix if a service is called
         // everlock.
@@ -276,6 +277,7 @@ impl<'a> Reader<'a> {
         let unknown = names.filter(|name| name.starts_with("EVERLOCK_") && !known.contains(name));
         let mut warnings: Vec<_> = unknown
             .map(|name| format!("variable {name} is not a setting of everlock and is ignored"))
+            .chain(quoted)
             .collect();
         warnings.extend_from_slice(&self.warnings);
         for (name, reason) in IGNORED_VARIABLES {

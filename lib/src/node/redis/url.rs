@@ -17,6 +17,7 @@ use redis::{Client, ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
 use self::parameters::{PARAMETERS, decoded};
 use self::tls::TlsFiles;
+use crate::config::mistakes::{QUOTED_URL, has_quotes};
 use crate::config::{Credentials, NodeTls};
 use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::NodeId;
@@ -156,12 +157,15 @@ impl Target {
     pub(crate) fn parse(url: &str) -> Result<Self, String> {
         let url = url.trim();
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
-        match scheme.to_ascii_lowercase().split_once('+') {
+        let target = match scheme.to_ascii_lowercase().split_once('+') {
             Some((scheme, "sentinel")) => Self::sentinel(scheme, rest),
             Some((scheme, "cluster")) => Self::cluster(scheme, rest),
             _ if scheme.eq_ignore_ascii_case("sentinel") => Err(OF_CELERY.to_owned()),
             _ => Server::parse(url, &[]).map(|it| it.target(Servers::One(it.address.clone()))),
-        }
+        };
+        target.map_err(|problem| {
+            if problem == NOT_A_URL && has_quotes(url) { QUOTED_URL.to_owned() } else { problem }
+        })
     }
 
     fn sentinel(scheme: &str, rest: &str) -> Result<Self, String> {

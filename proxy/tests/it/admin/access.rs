@@ -39,6 +39,9 @@ async fn invalid_admin_settings_are_refused() {
             &[("EVERLOCK_ADMIN_TOKEN", TOKEN)],
             "variable EVERLOCK_ADMIN_TOKEN: has no effect without --admin-listen",
         ),
+        (&["--admin-host", "a"], &[], "flag --admin-host: has no effect without --admin-listen"),
+        (&["--admin-listen", LOCAL, "--admin-host", "*.example"], &[], "is not a host name"),
+        (&["--admin-listen", LOCAL, "--admin-host", "http://a"], &[], "is not a host name"),
         (
             &["--allow-unauthenticated-admin"],
             &[],
@@ -97,6 +100,32 @@ async fn a_loopback_listener_refuses_other_host_names() {
         assert_eq!(answer.status, 400, "{page}: {answer:?}");
         let local = [("host", "localhost:9090")];
         assert_eq!(asked(&admin, page, &local).await.status, 200, "{page}");
+    }
+}
+
+#[tokio::test]
+async fn a_listener_with_host_names_refuses_others_on_any_address() {
+    let bearer = format!("Bearer {TOKEN}");
+    for (listen, token) in [(ANY, ""), (LOCAL, ""), (ANY, TOKEN)] {
+        let flags = ["--admin-listen", listen, "--allow-unauthenticated-admin"];
+        let env =
+            [("EVERLOCK_ADMIN_HOST", "proxy-1, Proxy-2:9090"), ("EVERLOCK_ADMIN_TOKEN", token)];
+        let (_proxy, bound) = dev(&flags, &env).await;
+        let admin = Client::new(([127, 0, 0, 1], bound.addr().port()).into());
+        for (host, status) in [
+            ("localhost:9081", 200),
+            ("127.0.0.1:9081", 200),
+            ("proxy-1:9090", 200),
+            ("proxy-2", 200),
+            ("other.example:9081", 400),
+            ("proxy-1.other.example", 400),
+        ] {
+            for page in ["/", "/metrics", "/config"] {
+                let answer =
+                    asked(&admin, page, &[("host", host), ("authorization", &bearer)]).await;
+                assert_eq!(answer.status, status, "{listen}: {host}{page}");
+            }
+        }
     }
 }
 

@@ -68,11 +68,26 @@ async fn serve_needs_nodes_or_dev() {
 }
 
 #[tokio::test]
+async fn an_image_without_nodes_advises_a_command_that_serves_its_published_port() {
+    let of_image = "serve --listen 0.0.0.0:0";
+    let output = refused(&[(of_image, "run `serve --dev")]).await;
+    let variables = [("EVERLOCK_DEV", "yes"), ("EVERLOCK_ALLOW_UNAUTHENTICATED", "yes")];
+    for (line, env) in [(output.split('`').nth(1).unwrap(), &[][..]), (of_image, &variables)] {
+        let mut proxy = Proxy::spawn(&words(line), env).await;
+        assert!(proxy.addr.ip().is_unspecified());
+        assert!(proxy.process.output().contains("for tests only"));
+        proxy.addr.set_ip([127, 0, 0, 1].into());
+        assert_eq!(proxy.client().try_acquire("k", "a").await.status, 200);
+        assert_eq!(proxy.client().try_acquire("k", "b").await.status, 409);
+    }
+}
+
+#[tokio::test]
 async fn unsafe_combinations_are_refused() {
     let loopback = "flag --dev: serves on loopback only";
     refused(&[
         ("serve --dev --listen 0.0.0.0:0", loopback),
-        ("serve --dev --listen 0.0.0.0:0 --allow-unauthenticated", loopback),
+        ("serve --dev --listen 0.0.0.0:0 --allow-unauthenticated=no", loopback),
         (
             "serve --dev --node redis://127.0.0.1:1",
             "flag --dev: can't be combined with nodes, which come from flag --node",

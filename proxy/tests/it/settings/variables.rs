@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use everlock_proxy::config::{self, Settings, Sources};
 use everlock_testkit::TempDir;
 
-use crate::support::{Proxy, run};
+use crate::support::{Proxy, run, words};
 
 /// The sources of programs that read variables.
 const SOURCES: [&str; 6] =
@@ -170,4 +170,43 @@ async fn command_switches_accept_the_same_values() {
     let (status, output) = run(&acquire, &[("EVERLOCK_JSON", "maybe")]).await;
     assert_eq!(status.code(), Some(2), "{output}");
     assert!(output.contains("neither yes nor no"), "{output}");
+}
+
+#[tokio::test]
+async fn the_error_for_a_value_in_quotes_names_them() {
+    let serve = "serve --listen 127.0.0.1:0";
+    for (line, name, value) in [
+        (serve, "EVERLOCK_NODES", "redis://:s3cret@127.0.0.1:1,redis://127.0.0.1:2"),
+        (serve, "EVERLOCK_ALLOW_ORIGIN", "*"),
+        ("lock k -- true", "EVERLOCK_NODES", "rediss://:s3cret@127.0.0.1:1?init=30s"),
+        ("cluster status", "EVERLOCK_NODES", "redis+sentinel://127.0.0.1:1,127.0.0.1:2/main"),
+        ("cluster status", "EVERLOCK_NODES", "redis+cluster://127.0.0.1:1"),
+        ("status k", "EVERLOCK_ENDPOINT", "http://127.0.0.1:1,http://127.0.0.1:2"),
+        ("status k", "EVERLOCK_NODE_TIMEOUT", "1s"),
+        ("health", "EVERLOCK_HEALTH_URL", "http://127.0.0.1:1"),
+        ("tune", "EVERLOCK_ADMIN_URL", "http://127.0.0.1:1"),
+    ] {
+        for quote in ['"', '\''] {
+            let (status, said) =
+                run(&words(line), &[(name, &format!("{quote}{value}{quote}"))]).await;
+            assert_eq!(status.code(), Some(2), "{name}: {said}");
+            assert!(said.contains(&format!("{name} is in quotes")), "{name}: {said}");
+            assert_eq!(said.contains("the URL is in quotes"), value.contains("://"), "{said}");
+            assert!(!said.contains("s3cret") && !said.contains("not the URL of"), "{said}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_valid_value_keeps_its_quotes_and_gets_a_warning() {
+    let token = [("EVERLOCK_ADMIN_TOKEN", "'s3cret-0123456789-abcdefghijklmnopqrstuvwxyz'")];
+    let proxy = Proxy::dev("--admin-listen 127.0.0.1:0", &token).await;
+    let log = proxy.process.output();
+    assert!(log.contains("EVERLOCK_ADMIN_TOKEN is in quotes") && !log.contains("s3cret"), "{log}");
+    let line = format!("acquire k --lease 1m --base-url http://{}", proxy.addr);
+    let (status, said) =
+        run(&words(&line), &[("EVERLOCK_PREFIX", "'app'"), ("OTHER", "'a'")]).await;
+    assert!(status.success() && said.contains("EVERLOCK_PREFIX is in quotes"), "{said}");
+    assert!(!said.contains("OTHER"), "{said}");
+    assert_eq!(proxy.client().try_acquire("'app':k", "other").await.status, 409);
 }

@@ -8,6 +8,7 @@ mod passwords;
 mod redis_cluster;
 mod round_trips;
 mod runbooks;
+mod self_signed;
 mod sentinel;
 mod shipped;
 mod statistics;

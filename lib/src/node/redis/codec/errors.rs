@@ -5,6 +5,7 @@
 
 use redis::{RedisError, ServerError, Value};
 
+use crate::config::mistakes::certificate_remedy;
 use crate::core::vote::{Fault, FaultKind};
 
 /// Longer details are cut.
@@ -46,7 +47,7 @@ const KINDS: [(&str, FaultKind); 22] = [
 ];
 
 /// Parts of error messages, and what the operator can do.
-const REMEDIES: [(&str, &str); 14] = [
+const REMEDIES: [(&str, &str); 13] = [
     (NO_TLS, "give its port for TLS, or write redis for rediss if it has none"),
     ("-CROSSSLOT ", "the server has shards: use its address with redis+cluster://"),
     ("No such master with that name", "end the URL with the name that SENTINEL MASTERS shows"),
@@ -59,7 +60,6 @@ const REMEDIES: [(&str, &str); 14] = [
     ("can't access at least one of the keys", KEYS),
     ("permissions to run", COMMANDS),
     ("can't run this command", COMMANDS),
-    ("certificate not valid for name", "put a host name of the certificate into the URL"),
     (
         "invalid peer certificate",
         "give the authority that has signed it, also by SSL_CERT_FILE, or end the URL with #insecure \
@@ -146,8 +146,9 @@ fn kind(error: &RedisError) -> FaultKind {
 fn with_remedy(error: &RedisError) -> String {
     let detail = detail(error);
     let message = format!("-{detail}");
-    match REMEDIES.iter().find(|(part, _)| message.contains(part)) {
-        Some((_, remedy)) => format!("{}; {remedy}", detail.trim_end_matches('.')),
+    let general = REMEDIES.iter().find(|(part, _)| message.contains(part)).map(|(_, it)| *it);
+    match certificate_remedy(&message).as_deref().or(general) {
+        Some(remedy) => format!("{}; {remedy}", detail.trim_end_matches('.')),
         None => detail,
     }
 }

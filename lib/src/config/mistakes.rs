@@ -1,0 +1,44 @@
+//! Explains common mistakes in URLs and certificates. The proxy uses this, too. It is not part of the stable interface.
+
+/// The characters that a shell would have removed.
+pub const QUOTES: [char; 2] = ['"', '\''];
+
+/// The problem of a URL in quotes. Such a URL is refused, since the variables beside it probably have quotes too, and
+/// a prefix with quotes names other locks.
+pub const QUOTED_URL: &str = "the URL is in quotes: remove them, since `docker run --env-file` and \
+    similar tools pass them on";
+
+/// Whether an invalid URL is in quotes, or is the first or the last of a list in quotes.
+pub fn has_quotes(url: &str) -> bool {
+    url.starts_with(QUOTES) || url.ends_with(QUOTES)
+}
+
+/// Parts of rustls's errors for certificates that redis-cli accepts, and their causes.
+const FORMS: [(&str, &str); 3] = [
+    ("CaUsedAsEndEntity", "is marked as an authority (CA:TRUE)"),
+    ("UnsupportedCertVersion", "has version 1 of X.509"),
+    ("not valid for any names", "has no subjectAltName, and its common name does not count"),
+];
+
+/// Other parts of rustls's errors, and their remedies.
+const REMEDIES: [(&str, &str); 4] = [
+    ("certificate not valid for name", "put a host name of the certificate into the URL"),
+    ("certificate expired", "renew the server's certificate, or correct this machine's clock"),
+    // It ends before it begins.
+    ("certificate: Expired", "renew the server's certificate"),
+    ("certificate not valid yet", "correct the clock of this machine, or of the one that made it"),
+];
+
+/// The remedy for this error of rustls, if the server's certificate would be refused with any authority.
+pub fn certificate_remedy(error: &str) -> Option<String> {
+    let matches = |(part, _): &(&str, &str)| error.contains(part);
+    // One certificate often has several of these faults, so the remedy covers all of them.
+    let of_form = FORMS.into_iter().find(matches).map(|(_, cause)| {
+        format!(
+            "the server's certificate {cause}: make a new one, and give `openssl req -x509` the \
+             options `-addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:HOST`, with \
+             IP: for an address"
+        )
+    });
+    of_form.or_else(|| REMEDIES.into_iter().find(matches).map(|(_, remedy)| remedy.to_owned()))
+}
