@@ -23,3 +23,12 @@ jobs:
       # The scripts install servers and linters with it.
       - uses: mamba-org/setup-micromamba@v3
       - run: .ci/run
+
+  compose:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: testing/platforms/compose
