@@ -28,12 +28,25 @@ fn files(folder: &str, extension: &str) -> Vec<(PathBuf, String)> {
 
 /// The text without comments and without its tests.
 fn code(text: &str) -> String {
-    let own = text.split("#[cfg(test)]").next().unwrap_or_default();
-    let lines = own.lines().map(|line| match line.find("//") {
-        Some(comment) => &line[..comment],
-        None => line,
-    });
-    lines.collect::<Vec<_>>().join("\n")
+    let mut lines = text.lines().map(|line| line.split("//").next().unwrap_or_default());
+    let mut own = Vec::new();
+    while let Some(line) = lines.next() {
+        let Some(indent) = line.strip_suffix("#[cfg(test)]") else {
+            own.push(line);
+            continue;
+        };
+        // rustfmt gives the last line of an item the indentation of its attribute.
+        let is_last =
+            |rest: &str| !rest.starts_with(' ') && rest.trim_end().ends_with([';', '}', ',']);
+        lines.find(|line| line.strip_prefix(indent).is_some_and(is_last));
+    }
+    own.join("\n")
+}
+
+#[test]
+fn the_code_after_an_item_for_tests_is_checked() {
+    let text = "#[cfg(test)]\nmod tests;\nimpl A {\n    #[cfg(test)]\n    fn f() {\n        g();\n    }\n    fn h() {}\n}";
+    assert_eq!(code(text), "impl A {\n    fn h() {}\n}");
 }
 
 /// Fails if a file of `folder` uses one of these words in its code, except for files whose path begins with one
