@@ -1,7 +1,8 @@
 //! The model of the values that a reclaim replaces, on a node that waits.
 //!
 //! Three acquisitions have followed each other, each with one or both of two slots; a whole lock has both. Those that
-//! no later one conflicts with are still held. Reclaims of all three arrive in any order, and a rival makes attempts.
+//! no later one conflicts with are still held. Reclaims and releases of all three arrive in any order, and a rival
+//! makes attempts.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +12,8 @@ use stateright::{Model, Property};
 pub const STAYS: &str = "P1: the value of a holder stays once it is reclaimed";
 /// The name of the promise in the output.
 pub const SUCCEEDS: &str = "P3: no value keeps a holder from its reclaim";
+/// The name of the promise in the output.
+pub const STAYS_FREE: &str = "P4: a lock that is released in the wait is not stored again";
 
 const ACQUISITIONS: usize = 3;
 const RIVAL: usize = ACQUISITIONS;
@@ -26,6 +29,10 @@ rules! {
     only_conflicts,
     /// If the owner's value is of an earlier acquisition, it gets the later `since`.
     raises_since,
+    /// A release leaves a tombstone, which refuses the reclaims of its acquisition.
+    honours_release,
+    /// That tombstone does not refuse the owner's later acquisitions, whose tokens are higher.
+    compares_token,
 }
 
 /// The configuration of the model.
@@ -56,6 +63,7 @@ pub struct State {
     acquisitions: [Value; ACQUISITIONS],
     stored: BTreeSet<Value>,
     is_reclaimed: [bool; ACQUISITIONS],
+    is_released: [bool; ACQUISITIONS],
     was_refused: bool,
     was_replaced: bool,
 }
@@ -65,13 +73,29 @@ pub struct State {
 pub enum Action {
     /// The reclaim of this acquisition arrives. If that has ended, this also stands for a release that was lost.
     Reclaim(usize),
+    /// The release of this acquisition arrives.
+    Release(usize),
     /// The rival takes these slots, although the node does not vote.
     Attempt(u8),
 }
 
 impl State {
     fn is_held(&self, index: usize) -> bool {
-        !self.acquisitions[index + 1..].iter().any(|it| it.excludes(self.acquisitions[index]))
+        !self.is_released[index]
+            && !self.acquisitions[index + 1..]
+                .iter()
+                .any(|it| it.excludes(self.acquisitions[index]))
+    }
+
+    fn release(&mut self, index: usize) {
+        let owner = self.acquisitions[index].owner;
+        self.stored.retain(|it| it.owner != owner || it.since > index);
+        (self.is_released[index], self.is_reclaimed[index]) = (true, false);
+    }
+
+    /// The acquisitions whose releases have arrived.
+    fn tombstones(&self) -> impl Iterator<Item = Value> {
+        self.acquisitions.into_iter().filter(|it| self.is_released[it.since])
     }
 }
 
@@ -87,7 +111,11 @@ impl Config {
         let is_in_the_way = |it: &Value| it.excludes(asked) || !rules.only_conflicts && yields(it);
         let (gone, mut kept): (BTreeSet<_>, BTreeSet<_>) =
             state.stored.iter().copied().partition(is_in_the_way);
-        if !gone.iter().all(|it| is_same(it) || yields(it)) {
+        let covers = |it: Value| {
+            it.owner == asked.owner && (it.since >= asked.since || !rules.compares_token)
+        };
+        let is_released = rules.honours_release && state.tombstones().any(covers);
+        if is_released || !gone.iter().all(|it| is_same(it) || yields(it)) {
             state.was_refused |= state.is_held(index);
             return;
         }
@@ -121,6 +149,7 @@ impl Model for Config {
             acquisitions,
             stored: BTreeSet::new(),
             is_reclaimed: [false; ACQUISITIONS],
+            is_released: [false; ACQUISITIONS],
             was_refused: false,
             was_replaced: false,
         })
@@ -129,12 +158,14 @@ impl Model for Config {
 
     fn actions(&self, _: &State, actions: &mut Vec<Action>) {
         actions.extend((0..ACQUISITIONS).map(Action::Reclaim).chain((1..=3).map(Action::Attempt)));
+        actions.extend((0..ACQUISITIONS).map(Action::Release));
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
         let mut state = last.clone();
         match action {
             Action::Reclaim(index) => self.reclaim(&mut state, index),
+            Action::Release(index) => state.release(index),
             Action::Attempt(slots) => {
                 let call = Value { owner: RIVAL, slots, since: ACQUISITIONS };
                 if !state.stored.iter().any(|it| it.excludes(call)) {
@@ -149,6 +180,9 @@ impl Model for Config {
         vec![
             Property::always(STAYS, |_, state: &State| !state.was_replaced),
             Property::always(SUCCEEDS, |_, state: &State| !state.was_refused),
+            Property::always(STAYS_FREE, |_, state: &State| {
+                state.tombstones().all(|it| !state.stored.contains(&it))
+            }),
             Property::sometimes("two holders reclaim their permits", |_, state: &State| {
                 state.is_reclaimed.iter().filter(|it| **it).count() == 2
             }),

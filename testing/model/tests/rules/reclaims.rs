@@ -1,6 +1,6 @@
 //! Holders that reclaim their locks on a single node.
 
-use everlock_model::reclaims::values::{self, STAYS, SUCCEEDS};
+use everlock_model::reclaims::values::{self, STAYS, STAYS_FREE, SUCCEEDS};
 use everlock_model::reclaims::{Config, HALF_WAIT, ONE_HOLDER, Rules};
 
 #[track_caller]
@@ -107,4 +107,14 @@ fn a_permit_replaces_the_earlier_holder_of_another_one() {
 #[test]
 fn a_holder_is_taken_for_its_own_earlier_acquisition() {
     breaks(STAYS, |rules| rules.raises_since = false);
+}
+
+#[test]
+fn a_late_reclaim_stores_a_released_lock() {
+    breaks(STAYS_FREE, |rules| rules.honours_release = false);
+}
+
+#[test]
+fn the_release_of_an_earlier_acquisition_keeps_the_holder_out() {
+    breaks(SUCCEEDS, |rules| rules.compares_token = false);
 }
