@@ -9,6 +9,7 @@ pub(crate) mod failover;
 pub(crate) mod membership;
 pub(crate) mod moving;
 pub(crate) mod one_server;
+mod partial_eviction;
 pub(crate) mod pause;
 mod power_loss;
 pub(crate) mod reclaims;

@@ -12,8 +12,8 @@ use std::time::Duration;
 use super::holders::Holder;
 use super::shares::Key;
 use super::{NodeState, Reading};
-use crate::core::members::marker::stored::Phase;
 use crate::core::names::{OwnerId, Resource};
+use crate::core::rebuild::tombstone;
 use crate::core::shared::Slots;
 use crate::core::stored::codes::Blocker;
 use crate::core::stored::entry::Entry;
@@ -33,10 +33,7 @@ struct Found {
 /// Whether the node waits in format 4, and may have forgotten this token.
 fn is_open(reading: &Reading<'_>, token: u64) -> bool {
     reading.marker.is_some_and(|stored| {
-        let phase = stored.recovery.as_ref().map(|recovery| recovery.phase);
-        stored.format() == 4
-            && matches!(phase, Some(Phase::VotesFrom { time, .. }) if reading.time < time)
-            && token <= stored.marker.floor_base.as_u64()
+        stored.is_paused(reading.time) && token <= stored.marker.floor_base.as_u64()
     })
 }
 
@@ -53,6 +50,15 @@ impl NodeState {
         let now = reading.time;
         if !is_open(reading, asked.since()) {
             return None;
+        }
+        // The owner's release may have overtaken this reclaim. Over HTTP, the writer of an upgrade is released like a
+        // whole lock.
+        let is_released = |slots| {
+            let holder = tombstone::Holder::of(owner.as_str(), slots);
+            self.tombstones.released_up_to(lock, holder, now) >= asked.since().max(1)
+        };
+        if is_released(slots) || slots.is_some_and(Slots::is_exclusive) && is_released(None) {
+            return Some(Vote::Absent);
         }
         let held = self.lock(lock, now).map(|held| held.held(now));
         if key == Key::Placeholder {

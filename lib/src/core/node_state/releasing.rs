@@ -76,8 +76,9 @@ impl NodeState {
         if !is_call || deleted.map(Entry::number) != Some(up_to) {
             self.tokens.raise(lock, FencingToken::new(up_to));
         }
-        // Unless the node had just the call, a late request or a copy may be under way to it.
-        if let Some(holder) = holder.filter(|_| !is_call) {
+        // Unless the node had just the call, a late request or a copy may be under way to it. In a pause, so may a reclaim.
+        let is_paused = || reading.marker.is_some_and(|stored| stored.is_paused(reading.time));
+        if let Some(holder) = holder.filter(|_| !is_call || is_paused()) {
             self.tombstones.leave(reading, (lock, holder), Tombstone::entry(up_to), life);
         }
     }

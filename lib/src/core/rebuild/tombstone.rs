@@ -4,6 +4,8 @@
 //! one on the other nodes if a node misses the release (`bury.lua`). A node refuses the copies and entries that its
 //! tombstone covers (`released.lua`), and a rebuild ignores such values on all peers.
 //!
+//! A single node that waits keeps one of each release, and refuses the reclaims whose tokens it covers.
+//!
 //! Invariant: a tombstone covers only values that its release would delete, if it arrived at their nodes.
 
 use std::collections::BTreeMap;

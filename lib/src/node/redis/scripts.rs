@@ -148,8 +148,8 @@ scripts! {
     SHORTEN = "shorten.lua";
     SURVEY = "survey.lua";
     // The parts.
-    ["cutoff.lua", "entry.lua", "holders.lua", "join.lua", "keep_slots.lua", "newest.lua", "released.lua",
-        "renew.lua", "request.lua", "revoked.lua", "sharded.lua", "tickets.lua", "tombstone.lua"]
+    ["cutoff.lua", "entry.lua", "holders.lua", "join.lua", "keep_slots.lua", "newest.lua", "paused.lua",
+        "released.lua", "renew.lua", "request.lua", "revoked.lua", "sharded.lua", "tickets.lua", "tombstone.lua"]
 }
 
 /// The scripts that each connection loads. The others are loaded when they are needed.

@@ -16,11 +16,23 @@ async fn connect(url: String, format: u32) -> Redlock {
     builder.initialise_with(with_format(format, LEASE)).connect().await.unwrap()
 }
 
-async fn reclaim(client: &Redlock, grant: &Grant) {
+pub(super) async fn reclaim(client: &Redlock, grant: &Grant) {
     while let Err(error) = client.extend(grant, LEASE).await {
         assert!(matches!(error, Error::Unavailable { .. }), "{grant:?}: {error}");
         sleep(ms(50)).await;
     }
+}
+
+/// Begins a pause in which all locks still have their keys. The policy must be `volatile-ttl`.
+pub(super) fn evict_another_key(server: &RedisServer) {
+    let fill =
+        "redis.call('SETRANGE', KEYS[1], 30000000, '.') redis.call('PEXPIRE', KEYS[1], 1000)";
+    server.command(&["CONFIG", "SET", "maxmemory-samples", "64"]);
+    server.command(&["CONFIG", "SET", "maxmemory", "20000000"]);
+    while server.info("evicted_keys").unwrap() == "0" {
+        server.command(&["EVAL", fill, "1", "another application's"]);
+    }
+    server.command(&["CONFIG", "SET", "maxmemory", "0"]);
 }
 
 /// Waits until the node grants new locks, while this one is renewed.
@@ -166,6 +178,60 @@ async fn a_holder_replaces_a_released_lock_and_keeps_its_own_through_a_second_lo
         true
     };
     assert!(eventually(MINUTE, is_granted).await);
+}
+
+#[tokio::test]
+async fn a_reclaim_that_follows_the_release_stores_nothing() {
+    for keys_survive in [true, false] {
+        let server = RedisServer::builder().config("maxmemory-policy", "volatile-ttl").start();
+        let (client, other) = (connect(server.url(), 4).await, connect(server.url(), 4).await);
+        let by_name = |grant: &Grant| LockRef::from((grant.resource(), grant.owner()));
+        let stays = client.acquire("permit", held().permits(2)).await.unwrap();
+        let job = client.acquire("job", held().min_hold(60 * MINUTE)).await.unwrap();
+        let permit = client.acquire("permit", held().permits(2)).await.unwrap();
+        let reader = client.acquire("writer", held().upgradable()).await.unwrap();
+        let writer =
+            client.acquire("writer", held().owner(reader.owner().clone()).upgrade()).await.unwrap();
+        if keys_survive {
+            evict_another_key(&server);
+        } else {
+            server.command(&["FLUSHALL"]);
+        }
+        reclaim(&client, &stays).await;
+
+        let locks = [
+            (&job, by_name(&job)),
+            (&permit, by_name(&permit).permits(2)),
+            (&writer, by_name(&writer)),
+        ];
+        for (grant, lock) in locks {
+            other.release(lock.clone()).await.unwrap();
+            let late =
+                lock.valid_until(client.now() + LEASE).with_receipt(&grant.receipt().unwrap());
+            let result = client.extend(late, LEASE).await;
+            let is_denied =
+                matches!(result, Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }));
+            assert!(is_denied, "{grant:?}: {result:?}");
+        }
+        assert_eq!(server.command(&["EXISTS", "job", "writer"]), "0");
+        assert_eq!(server.command(&["HLEN", "permit~holders"]), "1");
+    }
+}
+
+#[tokio::test]
+async fn an_earlier_release_of_the_owner_does_not_stop_its_reclaim() {
+    let server = RedisServer::builder().config("maxmemory-policy", "volatile-ttl").start();
+    let client = connect(server.url(), 4).await;
+    let former = client.acquire("r", held()).await.unwrap();
+    client.extend(&former, LEASE).await.unwrap();
+    client.release(&former).await.unwrap();
+    let again = client.acquire("r", held().owner(former.owner().clone())).await.unwrap();
+    evict_another_key(&server);
+    server.command(&["DEL", "r"]);
+    // A repetition of the first release arrives in the pause.
+    _ = client.release(&former).await;
+    reclaim(&client, &again).await;
+    assert!(server.get("r").is_some());
 }
 
 #[tokio::test]

@@ -113,6 +113,12 @@ impl Recovery {
 }
 
 impl StoredMarker {
+    /// Whether this is a single node in format 4 that waits. Holders can then reclaim their locks.
+    pub(crate) fn is_paused(&self, now: WallTime) -> bool {
+        let phase = self.recovery.as_ref().map(|recovery| recovery.phase);
+        matches!(phase, Some(Phase::VotesFrom { time, .. }) if now < time) && self.format() == 4
+    }
+
     pub(crate) const fn format(&self) -> u32 {
         match &self.recovery {
             Some(recovery) => recovery.settings.format(),

@@ -30,7 +30,7 @@ use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::codec::values;
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::link::from_function;
-use crate::node::redis::ops::{commands, replies, shares};
+use crate::node::redis::ops::{KnownState, commands, replies, shares};
 
 const PATIENCE: Duration = Duration::from_mins(1);
 
@@ -65,6 +65,13 @@ pub(super) struct Server {
     originals: Vec<(String, String)>,
     replacements: Replacements,
     dump: Script,
+}
+
+fn known(marker: Option<&StoredMarker>) -> KnownState {
+    KnownState {
+        max_lease: marker.map(StoredMarker::max_lease).unwrap_or_default(),
+        may_be_paused: marker.is_none_or(|stored| stored.format() == 4),
+    }
 }
 
 impl Server {
@@ -161,8 +168,7 @@ impl Server {
         time: WallTime,
     ) -> (Reply, Details) {
         let mut write = Pipeline::new();
-        let max_lease = marker.map(StoredMarker::max_lease).unwrap_or_default();
-        commands::add(&mut write, &self.connection.keys, op, max_lease);
+        commands::add(&mut write, &self.connection.keys, op, known(marker));
         let answers = self.connection.send(&write).await.unwrap();
         self.reply(op, &answers, marker, time)
     }
@@ -176,7 +182,7 @@ impl Server {
     ) -> Vec<(Reply, Details)> {
         let (mut write, keys) = (Pipeline::new(), &self.connection.keys);
         if matches!(ops[0], Op::Release { .. }) {
-            commands::release(&mut write, keys, ops.iter());
+            commands::release(&mut write, keys, ops.iter(), known(marker));
         } else {
             commands::extend(&mut write, keys, ops.iter(), marker.unwrap().max_lease());
         }

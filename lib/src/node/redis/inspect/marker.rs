@@ -35,6 +35,8 @@ const LEAST_HEADROOM: Duration = Duration::from_secs(1);
 const ABSENCE_AGE: Duration = Duration::from_secs(4);
 /// A read of the marker also asks for `INFO` if the last answer is older, so that idle clients need no checks.
 const INFO_AGE: Duration = Duration::from_secs(4);
+/// A release assumes that a node does not wait, if it did not this long ago. So busy clients cost the server no more.
+const RECENT: Duration = Duration::from_millis(20);
 
 /// The marker as it was read last.
 #[derive(Default)]
@@ -61,6 +63,13 @@ impl CachedMarker {
             stored.marker.highest_time.saturating_since(self.time.plus(LEAST_HEADROOM))
         };
         self.read_at + self.marker.as_ref().map_or(ABSENCE_AGE, left) <= now
+    }
+
+    /// Whether this may be a single node that waits, and takes reclaims.
+    pub(crate) fn may_be_paused(&self, now: Moment) -> bool {
+        self.marker.as_ref().is_none_or(|stored| {
+            stored.format() == 4 && (stored.is_paused(self.time) || self.read_at + RECENT < now)
+        })
     }
 
     /// Whether a marker differs from this one in a way that the client must follow.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use redis::{Cmd, Pipeline, Value};
 
-use super::shares;
+use super::{KnownState, shares};
 use crate::core::members::marker::KEEP_TOKENS;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{AcquireMode, Op, Turn};
@@ -40,7 +40,8 @@ pub(crate) const fn count(op: &Op) -> usize {
 }
 
 /// Adds the Redis commands for an operation.
-pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duration) {
+pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState) {
+    let max_lease = known.max_lease;
     match op {
         Op::Acquire { mode: AcquireMode::Plain, .. } => {
             acquire_plainly(write, keys, iter::once(op));
@@ -69,7 +70,7 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duratio
             let value = Entry::Held { number: *number, since: *since }.head() + revocation::OWNER;
             copy(write, keys, key, &value, *life);
         }
-        Op::Release { .. } | Op::RecordStep { .. } => release(write, keys, iter::once(op)),
+        Op::Release { .. } | Op::RecordStep { .. } => release(write, keys, iter::once(op), known),
         Op::Bury { key, up_to } => {
             let value = Tombstone::entry(*up_to).head();
             let life = millis_ceil(max_lease.max(tombstone::LIFE));
@@ -104,7 +105,7 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duratio
         Op::Ping => {
             begin(write, "SET").arg(&*keys.ping()).arg("").arg("PX").arg(millis_ceil(PING_LIFE));
         }
-        _ => shares::add(write, keys, op, max_lease),
+        _ => shares::add(write, keys, op, known),
     }
 }
 
@@ -144,13 +145,15 @@ pub(crate) fn release<'a>(
     write: &mut Pipeline,
     keys: &Keys,
     releases: impl ExactSizeIterator<Item = &'a Op> + Clone,
+    known: KnownState,
 ) {
     let mut call = for_locks("EVALSHA", releases.len());
     call.arg(variant(&RELEASE, keys.is_sharded).get_hash());
-    call.arg(1 + releases.len()).arg(keys.tokens());
+    call.arg(1 + releases.len() + usize::from(known.may_be_paused)).arg(keys.tokens());
     for lock in releases.clone().filter_map(Op::lock) {
         call.arg(keys.argument(lock));
     }
+    call.arg(known.may_be_paused.then(|| keys.marker()));
     for release in releases {
         let mut add = |up_to: u64, sign: &str, owner: &OwnerId| {
             call.arg(Joined([&digits::<10>(up_to), sign.as_bytes(), owner.as_str().as_bytes()]));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use redis::{Cmd, Pipeline, Script, Value};
 
+use super::KnownState;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::node_state::Reading;
 use crate::core::op::{Op, Turn};
@@ -67,13 +68,16 @@ pub(crate) fn call<'a>(
 }
 
 /// Adds the script call for an operation that [opens the shares](Op::opens_shares) of a lock.
-pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, max_lease: Duration) {
+pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState) {
+    let KnownState { max_lease, may_be_paused } = known;
     let Some(lock) = op.lock() else { return };
     let holder = |write, operation: &str, owner: &OwnerId, is_upgrade: bool| {
         call(write, &HOLDER, (keys, lock)).arg(operation).arg(field(owner.as_str(), is_upgrade))
     };
     let release = |write, owner: &OwnerId, is_upgrade: bool, up_to: String, sign: &str| {
-        let release = begin_call(write, variant(&RELEASE_SHARE, keys.is_sharded), (keys, lock), 0);
+        let script = variant(&RELEASE_SHARE, keys.is_sharded);
+        let release = begin_call(write, script, (keys, lock), may_be_paused.into());
+        release.arg(may_be_paused.then(|| keys.marker()));
         release.arg(field(owner.as_str(), is_upgrade)).arg(up_to);
         release.arg(Some(sign).filter(|sign| *sign != "+"));
     };
@@ -230,6 +234,7 @@ fn reclaimed(values: &[Value], reading: &Reading<'_>) -> Option<Vote> {
             Some(Vote::Extended { remaining: Duration::from_millis(number(left)?), since })
         }
         ("held", [left, value]) => Some(held(left, value)?),
+        ("absent", []) => Some(Vote::Absent),
         ("closed", []) => None,
         _ => return None,
     }))

@@ -16,6 +16,9 @@
 --            USUAL + the usual total  `usual`
 --            an expiry                the expiry and the field
 -- KEYS[4]  the highest token of each lock
+--
+-- A full server may evict any of the first three keys alone. An entry exists only while all three have it. The node waits
+-- after an eviction, which protects the holders.
 
 local call, sub = redis.call, string.sub
 local LOCK, HOLDERS, INDEX, TOKENS = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
@@ -40,6 +43,11 @@ local function read(field)
   local holder = value and entry(value)
   if not holder then return nil end
   local expiry, total, slots = string.match(holder.owner, '^(%d+) (%d+) (.*)')
+  -- The index was evicted, so a rival may get these slots. The owner must not go on extending them.
+  if not call('ZRANK', INDEX, expiry .. field) then
+    call('HDEL', HOLDERS, field)
+    return nil
+  end
   holder.head, holder.owner = sub(value, HEAD_FIELD), ''
   holder.expiry, holder.total, holder.slots = tonumber(expiry), tonumber(total), slots
   return holder
@@ -105,6 +113,11 @@ local function state_of_key()
   local value = redis.pcall('GET', LOCK)
   if not value then return 'free' end
   if value == 'SHARED_VALUE' then
+    -- The hash was evicted. No release could find its slots in the index, so they would stay taken.
+    if call('EXISTS', HOLDERS) == 0 then
+      call('DEL', LOCK, INDEX)
+      return 'free'
+    end
     index_newest()
     return 'shared', value
   end
@@ -120,7 +133,7 @@ local function remove_expired()
   for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, EXPIRIES, '(' .. digits(now_ms))) do
     local field = string.match(member, '^%d+(.*)')
     local holder = read(field)
-    -- The hash may have been evicted, and the owner may have got a new entry since.
+    -- Clients up to release 0.6.0 keep the index after an eviction of the hash, and may give the owner a new entry.
     call('ZREM', INDEX, member)
     if not holder then call('ZREM', INDEX, field) elseif holder.expiry < now_ms then remove(field, holder) end
   end

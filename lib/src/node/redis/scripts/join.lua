@@ -4,9 +4,11 @@
 if not ARGV[9] then
   local call, sub, KEYS, ARGV = redis.call, string.sub, KEYS, ARGV
   local lock, holders, index, field, total, slot, low = KEYS[1], KEYS[2], KEYS[3], ARGV[1], ARGV[5], ARGV[6], ARGV[8]
-  local value, is_granted = call('EXISTS', KEYS[6], KEYS[7]) > 0 or redis.pcall('GET', lock), false
+  -- One command looks at three keys. The count is above 1 if there are marks or old permits, and else 1 if the hash exists.
+  local found = call('EXISTS', holders, KEYS[6], KEYS[6], KEYS[7], KEYS[7])
+  local value, is_granted = found > 1 or redis.pcall('GET', lock), false
   local newest, terms
-  if value == 'SHARED_VALUE' then
+  if value == 'SHARED_VALUE' and found == 1 then
     newest = call('HGET', holders, 'newest')
     if newest and #newest > HEAD_LENGTH then
       --include newest.lua

@@ -2,10 +2,11 @@
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker
 -- ARGV[1]  the field   ARGV[2]  the head of a held entry, whose since is the token   ARGV[3]  the lease in milliseconds
 -- ARGV[4], ARGV[5]  the total and the slots, unless it is the whole lock
--- Replies  reclaimed ttl head | held ttl value | closed
+-- Replies  reclaimed ttl head | held ttl value | absent (it was released) | closed
 
 --include entry.lua
 --include revoked.lua
+--include released.lua
 --include holders.lua
 local field, asked, lease, total, slots = ARGV[1], entry(ARGV[2]), ARGV[3] + 0, tonumber(ARGV[4]), ARGV[5]
 local owner = sub(field, 2)
@@ -14,6 +15,10 @@ local floor, votes_from = string.match(call('GET', KEYS[5]) or '', '^4 %d+ %d+ (
 if not floor or clock[1] * 1000000 + clock[2] >= votes_from + 0 or asked.since + 0 > floor + 0 then return {'closed'} end
 local state, value = state_of_key()
 if state == 'not-a-lock' then return value end
+-- The owner's release may have overtaken this reclaim. The reclaim has the higher number, so its token is compared.
+-- Over HTTP, the writer of an upgrade is released like a whole lock.
+local function is_released(holder) return released_up_to(TOKENS, LOCK, holder) >= asked.since end
+if total and is_released(field) or (total or 0) == 0 and is_released('w' .. owner) then return {'absent'} end
 local refusal = value and {'held', call('PTTL', LOCK), call('GET', LOCK)}
 if state == 'placeholder' then return refusal end
 
@@ -72,7 +77,6 @@ call('ZREM', INDEX, '')
 local head = number .. '+' .. since .. ' '
 if total then
   if state ~= 'shared' then begin() end
-  -- The owner's entry is written anew, too: its part of the index may have been evicted.
   for _, other in ipairs(found) do
     if other.field then remove(other.field, other) end
   end

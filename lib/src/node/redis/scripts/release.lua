@@ -1,5 +1,5 @@
 -- Releases different locks.
--- KEYS[1]  the highest token of each lock   KEYS[2…]  the locks
+-- KEYS[1]  the highest token of each lock   KEYS[2…]  the locks, and then the marker if the node may wait
 -- ARGV  for each lock, one text: the release's number, 16 digits; a sign; the owner. With `+` or `*` it is
 --       published, and with `+` or `-` it leaves a tombstone.
 -- Replies  value (released, and no client is subscribed) | released value subscribers | newer value |
@@ -7,7 +7,9 @@
 --          subscribed, their values are one text.
 
 local KEYS, ARGV, call, try, sub = KEYS, ARGV, redis.call, redis.pcall, string.sub
-local count, answers, is_short, raised, last = #ARGV, {false}, true, nil, 0
+local count, marker = #ARGV, KEYS[#ARGV + 2]
+--include paused.lua
+local answers, is_short, raised, last = {false}, not is_paused, nil, 0
 
 -- The short path: each release finds the call of a client that took its lock, so none leaves a tombstone.
 for i = 1, count do
@@ -24,7 +26,7 @@ for i = 1, count do
   end
 end
 if is_short then
-  call('DEL', unpack(KEYS, 2))
+  call('DEL', unpack(KEYS, 2, count + 1))
   if raised then try('ZADD', KEYS[1], 'GT', unpack(raised)) end
   local is_unheard = true
   for i = 1, count do
@@ -63,7 +65,7 @@ local function release(key, order, held)
   -- The highest number stands for any. No acquire could get above it.
   if (not is_call or own ~= number) and number ~= '9999999999999999' then redis.pcall('ZADD', KEYS[1], 'GT', number, key) end
   -- Unless the node had just the call, a late request or a copy may be under way to it.
-  if not is_call and (sign == '+' or sign == '-') then
+  if (is_paused or not is_call) and (sign == '+' or sign == '-') then
     local tokens, holder, since = KEYS[1], 'w' .. owner, number
     --include tombstone.lua
   end

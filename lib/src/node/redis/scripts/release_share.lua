@@ -1,11 +1,13 @@
 -- Releases or undoes one entry of a shared lock. This runs for every reader, so it has no functions.
--- KEYS[1…4]  see holders.lua   ARGV[1]  the field   ARGV[2]  the number of a release, or the head of the entry to undo
+-- KEYS[1…4]  see holders.lua   KEYS[5]  the marker, if the node may wait
+-- ARGV[1]  the field   ARGV[2]  the number of a release, or the head of the entry to undo
 -- ARGV[3]  the sign of the release, unless that is `+` (see release.lua)
 -- Replies  entry (released, and no client is subscribed) | released entry subscribers | newer entry |
 --          held ttl value | absent | undone 1 | undone 0
 
 local call, sub, match = redis.call, string.sub, string.match
-local lock, index, field, number = KEYS[1], KEYS[3], ARGV[1], ARGV[2]
+local lock, index, marker, field, number = KEYS[1], KEYS[3], KEYS[5], ARGV[1], ARGV[2]
+--include paused.lua
 local publish = not ARGV[3] or ARGV[3] == '*'
 local value = redis.pcall('GET', lock)
 local is_shared = value == 'SHARED_VALUE'
@@ -19,7 +21,7 @@ if newest then
   local rest, last, holder = match(newest, '^((%d+) %d+ %d+)(.*)', 48)
   -- A full server refuses this write.
   if holder == field and is_shared and not is_undo and last > number and sub(newest, NUMBER_FIELD) <= number
-    and redis.pcall('HSET', KEYS[2], 'newest', rest) == 0 then
+    and not is_paused and redis.pcall('HSET', KEYS[2], 'newest', rest) == 0 then
     call('SET', lock, value, 'PXAT', last)
     if sub(newest, NUMBER_FIELD) ~= number then call('ZADD', KEYS[4], 'GT', number, lock) end
     local subscribers = publish and redis.pcall('PUBLISH', 'CHANNEL' .. lock, number)
@@ -30,6 +32,8 @@ if newest then
 end
 
 local own = has_entries and call('HGET', KEYS[2], field)
+-- The hash was evicted: see `state_of_key` in holders.lua.
+if is_shared and not own and call('EXISTS', KEYS[2]) == 0 then call('DEL', lock, index) end
 if is_undo then
   if not own or sub(own, HEAD_FIELD) ~= number then return {'undone', 0} end
   number = sub(number, NUMBER_FIELD)
@@ -66,7 +70,7 @@ end
 -- As in release.lua. 58 is the colon of a call.
 local is_call = own and string.byte(own, KIND_AT) == 58 and (is_undo or sub(own, KIND_AND_TAG) ~= ':COPY_TAG')
 if not is_call or sub(own, NUMBER_FIELD) ~= number then redis.pcall('ZADD', KEYS[4], 'GT', number, lock) end
-if not is_call and (not ARGV[3] or ARGV[3] == '-') then
+if (is_paused or not is_call) and (not ARGV[3] or ARGV[3] == '-') then
   local tokens, key, holder, since, life = KEYS[4], lock, field, number, TOMBSTONE_LIFE
   --include tombstone.lua
 end

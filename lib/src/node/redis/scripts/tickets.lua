@@ -19,6 +19,8 @@ end
 -- a new ticket is the highest one.
 local function join(tokens, marker, queue, expiries, now, waiter, ticket, is_new)
   local call, accepted, length = redis.call, 0, nil
+  -- One of the two keys was evicted. A ticket without its expiry would block the queue for as long as others wait.
+  if call('EXISTS', queue, expiries) == 1 then call('ZREMRANGEBYRANK', queue, 0, -1) end
   local expired = call('ZRANGEBYSCORE', expiries, '-inf', string.format('%d', now))
   if expired[1] then
     call('ZREM', queue, unpack(expired))

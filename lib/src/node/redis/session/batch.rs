@@ -18,7 +18,7 @@ use super::task::QueuedOp;
 use crate::core::op::{AcquireMode, Op};
 use crate::node::redis::codec::arguments::is_renewal;
 use crate::node::redis::codec::keys::Keys;
-use crate::node::redis::ops::{commands, replies};
+use crate::node::redis::ops::{KnownState, commands, replies};
 
 /// The parts of a write, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,22 +115,22 @@ impl Batch {
         write: &mut Pipeline,
         keys: &Keys,
         requests: &[QueuedOp],
-        max_lease: Duration,
+        known: KnownState,
     ) {
         let (releases, rest) = requests.split_at(self.releases);
         let (acquires, rest) = rest.split_at(self.acquires);
         let (renewals, others) = rest.split_at(self.renewals);
         if !releases.is_empty() {
-            commands::release(write, keys, ops(releases));
+            commands::release(write, keys, ops(releases), known);
         }
         if !acquires.is_empty() {
             commands::acquire_plainly(write, keys, ops(acquires));
         }
         if !renewals.is_empty() {
-            commands::extend(write, keys, ops(renewals), max_lease);
+            commands::extend(write, keys, ops(renewals), known.max_lease);
         }
         for request in others {
-            commands::add(write, keys, &request.op, max_lease);
+            commands::add(write, keys, &request.op, known);
         }
     }
 

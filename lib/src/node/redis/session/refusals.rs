@@ -13,7 +13,7 @@ use crate::core::op::{AcquireMode, Op};
 use crate::core::vote::Vote;
 use crate::node::Purpose;
 use crate::node::redis::codec::keys::Keys;
-use crate::node::redis::ops::{commands, replies};
+use crate::node::redis::ops::{KnownState, commands, replies};
 
 /// The holder is not read after so many free locks, unless there is such a pause between two attempts.
 const FREE_IN_A_ROW: u32 = 16;
@@ -49,7 +49,7 @@ impl Refusals {
         let before = write.len();
         if self.free < FREE_IN_A_ROW || self.last_at + PAUSE < now {
             for op in requests.iter().filter_map(inspection) {
-                commands::add(write, keys, &op, Duration::ZERO);
+                commands::add(write, keys, &op, KnownState::default());
             }
         }
         write.len() - before

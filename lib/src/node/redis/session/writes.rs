@@ -29,7 +29,7 @@ use crate::core::time::WallTime;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote};
 use crate::node::redis::codec::errors;
 use crate::node::redis::connect::info::Sections;
-use crate::node::redis::ops::{commands, replies, shares};
+use crate::node::redis::ops::{KnownState, commands, replies, shares};
 use crate::node::redis::scripts::begin;
 use crate::node::{Purpose, ReplySender};
 
@@ -150,7 +150,8 @@ impl Session<'_> {
         let keys = &self.connection.keys;
         let shares_tokens = self.own_tokens_until <= self.last_sent_at;
         let batch = Batch::arrange(&mut requests, Sharing { tokens: shares_tokens, max_lease });
-        batch.add_to(&mut write, keys, &requests, max_lease);
+        let may_be_paused = self.marker.may_be_paused(self.last_sent_at);
+        batch.add_to(&mut write, keys, &requests, KnownState { max_lease, may_be_paused });
         let holders = self.refusals.ask(&mut write, keys, &requests, self.last_sent_at);
         let ends_with_marker = !needs_marker && self.may_be_retired(&requests);
         if needs_marker || ends_with_marker {
