@@ -43,7 +43,7 @@ const EVENTS: &str = "stall after a command, stall after a response, late discon
 const SINGLE_EVENTS: &str = "restart, flush, evictions, promotion with a fence, promotion with two primaries, \
     stale look-ups that then fail, start with a wrong clock, evicted marker, \
     refused connections, move, hold through a pause, hold through refused connections, hold through a move, \
-    releases in one call, renewals in one call";
+    releases in one call, renewals in one call, renew during the release, acquire all free permits";
 
 #[test]
 fn clients_of_several_proxies_see_what_is_promised() {

@@ -16,6 +16,8 @@ const LEAD: u64 = 200;
 /// The usual time for a rebuild, a new connection, or a stall that waits for its message. If that takes longer, the
 /// next fault waits.
 const RECOVERY: u64 = 1_500;
+/// Some plans for a single node end with one burst of evictions. The last pause may take this much longer than planned.
+const LAST_EVICTION_AFTER: u64 = 10_000;
 /// The messages after which a proxy may stall, each with the request that sends it.
 const STALL_POINTS: [(Message, Option<&str>); 11] = [
     (Message::Acquire, Some("/lock/acquire")),
@@ -49,6 +51,12 @@ impl Plan {
         (self.length, self.separates_faults) = (at, true);
         self.draw_turns_around(&busy, TURNS, dice);
         if self.nodes.len() == 1 {
+            if self.loses_data() && dice.one_in(2) {
+                // Longer evictions seldom leave any key of a lock.
+                let harm = Harm::Incident(Incident::Evictions);
+                self.length += LAST_EVICTION_AFTER;
+                self.faults.push(Fault { at: self.length, length: 0, harm });
+            }
             self.fit_to_one_node();
         }
         self

@@ -89,6 +89,7 @@ impl Fault {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Planned {
+    /// Clients beyond [`CLIENTS`] share the links of those.
     pub(crate) client: usize,
     /// It begins then, or after the previous turn of its client.
     pub(crate) at: u64,

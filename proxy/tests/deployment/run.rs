@@ -11,7 +11,7 @@ use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::plan::{Fault, Plan, Planned, START};
+use crate::plan::{CLIENTS, Fault, Plan, Planned, START};
 use crate::world::{View, World};
 
 /// After the last fault, proxies have this time for their clean-ups.
@@ -49,7 +49,8 @@ async fn play(plan: &Plan, is_traced: bool) -> Outcome {
     for client in plan.turns.iter().map(|planned| planned.client).collect::<BTreeSet<_>>() {
         let turns = plan.turns.iter().cloned().enumerate();
         let turns = turns.filter(|(_, planned)| planned.client == client).collect();
-        clients.spawn(take_turns(View { world: Arc::clone(&world), client }, turns, plan.length));
+        let view = View { world: Arc::clone(&world), client: client % CLIENTS.len() };
+        clients.spawn(take_turns(view, turns, plan.length));
     }
     for &fault in &plan.faults {
         let (world, is_alone) = (Arc::clone(&world), plan.separates_faults && !fault.is_load());

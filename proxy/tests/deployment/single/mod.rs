@@ -4,6 +4,7 @@
 //! URL, on simulated connections and servers.
 
 mod host;
+mod interrupted;
 mod plan;
 mod short_pause;
 mod socket;
@@ -159,6 +160,11 @@ impl Single {
                 notes.record(Event::Refusing { from, until: notes.now() + LOOK_UP_RETRY * 1_000 });
             }
             Incident::Move => self.move_away(new_proxies).await,
+        }
+        if incident.loses_data() {
+            // A proxy uses an old primary that still runs until its next look-up.
+            let stale = if self.deposed.lock().is_some() { DISCOVERY * 1_000 } else { 0 };
+            notes.record(Event::WritesLost { from, until: notes.now() + stale });
         }
     }
 

@@ -65,6 +65,7 @@ impl Plan {
         self.faults.sort_by_key(|fault| fault.at);
         // With long leases, a released lock that stays has not expired at the end.
         self.max_lease = if self.loses_data() { MAX_LEASE } else { LONGEST_LEASE };
+        self.add_interrupted_holders();
     }
 
     /// Whether the URL of a single node has `init`. Proxies can then start at any time.

@@ -122,6 +122,8 @@ pub enum Event {
     Probed { key: String, at: u64, free: bool, restarted: bool },
     /// A node had the key of a lock after all faults had healed.
     KeyLeft { key: String, at: u64 },
+    /// This owner has held some permits, and an acquire of all the others was refused.
+    PermitsRefused { key: String, owner: String, at: u64 },
     /// The list has shown this value after all faults had healed. It lasts `until` then.
     Listed { key: String, owner: String, acquisition: Option<u64>, until: u64 },
     /// An acquire, a conversion or an extension through this proxy has failed, or got no response. Behind a load
@@ -149,6 +151,8 @@ pub enum Event {
     /// The only node has lost data. From `back` on, all proxies were led to one primary, whose pause lasted about
     /// `until` then.
     DataLost { from: u64, back: u64, until: u64, has_reclaims: bool },
+    /// The only node may have lost what it was sent in this time, such as the writes after its snapshot.
+    WritesLost { from: u64, until: u64 },
     /// The only node has moved, while its old proxies ran.
     Moved { from: u64, until: u64 },
     /// The only node has refused new connections.
@@ -196,6 +200,7 @@ impl Event {
             | Self::MayStay { key, .. }
             | Self::NoReceipt { key, .. }
             | Self::Probed { key, .. }
+            | Self::PermitsRefused { key, .. }
             | Self::Listed { key, .. }
             | Self::Failed { key, .. }
             | Self::Succeeded { key, .. }
@@ -210,6 +215,7 @@ impl Event {
             | Self::LinkDown { .. }
             | Self::NodeLost { .. }
             | Self::DataLost { .. }
+            | Self::WritesLost { .. }
             | Self::Refusing { .. }
             | Self::Moved { .. }
             | Self::Burst { .. }

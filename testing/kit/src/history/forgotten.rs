@@ -19,6 +19,19 @@ pub(super) fn may_forget(began: u64, ended: u64, faults: &[&Event]) -> bool {
     )
 }
 
+/// Whether the node may have lost the last release of this owner with its data.
+pub(super) fn has_lost_release(of: &str, events: &[&Event], faults: &[&Event]) -> bool {
+    let releases = events.iter().filter_map(|event| match event {
+        Event::Releasing { owner, from, until, .. } if owner == of => Some((*from, *until)),
+        _ => None,
+    });
+    releases.max().is_some_and(|(sent, ended)| {
+        faults.iter().any(
+            |it| matches!(**it, Event::WritesLost { from, until } if from <= ended && sent <= until),
+        )
+    })
+}
+
 /// The excuse for the end of this hold. There is none for the renewals of a holder that can reclaim its lock.
 pub(super) fn excuse(
     (held, ended): (&Held, u64),

@@ -1,10 +1,12 @@
 //! The rule for released locks: when the faults have healed, each value needs an excuse of its own.
 
-use super::forgotten::may_forget;
+use super::forgotten::{has_lost_release, may_forget};
 use super::{Event, Excuse, Held};
 
 /// A request without a response is executed within this many microseconds, or never.
 const LATEST: u64 = 60_000_000;
+/// In a run in which the only node loses data, a lease ends within this many microseconds, also after a late request.
+const LEASES_END: u64 = 25_000_000;
 
 /// The owner of each value that a lock has at this time, with its excuse. The name of an unknown owner is empty.
 pub(super) fn values<'a>(
@@ -32,9 +34,11 @@ pub(super) fn values<'a>(
         });
         let stays = stays
             .or_else(|| is_reused(of, (end, was_granted), events).then_some(Excuse::ReusedUuid));
-        // A late reclaim stores a released lock again.
+        // A lease may outlast a release in the pause. A long minimum hold may only if the node has lost that release.
+        let is_lease =
+            |it: &&Held| may_forget(it.until, it.until, faults) && end <= it.until + LATEST;
         stays.or_else(|| {
-            own.any(|it| may_forget(it.until, it.until, faults)).then_some(Excuse::Forgotten)
+            (own.any(is_lease) || has_lost_release(of, events, faults)).then_some(Excuse::Forgotten)
         })
     };
     let listed = events.iter().filter_map(|event| match event {
@@ -45,6 +49,16 @@ pub(super) fn values<'a>(
     });
     let values: Vec<_> = listed.collect();
     if values.is_empty() { vec![("", excuse("", None, at))] } else { values }
+}
+
+/// Whether no other owner has used the lock for so long that their leases must have ended.
+pub(super) fn is_alone(of: &str, at: u64, (holds, events): (&[&Held], &[&Event])) -> bool {
+    let holds = holds.iter().filter(|it| it.owner != of).map(|it| it.until);
+    let attempts = events.iter().filter_map(|event| match event {
+        Event::Acquiring { owner, from, until, .. } if owner != of && *from < at => Some(*until),
+        _ => None,
+    });
+    holds.chain(attempts).all(|until| until + LEASES_END < at)
 }
 
 /// The fields of [`Event::Acquiring`].

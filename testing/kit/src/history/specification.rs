@@ -316,6 +316,11 @@ impl<'a> Lock<'a> {
             Event::Probed { at, free: false, .. } => {
                 left(Rule::BlockedAfterRestart, *at, "it is not free after a restart")
             }
+            Event::PermitsRefused { owner, at, .. }
+                if leftovers::is_alone(owner, *at, (&self.holds, &self.events)) =>
+            {
+                left(Rule::Blocked, *at, "a free permit can't be taken")
+            }
             Event::KeyLeft { at, .. } => left(Rule::KeyLeft, *at, "a node has its key"),
             _ => None,
         }

@@ -168,7 +168,8 @@ impl<P: Proxies> Drop for Call<'_, P> {
                 });
             }
             if path == ACQUIRE {
-                caller.record_stay(LATEST + millis, is_attempt);
+                let minimum = body["minHold"].as_u64().unwrap_or(0);
+                caller.record_stay((LATEST + millis).max(minimum), is_attempt);
             }
         }
         if path == RELEASE && ["shared", "permits"].iter().all(|it| body[it].is_null()) {

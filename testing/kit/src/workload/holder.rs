@@ -1,10 +1,13 @@
 //! The turn of a holder: it acquires a lock, uses it, and releases it.
 
+use std::time::Duration;
+
+use futures_util::future::join;
 use serde_json::Value;
 
-use super::caller::{ACQUIRE, Answer, Caller, RELEASE, sleep};
+use super::caller::{ACQUIRE, Answer, Caller, EXTEND, RELEASE, sleep};
 use super::holding::{Holding, RETRY, name_kind};
-use super::{Proxies, Verb, Wish, plan};
+use super::{Proxies, Turn, Verb, Wish, plan};
 use crate::Dice;
 use crate::history::{Event, Held, Kind};
 
@@ -38,15 +41,21 @@ pub(super) async fn hold(caller: Caller<'_, impl Proxies>, wish: &Wish, first_us
     if !holder.has_stopped {
         holding.end(caller);
     }
-    let keeps_minimum = wish.min_hold > 0 && !(releases && dice.one_in(4));
+    let last_renewal = turn.actions.iter().find(|it| it.verb == Verb::RenewAtRelease);
+    let keeps_minimum =
+        wish.min_hold > 0 && !(releases && dice.one_in(4)) && last_renewal.is_none();
     if wish.min_hold > 0 {
         // The margin for clock drift is that of a validity.
         let end = first_use + wish.min_hold * 990 - 2_000;
         let until = if keeps_minimum { end } else { end.min(caller.now()) };
         caller.record(|key, owner| Event::Minimum { key, owner, from, until });
-        caller.may_stay(wish.min_hold);
+        if last_renewal.is_none() {
+            caller.may_stay(wish.min_hold);
+        }
     }
-    if releases {
+    if let Some(action) = last_renewal {
+        holder.release_during_renewal(&mut holding, &Dice::new(action.seed)).await;
+    } else if releases {
         holder.release_all(&mut holding, keeps_minimum, &dice).await;
     } else {
         caller.may_stay(2 * caller.proxies.max_lease());
@@ -136,8 +145,50 @@ impl<P: Proxies> Holder<'_, P> {
             Verb::Abandon => {
                 sleep(holding.valid_until.saturating_sub(caller.now()).min(3_000_000)).await;
             }
-            Verb::Repeat | Verb::Upgrade | Verb::Downgrade => {}
+            Verb::TakeOtherPermits => self.take_other_permits(dice).await,
+            Verb::Repeat | Verb::Upgrade | Verb::Downgrade | Verb::RenewAtRelease => {}
         }
+    }
+
+    /// The other uuid does not release its permits, so its lease is short.
+    async fn take_other_permits(&self, dice: &Dice) {
+        let Kind::Permits { of, take } = self.wish.kind else { return };
+        let Caller { proxies, turn } = self.caller;
+        let other = Turn { owner: format!("{}-other", turn.owner), ..turn.clone() };
+        let (caller, kind) =
+            (Caller { proxies, turn: &other }, Kind::Permits { of, take: of - take });
+        let mut body = caller.body(dice);
+        (body["permits"], body["take"]) = (of.into(), (of - take).into());
+        (body["lease"], body["wait"]) = (1_000.into(), 0.into());
+        let request = ("acquire all free permits", ACQUIRE);
+        let Some(answer) = caller.call(dice, request, &body).await else { return };
+        if answer.response.is_success() {
+            let holding = Holding::new(&caller, kind, answer);
+            sleep(RETRY).await;
+            holding.end(&caller);
+        } else {
+            self.caller.record(|key, owner| Event::PermitsRefused { key, owner, at: answer.sent });
+        }
+    }
+
+    /// Either request may arrive first, and the release may arrive between two rounds of the renewal.
+    async fn release_during_renewal(&self, holding: &mut Holding, dice: &Dice) {
+        let caller = &self.caller;
+        let body = holding.extension(caller, self.wish, dice, "lease");
+        let is_valid = !holding.must_end && caller.now() < holding.valid_until;
+        let renewal = async {
+            sleep(dice.below(RETRY / 2)).await;
+            if is_valid {
+                let proxy = dice.index(caller.proxies.count());
+                let request = ("renew during the release", EXTEND);
+                caller.call_within(Duration::from_secs(1), proxy, request, &body).await;
+            }
+        };
+        let release = async {
+            sleep(dice.below(RETRY)).await;
+            self.release_all(holding, false, dice).await;
+        };
+        join(renewal, release).await;
     }
 
     async fn repeat(&self, holding: &mut Holding, dice: &Dice) {
@@ -264,7 +315,7 @@ impl<P: Proxies> Holder<'_, P> {
                 return first;
             }
         }
-        caller.may_stay(2 * caller.proxies.max_lease());
+        caller.may_stay(self.wish.min_hold.max(2 * caller.proxies.max_lease()));
         first
     }
 }

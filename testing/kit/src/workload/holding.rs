@@ -100,7 +100,7 @@ impl Holding {
     }
 
     /// The body of an extension, with the lease in this field.
-    fn extension(
+    pub(super) fn extension(
         &self,
         caller: &Caller<'_, impl Proxies>,
         wish: &Wish,

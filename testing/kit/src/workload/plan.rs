@@ -75,6 +75,10 @@ pub enum Verb {
     Downgrade,
     /// Relies on the lock until its validity ends, and does not release it.
     Abandon,
+    /// Sends a last renewal at about the time of its release, which ends its minimum hold.
+    RenewAtRelease,
+    /// Asks for all other permits of its semaphore, with another uuid.
+    TakeOtherPermits,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
