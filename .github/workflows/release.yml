@@ -34,6 +34,8 @@ jobs:
           - scripts/chaos 3600
           - scripts/chaos 1200 --balanced
           - scripts/chaos 1200 --balanced --nodes 1
+          - scripts/chaos 1200 --balanced --one-at-a-time
+          - scripts/chaos 1200 --balanced --one-at-a-time --nodes 1
           - scripts/chaos --handover 100000
           - scripts/chaos --rolling 100 --light
           - scripts/chaos --on cluster --faults 1000 --light

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use everlock_testkit::history::{Event, Held};
+use everlock_testkit::history::{Event, Exposure, Held};
 
 use crate::plan::Plan;
 use crate::run::Outcome;
@@ -10,10 +10,13 @@ use crate::run::Outcome;
 /// The number of events of each kind.
 pub(crate) type Counts = BTreeMap<String, u64>;
 
+pub(crate) const RENEWED: &str = "hold renewed during a fault";
+
 pub(crate) fn counts(plan: &Plan, outcome: &Outcome) -> Counts {
     let faults = outcome.faults.iter().map(|(name, times)| ((*name).to_owned(), *times));
     let mut counts: BTreeMap<_, _> = faults.collect();
     counts.extend(outcome.excused.iter().map(|(why, holds)| (format!("excused: {why}"), *holds)));
+    counts.insert(RENEWED.into(), Exposure::of(&outcome.events).renewed_during.values().sum());
     let mut count = |name: &str| *counts.entry(name.to_owned()).or_default() += 1;
     for event in &outcome.events {
         match event {

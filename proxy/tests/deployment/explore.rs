@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use everlock_testkit::history::{Ceiling, Rule, Schedule};
+use everlock_testkit::history::{Ceiling, Rule, Schedule, faults_of};
 use everlock_testkit::schedules::{number_in, search};
 
-use crate::counts::{Counts, counts};
+use crate::counts::{Counts, RENEWED, counts};
 use crate::plan::Plan;
 use crate::run::run;
 use crate::shrink::{describe, shrink};
@@ -73,7 +73,11 @@ impl Results {
                 let plan = faults.apply(draw(next + index));
                 let outcome = std::panic::catch_unwind(|| run(&plan, false));
                 let outcome = outcome.unwrap_or_else(|_| panic!("{faults}, seed {}", plan.seed));
-                (Some((counts(&plan, &outcome), outcome.findings, plan)), Counts::new())
+                let findings = outcome
+                    .findings
+                    .iter()
+                    .map(|it| (it.clone(), format!("{:?}", faults_of(it, &outcome.events))));
+                (Some((counts(&plan, &outcome), findings.collect::<Vec<_>>(), plan)), Counts::new())
             };
             for (_, (counts, findings, plan)) in search(BATCH, false, one).0 {
                 let (schedule, seed) = (plan.schedule(), plan.seed);
@@ -83,7 +87,7 @@ impl Results {
                 for (name, times) in counts {
                     *self.counts.entry(name).or_default() += times;
                 }
-                for finding in findings {
+                for (finding, causes) in findings {
                     let verdict = if schedule.only_counts(finding.rule) {
                         self.counted.insert(seed);
                         "counted"
@@ -92,6 +96,7 @@ impl Results {
                         "FAILURE"
                     };
                     println!("{verdict}: EVERLOCK_FAULTS={faults} EVERLOCK_SEED={seed}: {finding}");
+                    println!("  its faults: {causes}");
                 }
             }
             next += BATCH;
@@ -134,7 +139,7 @@ pub(crate) fn explore(draw: Draw, variable: &str, (events, often): (&str, u64)) 
         results.add(draw, Faults::OneAtATime, half);
     }
     results.judge();
-    let events = events.split(", ").filter(|_| chosen != Some(Faults::None));
+    let events = events.split(", ").chain([RENEWED]).filter(|_| chosen != Some(Faults::None));
     for name in SUCCESSES.split(", ").chain(events) {
         assert!(
             results.counts.get(name).is_some_and(|times| *times >= often),

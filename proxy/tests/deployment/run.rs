@@ -75,7 +75,7 @@ async fn play(plan: &Plan, is_traced: bool) -> Outcome {
     let events = std::mem::take(&mut *notes.events.lock());
     let (faults, lines) = (notes.faults.lock().clone(), notes.lines.lock().clone());
     let stalls = notes.stalls.lock().clone();
-    let Review { findings, excused } = review(&events);
+    let Review { findings, excused, .. } = review(&events);
     Outcome { events, findings, excused, faults, stalls, lines, began }
 }
 

@@ -9,7 +9,7 @@ use crate::pauses::{Cause, Pause, Shares, Wait};
 /// The ways in which the locks can fail their users without being unsafe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) enum OutageKind {
-    /// The nodes denied a lock within its validity. Slow nodes don't excuse that.
+    /// The nodes denied a lock within its validity. Neither slow nodes nor an injected pause excuse that.
     Gone,
     /// All renewals failed until the validity had ended.
     Expired,
@@ -33,10 +33,10 @@ pub(crate) struct Outage {
 }
 
 impl Outage {
-    /// The parts of its time in which its client was delayed by pauses.
+    /// The parts of its time in which its client was delayed by pauses that can excuse it.
     pub(crate) fn shares(&self, pauses: &[Pause]) -> Shares {
         let counts =
-            |pause: &&Pause| self.kind != OutageKind::Gone || pause.cause != Cause::SlowServer;
+            |pause: &&Pause| self.kind != OutageKind::Gone || pause.cause == Cause::BusyMachine;
         let delays =
             pauses.iter().filter(counts).flat_map(|it| it.delays(self.client, &self.waits));
         Shares::of(&(self.from..self.until), &delays.collect::<Vec<_>>())
@@ -96,8 +96,11 @@ mod tests {
     }
 
     #[test]
-    fn slow_nodes_do_not_excuse_a_lock_that_is_gone() {
+    fn only_a_busy_machine_excuses_a_denial_within_the_validity() {
         assert!(!is_excused(OutageKind::Gone, &[(Cause::SlowServer, Target::All, 0, 900)]));
-        assert!(is_excused(OutageKind::Gone, &[(Cause::Injected, Target::Client(1), 100, 130)]));
+        for target in [Target::Client(1), Target::Proxy(0)] {
+            assert!(!is_excused(OutageKind::Gone, &[(Cause::Injected, target, 100, 190)]));
+            assert!(is_excused(OutageKind::Gone, &[(Cause::BusyMachine, target, 100, 130)]));
+        }
     }
 }

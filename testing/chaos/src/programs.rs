@@ -11,6 +11,9 @@ pub(crate) struct Programs {
     /// The `everlock` program for all proxies and commands, in place of this version
     #[arg(long, value_parser = Program::parse)]
     program: Option<Program>,
+    /// An optimised `everlock` of this version, in place of the one beside this program. Unlike --program, it relaxes no check
+    #[arg(long, value_name = "PROGRAM", value_parser = Program::parse, conflicts_with = "program")]
+    optimised: Option<Program>,
     /// The `everlock` program of another version, for some of the proxies
     #[arg(long, value_name = "PROGRAM", value_parser = Program::parse)]
     mixed_with: Option<Program>,
@@ -31,8 +34,12 @@ impl Programs {
     /// The program of one of `count` proxies. The last ones run the other version.
     pub(crate) fn of_proxy(&self, number: usize, count: usize) -> PathBuf {
         let is_other = number > 0 && number + usize::from(self.mixed_proxies) >= count;
-        let program = self.mixed_with.as_ref().filter(|_| is_other).or(self.program.as_ref());
+        let program = self.mixed_with.as_ref().filter(|_| is_other).or(self.replacement());
         program.map_or_else(|| this_program().with_file_name("everlock"), |it| it.path.clone())
+    }
+
+    fn replacement(&self) -> Option<&Program> {
+        self.program.as_ref().or(self.optimised.as_ref())
     }
 
     /// Whether any proxy runs the version that was built with this program.
@@ -51,7 +58,7 @@ impl Programs {
     }
 
     pub(crate) fn announce(&self) {
-        if let Some(program) = &self.program {
+        if let Some(program) = self.replacement() {
             println!("chaos: the program is {}", program.path.display());
         }
         if let Some(other) = &self.mixed_with {

@@ -65,8 +65,10 @@ pub(crate) enum Note {
     Waited(Waited),
     /// An acquire ended without a lock.
     Missed { why: String },
-    /// A lock that is held for long was renewed.
-    Renewed,
+    /// The client is about to renew a lock that is held for long. Each such hold has an owner of its own.
+    Renewing { owner: String },
+    /// The renewal has succeeded between these times.
+    Renewed { from: u64, until: u64 },
     /// A free name was acquired with the default options, in this many microseconds.
     Free { took: u64 },
     /// A lock was lost, or a free one was refused.

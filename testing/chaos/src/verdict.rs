@@ -1,7 +1,8 @@
 //! Checks the records of all clients and prints the results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -68,7 +69,10 @@ struct Notes {
     acquired: Vec<u64>,
     missed: BTreeMap<String, u64>,
     waited: Vec<Waited>,
-    renewals: u64,
+    /// The owners of the holds that have tried a renewal.
+    renewing: BTreeSet<String>,
+    /// The renewals that have succeeded.
+    renewals: Vec<Range<u64>>,
     /// The number of free names that were acquired.
     free: u64,
     /// The longest of these acquires, in microseconds.
@@ -86,9 +90,10 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
         outages.partition(|outage| outage.shares(&facts.pauses).excuse());
     outages.sort_by_key(|outage| outage.until);
     let (counted, failed): (Vec<_>, Vec<_>) = outages.iter().copied().partition(|outage| {
-        facts.schedule == Schedule::Overlapping && outage.kind == OutageKind::Expired
+        facts.schedule == Schedule::Overlapping
+            && matches!(outage.kind, OutageKind::Expired | OutageKind::Gone)
     });
-    let allowed = Ceiling::HOLDS.allowed(notes.acquired.len() as u64);
+    let allowed = Ceiling::of_holds(notes.renewing.len() as u64, notes.acquired.len() as u64);
     let mut faults = Vec::new();
     if !facts.majority {
         if counted.len() as u64 > allowed {
@@ -121,6 +126,7 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
     report_outages(facts, &notes, &outages, &excused);
     for outage in counted.iter().filter(|_| !facts.majority) {
         println!("counted, of {allowed} allowed: {outage}; {}", outage.shares(&facts.pauses));
+        show_faults(&facts.journal, outage);
     }
     if faults.is_empty() {
         println!("chaos: passed, seed {}", facts.seed);
@@ -132,12 +138,9 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
     if let Some(violation) = violations.first().filter(|_| !facts.majority) {
         show_around(facts, &notes, violation);
     }
-    for outage in outages.iter().take(EXAMPLES).filter(|_| !facts.majority) {
-        let around = outage.from.saturating_sub(AROUND)..outage.until;
+    for outage in failed.iter().take(EXAMPLES).filter(|_| !facts.majority) {
         println!("\nevents around the outage until {}:", outage.until);
-        for (at, line) in facts.journal.entries.iter().filter(|(at, _)| around.contains(at)) {
-            println!("  {at}  {line}");
-        }
+        show_faults(&facts.journal, outage);
     }
     println!("chaos: FAILED, seed {}", facts.seed);
     ExitCode::FAILURE
@@ -163,7 +166,8 @@ impl Notes {
                     }
                     Note::Waited(of) => all.waited.push(of),
                     Note::Missed { why } => *all.missed.entry(why).or_default() += 1,
-                    Note::Renewed => all.renewals += 1,
+                    Note::Renewing { owner } => _ = all.renewing.insert(owner),
+                    Note::Renewed { from, until } => all.renewals.push(from..until),
                     Note::Free { took } => {
                         all.free += 1;
                         all.slowest_free = all.slowest_free.max(took);
@@ -211,9 +215,19 @@ impl Notes {
             / facts.time_with_locks(facts.from, facts.until).max(1)
     }
 
+    fn renewals_during_faults(&self, facts: &Facts) -> usize {
+        let is_during = |it: &&Range<u64>| {
+            facts.journal.faults.iter().any(|fault| fault.start <= it.start && it.end <= fault.end)
+        };
+        self.renewals.iter().filter(is_during).count()
+    }
+
     /// Describes why too few locks were acquired; empty if there were enough.
     fn too_little(&self, facts: &Facts) -> Vec<String> {
         let mut faults = Vec::new();
+        if self.renewals_during_faults(facts) == 0 {
+            faults.push("no hold was renewed during a fault".to_owned());
+        }
         if facts.majority {
             if self.acquired.is_empty() {
                 faults.push("no lock was acquired".to_owned());
@@ -229,9 +243,6 @@ impl Notes {
         }
         if rate < LEAST_A_MINUTE {
             faults.push(format!("only {rate} locks were acquired per minute"));
-        }
-        if self.renewals == 0 {
-            faults.push("no lock was renewed".to_owned());
         }
         if facts.takes_free_names && self.free == 0 {
             faults.push("no free name was acquired".to_owned());
@@ -284,7 +295,13 @@ fn report_outages(facts: &Facts, notes: &Notes, outages: &[&Outage], excused: &[
         format!("{}, and {} by pauses or a busy machine", of(outages), of(excused))
     };
     let lost = count(&[OutageKind::Gone, OutageKind::Expired]);
-    println!("availability:\n  {} renewals of long holds; locks lost: {lost}", notes.renewals);
+    println!(
+        "availability:\n  {} holds tried a renewal; {} renewals, {} of them during a fault",
+        notes.renewing.len(),
+        notes.renewals.len(),
+        notes.renewals_during_faults(facts)
+    );
+    println!("  locks lost: {lost}");
     if facts.takes_free_names {
         let refused = count(&[OutageKind::Refused]);
         let (free, slowest) = (notes.free, notes.slowest_free / 1_000);
@@ -306,6 +323,16 @@ fn rate(tally: &Tally) -> String {
     #[allow(clippy::cast_precision_loss, reason = "a rounded share")]
     let share = 100.0 * tally.lost.len() as f64 / tally.accepted.max(1) as f64;
     format!("{} of {} lost ({share:.3} %)", tally.lost.len(), tally.accepted)
+}
+
+/// Prints the faults of an outage, and those just before it.
+fn show_faults(journal: &Journal, outage: &Outage) {
+    let lasting = journal.faults.iter().filter(|fault| fault.contains(&outage.from));
+    let from = lasting.map(|fault| fault.start).min().unwrap_or(outage.from);
+    let around = from.saturating_sub(AROUND)..outage.until;
+    for (at, line) in journal.entries.iter().filter(|(at, _)| around.contains(at)) {
+        println!("  {at}  {line}");
+    }
 }
 
 /// Prints the holds of the affected lock and the injected faults, in order of time.

@@ -1,6 +1,8 @@
 //! Each excuse of the specification covers only what it explains. Times are in milliseconds.
 
-use everlock_testkit::history::{Event, Excuse, Held, Kind, Rule, Stopped, review};
+use everlock_testkit::history::{
+    Event, Excuse, Exposure, Held, Kind, Rule, Stopped, faults_of, review,
+};
 
 const MS: u64 = 1_000;
 const LOST: Result<Excuse, Rule> = Err(Rule::LostHolder);
@@ -245,4 +247,65 @@ fn a_move_excuses_no_key_that_a_release_has_left() {
         verdict(1, &events)
     };
     assert_eq!([8, 15, 21].map(left), [Err(Rule::KeyLeft); 3]);
+}
+
+#[test]
+fn an_excused_loss_is_listed_with_the_faults_since_its_last_success() {
+    let success = |owner: &str, at| Event::Succeeded {
+        key: "k".into(),
+        owner: owner.into(),
+        proxy: None,
+        sent: at * MS,
+        at: at * MS,
+    };
+    let events = [
+        pause(Stopped::Client("job".into()), 22_000, 31_000),
+        pause(Stopped::Proxy(0), 1_000, 16_000),
+        pause(Stopped::Proxy(1), 1_000, 14_000),
+        pause(Stopped::Proxy(1), 31_000, 32_000),
+        success("job", 20_000),
+        success("reader", 29_000),
+        Event::Lost { key: "k".into(), owner: "job".into(), since: 23_000 * MS, at: 30_000 * MS },
+    ];
+    let review = review(&events);
+    let [(Excuse::Stopped, loss)] = &review.excused_losses[..] else { panic!("{review:?}") };
+    assert_eq!(faults_of(loss, &events), [&events[1], &events[0]]);
+}
+
+#[test]
+fn a_hold_is_exposed_to_a_fault_only_by_a_success_within_it() {
+    let exposure = |fault: Event, is_success| {
+        let held = |from, until| {
+            let (key, owner, kind, permits) = ("k".into(), "job".into(), Kind::Write, Vec::new());
+            Event::Held(Held {
+                key,
+                owner,
+                kind,
+                token: None,
+                asked: from,
+                from,
+                until,
+                renewed: 0,
+                permits,
+            })
+        };
+        let renewal = |from| Event::Renewing {
+            key: "k".into(),
+            owner: "job".into(),
+            from,
+            until: from + 2 * MS,
+            is_success,
+        };
+        let events =
+            [held(0, 50 * MS), held(50 * MS, 90 * MS), renewal(20 * MS), renewal(30 * MS), fault];
+        let Exposure { holds, renewing, renewed_during } = Exposure::of(&events);
+        assert_eq!((holds, renewing), (2, 1));
+        renewed_during.values().sum::<u64>()
+    };
+    assert_eq!(exposure(pause(Stopped::Proxy(0), 10, 40), true), 1);
+    assert_eq!(exposure(pause(Stopped::Proxy(0), 10, 40), false), 0);
+    assert_eq!(exposure(pause(Stopped::Proxy(0), 10, 21), true), 0);
+    assert_eq!(exposure(Event::Burst { from: 0, until: 40 * MS }, true), 0);
+    let of = Stopped::ClientLink { client: "job".into(), proxy: 1 };
+    assert_eq!(exposure(Event::Pause { of, from: 0, until: u64::MAX }, true), 0);
 }

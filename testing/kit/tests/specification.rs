@@ -198,7 +198,12 @@ fn only_overlapping_faults_may_lose_or_leave_locks() {
 #[test]
 fn a_short_run_may_have_twice_the_rate_of_a_long_one() {
     assert_eq!([49, 1_000, 2_000, 5_000].map(|it| Ceiling::SEEDS.allowed(it)), [0, 20, 20, 50]);
-    assert_eq!([499, 1_000, 20_000, 75_870].map(|it| Ceiling::HOLDS.allowed(it)), [0, 2, 20, 75]);
+}
+
+#[test]
+fn only_holds_that_renew_raise_the_ceiling_above_five() {
+    assert_eq!([0, 5_999, 6_000, 20_000].map(|it| Ceiling::of_holds(it, 57_986)), [5, 5, 6, 20]);
+    assert_eq!([499, 1_000, 3_000].map(|it| Ceiling::of_holds(it, it)), [0, 2, 5]);
 }
 
 fn lost() -> Event {

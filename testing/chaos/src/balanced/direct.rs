@@ -27,8 +27,11 @@ struct Direct<'a> {
 impl Run {
     pub(super) async fn run_long_holder(&self, number: u64) {
         let (dice, key) = (self.dice(600 + number), format!("long{}", number % KEYS));
-        let name = format!("direct{number}-");
         let only = usize::try_from(number / KEYS).ok().filter(|proxy| *proxy < PROXIES);
+        let name = match only {
+            Some(proxy) => format!("only-proxy{proxy}-{number}-"),
+            None => format!("direct{number}-"),
+        };
         for proxy in (0..PROXIES).filter(|proxy| only.is_some_and(|only| only != *proxy)) {
             let of = Stopped::ClientLink { client: name.clone(), proxy };
             self.recorder.add(Event::Pause { of, from: 0, until: u64::MAX });

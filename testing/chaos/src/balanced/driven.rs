@@ -61,6 +61,14 @@ impl Program {
     }
 }
 
+/// The name of an answer in counts. Clients also call a lock lost that the operators of the workload have revoked.
+fn outcome(answer: &str) -> &str {
+    match answer.split(' ').next().unwrap() {
+        "lost" if answer.contains("(revoked)") => "revoked",
+        word => word,
+    }
+}
+
 #[derive(Clone)]
 struct Turn {
     key: String,
@@ -122,10 +130,9 @@ impl Run {
         let record = |event: &dyn Fn(String, String) -> Event| {
             self.recorder.add(event(key.clone(), owner.clone()));
         };
-        let report = |action: &str, answer: &str| {
-            let outcome = answer.split(' ').next().unwrap();
+        let report = |action: &str, outcome: &str| {
             self.recorder.count(DRIVEN, &format!("{name}, {action}"), outcome, 1);
-            if matches!(outcome, "unavailable" | "lost") {
+            if !matches!(outcome, "ok" | "contended") {
                 let (until, is_attempt) = (now() + (lease + LATEST) * 1_000, action == "lock");
                 record(&|key, owner| Event::MayStay { key, owner, until, is_attempt });
             }
@@ -133,13 +140,13 @@ impl Run {
         let wait = dice.mostly_short(1, LONGEST).as_millis();
         let answer = program.ask(&format!("{word} {key} {owner} {lease} {wait}")).await;
         let (from, token) = (now(), answer.parse().ok());
-        report("lock", if token.is_some() { "ok" } else { &answer });
+        report("lock", if token.is_some() { "ok" } else { outcome(&answer) });
         if token.is_none() {
             return false;
         }
         let (end, mut promised) = (from + micros(dice.mostly_short(20, 2 * LONGEST)), from);
         let mut granted = turn().granted;
-        loop {
+        let is_held = loop {
             let (at, latest) = (now(), turn().granted);
             let left: u64 = program.ask("remaining").await.parse().unwrap();
             // A response may have passed the relay, and not reached the client in time.
@@ -148,23 +155,39 @@ impl Run {
             }
             promised = if left > 0 { at + left } else { promised };
             if left == 0 || at >= end {
-                break;
+                break left > 0;
             }
             sleep(READ_EVERY).await;
-        }
+        };
         let (until, renewed) = (now().min(promised), 0);
         record(&|key, owner| {
             let permits = Vec::new();
             Event::Held(Held { key, owner, kind, token, asked, from, until, renewed, permits })
         });
         let answer = program.ask("release").await;
-        report("release", &answer);
-        if answer.contains("its validity has ended") {
+        let (at, has_expired) = (now(), answer.contains("its validity has ended"));
+        let is_denied = outcome(&answer) == "lost" && !has_expired;
+        // A stopped proxy may hold a release back until the lease has ended.
+        report(
+            "release",
+            if is_denied && is_held && at >= promised { "too late" } else { outcome(&answer) },
+        );
+        if is_held {
+            // So it is the release that a denial answers, and no renewal.
+            record(&|key, owner| Event::Releasing {
+                key,
+                owner,
+                proxy: None,
+                from: until,
+                until: at,
+            });
+        }
+        if has_expired {
             // A renewal is due after a third of the lease.
             let since = (granted + lease * 333).min(until);
             record(&|key, owner| Event::Lost { key, owner, since, at: until });
-        } else if answer.starts_with("lost") && !answer.contains("(revoked)") {
-            record(&|key, owner| Event::Denied { key, owner, at: now(), valid_until: promised });
+        } else if is_denied {
+            record(&|key, owner| Event::Denied { key, owner, at, valid_until: promised });
         }
         true
     }

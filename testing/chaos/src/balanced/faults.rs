@@ -29,6 +29,19 @@ const BACK_WITHIN: Duration = Duration::from_mins(2);
 const RECONNECT: u64 = 300_000;
 const SILENCE: u64 = 2_000_000;
 
+// The names of the faults in counts.
+pub(super) const CUTS: [&str; 6] = [
+    "link: long delay",
+    "link: requests stall",
+    "link: replies stall",
+    "link: requests lost",
+    "link: replies lost",
+    "link: refused",
+];
+pub(super) const STOP: &str = "proxy: SIGSTOP";
+pub(super) const KILL: &str = "proxy: SIGKILL";
+pub(super) const RESTART: &str = "node: kill -9, and an empty start";
+
 impl Run {
     fn is_rough(&self) -> bool {
         (now() / PERIOD).is_multiple_of(2) && !self.is_calm.load(Ordering::Relaxed)
@@ -71,30 +84,23 @@ impl Run {
                 return link.heal().await;
             }
             if self.is_rough() && !dice.one_in(3) {
-                self.cut((proxy, node), dice.mostly_short(50, LONGEST), &dice).await;
+                let length = dice.mostly_short(50, LONGEST);
+                self.cut((proxy, node), dice.index(CUTS.len()), length, &dice).await;
             }
         }
     }
 
-    /// Disturbs a link for this time. Returns how long the proxy may then need to use it again.
+    /// Disturbs a link for this time, with one of the [`CUTS`]. Returns how long the proxy may then need to use it again.
     pub(super) async fn cut(
         &self,
         (proxy, node): (usize, usize),
+        choice: usize,
         length: Duration,
         dice: &Dice,
     ) -> Duration {
         let link = &self.deployment.proxies[proxy].links[node];
-        let choice = dice.index(6);
-        let kinds = [
-            "link: long delay",
-            "link: requests stall",
-            "link: replies stall",
-            "link: requests lost",
-            "link: replies lost",
-            "link: refused",
-        ];
         let from = now();
-        self.recorder.fault(kinds[choice], &format!("proxy {proxy} to node {node}"));
+        self.recorder.fault(CUTS[choice], &format!("proxy {proxy} to node {node}"));
         match choice {
             0 => link.both(Flow::Delay(dice.mostly_short(10, 400))),
             1 => link.requests(Flow::Stall),
@@ -136,7 +142,7 @@ impl Run {
 
     pub(super) async fn kill_proxy(&self, proxy: usize) {
         let from = now();
-        self.recorder.fault("proxy: SIGKILL", &format!("proxy {proxy}"));
+        self.recorder.fault(KILL, &format!("proxy {proxy}"));
         self.deployment.replace(proxy, &self.recorder).await;
         if self.options.nodes == 1 {
             // The server may refuse the connection of the new process.
@@ -148,7 +154,7 @@ impl Run {
     pub(super) async fn stop_proxy(&self, proxy: usize, length: Duration) {
         let from = now();
         let mut process = self.deployment.proxies[proxy].process.lock().await;
-        self.recorder.fault("proxy: SIGSTOP", &format!("proxy {proxy}"));
+        self.recorder.fault(STOP, &format!("proxy {proxy}"));
         process.signal(Signal::STOP);
         sleep(length).await;
         process.signal(Signal::CONT);
@@ -175,7 +181,7 @@ impl Run {
         let (deployment, name) = (&self.deployment, format!("node {node}"));
         let operator = deployment.operator.as_ref().expect("only a quorum rebuilds nodes");
         let from = now();
-        self.recorder.fault("node: kill -9, and an empty start", &name);
+        self.recorder.fault(RESTART, &name);
         deployment.kill_server(node).await;
         deployment.start_server(node).await;
         let rebuilt = async {

@@ -89,9 +89,12 @@ pub(crate) async fn run(options: RunOptions) -> ExitCode {
         join(run.run_sdk(&folder), join_all(driven.map(|program| run.run_driven(program)))),
     );
     tokio::select! {
-        _ = Box::pin(all) => {}
+        // The last pause is measured, too.
+        biased;
         () = run.measure_own_pauses() => {}
+        _ = Box::pin(all) => {}
     }
+    run.add_events_of_sdk(&folder);
     run.probe_released_names().await;
 
     let log = run.deployment.end(&run.recorder).await;

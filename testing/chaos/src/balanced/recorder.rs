@@ -22,6 +22,7 @@ use crate::options::RunOptions;
 pub(super) struct Exchange {
     /// Only a response names it.
     pub(super) proxy: Option<usize>,
+    pub(super) is_extension: bool,
     pub(super) sent: u64,
     pub(super) ended: u64,
     /// After a success, the time from which its lease counts.
@@ -73,8 +74,12 @@ impl Recorder {
 
     /// Adds the success or the failure of a request for these keys.
     pub(super) fn add_exchange(&self, keys: &[String], owner: &str, exchange: Exchange) {
-        let Exchange { proxy, sent, ended, granted } = exchange;
+        let Exchange { proxy, is_extension, sent, ended, granted } = exchange;
         for (key, owner) in keys.iter().map(|key| (key.clone(), owner.to_owned())) {
+            if is_extension {
+                let (key, owner, is_success) = (key.clone(), owner.clone(), granted.is_some());
+                self.add(Event::Renewing { key, owner, from: sent, until: ended, is_success });
+            }
             self.add(match granted {
                 Some(_) => Event::Succeeded { key, owner, proxy, sent, at: ended },
                 None => Event::Failed { key, owner, proxy, from: sent, until: ended },

@@ -16,14 +16,14 @@ type OnExchange<'a> = &'a (dyn Fn(Exchange) + Sync);
 
 /// Notes a request that has no response when its connection or the relay ends.
 struct Open<'a> {
-    sent: Option<u64>,
+    request: Option<Exchange>,
     note: OnExchange<'a>,
 }
 
 impl Drop for Open<'_> {
     fn drop(&mut self) {
-        if let Some(sent) = self.sent {
-            (self.note)(Exchange { proxy: None, sent, ended: now(), granted: None });
+        if let Some(request) = self.request {
+            (self.note)(Exchange { ended: now(), ..request });
         }
     }
 }
@@ -32,9 +32,9 @@ impl Drop for Open<'_> {
 pub(super) async fn relay(listener: TcpListener, balancer: SocketAddr, note: OnExchange<'_>) {
     let mut connections = FuturesUnordered::new();
     let serve = async |client: TcpStream| {
-        let mut open = Open { sent: None, note };
+        let mut open = Open { request: None, note };
         // Either side may break the connection.
-        let _ = pass(client, balancer, &mut open.sent, note).await;
+        let _ = pass(client, balancer, &mut open.request, note).await;
     };
     loop {
         tokio::select! {
@@ -44,11 +44,11 @@ pub(super) async fn relay(listener: TcpListener, balancer: SocketAddr, note: OnE
     }
 }
 
-/// Passes one connection on. `open` has the time of a request that awaits its response.
+/// Passes one connection on. `open` is the request that awaits its response.
 async fn pass(
     mut client: TcpStream,
     balancer: SocketAddr,
-    open: &mut Option<u64>,
+    open: &mut Option<Exchange>,
     note: OnExchange<'_>,
 ) -> io::Result<()> {
     let mut server = TcpStream::connect(balancer).await?;
@@ -65,12 +65,13 @@ async fn pass(
         if length == 0 {
             return Ok(());
         }
-        if request.starts_with(b"POST /lock/extend ") || request.starts_with(b"POST /lock/acquire ")
-        {
-            *open = Some(now());
+        let is_extension = request.starts_with(b"POST /lock/extend ");
+        if is_extension || request.starts_with(b"POST /lock/acquire ") {
+            let sent = now();
+            *open = Some(Exchange { proxy: None, is_extension, sent, ended: sent, granted: None });
         }
-        if let Some(sent) = open.take_if(|_| !response.is_empty()) {
-            note(exchange(&String::from_utf8_lossy(&response), sent));
+        if let Some(answered) = open.take_if(|_| !response.is_empty()) {
+            note(exchange(&String::from_utf8_lossy(&response), answered));
         }
         server.write_all(&request).await?;
         client.write_all(&response).await?;
@@ -83,13 +84,14 @@ fn reserved(buffer: &mut Vec<u8>) -> &mut Vec<u8> {
     buffer
 }
 
-fn exchange(response: &str, sent: u64) -> Exchange {
+fn exchange(response: &str, request: Exchange) -> Exchange {
     let header = |wanted| {
         let mut headers = response.lines().filter_map(|line| line.split_once(": "));
         Some(headers.find(|(name, _)| name.eq_ignore_ascii_case(wanted))?.1)
     };
     let proxy = header(HaProxy::PROXY_HEADER).and_then(|text| text.parse().ok());
     let dur = header("server-timing").and_then(|text| text.split_once("dur=")?.1.parse().ok());
-    let granted = response.starts_with("HTTP/1.1 200 ").then(|| sent + dur.unwrap_or(0) * 1_000);
-    Exchange { proxy, sent, ended: now(), granted }
+    let granted =
+        response.starts_with("HTTP/1.1 200 ").then(|| request.sent + dur.unwrap_or(0) * 1_000);
+    Exchange { proxy, ended: now(), granted, ..request }
 }

@@ -2,13 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use everlock_testkit::history::{Ceiling, Event, Finding, Review, Schedule, Stopped, review};
+use everlock_testkit::history::{
+    Ceiling, Event, Excuse, Exposure, Finding, Review, Schedule, Stopped, faults_of, review,
+};
 use serde_json::Value;
 
 use super::Run;
 use super::command::COMMAND;
 use super::deployment::PROXIES;
 use super::driven::{DRIVEN, FIRST};
+use super::one_at_a_time::missed_kinds;
 use super::recorder::{Counts, FAULTS, RESPONSES, WORKLOAD};
 use super::sdk::SDK;
 use crate::pauses::{Cause, Pause, Shares, Target};
@@ -29,11 +32,10 @@ pub(super) enum Verdict {
     Failed,
 }
 
-pub(super) fn judge(run: &Run, from: u64) -> Verdict {
-    let (recorder, mut pauses) = (&run.recorder, run.deployment.probes.pauses());
-    for Pause { time, target, cause } in &pauses {
+fn add_pauses(run: &Run, pauses: &[Pause]) {
+    for Pause { time, target, cause } in pauses {
         if *cause == Cause::BusyMachine {
-            recorder.add(Event::Busy { from: time.start, until: time.end });
+            run.recorder.add(Event::Busy { from: time.start, until: time.end });
         }
         let of = match *target {
             Target::All => Stopped::All,
@@ -46,25 +48,49 @@ pub(super) fn judge(run: &Run, from: u64) -> Verdict {
             Target::Server(server) => Stopped::Node(server % run.options.nodes),
             Target::Restart => continue,
         };
-        recorder.add(Event::Pause { of, from: time.start, until: time.end });
+        run.recorder.add(Event::Pause { of, from: time.start, until: time.end });
     }
+}
+
+pub(super) fn judge(run: &Run, from: u64) -> Verdict {
+    let (recorder, schedule) = (&run.recorder, run.options.schedule());
+    let (injected, measured): (Vec<_>, Vec<_>) =
+        run.deployment.probes.pauses().into_iter().partition(|it| it.cause == Cause::Injected);
+    add_pauses(run, &injected);
+    // The measured pauses are no faults.
+    let (exposure, before_measured) = recorder.with_events(|all| (Exposure::of(all), all.len()));
+    add_pauses(run, &measured);
     let balanced = ["http", "sdk", "command", "driven"].map(str::to_owned).into();
     recorder.add(Event::Proxies { count: PROXIES, balanced });
-    let (Review { findings, excused }, counts) = (recorder.with_events(review), recorder.counts());
+    let Review { findings, excused, excused_losses } = recorder.with_events(review);
+    let (counts, mut failures) = (recorder.counts(), recorder.failures());
     print_counts(&counts);
-    recorder.with_events(print_history);
-    pauses.retain(|pause| pause.cause != Cause::Injected);
+    if run.options.one_at_a_time {
+        failures.extend(missed_kinds(&counts, &run.options));
+    }
+    recorder.with_events(|all| print_history(all, &exposure));
     println!(
         "  measured in the whole run: some process was {}",
-        Shares::of(&(from..run.until), &pauses)
+        Shares::of(&(from..run.until), &measured)
     );
+    let print = |label: &str, finding: &Finding| {
+        println!("  {label}: {finding}");
+        recorder.with_events(|all| print_causes(finding, &all[..before_measured], &measured));
+    };
     println!("\nexcused holds: {}", excused.values().sum::<u64>());
     for (excuse, holds) in excused {
         println!("  {excuse}: {holds}");
     }
-    let holds =
-        recorder.with_events(|all| all.iter().filter(|it| matches!(it, Event::Held(_))).count());
-    let breaches = breaches(&findings, run.options.schedule(), holds as u64);
+    for (excuse, loss) in &excused_losses {
+        if *excuse == Excuse::NoWay || run.options.one_at_a_time && *excuse == Excuse::Balancer {
+            print(&excuse.to_string(), loss);
+        }
+    }
+    println!("\nfindings of the specification: {}", findings.len());
+    for finding in findings.iter().filter(|it| it.rule.is_loss() || it.rule.is_leftover()) {
+        print(if schedule.only_counts(finding.rule) { "counted" } else { "not allowed" }, finding);
+    }
+    let breaches = breaches(&findings, schedule, &exposure);
     // Further breaches of a lock often have the same cause.
     let mut shown = BTreeSet::new();
     for breach in breaches.iter().filter(|it| shown.insert(&it.key)).take(EXAMPLES) {
@@ -73,7 +99,9 @@ pub(super) fn judge(run: &Run, from: u64) -> Verdict {
             println!("  {line}");
         }
     }
-    let mut failures = recorder.failures();
+    if exposure.renewed_during.is_empty() {
+        failures.push("no hold was renewed during a fault".to_owned());
+    }
     failures.extend(too_little(&counts, run.options.seconds));
     failures.extend(breaches.iter().map(ToString::to_string));
     println!();
@@ -118,9 +146,22 @@ fn print_counts(counts: &Counts) {
     }
 }
 
-fn print_history(events: &[Event]) {
+fn print_causes(finding: &Finding, events: &[Event], measured: &[Pause]) {
+    for fault in faults_of(finding, events) {
+        println!("    {fault:?}");
+    }
+    let shares = Shares::of(&(finding.at.saturating_sub(BEFORE)..finding.at), measured);
+    if shares.paused() > 0 {
+        println!("    measured just before: some process was {shares}");
+    }
+}
+
+fn print_history(events: &[Event], exposure: &Exposure) {
     let count = |is: fn(&Event) -> bool| events.iter().filter(|event| is(event)).count();
-    println!("\nhistory:\n  {} holds", count(|it| matches!(it, Event::Held(_))));
+    println!("\nhistory:\n  {} holds; {} tried a renewal", exposure.holds, exposure.renewing);
+    for (fault, holds) in &exposure.renewed_during {
+        println!("  {holds} holds renewed during {fault}");
+    }
     println!(
         "  {} locks lost by holders that renew, with or without an excuse",
         count(|it| matches!(it, Event::Lost { .. }))
@@ -133,21 +174,17 @@ fn print_history(events: &[Event]) {
     );
 }
 
-/// Prints the findings that are counted, and returns those that fail the run.
-fn breaches(findings: &[Finding], schedule: Schedule, holds: u64) -> Vec<&Finding> {
+/// The findings that fail the run.
+fn breaches<'a>(findings: &'a [Finding], schedule: Schedule, of: &Exposure) -> Vec<&'a Finding> {
     let (counted, mut breaches): (Vec<_>, Vec<_>) =
         findings.iter().partition(|it| schedule.only_counts(it.rule));
-    println!("\nfindings of the specification: {}", findings.len());
-    for finding in &counted {
-        println!("  counted: {finding}");
-    }
     // Each probe of a name finds the same leftover.
     let left: BTreeSet<_> =
         counted.iter().filter(|it| it.rule.is_leftover()).map(|it| &it.key).collect();
     let (lost, left) = (counted.iter().filter(|it| it.rule.is_loss()).count(), left.len());
-    let allowed = Ceiling::HOLDS.allowed(holds);
+    let allowed = Ceiling::of_holds(of.renewing, of.holds);
     if schedule == Schedule::Overlapping {
-        println!("  {lost} lost or denied, and {left} left; {holds} holds allow {allowed}");
+        println!("  {lost} lost or denied, and {left} left; the ceiling is {allowed}");
     }
     if (lost + left) as u64 > allowed {
         breaches.extend(counted);
@@ -192,9 +229,13 @@ mod tests {
     fn lost_and_left_locks_fail_a_run_after_single_faults_or_above_the_ceiling() {
         let findings = [Rule::Exclusion, Rule::LostHolder, Rule::KeyLeft, Rule::Blocked]
             .map(|rule| Finding { rule, key: "k".into(), at: 1, text: String::new() });
-        assert_eq!(breaches(&findings, Schedule::Overlapping, 1_000), [&findings[0]]);
-        assert_eq!(breaches(&findings, Schedule::Overlapping, 999).len(), 4);
-        assert_eq!(breaches(&findings, Schedule::OneAtATime, 1_000_000).len(), 4);
+        let of = |holds, renewing| Exposure { holds, renewing, ..Exposure::default() };
+        assert_eq!(breaches(&findings, Schedule::Overlapping, &of(1_000, 9)), [&findings[0]]);
+        assert_eq!(breaches(&findings, Schedule::Overlapping, &of(999, 999)).len(), 4);
+        assert_eq!(breaches(&findings, Schedule::OneAtATime, &of(90_000, 90_000)).len(), 4);
+        let losses = vec![findings[1].clone(); 6];
+        assert_eq!(breaches(&losses, Schedule::Overlapping, &of(90_000, 6_000)).len(), 0);
+        assert_eq!(breaches(&losses, Schedule::Overlapping, &of(90_000, 5_999)).len(), 6);
     }
 
     #[test]

@@ -20,6 +20,7 @@ pub(super) const SDK: &str = "calls of the SDK";
 
 const CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/sdk/build/main.js");
 const THIS_VERSION: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sdk/typescript");
+const HISTORY: &str = "sdk-history";
 
 /// The last turns end within this time after the faults.
 const END_WITHIN: Duration = Duration::from_mins(3);
@@ -27,9 +28,9 @@ const END_WITHIN: Duration = Duration::from_mins(3);
 const TICK: usize = 100_000;
 
 impl Run {
-    /// Runs the client until it ends, and adds its events to the history.
+    /// Runs the client until it ends.
     pub(super) async fn run_sdk(&self, folder: &Path) {
-        let (settings, history) = (folder.join("sdk-settings"), folder.join("sdk-history"));
+        let (settings, history) = (folder.join("sdk-settings"), folder.join(HISTORY));
         let text = json!({
             "sdk": self.options.sdk.clone().unwrap_or_else(|| THIS_VERSION.into()),
             "endpoint": format!("http://{}", self.deployment.balancer.addr()),
@@ -48,13 +49,6 @@ impl Run {
         tokio::time::sleep(Duration::from_micros(self.until.saturating_sub(now()))).await;
         let status = node.wait_exit(END_WITHIN).await;
 
-        for line in BufReader::new(File::open(&history).unwrap()).lines().map(Result::unwrap) {
-            let event =
-                serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"));
-            self.note_exchange(&event);
-            self.recorder.add(event);
-        }
-        fs::remove_file(history).unwrap();
         let counts = serde_json::from_str::<BTreeMap<String, u64>>(&node.stdout());
         let Some(counts) = counts.ok().filter(|_| status.success()) else {
             return self
@@ -67,6 +61,18 @@ impl Run {
         }
     }
 
+    /// Adds the events of the client to the history. That blocks the run for seconds, so all holders must have ended.
+    pub(super) fn add_events_of_sdk(&self, folder: &Path) {
+        let history = folder.join(HISTORY);
+        for line in BufReader::new(File::open(&history).unwrap()).lines().map(Result::unwrap) {
+            let event =
+                serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"));
+            self.note_exchange(&event);
+            self.recorder.add(event);
+        }
+        fs::remove_file(history).unwrap();
+    }
+
     fn note_exchange(&self, event: &Event) {
         if let Event::Call { owner, proxy, path, request, response, sent, ended, .. } = event
             && ["/lock/extend", "/lock/acquire"].contains(&path.as_str())
@@ -75,10 +81,11 @@ impl Run {
             let keys: Vec<_> = keys.filter_map(Value::as_str).map(str::to_owned).collect();
             let proxy = response.as_ref().map(|_| *proxy);
             let granted = response.as_ref().is_some_and(Response::is_success).then_some(*sent);
+            let is_extension = path == "/lock/extend";
             self.recorder.add_exchange(
                 &keys,
                 owner,
-                Exchange { proxy, sent: *sent, ended: *ended, granted },
+                Exchange { proxy, is_extension, sent: *sent, ended: *ended, granted },
             );
         }
     }

@@ -18,6 +18,17 @@ use super::deployment::PROXIES;
 use crate::now;
 use crate::processes::{START, start_bound};
 
+// The names of the variants of incidents in counts.
+pub(super) const EMPTY: &str = "node: restart without data";
+pub(super) const FROM_SNAPSHOT: &str = "node: restart with a snapshot";
+pub(super) const FENCED: &str = "node: promotion with a fence";
+pub(super) const TWO_PRIMARIES: &str = "node: promotion with two primaries";
+pub(super) const AT_ONCE: &str = "node: promotion for all proxies at once";
+
+pub(super) fn name_of(incident: Incident) -> String {
+    format!("node: {}", incident.name())
+}
+
 /// A connection that stays open while the server takes no others.
 struct Console(BufReader<TcpStream>);
 
@@ -54,20 +65,22 @@ impl Run {
             }
             // A loss after one fault is a bug, and others would excuse it.
             self.is_calm.store(!dice.one_in(3), Ordering::Relaxed);
-            self.suffer(incident, &dice).await;
+            let is_variant = dice.one_in(if incident == Incident::Promotion { 4 } else { 2 });
+            self.suffer(incident, is_variant, &dice).await;
             self.is_calm.store(false, Ordering::Relaxed);
             is_paused = incident.loses_data();
         }
     }
 
-    pub(super) async fn suffer(&self, incident: Incident, dice: &Dice) {
+    /// The variant of a restart loads a snapshot. That of a promotion without a fence moves all addresses at once.
+    pub(super) async fn suffer(&self, incident: Incident, is_variant: bool, dice: &Dice) {
         let length = Duration::from_millis(incident.length(dice));
-        self.recorder.fault(&format!("node: {}", incident.name()), "node 0");
+        self.recorder.fault(&name_of(incident), "node 0");
         self.end_old_primary().await;
         let (mut console, from) = (Console::open(self.primary()).await, now());
         match incident {
-            Incident::Restart => self.restart_primary(console, length, dice).await,
-            Incident::Promotion => self.promote(length, dice).await,
+            Incident::Restart => self.restart_primary(console, length, is_variant, dice).await,
+            Incident::Promotion => self.promote(length, is_variant, dice).await,
             Incident::Move => self.move_away().await,
             Incident::Flush => {
                 console.send(&["FLUSHALL"]).await;
@@ -141,9 +154,16 @@ impl Run {
     }
 
     /// The server returns empty, or with a snapshot that lacks its last writes.
-    async fn restart_primary(&self, mut console: Console, length: Duration, dice: &Dice) {
+    async fn restart_primary(
+        &self,
+        mut console: Console,
+        length: Duration,
+        saves: bool,
+        dice: &Dice,
+    ) {
         delete_snapshot(self.primary());
-        if dice.one_in(2) {
+        self.recorder.fault(if saves { FROM_SNAPSHOT } else { EMPTY }, "node 0");
+        if saves {
             console.send(&["SAVE"]).await;
             sleep(dice.mostly_short(1, 2_000)).await;
         }
@@ -158,7 +178,7 @@ impl Run {
 
     /// A replica takes over. Without a fence, the old primary takes writes until the last address has moved, or until
     /// the next incident if all move at once.
-    async fn promote(&self, length: Duration, dice: &Dice) {
+    async fn promote(&self, length: Duration, at_once: bool, dice: &Dice) {
         let (old, replica) = (self.position(), self.spare().await);
         let mut console = Console::open(replica).await;
         console.send(&[&format!("REPLICAOF 127.0.0.1 {}", self.primary().port())]).await;
@@ -173,14 +193,15 @@ impl Run {
         let (from, mut delays) = (now(), [Duration::ZERO, length / (1 << dice.below(8)), length]);
         delays.rotate_left(dice.index(PROXIES));
         if self.is_fenced() {
-            self.recorder.fault("node: promotion with a fence", "node 0");
+            self.recorder.fault(FENCED, "node 0");
             self.deployment.kill_server(old).await;
             self.announce(delays.map(|delay| delay / 5)).await;
-        } else if dice.one_in(4) {
+        } else if at_once {
+            self.recorder.fault(AT_ONCE, "node 0");
             self.announce(Default::default()).await;
             return self.lost(from, now() + DISCOVERY * 1_000, false);
         } else {
-            self.recorder.fault("node: promotion with two primaries", "node 0");
+            self.recorder.fault(TWO_PRIMARIES, "node 0");
             self.announce(delays).await;
             self.deployment.kill_server(old).await;
         }

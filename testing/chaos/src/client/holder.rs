@@ -107,7 +107,7 @@ impl<L: Locks> Holder<'_, L> {
         let first_asked = Some(hold.asked).filter(|_| HOLDS[self.number].0 != Kind::Plain);
         while hold.acquired < until {
             hold = self.renew(grant, hold).await?;
-            self.notes.add(&Note::Renewed);
+            self.notes.add(&Note::Renewed { from: hold.asked, until: hold.acquired });
             let asked = first_asked.unwrap_or(hold.asked);
             self.notes.add(&Note::Held {
                 hold: Hold { asked, ..hold.clone() },
@@ -128,6 +128,7 @@ impl<L: Locks> Holder<'_, L> {
             if asked >= hold.valid_until {
                 break OutageKind::Expired;
             }
+            self.notes.add(&Note::Renewing { owner: hold.owner.clone() });
             let renewed = self.locks.renew(grant, self.config.long_lease, hold.valid_until).await;
             let acquired = now();
             match renewed {

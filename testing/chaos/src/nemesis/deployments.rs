@@ -91,8 +91,9 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Records that these nodes may have lost tickets since `from`.
+    /// Records the end of a fault, in which these nodes may have lost tickets since `from`.
     pub(super) fn record_losses(&self, nodes: impl IntoIterator<Item = usize>, from: u64) {
+        self.healed(from);
         let until = now();
         let losses = nodes.into_iter().map(|node| Loss { node, from, until });
         self.journal.lock().unwrap().losses.extend(losses);

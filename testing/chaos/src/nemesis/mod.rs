@@ -22,7 +22,7 @@ use everlock::cluster::{NodeOverview, Recovery};
 use everlock_testkit::{RedisServer, Signal};
 use futures_util::future::{join, join_all, join3};
 use tokio::sync::OnceCell;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::options::RunOptions;
 use crate::outage::{Outage, OutageKind};
@@ -65,6 +65,8 @@ pub(crate) struct Journal {
     pub(crate) entries: Vec<(u64, String)>,
     /// How often each kind was injected.
     pub(crate) counts: BTreeMap<&'static str, u64>,
+    /// The time of each fault, until it had healed.
+    pub(crate) faults: Vec<Range<u64>>,
     /// The times at which nodes may have lost tickets.
     pub(crate) losses: Vec<Loss>,
     /// The times in which a single node need not grant locks: from each fault until its pause should end.
@@ -142,6 +144,14 @@ impl Nemesis {
             nodes::on(self.world.nodes(), node, RedisServer::restart).await;
             self.probes.faulty.lock().unwrap()[node] = false;
             self.probes.injected(Target::Restart, from);
+            let rebuilt = async {
+                while self.votes(node, true).await.is_err() {
+                    sleep(WATCH_EVERY).await;
+                }
+            };
+            // A node that is late is reported below.
+            let _ = timeout_at(due.deadline(), rebuilt).await;
+            self.healed(from);
             due.await;
             if let Err(why) = self.votes(node, true).await {
                 let (kind, detail) = (OutageKind::Late, format!("node {node}: {why}"));
@@ -168,6 +178,7 @@ impl Nemesis {
             let from = now();
             self.inject(node, kind, &dice).await;
             self.until_back(node, kind.may_lose_tickets()).await;
+            self.healed(from);
             if kind.may_lose_tickets() {
                 let loss = Loss { node, from, until: now() };
                 self.journal.lock().unwrap().losses.push(loss);
@@ -213,7 +224,9 @@ impl Nemesis {
                 nodes.remove(dice.index(nodes.len()));
             }
             self.begin(kind.name(), format!("nodes {nodes:?}: {kind}"));
+            let from = now();
             self.inject_into_many(&nodes, kind, &dice).await;
+            self.healed(from);
             sleep(dice.millis(0, 2_000)).await;
         }
         for node in 0..NODES {
@@ -239,6 +252,8 @@ impl Nemesis {
                 sleep(dice.mostly_short(10, LONGEST_STOP)).await;
                 process.signal(Signal::CONT);
                 self.probes.injected(process.target, from);
+                self.note(format!("{:?}: runs again", process.target));
+                self.healed(from);
             }
             sleep(dice.millis(0, 300)).await;
         }
@@ -295,6 +310,10 @@ impl Nemesis {
         let mut journal = self.journal.lock().unwrap();
         *journal.counts.entry(kind).or_default() += 1;
         journal.entries.push((now(), what));
+    }
+
+    fn healed(&self, injected_at: u64) {
+        self.journal.lock().unwrap().faults.push(injected_at..now());
     }
 
     fn note(&self, what: String) {

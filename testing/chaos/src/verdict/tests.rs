@@ -23,12 +23,16 @@ fn facts(seconds: u64) -> Facts {
             fenced: Tally { accepted: 1_000, lost: Vec::new() },
             ..Tallies::default()
         },
-        journal: Journal::default(),
+        journal: Journal { faults: vec![0..10, 20..30], ..Journal::default() },
     }
 }
 
 fn notes(acquired: impl IntoIterator<Item = u64>) -> Notes {
-    Notes { acquired: acquired.into_iter().collect(), renewals: 1, ..Notes::default() }
+    Notes {
+        acquired: acquired.into_iter().collect(),
+        renewals: vec![1..2, 11..12],
+        ..Notes::default()
+    }
 }
 
 #[test]
@@ -83,7 +87,7 @@ fn held(owner: &str, at: u64, token: u64) -> Note {
 fn recorded(notes: &[Note]) -> TempDir {
     let folder = TempDir::new("chaos");
     let file = record::Notes::create(&folder.path().join("1"));
-    for note in notes.iter().chain([&Note::Renewed]) {
+    for note in notes.iter().chain([&Note::Renewed { from: 1, until: 2 }]) {
         file.add(note);
     }
     folder
@@ -152,16 +156,27 @@ fn a_lost_lock_fails_the_run_unless_its_holder_was_paused() {
 
 #[test]
 fn only_overlapping_faults_may_lose_locks_and_only_up_to_the_ceiling() {
-    let passes = |schedule, kind, losses| {
+    let passes = |schedule, kind, losses, renewing: u64| {
         let (waits, detail) = (Vec::new(), String::new());
         let lost = Outage { kind, from: 0, until: 4 * SECOND, client: Some(1), waits, detail };
-        let holds = (0..1_000).map(|it| held(&it.to_string(), (1 + 3 * it) * SECOND, it + 1));
+        let holds = (0..6_000).map(|it| held(&it.to_string(), (1 + 3 * it) * SECOND, it + 1));
+        let tries = (0..2 * renewing).map(|it| Note::Renewing { owner: (it / 2).to_string() });
         let notes: Vec<_> =
-            holds.chain(std::iter::repeat_n(lost, losses).map(Note::Outage)).collect();
-        pass(&Facts { schedule, ..facts(2) }, recorded(&notes).path()) == ExitCode::SUCCESS
+            holds.chain(tries).chain(std::iter::repeat_n(lost, losses).map(Note::Outage)).collect();
+        let mut facts = Facts { schedule, ..facts(2) };
+        facts.tallies.fenced.accepted = 6_000;
+        pass(&facts, recorded(&notes).path()) == ExitCode::SUCCESS
     };
-    assert!(passes(Schedule::Overlapping, OutageKind::Expired, 2));
-    assert!(!passes(Schedule::Overlapping, OutageKind::Expired, 3));
-    assert!(!passes(Schedule::Overlapping, OutageKind::Gone, 1));
-    assert!(!passes(Schedule::OneAtATime, OutageKind::Expired, 1));
+    for kind in [OutageKind::Expired, OutageKind::Gone] {
+        assert!(passes(Schedule::Overlapping, kind, 6, 6_000));
+        assert!(!passes(Schedule::Overlapping, kind, 6, 5_999));
+        assert!(!passes(Schedule::OneAtATime, kind, 1, 0));
+    }
+}
+
+#[test]
+fn renewals_between_the_faults_are_not_enough() {
+    let often = notes((10..310).map(|tenth| tenth * SECOND / 10));
+    let between = Notes { renewals: vec![9..11, 12..13], ..often };
+    assert_eq!(between.too_little(&facts(30)), ["no hold was renewed during a fault"]);
 }

@@ -131,6 +131,8 @@ pub enum Event {
     Failed { key: String, owner: String, proxy: Option<usize>, from: u64, until: u64 },
     /// Such a request has succeeded.
     Succeeded { key: String, owner: String, proxy: Option<usize>, sent: u64, at: u64 },
+    /// The extension with which a holder keeps its lock was under way.
+    Renewing { key: String, owner: String, from: u64, until: u64, is_success: bool },
     /// A holder or a waiter got an error with this code.
     Refused { key: String, owner: String, code: String, from: u64, until: u64 },
     /// An acquire of several keys was under way. It may keep some while it waits for the others.
@@ -204,6 +206,7 @@ impl Event {
             | Self::Listed { key, .. }
             | Self::Failed { key, .. }
             | Self::Succeeded { key, .. }
+            | Self::Renewing { key, .. }
             | Self::Refused { key, .. }
             | Self::Gathering { key, .. }
             | Self::Converting { key, .. }

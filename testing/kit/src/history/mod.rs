@@ -6,6 +6,7 @@
 
 mod event;
 mod excuse;
+mod exposure;
 mod finding;
 mod forgotten;
 mod leftovers;
@@ -20,6 +21,7 @@ use std::fmt;
 
 pub use event::{Event, Held, Kind, Response, Stopped};
 pub use excuse::Excuse;
+pub use exposure::{Exposure, faults_of};
 pub use finding::{Finding, Review, Rule};
 pub use schedule::{Ceiling, Schedule};
 pub use specification::{check, review};

@@ -47,8 +47,15 @@ pub struct Ceiling {
 impl Ceiling {
     /// For the seeds of a simulation.
     pub const SEEDS: Self = Self { one_in: 100, applies_from: 2_000 };
-    /// For the holds on real servers.
-    pub const HOLDS: Self = Self { one_in: 1_000, applies_from: 20_000 };
+    /// For all holds on real servers.
+    const HOLDS: Self = Self { one_in: 1_000, applies_from: 20_000 };
+    /// The rate alone would allow no finding among the few holds that renew in most runs.
+    const FEW: u64 = 5;
+
+    /// How many locks a run on real servers may lose or leave, if so many of `all` its holds have tried a renewal.
+    pub fn of_holds(renewing: u64, all: u64) -> u64 {
+        (renewing / Self::HOLDS.one_in).max(Self::FEW).min(Self::HOLDS.allowed(all))
+    }
 
     /// How many of this `total` may have a finding.
     pub const fn allowed(self, total: u64) -> u64 {

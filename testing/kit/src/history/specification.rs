@@ -72,6 +72,9 @@ pub fn review(events: &[Event]) -> Review {
             };
             if owners.iter().any(|(_, excuse)| excuse.is_none()) {
                 report(rule, at, text);
+            } else if let (true, [(_, Some(excuse))]) = (rule.is_loss(), &owners[..]) {
+                let finding = Finding { rule, key: (*key).into(), at, text };
+                review.excused_losses.push((*excuse, finding));
             }
             excused.extend(owners.into_iter().filter_map(|(owner, excuse)| {
                 Some((excuse?, owner, lock.hold_at(owner, at).map_or(0, |held| held.from)))
@@ -82,6 +85,7 @@ pub fn review(events: &[Event]) -> Review {
         }
     }
     review.findings.sort_by_key(|finding| finding.at);
+    review.excused_losses.sort_by_key(|(_, finding)| finding.at);
     review
 }
 

@@ -11,6 +11,8 @@ use crate::history::Event;
 pub(super) const ACQUIRE: &str = "/lock/acquire";
 pub(super) const EXTEND: &str = "/lock/extend";
 pub(super) const RELEASE: &str = "/lock/release";
+/// The name of an extension that is due, in counts.
+pub(super) const RENEW: &str = "renew";
 
 /// How much longer than its `wait` a request may take, in milliseconds.
 const TIMEOUT: u64 = 10_000;
@@ -181,7 +183,11 @@ impl<P: Proxies> Drop for Call<'_, P> {
         }
         let (from, until) = (sent, self.ended.unwrap_or_else(|| caller.now()));
         let proxy = caller.proxies.served_by(chosen, self.response.as_ref());
-        match (path, self.response.as_ref().is_some_and(Response::is_success)) {
+        let is_success = self.response.as_ref().is_some_and(Response::is_success);
+        if self.what == RENEW {
+            caller.record(|key, owner| Event::Renewing { key, owner, from, until, is_success });
+        }
+        match (path, is_success) {
             (RELEASE, _) => {
                 caller.record(|key, owner| Event::Releasing { key, owner, proxy, from, until });
             }

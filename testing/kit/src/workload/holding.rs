@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use serde_json::{Value, json};
 
-use super::caller::{Answer, Caller, EXTEND, sleep};
+use super::caller::{Answer, Caller, EXTEND, RENEW, sleep};
 use super::{Proxies, Wish};
 use crate::Dice;
 use crate::history::{Event, Held, Kind};
@@ -160,7 +160,7 @@ impl Holding {
                 let (body, limit) =
                     (self.extension(caller, wish, dice, "lease"), Duration::from_micros(left));
                 requests.push(async move {
-                    caller.call_within(limit, proxy, ("renew", EXTEND), &body).await
+                    caller.call_within(limit, proxy, (RENEW, EXTEND), &body).await
                 });
                 proxy = (proxy + 1) % caller.proxies.count();
                 next = caller.now() + (left / 5).max(2 * RETRY);
