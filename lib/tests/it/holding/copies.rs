@@ -308,3 +308,19 @@ async fn a_stated_validity_restores_no_released_lock() {
     assert_not_held(&other.extend(held.valid_until(grant.valid_until()), MINUTE).await);
     assert_eq!(world.holders("r")[1..], [None, None]);
 }
+
+/// Either a copy or a refill keeps the lock.
+#[tokio::test(start_paused = true)]
+async fn a_holder_outlives_the_failures_of_two_of_three_nodes_in_turn() {
+    for options in [once(), once().shared(), once().permits(1)] {
+        let (world, client, rival) = pair_of_format(3, 3).await;
+        world.faulty[2].always(AWAY);
+        let grant = client.acquire("r", options).await.unwrap();
+        sleep(SECOND).await;
+        world.heal();
+        sleep(5 * SECOND).await;
+        world.faulty[0].always(AWAY);
+        client.extend(&grant, MINUTE).await.unwrap();
+        assert_contended(&rival.acquire("r", once()).await);
+    }
+}
