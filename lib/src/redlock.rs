@@ -109,6 +109,8 @@ pub(crate) struct Inner {
     /// Bound the extensions and the releases of callers without a grant, who can name any number of locks.
     extensions: Arc<Gate>,
     releases: Arc<Gate>,
+    /// Bounds the releases of grants, which must not wait behind those.
+    grant_releases: Arc<Gate>,
     /// Whether a reply has shown an upgrade that the upkeep may not know yet.
     has_seen_format_3: AtomicBool,
 }

@@ -1,6 +1,7 @@
 //! Decisions about requests that wait: who tries next, and when.
 
 pub(crate) mod fairness;
+pub(crate) mod line;
 pub(crate) mod persistence;
 pub(crate) mod progress;
 pub(crate) mod release_quorum;

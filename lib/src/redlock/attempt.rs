@@ -48,7 +48,9 @@ impl Request {
         let mut rounds = Rounds::begin(self);
         loop {
             // 3. Count the votes, until a majority of the nodes has granted the lock, or can't.
+            round.pass = Some(pass);
             let majority = round.count_votes(rounds.keep).await;
+            pass = round.pass.take()?;
             pass.took = round.took.or(pass.took);
 
             // 4. The validity is the lease, less the time since step 1 and a margin for clock drift.
@@ -111,7 +113,7 @@ impl Request {
         self.record_failure(reason, Some(round));
         if reason == Failure::Unavailable && self.options.conversion.is_none() {
             let failure = self.progress.lock().last_failure.clone();
-            pass.end_in_outage(failure);
+            pass.end_in_outage(failure, self.inner.settings.patience);
         }
     }
 

@@ -1,13 +1,14 @@
-//! Bounds the requests that a client has on a group of nodes. The others wait here, in their order.
+//! Bounds the requests that a client has on a group of nodes. The others wait here, in a [`Line`].
 //!
 //! Each kind of request has its own gate, and finds at most one [window](crate::core::waiting::window) of each other kind
-//! before it. Undos pass none, and neither do the extensions and releases of grants. No submitted command is reordered.
+//! before it. Undos pass none, and neither do the extensions of grants. No submitted command is reordered.
 //!
 //! Invariants:
 //! - A request that waits here has sent nothing, and neither its lease nor its node timeout has begun.
+//! - An attempt that is cancelled keeps its pass until a quorum has undone it. So callers can't fill the nodes' queues.
 //! - A pass counts for two [`PERIOD`]s at most while others wait. So a future that is not polled does not block them.
 
-use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -15,15 +16,22 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::clock::Moment;
+use crate::core::names::Resource;
+use crate::core::vote::Vote;
+pub(crate) use crate::core::waiting::line::Rank;
+use crate::core::waiting::line::{Line, Position};
 use crate::core::waiting::progress::FailedAttempt;
 use crate::core::waiting::window::Window;
 use crate::environment::Environment;
 
 const PERIOD: Duration = Duration::from_millis(400);
+/// So many requests can [bypass](Gate::bypass) a gate at once.
+const BYPASSES: u32 = 64;
 
 pub(crate) struct Gate {
     environment: Arc<Environment>,
     state: Mutex<State>,
+    bypasses: AtomicU32,
 }
 
 struct State {
@@ -32,23 +40,12 @@ struct State {
     period: u64,
     /// The passes of this period, and those of the last one.
     passes: [u32; 2],
-    line: BTreeMap<Position, Waiter>,
-    joined: u64,
+    line: Line<Waiter>,
     /// Whether a task counts the periods.
     has_task: bool,
     /// The last attempt, unless a quorum of nodes has replied since.
     outage: Option<FailedAttempt>,
 }
-
-/// The part of the line that a request joins.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Rank {
-    /// It has something on the nodes that expires meanwhile.
-    Urgent,
-    Ordinary,
-}
-
-type Position = (Rank, u64);
 
 struct Waiter {
     since: Moment,
@@ -61,6 +58,8 @@ struct Waiter {
 struct Stamp {
     period: u64,
     active: u32,
+    /// Whether the request got it for being the oldest in the line.
+    was_oldest: bool,
 }
 
 /// Lets one request use the nodes until it is dropped.
@@ -69,8 +68,19 @@ pub(crate) struct Pass {
     stamp: Stamp,
     /// The time until a quorum had replied, or until the request timed out.
     pub(crate) took: Option<Duration>,
+    is_cancelled: bool,
     has_found_outage: bool,
 }
+
+/// The pass of commands that no future waits for. It ends with the replies of a quorum, so a dead node does not hold it.
+pub(crate) struct DetachedPass {
+    since: Moment,
+    /// The number of replies that are missing, and the pass until then.
+    open: Mutex<(usize, Option<Pass>)>,
+}
+
+/// Lets one request use the nodes without a pass until it is dropped.
+pub(crate) struct Bypass<'a>(&'a AtomicU32);
 
 /// A place in the line. When it is dropped, the request leaves.
 pub(crate) struct InLine {
@@ -90,7 +100,7 @@ impl State {
 
     const fn give(&mut self) -> Stamp {
         self.passes[0] += 1;
-        Stamp { period: self.period, active: self.active() }
+        Stamp { period: self.period, active: self.active(), was_oldest: false }
     }
 
     const fn take_back(&mut self, stamp: Stamp) {
@@ -108,12 +118,15 @@ impl Gate {
             window: Window::new(environment.settings.node_timeout),
             period: 0,
             passes: [0; 2],
-            line: BTreeMap::new(),
-            joined: 0,
+            line: Line::new(),
             has_task: false,
             outage: None,
         };
-        Arc::new(Self { environment: Arc::clone(environment), state: Mutex::new(state) })
+        Arc::new(Self {
+            environment: Arc::clone(environment),
+            state: Mutex::new(state),
+            bypasses: 0.into(),
+        })
     }
 
     /// Sets the distance of the nodes before the first request.
@@ -139,15 +152,29 @@ impl Gate {
         self.state.lock().outage.clone().filter(|last| last.since + least <= last.at)
     }
 
-    /// A pass, or else a place in the line.
-    pub(crate) fn enter(self: &Arc<Self>, rank: Rank) -> Result<Pass, InLine> {
+    /// Saves a request the cost of a pass, unless many are under way.
+    pub(crate) fn bypass(&self) -> Option<Bypass<'_>> {
+        let bypass = Bypass(&self.bypasses);
+        (self.bypasses.fetch_add(1, Ordering::Relaxed) < BYPASSES).then_some(bypass)
+    }
+
+    /// Records that the caller has left during the turn of a request that [was the oldest](Pass::was_oldest).
+    pub(crate) fn record_waste(&self) {
+        self.state.lock().line.record_waste();
+    }
+
+    /// A pass, or else a place in the line. Requests that name the same `lock` keep their order.
+    pub(crate) fn enter(
+        self: &Arc<Self>,
+        rank: Rank,
+        lock: Option<&Resource>,
+    ) -> Result<Pass, InLine> {
         let mut state = self.state.lock();
         if state.has_room() && state.line.is_empty() {
             return Ok(self.pass(state.give()));
         }
-        state.joined += 1;
-        let (position, (sender, receiver)) = ((rank, state.joined), oneshot::channel());
-        state.line.insert(position, Waiter { since: self.environment.clock.now(), sender });
+        let (since, (sender, receiver)) = (self.environment.clock.now(), oneshot::channel());
+        let position = state.line.join(Waiter { since, sender }, rank, lock);
         let has_task = std::mem::replace(&mut state.has_task, true);
         drop(state);
         if !has_task {
@@ -164,7 +191,7 @@ impl Gate {
 
     /// The same in this part of the line.
     pub(crate) async fn turn_as(self: &Arc<Self>, rank: Rank) -> Option<Pass> {
-        match self.enter(rank) {
+        match self.enter(rank, None) {
             Ok(pass) => Some(pass),
             Err(place) => Box::pin(place.pass()).await,
         }
@@ -176,16 +203,23 @@ impl Gate {
     }
 
     fn pass(self: &Arc<Self>, stamp: Stamp) -> Pass {
-        Pass { gate: Arc::clone(self), stamp, took: None, has_found_outage: false }
+        Pass {
+            gate: Arc::clone(self),
+            stamp,
+            took: None,
+            is_cancelled: false,
+            has_found_outage: false,
+        }
     }
 }
 
-/// Gives passes to the first requests of the line while there is room.
+/// Gives passes to the next requests of the line while there is room.
 fn admit(mut state: MutexGuard<'_, State>) {
     while state.has_room()
-        && let Some((_, Waiter { sender, .. })) = state.line.pop_first()
+        && !state.line.is_empty()
+        && let Some((Waiter { sender, .. }, was_oldest)) = state.line.take_next()
     {
-        let stamp = state.give();
+        let stamp = Stamp { was_oldest, ..state.give() };
         if MutexGuard::unlocked(&mut state, || sender.send(stamp)).is_err() {
             state.take_back(stamp);
         }
@@ -198,6 +232,7 @@ async fn count_periods(gate: Weak<Gate>) {
         tokio::time::sleep(PERIOD).await;
         let Some(gate) = gate.upgrade() else { return };
         let mut state = gate.state.lock();
+        state.line.forget_waste();
         if state.line.is_empty() {
             state.has_task = false;
             return;
@@ -209,22 +244,41 @@ async fn count_periods(gate: Weak<Gate>) {
 }
 
 impl Pass {
+    /// Whether the request got it for being the oldest in the line.
+    pub(crate) const fn was_oldest(&self) -> bool {
+        self.stamp.was_oldest
+    }
+
+    /// Keeps the pass for a request that was sent `since` then, until this many nodes have replied without an error.
+    pub(crate) const fn detach(self, since: Moment, replies: usize) -> DetachedPass {
+        DetachedPass { since, open: Mutex::new((replies, Some(self))) }
+    }
+
+    /// Records that the caller has left, after it had `waited` for a quorum's replies.
+    pub(crate) fn cancel(&mut self, waited: Duration) {
+        (self.is_cancelled, self.took) = (true, None);
+        let mut state = self.gate.state.lock();
+        let active = state.active();
+        state.window.record_cancelled(active, waited);
+        if self.stamp.was_oldest {
+            state.line.record_waste();
+        }
+    }
+
     /// Ends a request that has taken this time.
     pub(crate) fn end_after(mut self, took: Duration) {
         self.took = Some(took);
     }
 
-    /// Ends an attempt that has found no quorum of nodes. Requests leave the line once their patience with that is over.
-    pub(crate) fn end_in_outage(mut self, failure: FailedAttempt) {
+    /// Ends a request that has found no quorum of nodes. Others leave the line once their `patience` with that is over.
+    pub(crate) fn end_in_outage(mut self, failure: FailedAttempt, patience: Duration) {
         self.has_found_outage = true;
-        let (now, patience) = (failure.at, self.gate.environment.settings.patience);
+        let now = failure.at;
         let mut state = self.gate.state.lock();
         let since = state.outage.as_ref().map_or(now, |earlier| earlier.since);
         state.outage = Some(FailedAttempt { since, ..failure });
-        while let Some(first) = state.line.first_entry()
-            && now.saturating_since(first.get().since.max(since)) >= patience
-        {
-            let waiter = first.remove();
+        let is_over = |first: &Waiter| now.saturating_since(first.since.max(since)) >= patience;
+        while let Some(waiter) = state.line.remove_first_if(is_over) {
             MutexGuard::unlocked(&mut state, || drop(waiter));
         }
     }
@@ -235,13 +289,40 @@ impl Drop for Pass {
         let mut state = self.gate.state.lock();
         let at_end = state.active();
         state.take_back(self.stamp);
-        if let Some(took) = self.took {
+        if let Some(took) = self.took.filter(|_| self.is_cancelled) {
+            // Nodes that don't vote reply to undos, too. So this ends no outage.
+            state.window.record_undone(self.stamp.active.max(at_end), took);
+        } else if let Some(took) = self.took {
             state.window.record(self.stamp.active, at_end, took);
             if !self.has_found_outage {
                 state.outage = None;
             }
         }
         admit(state);
+    }
+}
+
+impl DetachedPass {
+    /// Counts the reply of a node.
+    pub(crate) fn count(&self, vote: &Vote) {
+        if matches!(vote, Vote::Failed(_)) {
+            return;
+        }
+        let ended = {
+            let (missing, pass) = &mut *self.open.lock();
+            *missing = missing.saturating_sub(1);
+            pass.take_if(|_| *missing == 0)
+        };
+        if let Some(pass) = ended {
+            let took = pass.gate.environment.clock.now().saturating_since(self.since);
+            pass.end_after(took);
+        }
+    }
+}
+
+impl Drop for Bypass<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -254,7 +335,7 @@ impl InLine {
                 return Some(self.gate.pass(stamp));
             }
             // The future was not polled in time, and neither may thousands of others have been.
-            match self.gate.enter(Rank::Urgent) {
+            match self.gate.enter(Rank::Urgent, None) {
                 Ok(pass) => return Some(pass),
                 Err(again) => self = again,
             }
@@ -268,7 +349,7 @@ impl Drop for InLine {
             return;
         }
         self.receiver.close();
-        let waiter = self.gate.state.lock().line.remove(&self.position);
+        let waiter = self.gate.state.lock().line.remove(self.position);
         if let (None, Ok(stamp)) = (waiter, self.receiver.try_recv()) {
             drop(self.gate.pass(stamp));
         }

@@ -39,6 +39,18 @@ impl FailedAttempt {
         Self { reason, votes: None, at: now, since: now, proposed: 0, roll: 0.0 }
     }
 
+    /// No quorum has answered a request that counts no votes.
+    pub(crate) const fn unanswered(now: Moment) -> Self {
+        Self {
+            reason: Failure::Unavailable,
+            votes: None,
+            at: now,
+            since: now,
+            proposed: 0,
+            roll: 0.0,
+        }
+    }
+
     /// Whether it says nothing about other requests: the lease was too short, or a conversion has found no lock of its
     /// owner.
     fn is_individual(&self) -> bool {

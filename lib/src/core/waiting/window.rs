@@ -8,6 +8,10 @@ use std::time::Duration;
 
 /// So few requests cause no long queue, and are enough to fill the writes to nodes that are near.
 const SMALLEST: u32 = 64;
+/// A cancelled request costs the nodes several commands. So these can shrink the window further.
+const SMALLEST_IF_CANCELLED: u32 = 16;
+/// A busy window below [`SMALLEST`] grows by one after this many requests, since callers may cancel again.
+const REQUESTS_TO_GROW: u32 = 8;
 /// A node's queue has room for this many.
 const LARGEST: u32 = 4_000;
 /// Without load, the window has this size, and [`PER_MILLISECOND`] more for each millisecond of distance.
@@ -22,11 +26,13 @@ pub(crate) struct Window {
     /// The time for a quorum's replies without queues.
     distance: Duration,
     node_timeout: Duration,
+    /// Counts up to [`REQUESTS_TO_GROW`].
+    served: u32,
 }
 
 impl Window {
     pub(crate) const fn new(node_timeout: Duration) -> Self {
-        Self { size: AT_REST, distance: Duration::ZERO, node_timeout }
+        Self { size: AT_REST, distance: Duration::ZERO, node_timeout, served: 0 }
     }
 
     pub(crate) const fn size(&self) -> u32 {
@@ -53,17 +59,41 @@ impl Window {
             self.distance = self.distance.max(self.node_timeout / 2);
         }
         self.distance = self.distance.min(took);
-        let spare = self.node_timeout.saturating_sub(self.distance);
-        let target = self.distance + QUEUE_TIME.max(self.distance / 2).min(spare / 3);
+        let target = self.target();
         // By Little's law, `active * target / took` requests would take the target time.
         let has_room = || target.saturating_mul(active) > took.saturating_mul(self.size);
-        if took > target {
+        if self.size < SMALLEST {
+            self.served = (self.served + 1) % REQUESTS_TO_GROW;
+            self.size += u32::from(self.served == 0 || most <= self.size / 2 || took < QUEUE_TIME);
+        } else if took > target {
             self.size -= u32::from(may_shrink && !has_room());
         } else if most > self.size / 2 {
             self.size += u32::from(self.size < LARGEST && has_room());
         } else {
             self.size += u32::from(self.size < self.size_at_rest());
         }
+    }
+
+    /// Records that the caller of one of `active` requests has left, after it had `waited` for the nodes. If a queue was
+    /// the reason, that must not grow until replies show it.
+    pub(crate) fn record_cancelled(&mut self, active: u32, waited: Duration) {
+        let used = active.min(self.size);
+        if used > SMALLEST && waited > self.distance + QUEUE_TIME.max(self.distance / 4) {
+            self.size = used - 1;
+        }
+    }
+
+    /// Records how long such a request `took` together with its undo.
+    pub(crate) fn record_undone(&mut self, active: u32, took: Duration) {
+        let may_shrink = active.min(self.size) > SMALLEST_IF_CANCELLED;
+        self.size -= u32::from(may_shrink && took > self.target());
+    }
+
+    /// The longest time that a request should take.
+    #[inline]
+    fn target(&self) -> Duration {
+        let spare = self.node_timeout.saturating_sub(self.distance);
+        self.distance + QUEUE_TIME.max(self.distance / 2).min(spare / 3)
     }
 
     fn size_at_rest(&self) -> u32 {
@@ -104,6 +134,19 @@ mod tests {
             let longest = distance * 3 / 2 + 3 * QUEUE_TIME;
             assert!(used > 0.99 && took < longest, "{millis} ms, {micros} µs: {used}, {took:?}");
         }
+    }
+
+    #[test]
+    fn the_window_recovers_from_cancellations() {
+        let (mut windows, distance) = ([Window::new(TIMEOUT)], Duration::from_millis(80));
+        windows[0].start_at(distance);
+        windows[0].record_cancelled(100, distance);
+        assert!(windows[0].size() > AT_REST, "no queue has caused that");
+        windows[0].record_cancelled(100, 2 * distance);
+        (0..100).for_each(|_| windows[0].record_undone(100, TIMEOUT));
+        assert_eq!(windows[0].size(), SMALLEST_IF_CANCELLED);
+        saturate(&mut windows, distance, Duration::from_micros(25));
+        assert!(windows[0].size() > AT_REST, "{}", windows[0].size());
     }
 
     #[test]

@@ -25,6 +25,7 @@ use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
 use crate::node::{LONGEST_DELAY, Purpose};
 use crate::observer::{AttemptOutcome, Event};
+use crate::redlock::gate::{DetachedPass, Pass};
 use crate::redlock::quorum::Driver;
 use crate::redlock::quorum::first_quorum::NodeSet;
 use crate::redlock::request::Request;
@@ -84,6 +85,8 @@ pub(crate) struct Round {
     pub(crate) started: Moment,
     /// The time until a quorum had replied, or the node timeout was over. `None` if it was decided sooner.
     pub(crate) took: Option<Duration>,
+    /// The attempt's pass, while that waits for the votes. If it is cancelled then, the pass goes with the undo.
+    pub(super) pass: Option<Pass>,
     token: FencingToken,
     /// Undoes the round if the caller does not take the lock.
     pub(crate) undo: Arc<Undo>,
@@ -181,6 +184,7 @@ impl Round {
             proposed,
             ticket: ticket.cloned(),
             took: None,
+            pass: None,
             started,
             token,
             undo,
@@ -202,24 +206,26 @@ impl Round {
 
     /// Counts replies until they decide the result, or `stops` is true for them.
     async fn count(&mut self, stops: fn(&VoteCount) -> bool) -> Option<Result<Won, Failure>> {
-        let (clock, has_deferred) = (&*self.undo.request.inner.clock, self.first.is_some());
+        let (clock, first) = (&*self.undo.request.inner.clock, self.first.as_deref());
         let may_show_holder = self.undo.share.is_none() && self.undo.request.tries_once();
         // The first nodes may also agree that another owner has the lock.
-        let agrees = |replies: &Replies, is_granted| {
+        let agrees = |replies: &Replies, is_as_planned| {
             let mut held = replies.votes().flatten().map(|vote| matches!(vote, Vote::Held { .. }));
             if may_show_holder && held.clone().any(identity) {
                 held.all(identity)
             } else {
-                is_granted
+                is_as_planned
             }
         };
-        let verdict = |votes: &mut VoteCount, node, now| {
-            let is_granted = match votes.replies().of(node).map(|it| &it.vote) {
+        let verdict = |votes: &mut VoteCount, node: usize, now| {
+            let is_as_planned = match votes.replies().of(node).map(|it| &it.vote) {
                 Some(Vote::Unfenced { .. }) => votes.replies().agreed_slots().is_some(),
+                // The first nodes need no help from one that is down.
+                Some(Vote::Failed(_)) => first.is_some_and(|first| !first[node]),
                 vote => vote == Some(&Vote::Granted),
             };
             // A round that asks all nodes at once is faster than the deferred requests of this one.
-            let again = (has_deferred && !agrees(votes.replies(), is_granted))
+            let again = (first.is_some() && !agrees(votes.replies(), is_as_planned))
                 .then_some(Failure::AskAgain { floor: None });
             let too_low =
                 votes.floor_of_takers().map(|floor| Failure::AskAgain { floor: Some(floor) });
@@ -245,7 +251,7 @@ impl Round {
         {
             return decided;
         }
-        self.send_undo(false);
+        self.send_undo(false, None);
         self.is_undone = true;
         let again = Failure::AskAgain { floor: Some(self.token) };
         self.count(|_| false).await.map(|result| result.and(Err(again)))
@@ -350,8 +356,18 @@ impl Round {
         drop(self);
     }
 
+    /// Keeps the pass of a cancelled attempt until a quorum of nodes has nothing left to do for this round.
+    fn detach(&self, mut pass: Pass, age: Duration) -> Arc<DetachedPass> {
+        pass.cancel(self.took.unwrap_or(age));
+        let pass = pass.detach(self.started, self.undo.request.inner.quorum());
+        for vote in self.votes.replies().votes().flatten().filter(|vote| !vote.may_be_taken()) {
+            pass.count(vote);
+        }
+        Arc::new(pass)
+    }
+
     /// Undoes the round on all nodes that have taken the lock, or may still take it.
-    fn send_undo(&self, is_cancelled: bool) {
+    fn send_undo(&self, is_cancelled: bool, pass: Option<&Arc<DetachedPass>>) {
         // Other clients may have seen the lock held, and must be woken. But if the request tries again, this
         // would wake itself. With a ticket, the nodes wake the next waiter when the request leaves the queue.
         let ends = is_cancelled || self.undo.request.options.most_retries() == 0;
@@ -365,7 +381,7 @@ impl Round {
                 Some(Vote::Granted) if request.options.owner.is_some() && !self.is_replaced => true,
                 _ => request.is_downgrade(),
             };
-            self.undo.give_up(node, is_expected, publish);
+            self.undo.give_up(node, is_expected, publish, pass.cloned());
         }
     }
 }
@@ -377,7 +393,8 @@ impl Drop for Round {
         inner.event(&Event::Attempted { outcome, took });
         // An earlier undo is not enough: a node that lacked the script may have got the request again since.
         if outcome != AttemptOutcome::Won {
-            self.send_undo(outcome == AttemptOutcome::Cancelled);
+            let pass = self.pass.take().map(|pass| self.detach(pass, took));
+            self.send_undo(outcome == AttemptOutcome::Cancelled, pass.as_ref());
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::core::vote::Vote;
 use crate::redlock::Grant;
 use crate::redlock::background::cleanup::RETRY_FOR;
 use crate::redlock::background::copies::{Gap, HeldLock, Lacking};
+use crate::redlock::gate::DetachedPass;
 use crate::redlock::request::Request;
 
 /// Undoes one round, or has its lock copied. It exists longer than the round, to handle late replies.
@@ -53,7 +54,7 @@ impl Undo {
         }
         if vote.may_be_taken() {
             let is_expected = !matches!(vote, Vote::Failed(_));
-            self.send(node, Undone { is_expected, given_up: None }, false);
+            self.send(node, Undone { is_expected, given_up: None }, false, None);
         }
         let gap = Gap::after(node, vote);
         if let Some(lock) = self.lacking.add(gap) {
@@ -87,13 +88,19 @@ impl Undo {
         let inner = &self.request.inner;
         let is_late = may_be_copied(self.started, inner.clock.now());
         for node in 0..inner.nodes.len() {
-            self.give_up(node, is_late, publish);
+            self.give_up(node, is_late, publish, None);
         }
     }
 
     /// Undoes a round on which nothing relies. The call `is_expected` there, unless a rebuild has replaced it.
-    pub(super) fn give_up(&self, node: usize, is_expected: bool, publish: bool) {
-        self.send(node, Undone { is_expected, given_up: Some(self.started) }, publish);
+    pub(super) fn give_up(
+        &self,
+        node: usize,
+        is_expected: bool,
+        publish: bool,
+        pass: Option<Arc<DetachedPass>>,
+    ) {
+        self.send(node, Undone { is_expected, given_up: Some(self.started) }, publish, pass);
     }
 
     pub(super) fn hold(&self) -> Hold<'_> {
@@ -101,9 +108,9 @@ impl Undo {
         Hold { lock, owner, share: self.share.as_ref(), min_hold: Duration::ZERO }
     }
 
-    fn send(&self, node: usize, undone: Undone, publish: bool) {
+    fn send(&self, node: usize, undone: Undone, publish: bool, pass: Option<Arc<DetachedPass>>) {
         let (request, op) = (&self.request, self.hold().undo(self.call, publish));
         let retry_for = RETRY_FOR + request.options.lease_time().max(request.min_hold());
-        request.inner.cleanup.undo((node, undone), op, retry_for, request.trace.as_ref());
+        request.inner.cleanup.undo((node, undone), op, retry_for, request.trace.as_ref(), pass);
     }
 }

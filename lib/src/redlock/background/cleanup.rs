@@ -24,6 +24,7 @@ use crate::environment::Environment;
 use crate::node::{Node, serves};
 use crate::observer::{Event, Trace};
 use crate::redlock::Inner;
+use crate::redlock::gate::DetachedPass;
 use crate::redlock::quorum::Driver;
 
 /// How long a command is repeated at least. A server process that was stopped may execute the commands that it has
@@ -153,25 +154,26 @@ impl Cleanup {
         retry_for: Duration,
         trace: Option<&Arc<dyn Trace>>,
     ) {
-        self.queues[node].send(op, retry_for, trace, Undone::default());
+        self.queues[node].send(op, retry_for, trace, Undone::default(), None);
     }
 
-    /// The same for the undo of a call.
+    /// The same for the undo of a call. The `pass` counts the node's first reply.
     pub(crate) fn undo(
         &self,
         (node, undone): (usize, Undone),
         op: Op,
         retry_for: Duration,
         trace: Option<&Arc<dyn Trace>>,
+        pass: Option<Arc<DetachedPass>>,
     ) {
-        self.queues[node].send(op, retry_for, trace, undone);
+        self.queues[node].send(op, retry_for, trace, undone, pass);
     }
 
     /// Sends a release, or the undo of a call's copies, to all nodes.
     pub(crate) fn send_to_all(&self, end: &Op) {
         let undone = Undone { is_expected: false, given_up: Some(self.environment.clock.now()) };
         for queue in &self.queues {
-            queue.send(end.clone(), RETRY_FOR, None, undone);
+            queue.send(end.clone(), RETRY_FOR, None, undone, None);
         }
     }
 
@@ -179,7 +181,7 @@ impl Cleanup {
     pub(crate) fn bury(&self, release: &Op) {
         let Some(burial) = burial(release) else { return };
         for queue in self.queues.iter().filter(|queue| serves(&*queue.node)) {
-            queue.send(burial.clone(), REPLY_TIMEOUT, None, Undone::default());
+            queue.send(burial.clone(), REPLY_TIMEOUT, None, Undone::default(), None);
         }
     }
 
@@ -224,6 +226,7 @@ impl Queue {
         retry_for: Duration,
         trace: Option<&Arc<dyn Trace>>,
         undone: Undone,
+        pass: Option<Arc<DetachedPass>>,
     ) {
         let now = self.environment.clock.now();
         let pending = Pending {
@@ -236,7 +239,12 @@ impl Queue {
         let (number, given_up) = self.state.lock().add(pending);
         self.give_up(given_up);
         let replied = Arc::clone(self);
-        let on_reply = move |_, reply| replied.replied(number, &reply);
+        let on_reply = move |_, reply| {
+            replied.replied(number, &reply);
+            if let Some(pass) = &pass {
+                pass.count(&reply.vote);
+            }
+        };
         // The driver is dropped here, so the reply goes to the closure.
         let driver = Driver::with_late(now + REPLY_TIMEOUT, on_reply).traced(trace);
         driver.send_to(&*self.node, 0, op);
@@ -248,7 +256,7 @@ impl Queue {
     fn bury(&self, burial: &Op) {
         let others = self.others.get().into_iter().flatten().filter_map(Weak::upgrade);
         for other in others.filter(|other| serves(&*other.node)) {
-            other.send(burial.clone(), REPLY_TIMEOUT, None, Undone::default());
+            other.send(burial.clone(), REPLY_TIMEOUT, None, Undone::default(), None);
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use super::cleanup::RETRY_FOR;
 use crate::core::holding::leftover::Leftover;
@@ -16,17 +17,28 @@ use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
 use crate::core::quorum::replies::Replies;
 use crate::core::stored::stale::{MOST_AHEAD, cutoff_at};
 use crate::core::vote::Vote;
+use crate::node::serves;
 use crate::redlock::Inner;
 
 /// The most leftovers that a client looks for at once. Further ones stay until the next holder deletes them.
 const MAX_LEFTOVERS: usize = 1_024;
+/// The most tries that are under way at once, apart from urgent ones. More would delay renewals on busy nodes.
+const TRIES_AT_ONCE: usize = 16;
 /// The pauses between the tries double. A node may be rebuilt meanwhile, or the owner may end another hold.
 const TRIES: u32 = 7;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 /// The leftovers that one client looks for. Each has a task.
-#[derive(Default)]
-pub(crate) struct Leftovers(Mutex<BTreeMap<Leftover, Search>>);
+pub(crate) struct Leftovers {
+    searches: Mutex<BTreeMap<Leftover, Search>>,
+    turns: Arc<Semaphore>,
+}
+
+impl Default for Leftovers {
+    fn default() -> Self {
+        Self { searches: Mutex::default(), turns: Arc::new(Semaphore::new(TRIES_AT_ONCE)) }
+    }
+}
 
 #[derive(Clone, Copy, Default)]
 struct Search {
@@ -39,9 +51,15 @@ struct Search {
 }
 
 impl Leftovers {
+    /// Where the search must wait for its turn. `None` if it is urgent.
+    fn turns_for(&self, leftover: &Leftover) -> Option<Arc<Semaphore>> {
+        let is_urgent = self.searches.lock().get(leftover)?.is_urgent;
+        (!is_urgent).then(|| Arc::clone(&self.turns))
+    }
+
     /// Whether an urgent search has not made its first try.
     pub(crate) fn is_busy(&self) -> bool {
-        self.0.lock().values().any(|search| search.is_urgent)
+        self.searches.lock().values().any(|search| search.is_urgent)
     }
 }
 
@@ -73,7 +91,7 @@ impl Inner {
         if self.nodes.len() < 3 || self.has_format_2() || newer > now.plus(MOST_AHEAD).as_micros() {
             return;
         }
-        let mut all = self.leftovers.0.lock();
+        let mut all = self.leftovers.searches.lock();
         if let Some(search) = all.get_mut(&leftover) {
             let is_urgent = search.is_urgent || new.is_urgent;
             *search = Search { tries: 0, newer: search.newer.max(newer), is_urgent };
@@ -86,9 +104,25 @@ impl Inner {
     }
 
     /// One try, for values up to the number `newer` at least. Returns whether no further one is needed.
-    async fn try_to_delete(&self, leftover: &Leftover, newer: u64) -> bool {
+    ///
+    /// `awaited` has the nodes that failed in the last try, if the others had no value. While these are down, nothing is
+    /// sent: an overload makes many undos late, and their searches would prolong it.
+    async fn try_to_delete(
+        &self,
+        leftover: &Leftover,
+        newer: u64,
+        awaited: &mut Vec<usize>,
+    ) -> bool {
+        if !awaited.is_empty() && !awaited.iter().any(|node| serves(&*self.nodes[*node])) {
+            return false;
+        }
         // Most doubts are unfounded, and a cutoff also stops slow requests of other owners.
-        let exists = leftover.exists(&self.ask(&leftover.inspect()).await);
+        let found = self.ask(&leftover.inspect()).await;
+        *awaited = (0..found.len()).filter(|node| found[*node].vote != Vote::Absent).collect();
+        if !awaited.iter().all(|node| matches!(found[*node].vote, Vote::Failed(_))) {
+            awaited.clear();
+        }
+        let exists = leftover.exists(&found);
         if exists != Some(true) {
             return exists.is_some();
         }
@@ -113,16 +147,24 @@ impl Inner {
 
 /// While this waits, it does not keep the client alive.
 async fn run(client: Weak<Inner>, leftover: Leftover, mut pause: Duration) {
+    let mut awaited = Vec::new();
     loop {
         tokio::time::sleep(pause).await;
+        let turns = client.upgrade().and_then(|inner| inner.leftovers.turns_for(&leftover));
+        let _turn = if let Some(turns) = &turns { turns.acquire().await.ok() } else { None };
         let Some(inner) = client.upgrade() else { return };
         let begin = |search: &mut Search| {
+            if search.tries == 0 {
+                awaited.clear();
+            }
             search.tries += 1;
             search.newer
         };
-        let Some(newer) = inner.leftovers.0.lock().get_mut(&leftover).map(begin) else { return };
-        let is_done = inner.try_to_delete(&leftover, newer).await;
-        let mut all = inner.leftovers.0.lock();
+        let Some(newer) = inner.leftovers.searches.lock().get_mut(&leftover).map(begin) else {
+            return;
+        };
+        let is_done = inner.try_to_delete(&leftover, newer, &mut awaited).await;
+        let mut all = inner.leftovers.searches.lock();
         let Some(search) = all.get_mut(&leftover) else { return };
         // After another doubt meanwhile, this is zero.
         let tries = search.tries;

@@ -135,6 +135,7 @@ impl RedlockBuilder {
             reminders: Gate::new(&environment),
             extensions: Gate::new(&environment),
             releases: Gate::new(&environment),
+            grant_releases: Gate::new(&environment),
             environment,
             nodes,
             namespace: Arc::clone(namespace),

@@ -62,7 +62,13 @@ impl Inner {
 
     fn learn(&self, started: Moment, distance: Option<Duration>, times: Vec<WallTime>) {
         if let Some(distance) = distance {
-            for gate in [&self.attempts, &self.reminders, &self.extensions, &self.releases] {
+            for gate in [
+                &self.attempts,
+                &self.reminders,
+                &self.extensions,
+                &self.releases,
+                &self.grant_releases,
+            ] {
                 gate.start_at(distance);
             }
         }

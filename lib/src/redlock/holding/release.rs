@@ -13,11 +13,16 @@ use crate::core::quorum::replies::Replies;
 use crate::core::shared::Access;
 use crate::core::stored::revocation::is_holder_refused;
 use crate::core::vote::{Report, Vote};
+use crate::core::waiting::progress::FailedAttempt;
 use crate::error::Error;
 use crate::observer::Event;
 use crate::redlock::background::cleanup::RETRY_FOR;
 use crate::redlock::waiting::AfterRelease;
 use crate::redlock::{Grant, Inner, LockRef, Redlock, quorum};
+
+/// If no quorum has answered the releases of grants for this long, those that wait for their turn are sent at once. So
+/// an outage does not hold up the end of a program with many locks.
+const PATIENCE_IN_LINE: Duration = Duration::from_secs(1);
 
 impl Redlock {
     /// Releases the lock of a grant, or the lock with this name and owner id.
@@ -139,6 +144,13 @@ impl Redlock {
     }
 }
 
+const fn is_unanswered(outcome: &Outcome) -> bool {
+    matches!(
+        outcome,
+        Outcome::Failed { why: HoldOutcome::Unavailable, .. } | Outcome::Unanswered(_)
+    )
+}
+
 const fn is_outdated(result: &Result<Ended, Error>) -> bool {
     matches!(result, Err(Error::StepOutdated { .. }))
 }
@@ -228,9 +240,12 @@ impl Inner {
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
         let (min_hold, mut pass) = (held.min_hold, None);
-        if held.validity.is_none() {
+        let has_grant = held.validity.is_some();
+        let gate = if has_grant { &self.grant_releases } else { &self.releases };
+        let bypass = if has_grant { gate.bypass() } else { None };
+        if bypass.is_none() {
             let mut unsent = Unsent(self, Some(&held));
-            pass = self.releases.turn().await;
+            pass = gate.turn().await;
             unsent.1.take();
         }
         let started = self.clock.now();
@@ -245,8 +260,12 @@ impl Inner {
         };
         let sent = move || after_release.take().map_or((), |then| then());
         let (outcome, now) = operation.run(started, present, sent).await;
-        if let Some(pass) = pass {
-            pass.end_after(now.saturating_since(started));
+        drop(bypass);
+        if let Some(mut pass) = pass {
+            pass.took = Some(now.saturating_since(started));
+            if has_grant && is_unanswered(&outcome) {
+                pass.end_in_outage(FailedAttempt::unanswered(now), PATIENCE_IN_LINE);
+            }
         }
         let report = |outcome, since: Option<u64>| {
             let held = since.map(|since| age.unwrap_or_else(|| self.age(since)));

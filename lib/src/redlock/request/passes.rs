@@ -3,12 +3,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::{MAX_ROUNDS, Request};
 use crate::core::op::Op;
-use crate::core::vote::Vote;
 use crate::redlock::gate::{InLine, Pass, Rank};
 use crate::redlock::quorum::Driver;
 
@@ -31,7 +29,8 @@ impl Request {
                     .place
                     .as_ref()
                     .is_some_and(|it| it.turn().is_some() && self.attempts() == 0);
-        gate.enter(if is_urgent { Rank::Urgent } else { Rank::Ordinary })
+        let rank = if is_urgent { Rank::Urgent } else { Rank::Ordinary };
+        gate.enter(rank, options.fifo.then_some(&self.key))
     }
 
     /// Waits for the pass of an attempt. `None` if the request must [give up](Self::give_up).
@@ -46,7 +45,7 @@ impl Request {
 
     /// Waits until the waiter may renew its ticket or its mark. `None` if it has something else to do first.
     pub(in crate::redlock) async fn pass_to_remind(&self) -> Option<Pass> {
-        let place = match self.inner.reminders.enter(Rank::Ordinary) {
+        let place = match self.inner.reminders.enter(Rank::Ordinary, None) {
             Ok(pass) => return Some(pass),
             Err(place) => place,
         };
@@ -67,14 +66,10 @@ impl Request {
     /// Sends the renewal of a ticket or a mark to all nodes. Its pass ends with the replies of a quorum.
     pub(in crate::redlock) fn remind(&self, op: &Op, pass: Pass) {
         let inner = &self.inner;
-        let (clock, sent) = (inner.clock.clone(), inner.clock.now());
-        let open = Mutex::new((inner.quorum(), Some(pass)));
+        let sent = inner.clock.now();
+        let pass = pass.detach(sent, inner.quorum());
         let driver = Driver::with_late(sent + inner.settings.node_timeout, move |_, reply| {
-            let (missing, pass) = &mut *open.lock();
-            *missing = missing.saturating_sub(usize::from(!matches!(reply.vote, Vote::Failed(_))));
-            if let Some(mut pass) = pass.take_if(|_| *missing == 0) {
-                pass.took = Some(clock.now().saturating_since(sent));
-            }
+            pass.count(&reply.vote);
         });
         driver.traced(self.trace.as_ref()).send(&inner.nodes, op);
     }

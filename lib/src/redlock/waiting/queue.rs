@@ -275,12 +275,15 @@ impl Attempt {
                 None => return,
             },
         };
-        let mut is_abandoned = false;
+        let (was_oldest, mut is_abandoned) = (pass.was_oldest(), false);
         let has_left = || {
             is_abandoned = !report.is_wanted();
             is_abandoned
         };
         let acquired = report.waiter.request.attempt(First::Sent(round), pass, has_left).await;
+        if was_oldest && !report.is_wanted() {
+            report.waiter.request.inner.attempts.record_waste();
+        }
         if is_abandoned {
             return;
         }

@@ -8,7 +8,7 @@ use crate::support::prelude::*;
 const CROWD: usize = 1_000;
 
 /// Lets each node need this long for a command, one after the other. The result has the longest time of any.
-fn slow_down(world: &World, cost: Duration) -> Arc<Mutex<Duration>> {
+pub(super) fn slow_down(world: &World, cost: Duration) -> Arc<Mutex<Duration>> {
     let longest = Arc::new(Mutex::new(Duration::ZERO));
     for node in &world.faulty {
         let (mut free_at, longest) = (Instant::now(), Arc::clone(&longest));
@@ -23,7 +23,11 @@ fn slow_down(world: &World, cost: Duration) -> Arc<Mutex<Duration>> {
 }
 
 /// Acquires with a name each.
-fn crowd(client: &Redlock, size: usize, options: &AcquireOptions) -> JoinSet<Result<Grant, Error>> {
+pub(super) fn crowd(
+    client: &Redlock,
+    size: usize,
+    options: &AcquireOptions,
+) -> JoinSet<Result<Grant, Error>> {
     let acquire = |number| {
         let (client, options) = (client.clone(), options.clone());
         async move { client.acquire(format!("r{number}"), options).await }
@@ -31,7 +35,7 @@ fn crowd(client: &Redlock, size: usize, options: &AcquireOptions) -> JoinSet<Res
     (0..size).map(acquire).collect()
 }
 
-fn waiting() -> AcquireOptions {
+pub(super) fn waiting() -> AcquireOptions {
     AcquireOptions::new().lease(MINUTE).wait(MINUTE)
 }
 
@@ -147,4 +151,48 @@ async fn futures_that_are_dropped_or_not_polled_do_not_block_the_line() {
         idle.retain(|_| !is_dropped);
         drop(timeout(within, client.acquire("other", once())).await.unwrap().unwrap());
     }
+}
+
+/// Takes this many locks, and returns their releases.
+async fn releases(
+    client: &Redlock,
+    count: usize,
+) -> Vec<impl Future<Output = Result<(), Error>> + use<>> {
+    let guards = join_all((0..count).map(|number| client.lock(format!("r{number}"), waiting())));
+    guards.await.into_iter().map(|guard| guard.unwrap().release()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crowd_of_guards_is_released_beside_a_dead_node() {
+    let (world, client, _) = pair_of_format(3, 3).await;
+    let releases = releases(&client, CROWD).await;
+    sleep(SECOND).await;
+    slow_down(&world, Duration::from_micros(400));
+    world.faulty[0].always(Mishap::Refused(FaultKind::Refused));
+    assert_eq!(join_all(releases).await.iter().flatten().count(), CROWD);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crowd_of_releases_ends_soon_in_an_outage_and_is_sent_if_it_is_dropped() {
+    for (within, ends) in [(ms(1), false), (3 * SECOND, true)] {
+        let (world, client) = simulated(1).await;
+        let releases = releases(&client, 2 * CROWD).await;
+        world.always(Mishap::RequestLost);
+        assert_eq!(timeout(within, join_all(releases)).await.is_ok(), ends);
+        world.heal();
+        sleep(SECOND).await;
+        world.is_clean(&client).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_node_causes_no_second_round_on_slow_ones() {
+    let (world, client) = simulated(3).await;
+    world.always(Mishap::ReplyDelayed(ms(30)));
+    world.faulty[0].always(Mishap::Refused(FaultKind::Refused));
+    let before = world.faulty[1].commands();
+    for number in 0..4 {
+        drop(client.acquire(format!("r{number}"), once()).await.unwrap());
+    }
+    assert_eq!(world.faulty[1].commands() - before, 4);
 }
