@@ -58,6 +58,8 @@ type Client struct {
 	leftAt    atomic.Int64
 	backlog   backlog
 	logger    *slog.Logger
+	// fake replaces the proxies, if it is set.
+	fake *Fake
 }
 
 // New checks the settings. It sends no request.
@@ -102,9 +104,12 @@ func (c *Client) warn(name, message string, more ...any) {
 
 // Lock waits for a lock, which is then renewed until [Lock.Unlock]. The context limits only the wait.
 func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Lock, error) {
-	wish, err := newWish(name, options)
+	wish, err := c.newWish(name, options)
 	if err != nil {
 		return nil, err
+	}
+	if c.fake != nil {
+		return c.fake.lock(ctx, c, wish)
 	}
 	grant, err := c.acquire(ctx, wish)
 	if err != nil {
@@ -138,7 +143,7 @@ func (c *Client) Do(
 	}()
 	both, cancel := context.WithCancelCause(context.WithValue(ctx, enclosing{}, lock))
 	defer cancel(nil)
-	defer context.AfterFunc(lock.ctx, func() { cancel(context.Cause(lock.ctx)) })()
+	lock.onLoss(cancel)
 	return work(both, lock.Token())
 }
 

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -248,22 +249,36 @@ func TestTheReadmeWorksInAnotherModule(t *testing.T) {
 	t.Parallel()
 	readme, err := os.ReadFile("README.md")
 	is(t, err, nil)
-	block := func(language string) string {
-		return strings.Split(strings.Split(string(readme), "```"+language+"\n")[1], "```")[0]
+	block := func(language, word string) string {
+		for _, rest := range strings.Split(string(readme), "```"+language+"\n")[1:] {
+			if code, _, _ := strings.Cut(rest, "```"); strings.Contains(code, word) {
+				return code
+			}
+		}
+		t.Fatal("no example has", word)
+		return ""
 	}
+	schedule, err := os.ReadFile("testdata/schedule_test.go")
+	is(t, err, nil)
 	folder, url := t.TempDir(), startCluster(t, 1).startProxy(t).url()
-	example := strings.ReplaceAll(block("go"), "http://127.0.0.1:8080", url)
-	is(t, os.WriteFile(filepath.Join(folder, "main.go"), []byte(example), 0o600), nil)
-	test := strings.Split(strings.Split(string(readme), "```go\n")[3], "```")[0]
-	is(t, os.WriteFile(filepath.Join(folder, "main_test.go"), []byte(test), 0o600), nil)
-	leader := strings.Split(strings.Split(string(readme), "```go\n")[2], "```")[0]
-	leader = `package main; import ("context"; "errors"; "log"; "time"; "everlock");` + leader
-	is(t, os.WriteFile(filepath.Join(folder, "leader.go"), []byte(leader), 0o600), nil)
+	for name, code := range map[string]string{
+		"main.go":          strings.ReplaceAll(block("go", "func main"), "http://127.0.0.1:8080", url),
+		"unit_test.go":     block("go", "everlock.Fake"),
+		"proxy_test.go":    block("go", "func start"),
+		"schedule_test.go": fmt.Sprintf("%sconst proxyURL = %q", schedule, url),
+		"recipes_test.go": `package main; import ("context"; "errors"; "log"; "time"; "everlock");` + block("go", "func lead") +
+			strings.ReplaceAll(block("go", "func runNightly"), "time.Hour", "hour"),
+	} {
+		is(t, os.WriteFile(filepath.Join(folder, name), []byte(code), 0o600), nil)
+	}
 	programs, err := filepath.Abs(filepath.Dir(program))
 	is(t, err, nil)
-	install := strings.ReplaceAll(block("console"), "../everlock/sdk/go", `"$OLDPWD"`)
-	script := `cd "$0"; go mod init app;` + install + `go run .; PATH=$1:$PATH go test -vet off`
-	if output := run(t, "sh", "-ec", script, folder, programs); !strings.HasPrefix(output, "token ") {
-		t.Fatal(output)
+	install := strings.ReplaceAll(block("console", "go mod"), "../everlock/sdk/go", `"$OLDPWD"`)
+	// The unit test must pass without the program.
+	script := `cd "$0"; go mod init app;` + install + `go run .; go test -c;
+		PATH= ./app.test -test.v -test.run Report; PATH=$1 ./app.test -test.parallel 8`
+	output, err := exec.Command("sh", "-ec", script, folder, programs).CombinedOutput()
+	if text := string(output); err != nil || !strings.Contains(text, "\ntoken ") || !strings.Contains(text, "PASS: TestReport") {
+		t.Fatal(err, text)
 	}
 }

@@ -19,6 +19,8 @@ const (
 )
 
 // A Lock is one acquisition. Between its renewals it has a timer, and no goroutine.
+//
+// The zero Lock is like a released one, with the token 0. A test gets a held one from a [Fake].
 type Lock struct {
 	client *Client
 	wish   *wish
@@ -39,6 +41,7 @@ type Lock struct {
 	validUntil, renewAt time.Time
 	pending             *renewal // the latest one, until it fails or any succeeds
 	isRevoked           bool
+	endWork             context.CancelCauseFunc
 	failure             error // why the last renewal has not succeeded
 
 	// The next renewal begins at most renewWithin after the start of the last one, or after the grant.
@@ -51,10 +54,15 @@ type renewal struct {
 	validUntil time.Time
 }
 
-func newLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
+func newUnrenewedLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
 	l := &Lock{client: c, wish: w, grant: grant, since: time.Now(), began: time.Now()}
 	l.outer, _ = ctx.Value(enclosing{}).(*Lock)
 	l.ctx, l.end = context.WithCancelCause(context.WithValue(context.WithoutCancel(ctx), enclosing{}, l))
+	return l
+}
+
+func newLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
+	l := newUnrenewedLock(ctx, c, w, grant)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.accept(grant)
@@ -62,11 +70,21 @@ func newLock(ctx context.Context, c *Client, w *wish, grant *reply) *Lock {
 	return l
 }
 
+func (l *Lock) isZero() bool { return l.client == nil }
+
 // Token returns the fencing token, which is higher for each later holder. Send it with each write to your storage.
-func (l *Lock) Token() uint64 { return l.grant.FencingToken }
+func (l *Lock) Token() uint64 {
+	if l.isZero() {
+		return 0
+	}
+	return l.grant.FencingToken
+}
 
 // Tokens returns the token of each name, for a lock with [Also].
 func (l *Lock) Tokens() map[string]uint64 {
+	if l.isZero() {
+		return map[string]uint64{}
+	}
 	tokens := map[string]uint64{l.wish.Key: l.Token()}
 	maps.Copy(tokens, l.grant.FencingTokens)
 	return tokens
@@ -74,6 +92,9 @@ func (l *Lock) Tokens() map[string]uint64 {
 
 // Permits returns the numbers of its permits, from 1 on. No other holder of the semaphore has them.
 func (l *Lock) Permits() []int {
+	if l.isZero() {
+		return nil
+	}
 	if len(l.grant.PermitNumbers) == 0 && l.wish.isSemaphore {
 		return []int{l.grant.Permit}
 	}
@@ -81,7 +102,14 @@ func (l *Lock) Permits() []int {
 }
 
 // Context ends with the lock. After a loss, its [context.Cause] is [ErrLost].
-func (l *Lock) Context() context.Context { return l.ctx }
+func (l *Lock) Context() context.Context {
+	if l.isZero() {
+		ended, end := context.WithCancel(context.Background())
+		end()
+		return ended
+	}
+	return l.ctx
+}
 
 // Remaining returns how long the lock lasts even if no renewal succeeds. It is 0 after a loss or the release.
 func (l *Lock) Remaining() time.Duration {
@@ -93,17 +121,26 @@ func (l *Lock) Remaining() time.Duration {
 // Unlock releases the lock within about ten seconds, also if ctx is cancelled. It returns [ErrLost] if the lock has ended
 // before. After [ErrUnavailable], the lock ends with its lease. Further calls return the same result.
 func (l *Lock) Unlock(ctx context.Context) error {
+	if l.isZero() {
+		return nil
+	}
 	l.unlock.Do(func() {
 		l.mu.Lock()
 		left, fields := l.remaining(), l.wish.held()
 		l.end(nil)
-		l.timer.Stop()
+		if l.timer != nil {
+			l.timer.Stop()
+		}
 		if l.isRevoked {
 			fields.MinHold, left = 0, releaseWithin
 		}
 		l.mu.Unlock()
-		// A lost lock may still be on the nodes.
-		l.unlocked = l.client.release(context.WithoutCancel(ctx), fields, min(left, releaseWithin))
+		if fake := l.client.fake; fake != nil {
+			l.unlocked = fake.release(l)
+		} else {
+			// A lost lock may still be on the nodes.
+			l.unlocked = l.client.release(context.WithoutCancel(ctx), fields, min(left, releaseWithin))
+		}
 		if l.unlocked != nil && !errors.Is(l.unlocked, ErrLost) {
 			l.unlocked = fmt.Errorf("%w. The lock ends within %v", l.unlocked, l.wish.lasts())
 			l.client.repeat(l.wish, fields)
@@ -113,6 +150,15 @@ func (l *Lock) Unlock(ctx context.Context) error {
 		}
 	})
 	return l.unlocked
+}
+
+// onLoss ends the context of the work together with that of the lock. [context.AfterFunc] would do so a moment later.
+func (l *Lock) onLoss(endWork context.CancelCauseFunc) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.endWork = endWork; l.ctx.Err() != nil {
+		endWork(context.Cause(l.ctx))
+	}
 }
 
 // tick notices the end of the validity, begins a renewal if one is due, and sets the timer again.
@@ -179,8 +225,11 @@ func (l *Lock) accept(r *reply) {
 }
 
 func (l *Lock) remaining() time.Duration {
-	if l.ctx.Err() != nil {
+	if l.isZero() || l.ctx.Err() != nil {
 		return 0
+	}
+	if l.client.fake != nil {
+		return max(min(l.wish.lease, max(l.wish.maxHold, l.wish.lease)-time.Since(l.since)), 0)
 	}
 	left := until(l.validUntil)
 	if left == 0 && l.failure != nil {
@@ -191,4 +240,9 @@ func (l *Lock) remaining() time.Duration {
 	return left
 }
 
-func (l *Lock) lose(why string) { l.end(fmt.Errorf("%w: %q: %s", ErrLost, l.wish.Key, why)) }
+func (l *Lock) lose(why string) {
+	l.end(fmt.Errorf("%w: %q: %s", ErrLost, l.wish.Key, why))
+	if l.endWork != nil {
+		l.endWork(context.Cause(l.ctx))
+	}
+}

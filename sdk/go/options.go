@@ -60,7 +60,10 @@ func Take(n int) Option { return func(w *wish) { w.Take = n } }
 // Shared asks as a reader. Readers hold the lock together, and a mutex of the same name is their writer.
 func Shared() Option { return func(w *wish) { w.Shared = true } }
 
-func newWish(name string, options []Option) (*wish, error) {
+func (c *Client) newWish(name string, options []Option) (*wish, error) {
+	if len(c.urls) == 0 && c.fake == nil {
+		return nil, invalid("the Client is a zero value: create it with New, or in a test with Fake.Client")
+	}
 	w := &wish{request: request{Key: name, UUID: rand.Text(), Take: 1}, lease: defaultLease, wait: forever, maxHold: forever}
 	for _, option := range options {
 		option(w)

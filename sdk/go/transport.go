@@ -15,15 +15,15 @@ import (
 const (
 	// A response must arrive within this time, besides the wait for the lock.
 	responseTimeout  = 10 * time.Second
-	maxResponseBytes = 1 << 20
+	maxResponseBytes = 8 << 20 // The status of 10,000 readers fits.
 	// The bounds of renewWithin, in milliseconds. The upper one is a year, and stands for no limit.
 	minRenewWithin, maxRenewWithin = 100, 365 * 24 * 3600 * 1000
 )
 
-// request has the fields of all three requests, and those of a grant's config. Times are in milliseconds.
+// request has the fields of all requests, and those of a grant's config. Times are in milliseconds.
 type request struct {
 	Key            string   `json:"key"`
-	UUID           string   `json:"uuid"`
+	UUID           string   `json:"uuid,omitempty"`
 	Also           []string `json:"also,omitempty"`
 	Permits        int      `json:"permits,omitempty"`
 	Take           int      `json:"take,omitempty"`
@@ -46,6 +46,7 @@ func (r *request) held() request {
 }
 
 type body struct {
+	statusBody
 	Acquired      bool              `json:"acquired"`
 	Extended      bool              `json:"extended"`
 	Released      bool              `json:"released"`
@@ -71,6 +72,8 @@ func (b *body) confirms(operation, uuid string) bool {
 		return b.Acquired && b.Validity != nil && b.FencingToken > 0 && b.Config.UUID == uuid
 	case "extend":
 		return b.Extended && b.Validity != nil
+	case "status":
+		return b.Locked != nil
 	}
 	return b.Released
 }

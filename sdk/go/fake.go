@@ -1,0 +1,238 @@
+package everlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A Fake keeps locks in memory, for the unit tests of a program. It opens no socket and keeps no goroutine, so it
+// also works in a bubble of testing/synctest. The zero value is ready to use, by any number of goroutines.
+type Fake struct {
+	mu            sync.Mutex // It is locked before that of a Lock.
+	busy          map[string]bool
+	isUnavailable bool
+	token         uint64
+	holders       []*fakeHolder
+	waiters       []*wish
+	changed       chan struct{} // It is closed when waiters should try again, and nil without waiters.
+}
+
+type fakeHolder struct {
+	*Lock
+	staysUntil time.Time // It is zero until the release.
+}
+
+// Client returns a new client of these locks, which stands for one process.
+func (f *Fake) Client() *Client { return &Client{fake: f} }
+
+// SetBusy makes requests for this name wait, and end with [ErrHeld]. Present holders keep their lock.
+func (f *Fake) SetBusy(name string, isBusy bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.busy == nil {
+		f.busy = map[string]bool{}
+	}
+	f.busy[name] = isBusy
+	f.wake()
+}
+
+// SetUnavailable makes all requests end at once with [ErrUnavailable]. Present holders keep their lock.
+func (f *Fake) SetUnavailable(isUnavailable bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.isUnavailable = isUnavailable
+	f.wake()
+}
+
+// Lose ends the context of each holder of this name with [ErrLost], and frees the name, also of a [MinHold]. It reports
+// whether the name was held.
+func (f *Fake) Lose(name string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	holders := f.holdersOf(name)
+	for _, h := range holders {
+		f.lose(h, "the test has ended it", 0)
+	}
+	return len(holders) > 0
+}
+
+func (f *Fake) lock(ctx context.Context, c *Client, w *wish) (*Lock, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.waiters = append(f.waiters, w)
+	defer func() {
+		f.waiters = slices.DeleteFunc(f.waiters, func(other *wish) bool { return other == w })
+		f.wake()
+	}()
+	var held error
+	for began := time.Now(); ctx.Err() == nil; {
+		if err := f.admit(w.Key); err != nil {
+			return nil, err
+		}
+		others := f.holdersOf(w.names()...)
+		if permits, fits := fitsBeside(w, others); fits && f.hasTurn(w) {
+			return f.grant(ctx, c, w, permits), nil
+		}
+		if held = fmt.Errorf("%w: %q", ErrHeld, w.Key); time.Since(began) >= w.wait {
+			return nil, held
+		}
+		var ends []time.Time
+		if w.wait != forever {
+			ends = append(ends, began.Add(w.wait))
+		}
+		for _, h := range others {
+			ends = append(ends, h.staysUntil)
+		}
+		f.sleep(ctx, slices.DeleteFunc(ends, time.Time.IsZero))
+	}
+	return nil, errors.Join(ctx.Err(), held)
+}
+
+func (f *Fake) release(l *Lock) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	err := f.admit(l.wish.Key)
+	for _, h := range f.holders {
+		if h.Lock == l && h.staysUntil.IsZero() {
+			stays := l.wish.minHold
+			if err != nil {
+				stays = max(stays, time.Since(l.since)+l.wish.lease)
+			}
+			h.staysUntil = l.since.Add(stays)
+			f.wake()
+		}
+	}
+	return err
+}
+
+func (f *Fake) status(ctx context.Context, name string) (Status, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := errors.Join(ctx.Err(), f.admit(name)); err != nil {
+		return Status{}, err
+	}
+	s := Status{Locked: f.busy[name], QueueLength: len(f.queue(name))}
+	for _, h := range f.holdersOf(name) {
+		left := max(h.Remaining(), time.Until(h.staysUntil), h.wish.minHold-time.Since(h.since))
+		one := Holder{Note: h.wish.note, HeldFor: time.Since(h.since), Remaining: left, Permits: h.Permits()}
+		if h.wish.limit() == 0 {
+			s.Locked, s.Holder, s.Finished = true, one, !h.staysUntil.IsZero()
+		} else {
+			s.Holders = append(s.Holders, one)
+		}
+	}
+	return s, nil
+}
+
+// The callers of the following methods hold the mutex.
+
+func (f *Fake) admit(name string) error {
+	if f.isUnavailable {
+		return fmt.Errorf("%w: %q: the test has called SetUnavailable", ErrUnavailable, name)
+	}
+	return nil
+}
+
+func (f *Fake) holdersOf(names ...string) (found []*fakeHolder) {
+	f.holders = slices.DeleteFunc(f.holders, func(h *fakeHolder) bool {
+		return !h.staysUntil.IsZero() && time.Until(h.staysUntil) <= 0
+	})
+	for _, h := range f.holders {
+		if slices.ContainsFunc(h.wish.names(), func(name string) bool { return slices.Contains(names, name) }) {
+			found = append(found, h)
+		}
+	}
+	return found
+}
+
+func (f *Fake) queue(name string) []*wish {
+	return slices.DeleteFunc(slices.Clone(f.waiters), func(w *wish) bool { return !w.FIFO || w.Key != name })
+}
+
+func (f *Fake) hasTurn(w *wish) bool {
+	isBusy := slices.ContainsFunc(w.names(), func(name string) bool { return f.busy[name] })
+	return !isBusy && (!w.FIFO || f.queue(w.Key)[0] == w)
+}
+
+func (f *Fake) grant(ctx context.Context, c *Client, w *wish, permits []int) *Lock {
+	f.token++
+	grant := &reply{body: body{FencingToken: f.token, FencingTokens: map[string]uint64{}}}
+	for _, name := range w.Also {
+		grant.FencingTokens[name] = f.token
+	}
+	grant.PermitNumbers = permits
+	h := &fakeHolder{Lock: newUnrenewedLock(ctx, c, w, grant)}
+	// Without MaxHold there is no timer, so synctest can report a deadlock.
+	if w.maxHold != forever {
+		h.timer = time.AfterFunc(max(w.maxHold, w.lease), func() {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			if h.ctx.Err() == nil {
+				f.lose(h, "MaxHold is over", w.minHold)
+			}
+		})
+	}
+	f.holders = append(f.holders, h)
+	return h.Lock
+}
+
+func (f *Fake) lose(h *fakeHolder, why string, minHold time.Duration) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.lose(why)
+	h.staysUntil = h.since.Add(minHold)
+	f.wake()
+}
+
+// sleep gives up the mutex until a change, or the first of these times.
+func (f *Fake) sleep(ctx context.Context, ends []time.Time) {
+	var due <-chan time.Time
+	if len(ends) > 0 {
+		due = time.After(time.Until(slices.MinFunc(ends, time.Time.Compare)))
+	}
+	if f.changed == nil {
+		f.changed = make(chan struct{})
+	}
+	changed := f.changed
+	f.mu.Unlock()
+	defer f.mu.Lock()
+	select {
+	case <-ctx.Done():
+	case <-changed:
+	case <-due:
+	}
+}
+
+func (f *Fake) wake() {
+	if f.changed != nil {
+		close(f.changed)
+		f.changed = nil
+	}
+}
+
+// limit returns how many permits all holders may have together, or 0 for a mutex.
+func (w *wish) limit() int {
+	if w.Shared {
+		return maxPermits
+	}
+	return w.Permits
+}
+
+// fitsBeside reports whether these holders leave room for a request. A semaphore gets the lowest free permits.
+func fitsBeside(w *wish, others []*fakeHolder) (permits []int, fits bool) {
+	limit, needed := w.limit(), max(w.Take, 1)
+	var taken []int
+	for _, h := range others {
+		limit, needed, taken = min(limit, h.wish.limit()), needed+max(h.wish.Take, 1), append(taken, h.Permits()...)
+	}
+	for n := 1; w.isSemaphore && len(permits) < max(w.Take, 1); n++ {
+		if !slices.Contains(taken, n) {
+			permits = append(permits, n)
+		}
+	}
+	return permits, len(others) == 0 || needed <= limit
+}
