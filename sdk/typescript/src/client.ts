@@ -1,6 +1,7 @@
 /** The client: the class that programs construct and call. */
 
 import { acquireHold } from "./acquiring.js";
+import { brand } from "./brand.js";
 import { Endpoints } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
@@ -8,6 +9,7 @@ import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { checkNames, describe, isGiven, isText } from "./names.js";
 import { Operations } from "./operations.js";
 import { retryPolicy } from "./retry.js";
+import { SERVICE, type Service } from "./service.js";
 import { withoutCache } from "./transport.js";
 import type {
   AcquireOptions,
@@ -66,7 +68,8 @@ export type Environment = Readonly<Record<string, unknown>>;
  * ```
  */
 export class Everlock {
-  readonly #operations: Operations;
+  static { brand(this, "Everlock"); }
+  readonly #service: Service;
   readonly #warnings: Warnings;
   readonly #onReleaseFailure: ((error: EverlockError) => void) | undefined;
 
@@ -75,19 +78,7 @@ export class Everlock {
     this.#warnings = new Warnings(options.onWarning);
     this.#warnings.checkOptions("the client", options);
     this.#warnings.checkOptions("retry", options.retry || {});
-    const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
-    if (!(timeoutMs > 0 && Number.isFinite(timeoutMs))) {
-      throw new ConfigurationError(`timeoutMs is ${timeoutMs}: it takes a number of milliseconds above 0`);
-    }
-    const policy = retryPolicy(options.retry);
-    for (const [name, value] of Object.entries(policy)) {
-      if (!(value >= 0)) {
-        throw new ConfigurationError(`retry.${name} is ${value}: it takes a number of at least 0`);
-      }
-    }
-    const endpoints = new Endpoints(options.endpoint);
-    const target = { endpoints, fetch: fetcher(options.fetch), headers: headers(options) };
-    this.#operations = new Operations(target, policy, timeoutMs, prefixOf(options), this.#warnings);
+    this.#service = (options as { [SERVICE]?: Service })[SERVICE] ?? proxyService(options, this.#warnings);
     this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }: EverlockError): void => this.#warnings.report(message));
   }
 
@@ -129,7 +120,7 @@ export class Everlock {
   async acquire(options: AcquireOptions): Promise<AcquireResponse> {
     this.#check("acquire", options);
     try {
-      return (await this.#operations.acquire(options, ownerOf(options))).body;
+      return await this.#service.acquire(options, ownerOf(options));
     } catch (error) {
       const failure: Omit<NotAcquired, "acquired"> = softened(options, error);
       const { key, also } = options;
@@ -152,7 +143,7 @@ export class Everlock {
   async extend(options: ExtendOptions): Promise<ExtendResponse> {
     this.#check("extend", options);
     try {
-      return (await this.#operations.extend(options)).body;
+      return await this.#service.extend(options);
     } catch (error) {
       return { ...softened(options, error), extended: false };
     }
@@ -170,7 +161,7 @@ export class Everlock {
   async release(options: ReleaseOptions): Promise<ReleaseResponse> {
     this.#check("release", options);
     try {
-      return await this.#operations.release(options);
+      return await this.#service.release(options);
     } catch (error) {
       return { ...softened(options, error), released: false };
     }
@@ -184,7 +175,7 @@ export class Everlock {
    */
   async status(options: StatusOptions): Promise<StatusResponse> {
     this.#check("status", options);
-    return this.#operations.status(options);
+    return this.#service.status(options);
   }
 
   /**
@@ -198,7 +189,7 @@ export class Everlock {
       throw new InvalidRequestError("invalid_request", 'list takes an object such as { prefix: "jobs:" }');
     }
     this.#warnings.checkOptions("list", options);
-    return this.#operations.list(options);
+    return this.#service.list(options);
   }
 
   /**
@@ -209,7 +200,7 @@ export class Everlock {
    */
   async revoke(options: RevokeOptions): Promise<RevokeResponse> {
     this.#check("revoke", options);
-    return this.#operations.revoke(options);
+    return this.#service.revoke(options);
   }
 
   /**
@@ -225,7 +216,7 @@ export class Everlock {
   async lock(options: LockOptions): Promise<Lock> {
     this.#check("lock", options);
     checkHold(options);
-    const hold = await acquireHold(this.#operations, options, ownerOf(options), this.#onReleaseFailure);
+    const hold = await this.#service.hold(options, ownerOf(options), this.#onReleaseFailure);
     return new Lock(hold, hold.term);
   }
 
@@ -233,6 +224,8 @@ export class Everlock {
    * Runs a routine while a lock is held. The lock is renewed during the routine, and released
    * afterwards, also if the routine has upgraded or downgraded it. The routine gets the {@link Lock},
    * with its fencing token and a signal that is aborted if the lock is lost.
+   *
+   * The signal in the options ends only the wait for the lock. The lock is never released while the routine runs.
    *
    * Resolves with the result of the routine. Rejects
    * - like `acquire` if the lock was not acquired: the routine did not run;
@@ -272,7 +265,7 @@ export class Everlock {
    * Some platforms stop a function as soon as it has responded: `ctx.waitUntil(everlock.settled())`.
    */
   settled(): Promise<void> {
-    return this.#operations.releases.settled();
+    return this.#service.settled();
   }
 
   #check(call: Call, options: object): void {
@@ -285,7 +278,36 @@ export class Everlock {
 }
 
 /** {@link Everlock} under the name of Evermind's client. */
-export class Evermind extends Everlock {}
+export class Evermind extends Everlock {
+  static { brand(this, "Evermind"); }
+}
+
+/** The operations on the proxies that the options name. */
+function proxyService(options: ClientOptions, warnings: Warnings): Service {
+  const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+  if (!(timeoutMs > 0 && Number.isFinite(timeoutMs))) {
+    throw new ConfigurationError(`timeoutMs is ${timeoutMs}: it takes a number of milliseconds above 0`);
+  }
+  const policy = retryPolicy(options.retry);
+  for (const [name, value] of Object.entries(policy)) {
+    if (!(value >= 0)) {
+      throw new ConfigurationError(`retry.${name} is ${value}: it takes a number of at least 0`);
+    }
+  }
+  const endpoints = new Endpoints(options.endpoint);
+  const target = { endpoints, fetch: fetcher(options.fetch), headers: headers(options) };
+  const operations = new Operations(target, policy, timeoutMs, prefixOf(options), warnings);
+  return {
+    acquire: async (request, uuid) => (await operations.acquire(request, uuid)).body,
+    hold: (request, uuid, onReleaseFailure) => acquireHold(operations, request, uuid, onReleaseFailure),
+    extend: async (request) => (await operations.extend(request)).body,
+    release: (request) => operations.release(request),
+    status: (request) => operations.status(request),
+    list: (request) => operations.list(request),
+    revoke: (request) => operations.revoke(request),
+    settled: () => operations.releases.settled(),
+  };
+}
 
 /** The uuid to send: the owner, and the note after a `#`. */
 function ownerOf(options: AcquireOptions): string {

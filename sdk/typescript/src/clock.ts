@@ -13,7 +13,7 @@ export interface Moment {
 }
 
 /** The longest delay that `setTimeout` accepts. */
-const MAX_DELAY = 2 ** 31 - 1;
+export const MAX_DELAY: number = 2 ** 31 - 1;
 
 /** The present. */
 export function now(): Moment {

@@ -6,6 +6,8 @@
  * the reason of that signal, not with one of these.
  */
 
+import { brand } from "./brand.js";
+
 /** The codes that this version knows. */
 type KnownErrorCode =
   // Lock operations.
@@ -62,6 +64,7 @@ export interface ErrorDetails {
 
 /** The base class of all errors of this package. */
 export class EverlockError extends Error {
+  static { brand(this, "EverlockError"); }
   override readonly name: string = "EverlockError";
   /** The exact reason. */
   readonly code: ErrorCode;
@@ -93,6 +96,7 @@ export class EverlockError extends Error {
 
 /** The client was constructed with invalid options. */
 export class ConfigurationError extends EverlockError {
+  static { brand(this, "ConfigurationError"); }
   override readonly name = "ConfigurationError";
   /** @internal */
   constructor(message: string) {
@@ -102,21 +106,25 @@ export class ConfigurationError extends EverlockError {
 
 /** The request is invalid, or its key holds a value that is not a lock. A retry does not help. */
 export class InvalidRequestError extends EverlockError {
+  static { brand(this, "InvalidRequestError"); }
   override readonly name = "InvalidRequestError";
 }
 
 /** The API key is missing, unknown or deleted, or its licence is not valid. */
 export class AuthenticationError extends EverlockError {
+  static { brand(this, "AuthenticationError"); }
   override readonly name = "AuthenticationError";
 }
 
 /** A rate limit or an allowance was exceeded, also after the retries. */
 export class RateLimitedError extends EverlockError {
+  static { brand(this, "RateLimitedError"); }
   override readonly name = "RateLimitedError";
 }
 
 /** Another owner held the lock until the wait ended, or its queue is full. Nothing is held. */
 export class ContendedError extends EverlockError {
+  static { brand(this, "ContendedError"); }
   override readonly name = "ContendedError";
 
   /** The number of attempts that the server made. */
@@ -132,6 +140,7 @@ export class ContendedError extends EverlockError {
 
 /** The lock to extend or release does not exist, is held under another uuid, or was revoked. */
 export class NotHeldError extends EverlockError {
+  static { brand(this, "NotHeldError"); }
   override readonly name = "NotHeldError";
 
   /** Whether another owner holds the lock. */
@@ -142,6 +151,7 @@ export class NotHeldError extends EverlockError {
 
 /** A lock was lost while it was in use: its renewal failed, it was revoked, or another client released it. */
 export class LockLostError extends EverlockError {
+  static { brand(this, "LockLostError"); }
   override readonly name = "LockLostError";
   /** The result of the routine of `withLock`, if it ended without an error. */
   readonly result: unknown;
@@ -154,11 +164,13 @@ export class LockLostError extends EverlockError {
 
 /** The server, or a quorum of its nodes, was not available, also after the retries. */
 export class UnavailableError extends EverlockError {
+  static { brand(this, "UnavailableError"); }
   override readonly name: string = "UnavailableError";
 }
 
 /** No response arrived in time. */
 export class TimeoutError extends UnavailableError {
+  static { brand(this, "TimeoutError"); }
   override readonly name = "TimeoutError";
   /** @internal */
   constructor(timeoutMs: number, request?: string) {
@@ -169,5 +181,6 @@ export class TimeoutError extends UnavailableError {
 
 /** The response was not one of the lock API, or the server does not support the request. */
 export class UnexpectedResponseError extends EverlockError {
+  static { brand(this, "UnexpectedResponseError"); }
   override readonly name = "UnexpectedResponseError";
 }

@@ -1,14 +1,16 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-/** A held lock, as programs see it: one term of a {@link Hold}. */
+/** A held lock, as programs see it: one term of an {@link Acquisition}. */
 
-import type { Hold, Term } from "./hold.js";
+import { brand } from "./brand.js";
+import type { Acquisition, Granted } from "./service.js";
 import type { Abortable } from "./types.js";
 
-const holds = new WeakMap<Lock, Hold>();
+const holds = new WeakMap<Lock, Acquisition>();
 
 /** A held lock. `await using` releases it at the end of the block. */
 export class Lock implements AsyncDisposable {
+  static { brand(this, "Lock"); }
   /** The key, without the client's prefix. */
   readonly key: string;
   /** The owner, with which the lock can be extended and released. */
@@ -27,11 +29,11 @@ export class Lock implements AsyncDisposable {
   /** The number of attempts that the server made to acquire the lock. */
   readonly attempts: number;
 
-  readonly #hold: Hold;
-  readonly #term: Term;
+  readonly #hold: Acquisition;
+  readonly #term: Granted;
 
   /** @internal */
-  constructor(hold: Hold, term: Term) {
+  constructor(hold: Acquisition, term: Granted) {
     const { config, fencingToken, fencingTokens, permit, permitNumbers, lockAcquisitionAttempts } = term.grant;
     this.key = config.key;
     this.uuid = config.uuid;

@@ -186,3 +186,15 @@ test("withLock either runs its routine or is aborted", async () => {
     await eventually("the lock is free", () => isFree(server.url, `with-${after}`));
   }
 });
+
+test("the signal of withLock ends neither work that runs nor its lock", async () => {
+  const controller = new AbortController();
+  const result = await everlock.withLock({ key: "working", lease: 60_000, signal: controller.signal }, async (lock) => {
+    controller.abort();
+    await sleep(100);
+    await everlock.settled();
+    return [lock.signal.aborted, await isFree(server.url, "working")];
+  });
+  assert.deepEqual(result, [false, false]);
+  assert.ok(await isFree(server.url, "working"));
+});

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { readdirSync } from "node:fs";
+import { readFileSync, readdirSync } from "node:fs";
 import { dirname } from "node:path";
 import { afterEach, beforeEach, test } from "node:test";
 import { fileURLToPath } from "node:url";
@@ -25,6 +25,13 @@ test("each README has examples", () => {
   for (const page of ["current", ...readdirSync(new URL("../../test/releases/", import.meta.url))]) {
     assert.ok(examples.includes(`example-${page}-1.js`), page);
   }
+});
+
+test("the unit test of the README needs neither a server nor the program", async () => {
+  const name = examples.find((one) => one.includes("current") && readFileSync(folder + one, "utf8").includes("FakeEverlock"));
+  const flags = ["--test-reporter=tap", "--import", "data:text/javascript,delete globalThis.fetch"];
+  const { stdout } = await promisify(execFile)(process.execPath, [...flags, folder + name], { env: { PATH: "" } });
+  assert.match(stdout, /^# pass 1$/m);
 });
 
 for (const name of examples) {

@@ -1,6 +1,7 @@
 "use strict";
 /** Acquires a lock for `lock` and `withLock`, with enough validity to begin the work. */
 Object.defineProperty(exports, "__esModule", { value: true });
+exports.DEFAULT_LEASE = void 0;
 exports.acquireHold = acquireHold;
 const clock_js_1 = require("./clock.js");
 const errors_js_1 = require("./errors.js");
@@ -9,14 +10,14 @@ const names_js_1 = require("./names.js");
 const validity_js_1 = require("./validity.js");
 const waiting_js_1 = require("./waiting.js");
 /** The server's default for `lease`, in milliseconds. */
-const DEFAULT_LEASE = 10_000;
+exports.DEFAULT_LEASE = 10_000;
 /** Acquires a lock for this uuid, which is new unless the options have one. */
 async function acquireHold(operations, options, uuid, onReleaseFailure) {
     const started = (0, clock_js_1.now)();
     const first = await operations.acquire(options, uuid);
     const { renew = true, minHold = 0 } = options;
     // Renewals need not cover `minHold` again.
-    const lease = Math.min(first.body.config.lease, options.lease ?? DEFAULT_LEASE);
+    const lease = Math.min(first.body.config.lease, options.lease ?? exports.DEFAULT_LEASE);
     try {
         const fresh = await valid(operations, options, first, () => Math.floor((0, waiting_js_1.longestWaitOf)(options) - (0, clock_js_1.elapsedSince)(started)));
         const granted = renew ? fresh : await coveringMinimum(operations, options, fresh);

@@ -112,6 +112,8 @@ export declare class Everlock {
      * afterwards, also if the routine has upgraded or downgraded it. The routine gets the {@link Lock},
      * with its fencing token and a signal that is aborted if the lock is lost.
      *
+     * The signal in the options ends only the wait for the lock. The lock is never released while the routine runs.
+     *
      * Resolves with the result of the routine. Rejects
      * - like `acquire` if the lock was not acquired: the routine did not run;
      * - with the error of the routine;

@@ -3,12 +3,14 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Evermind = exports.Everlock = void 0;
 const acquiring_js_1 = require("./acquiring.js");
+const brand_js_1 = require("./brand.js");
 const endpoints_js_1 = require("./endpoints.js");
 const errors_js_1 = require("./errors.js");
 const lock_js_1 = require("./lock.js");
 const names_js_1 = require("./names.js");
 const operations_js_1 = require("./operations.js");
 const retry_js_1 = require("./retry.js");
+const service_js_1 = require("./service.js");
 const transport_js_1 = require("./transport.js");
 const uuid_js_1 = require("./uuid.js");
 const warnings_js_1 = require("./warnings.js");
@@ -43,7 +45,8 @@ const SOFT_CODES = new Set([
  * ```
  */
 class Everlock {
-    #operations;
+    static { (0, brand_js_1.brand)(this, "Everlock"); }
+    #service;
     #warnings;
     #onReleaseFailure;
     /** Throws a {@link ConfigurationError} if an option is invalid. */
@@ -51,19 +54,7 @@ class Everlock {
         this.#warnings = new warnings_js_1.Warnings(options.onWarning);
         this.#warnings.checkOptions("the client", options);
         this.#warnings.checkOptions("retry", options.retry || {});
-        const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
-        if (!(timeoutMs > 0 && Number.isFinite(timeoutMs))) {
-            throw new errors_js_1.ConfigurationError(`timeoutMs is ${timeoutMs}: it takes a number of milliseconds above 0`);
-        }
-        const policy = (0, retry_js_1.retryPolicy)(options.retry);
-        for (const [name, value] of Object.entries(policy)) {
-            if (!(value >= 0)) {
-                throw new errors_js_1.ConfigurationError(`retry.${name} is ${value}: it takes a number of at least 0`);
-            }
-        }
-        const endpoints = new endpoints_js_1.Endpoints(options.endpoint);
-        const target = { endpoints, fetch: fetcher(options.fetch), headers: headers(options) };
-        this.#operations = new operations_js_1.Operations(target, policy, timeoutMs, prefixOf(options), this.#warnings);
+        this.#service = options[service_js_1.SERVICE] ?? proxyService(options, this.#warnings);
         this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }) => this.#warnings.report(message));
     }
     /**
@@ -91,7 +82,7 @@ class Everlock {
     async acquire(options) {
         this.#check("acquire", options);
         try {
-            return (await this.#operations.acquire(options, ownerOf(options))).body;
+            return await this.#service.acquire(options, ownerOf(options));
         }
         catch (error) {
             const failure = softened(options, error);
@@ -103,7 +94,7 @@ class Everlock {
     async extend(options) {
         this.#check("extend", options);
         try {
-            return (await this.#operations.extend(options)).body;
+            return await this.#service.extend(options);
         }
         catch (error) {
             return { ...softened(options, error), extended: false };
@@ -112,7 +103,7 @@ class Everlock {
     async release(options) {
         this.#check("release", options);
         try {
-            return await this.#operations.release(options);
+            return await this.#service.release(options);
         }
         catch (error) {
             return { ...softened(options, error), released: false };
@@ -126,7 +117,7 @@ class Everlock {
      */
     async status(options) {
         this.#check("status", options);
-        return this.#operations.status(options);
+        return this.#service.status(options);
     }
     /**
      * Returns a page of the held locks, and changes nothing. For the next page, pass its `cursor`.
@@ -139,7 +130,7 @@ class Everlock {
             throw new errors_js_1.InvalidRequestError("invalid_request", 'list takes an object such as { prefix: "jobs:" }');
         }
         this.#warnings.checkOptions("list", options);
-        return this.#operations.list(options);
+        return this.#service.list(options);
     }
     /**
      * Revokes a lock whose holder is stuck: it can't be extended any more. The lock is free when the holder
@@ -149,7 +140,7 @@ class Everlock {
      */
     async revoke(options) {
         this.#check("revoke", options);
-        return this.#operations.revoke(options);
+        return this.#service.revoke(options);
     }
     /**
      * Acquires a lock that is renewed until it is released.
@@ -164,13 +155,15 @@ class Everlock {
     async lock(options) {
         this.#check("lock", options);
         checkHold(options);
-        const hold = await (0, acquiring_js_1.acquireHold)(this.#operations, options, ownerOf(options), this.#onReleaseFailure);
+        const hold = await this.#service.hold(options, ownerOf(options), this.#onReleaseFailure);
         return new lock_js_1.Lock(hold, hold.term);
     }
     /**
      * Runs a routine while a lock is held. The lock is renewed during the routine, and released
      * afterwards, also if the routine has upgraded or downgraded it. The routine gets the {@link Lock},
      * with its fencing token and a signal that is aborted if the lock is lost.
+     *
+     * The signal in the options ends only the wait for the lock. The lock is never released while the routine runs.
      *
      * Resolves with the result of the routine. Rejects
      * - like `acquire` if the lock was not acquired: the routine did not run;
@@ -211,7 +204,7 @@ class Everlock {
      * Some platforms stop a function as soon as it has responded: `ctx.waitUntil(everlock.settled())`.
      */
     settled() {
-        return this.#operations.releases.settled();
+        return this.#service.settled();
     }
     #check(call, options) {
         // The warning comes first, since a misspelt option may be the cause of the error.
@@ -224,8 +217,35 @@ class Everlock {
 exports.Everlock = Everlock;
 /** {@link Everlock} under the name of Evermind's client. */
 class Evermind extends Everlock {
+    static { (0, brand_js_1.brand)(this, "Evermind"); }
 }
 exports.Evermind = Evermind;
+/** The operations on the proxies that the options name. */
+function proxyService(options, warnings) {
+    const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+    if (!(timeoutMs > 0 && Number.isFinite(timeoutMs))) {
+        throw new errors_js_1.ConfigurationError(`timeoutMs is ${timeoutMs}: it takes a number of milliseconds above 0`);
+    }
+    const policy = (0, retry_js_1.retryPolicy)(options.retry);
+    for (const [name, value] of Object.entries(policy)) {
+        if (!(value >= 0)) {
+            throw new errors_js_1.ConfigurationError(`retry.${name} is ${value}: it takes a number of at least 0`);
+        }
+    }
+    const endpoints = new endpoints_js_1.Endpoints(options.endpoint);
+    const target = { endpoints, fetch: fetcher(options.fetch), headers: headers(options) };
+    const operations = new operations_js_1.Operations(target, policy, timeoutMs, prefixOf(options), warnings);
+    return {
+        acquire: async (request, uuid) => (await operations.acquire(request, uuid)).body,
+        hold: (request, uuid, onReleaseFailure) => (0, acquiring_js_1.acquireHold)(operations, request, uuid, onReleaseFailure),
+        extend: async (request) => (await operations.extend(request)).body,
+        release: (request) => operations.release(request),
+        status: (request) => operations.status(request),
+        list: (request) => operations.list(request),
+        revoke: (request) => operations.revoke(request),
+        settled: () => operations.releases.settled(),
+    };
+}
 /** The uuid to send: the owner, and the note after a `#`. */
 function ownerOf(options) {
     const uuid = options.uuid ?? (0, uuid_js_1.uuidv7)();

@@ -7,13 +7,14 @@
  * expired too early, but never too late.
  */
 Object.defineProperty(exports, "__esModule", { value: true });
+exports.MAX_DELAY = void 0;
 exports.now = now;
 exports.elapsedSince = elapsedSince;
 exports.timer = timer;
 exports.sleep = sleep;
 exports.untilAborted = untilAborted;
 /** The longest delay that `setTimeout` accepts. */
-const MAX_DELAY = 2 ** 31 - 1;
+exports.MAX_DELAY = 2 ** 31 - 1;
 /** The present. */
 function now() {
     return { monotonic: performance.now(), wall: Date.now() };
@@ -28,7 +29,7 @@ function elapsedSince(moment) {
  * @param keepsAlive - Whether a process without other work waits for the timer.
  */
 function timer(delayMs, keepsAlive, callback) {
-    const handle = setTimeout(callback, Math.min(Math.max(delayMs, 0), MAX_DELAY));
+    const handle = setTimeout(callback, Math.min(Math.max(delayMs, 0), exports.MAX_DELAY));
     if (!keepsAlive && typeof handle === "object" && handle !== null && "unref" in handle) {
         handle.unref();
     }

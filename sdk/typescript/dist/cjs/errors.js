@@ -8,8 +8,10 @@
  */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.UnexpectedResponseError = exports.TimeoutError = exports.UnavailableError = exports.LockLostError = exports.NotHeldError = exports.ContendedError = exports.RateLimitedError = exports.AuthenticationError = exports.InvalidRequestError = exports.ConfigurationError = exports.EverlockError = void 0;
+const brand_js_1 = require("./brand.js");
 /** The base class of all errors of this package. */
 class EverlockError extends Error {
+    static { (0, brand_js_1.brand)(this, "EverlockError"); }
     name = "EverlockError";
     /** The exact reason. */
     code;
@@ -40,6 +42,7 @@ class EverlockError extends Error {
 exports.EverlockError = EverlockError;
 /** The client was constructed with invalid options. */
 class ConfigurationError extends EverlockError {
+    static { (0, brand_js_1.brand)(this, "ConfigurationError"); }
     name = "ConfigurationError";
     /** @internal */
     constructor(message) {
@@ -49,21 +52,25 @@ class ConfigurationError extends EverlockError {
 exports.ConfigurationError = ConfigurationError;
 /** The request is invalid, or its key holds a value that is not a lock. A retry does not help. */
 class InvalidRequestError extends EverlockError {
+    static { (0, brand_js_1.brand)(this, "InvalidRequestError"); }
     name = "InvalidRequestError";
 }
 exports.InvalidRequestError = InvalidRequestError;
 /** The API key is missing, unknown or deleted, or its licence is not valid. */
 class AuthenticationError extends EverlockError {
+    static { (0, brand_js_1.brand)(this, "AuthenticationError"); }
     name = "AuthenticationError";
 }
 exports.AuthenticationError = AuthenticationError;
 /** A rate limit or an allowance was exceeded, also after the retries. */
 class RateLimitedError extends EverlockError {
+    static { (0, brand_js_1.brand)(this, "RateLimitedError"); }
     name = "RateLimitedError";
 }
 exports.RateLimitedError = RateLimitedError;
 /** Another owner held the lock until the wait ended, or its queue is full. Nothing is held. */
 class ContendedError extends EverlockError {
+    static { (0, brand_js_1.brand)(this, "ContendedError"); }
     name = "ContendedError";
     /** The number of attempts that the server made. */
     get attempts() {
@@ -77,6 +84,7 @@ class ContendedError extends EverlockError {
 exports.ContendedError = ContendedError;
 /** The lock to extend or release does not exist, is held under another uuid, or was revoked. */
 class NotHeldError extends EverlockError {
+    static { (0, brand_js_1.brand)(this, "NotHeldError"); }
     name = "NotHeldError";
     /** Whether another owner holds the lock. */
     get heldByAnother() {
@@ -86,6 +94,7 @@ class NotHeldError extends EverlockError {
 exports.NotHeldError = NotHeldError;
 /** A lock was lost while it was in use: its renewal failed, it was revoked, or another client released it. */
 class LockLostError extends EverlockError {
+    static { (0, brand_js_1.brand)(this, "LockLostError"); }
     name = "LockLostError";
     /** The result of the routine of `withLock`, if it ended without an error. */
     result;
@@ -98,11 +107,13 @@ class LockLostError extends EverlockError {
 exports.LockLostError = LockLostError;
 /** The server, or a quorum of its nodes, was not available, also after the retries. */
 class UnavailableError extends EverlockError {
+    static { (0, brand_js_1.brand)(this, "UnavailableError"); }
     name = "UnavailableError";
 }
 exports.UnavailableError = UnavailableError;
 /** No response arrived in time. */
 class TimeoutError extends UnavailableError {
+    static { (0, brand_js_1.brand)(this, "TimeoutError"); }
     name = "TimeoutError";
     /** @internal */
     constructor(timeoutMs, request) {
@@ -113,6 +124,7 @@ class TimeoutError extends UnavailableError {
 exports.TimeoutError = TimeoutError;
 /** The response was not one of the lock API, or the server does not support the request. */
 class UnexpectedResponseError extends EverlockError {
+    static { (0, brand_js_1.brand)(this, "UnexpectedResponseError"); }
     name = "UnexpectedResponseError";
 }
 exports.UnexpectedResponseError = UnexpectedResponseError;

@@ -5,7 +5,7 @@
  * @packageDocumentation
  */
 Object.defineProperty(exports, "__esModule", { value: true });
-exports.uuidv7 = exports.Lock = exports.UnexpectedResponseError = exports.UnavailableError = exports.TimeoutError = exports.RateLimitedError = exports.NotHeldError = exports.LockLostError = exports.InvalidRequestError = exports.EverlockError = exports.ContendedError = exports.ConfigurationError = exports.AuthenticationError = exports.Evermind = exports.Everlock = void 0;
+exports.uuidv7 = exports.Lock = exports.FakeEverlock = exports.UnexpectedResponseError = exports.UnavailableError = exports.TimeoutError = exports.RateLimitedError = exports.NotHeldError = exports.LockLostError = exports.InvalidRequestError = exports.EverlockError = exports.ContendedError = exports.ConfigurationError = exports.AuthenticationError = exports.Evermind = exports.Everlock = void 0;
 var client_js_1 = require("./client.js");
 Object.defineProperty(exports, "Everlock", { enumerable: true, get: function () { return client_js_1.Everlock; } });
 Object.defineProperty(exports, "Evermind", { enumerable: true, get: function () { return client_js_1.Evermind; } });
@@ -21,6 +21,8 @@ Object.defineProperty(exports, "RateLimitedError", { enumerable: true, get: func
 Object.defineProperty(exports, "TimeoutError", { enumerable: true, get: function () { return errors_js_1.TimeoutError; } });
 Object.defineProperty(exports, "UnavailableError", { enumerable: true, get: function () { return errors_js_1.UnavailableError; } });
 Object.defineProperty(exports, "UnexpectedResponseError", { enumerable: true, get: function () { return errors_js_1.UnexpectedResponseError; } });
+var client_js_2 = require("./fake/client.js");
+Object.defineProperty(exports, "FakeEverlock", { enumerable: true, get: function () { return client_js_2.FakeEverlock; } });
 var lock_js_1 = require("./lock.js");
 Object.defineProperty(exports, "Lock", { enumerable: true, get: function () { return lock_js_1.Lock; } });
 var uuid_js_1 = require("./uuid.js");

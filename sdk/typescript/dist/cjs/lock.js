@@ -4,9 +4,12 @@ Object.defineProperty(exports, "__esModule", { value: true });
 exports.Lock = void 0;
 exports.disposeAcquisition = disposeAcquisition;
 exports.releaseAcquisition = releaseAcquisition;
+/** A held lock, as programs see it: one term of an {@link Acquisition}. */
+const brand_js_1 = require("./brand.js");
 const holds = new WeakMap();
 /** A held lock. `await using` releases it at the end of the block. */
 class Lock {
+    static { (0, brand_js_1.brand)(this, "Lock"); }
     /** The key, without the client's prefix. */
     key;
     /** The owner, with which the lock can be extended and released. */

@@ -6,7 +6,7 @@ import { isGiven } from "./names.js";
 import { remaining, validityOf } from "./validity.js";
 import { longestWaitOf } from "./waiting.js";
 /** The server's default for `lease`, in milliseconds. */
-const DEFAULT_LEASE = 10_000;
+export const DEFAULT_LEASE = 10_000;
 /** Acquires a lock for this uuid, which is new unless the options have one. */
 export async function acquireHold(operations, options, uuid, onReleaseFailure) {
     const started = now();

@@ -1,11 +1,13 @@
 /** The client: the class that programs construct and call. */
 import { acquireHold } from "./acquiring.js";
+import { brand } from "./brand.js";
 import { Endpoints } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { checkNames, describe, isGiven, isText } from "./names.js";
 import { Operations } from "./operations.js";
 import { retryPolicy } from "./retry.js";
+import { SERVICE } from "./service.js";
 import { withoutCache } from "./transport.js";
 import { uuidv7 } from "./uuid.js";
 import { Warnings } from "./warnings.js";
@@ -40,7 +42,8 @@ const SOFT_CODES = new Set([
  * ```
  */
 export class Everlock {
-    #operations;
+    static { brand(this, "Everlock"); }
+    #service;
     #warnings;
     #onReleaseFailure;
     /** Throws a {@link ConfigurationError} if an option is invalid. */
@@ -48,19 +51,7 @@ export class Everlock {
         this.#warnings = new Warnings(options.onWarning);
         this.#warnings.checkOptions("the client", options);
         this.#warnings.checkOptions("retry", options.retry || {});
-        const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
-        if (!(timeoutMs > 0 && Number.isFinite(timeoutMs))) {
-            throw new ConfigurationError(`timeoutMs is ${timeoutMs}: it takes a number of milliseconds above 0`);
-        }
-        const policy = retryPolicy(options.retry);
-        for (const [name, value] of Object.entries(policy)) {
-            if (!(value >= 0)) {
-                throw new ConfigurationError(`retry.${name} is ${value}: it takes a number of at least 0`);
-            }
-        }
-        const endpoints = new Endpoints(options.endpoint);
-        const target = { endpoints, fetch: fetcher(options.fetch), headers: headers(options) };
-        this.#operations = new Operations(target, policy, timeoutMs, prefixOf(options), this.#warnings);
+        this.#service = options[SERVICE] ?? proxyService(options, this.#warnings);
         this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }) => this.#warnings.report(message));
     }
     /**
@@ -88,7 +79,7 @@ export class Everlock {
     async acquire(options) {
         this.#check("acquire", options);
         try {
-            return (await this.#operations.acquire(options, ownerOf(options))).body;
+            return await this.#service.acquire(options, ownerOf(options));
         }
         catch (error) {
             const failure = softened(options, error);
@@ -100,7 +91,7 @@ export class Everlock {
     async extend(options) {
         this.#check("extend", options);
         try {
-            return (await this.#operations.extend(options)).body;
+            return await this.#service.extend(options);
         }
         catch (error) {
             return { ...softened(options, error), extended: false };
@@ -109,7 +100,7 @@ export class Everlock {
     async release(options) {
         this.#check("release", options);
         try {
-            return await this.#operations.release(options);
+            return await this.#service.release(options);
         }
         catch (error) {
             return { ...softened(options, error), released: false };
@@ -123,7 +114,7 @@ export class Everlock {
      */
     async status(options) {
         this.#check("status", options);
-        return this.#operations.status(options);
+        return this.#service.status(options);
     }
     /**
      * Returns a page of the held locks, and changes nothing. For the next page, pass its `cursor`.
@@ -136,7 +127,7 @@ export class Everlock {
             throw new InvalidRequestError("invalid_request", 'list takes an object such as { prefix: "jobs:" }');
         }
         this.#warnings.checkOptions("list", options);
-        return this.#operations.list(options);
+        return this.#service.list(options);
     }
     /**
      * Revokes a lock whose holder is stuck: it can't be extended any more. The lock is free when the holder
@@ -146,7 +137,7 @@ export class Everlock {
      */
     async revoke(options) {
         this.#check("revoke", options);
-        return this.#operations.revoke(options);
+        return this.#service.revoke(options);
     }
     /**
      * Acquires a lock that is renewed until it is released.
@@ -161,13 +152,15 @@ export class Everlock {
     async lock(options) {
         this.#check("lock", options);
         checkHold(options);
-        const hold = await acquireHold(this.#operations, options, ownerOf(options), this.#onReleaseFailure);
+        const hold = await this.#service.hold(options, ownerOf(options), this.#onReleaseFailure);
         return new Lock(hold, hold.term);
     }
     /**
      * Runs a routine while a lock is held. The lock is renewed during the routine, and released
      * afterwards, also if the routine has upgraded or downgraded it. The routine gets the {@link Lock},
      * with its fencing token and a signal that is aborted if the lock is lost.
+     *
+     * The signal in the options ends only the wait for the lock. The lock is never released while the routine runs.
      *
      * Resolves with the result of the routine. Rejects
      * - like `acquire` if the lock was not acquired: the routine did not run;
@@ -208,7 +201,7 @@ export class Everlock {
      * Some platforms stop a function as soon as it has responded: `ctx.waitUntil(everlock.settled())`.
      */
     settled() {
-        return this.#operations.releases.settled();
+        return this.#service.settled();
     }
     #check(call, options) {
         // The warning comes first, since a misspelt option may be the cause of the error.
@@ -220,6 +213,33 @@ export class Everlock {
 }
 /** {@link Everlock} under the name of Evermind's client. */
 export class Evermind extends Everlock {
+    static { brand(this, "Evermind"); }
+}
+/** The operations on the proxies that the options name. */
+function proxyService(options, warnings) {
+    const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+    if (!(timeoutMs > 0 && Number.isFinite(timeoutMs))) {
+        throw new ConfigurationError(`timeoutMs is ${timeoutMs}: it takes a number of milliseconds above 0`);
+    }
+    const policy = retryPolicy(options.retry);
+    for (const [name, value] of Object.entries(policy)) {
+        if (!(value >= 0)) {
+            throw new ConfigurationError(`retry.${name} is ${value}: it takes a number of at least 0`);
+        }
+    }
+    const endpoints = new Endpoints(options.endpoint);
+    const target = { endpoints, fetch: fetcher(options.fetch), headers: headers(options) };
+    const operations = new Operations(target, policy, timeoutMs, prefixOf(options), warnings);
+    return {
+        acquire: async (request, uuid) => (await operations.acquire(request, uuid)).body,
+        hold: (request, uuid, onReleaseFailure) => acquireHold(operations, request, uuid, onReleaseFailure),
+        extend: async (request) => (await operations.extend(request)).body,
+        release: (request) => operations.release(request),
+        status: (request) => operations.status(request),
+        list: (request) => operations.list(request),
+        revoke: (request) => operations.revoke(request),
+        settled: () => operations.releases.settled(),
+    };
 }
 /** The uuid to send: the owner, and the note after a `#`. */
 function ownerOf(options) {

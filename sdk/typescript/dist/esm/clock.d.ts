@@ -10,6 +10,8 @@ export interface Moment {
     readonly monotonic: number;
     readonly wall: number;
 }
+/** The longest delay that `setTimeout` accepts. */
+export declare const MAX_DELAY: number;
 /** The present. */
 export declare function now(): Moment;
 /** Milliseconds since a moment. */

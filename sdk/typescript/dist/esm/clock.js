@@ -6,7 +6,7 @@
  * expired too early, but never too late.
  */
 /** The longest delay that `setTimeout` accepts. */
-const MAX_DELAY = 2 ** 31 - 1;
+export const MAX_DELAY = 2 ** 31 - 1;
 /** The present. */
 export function now() {
     return { monotonic: performance.now(), wall: Date.now() };

@@ -5,8 +5,10 @@
  * No error contains an API key. A call that is ended by the caller's own `AbortSignal` rejects with
  * the reason of that signal, not with one of these.
  */
+import { brand } from "./brand.js";
 /** The base class of all errors of this package. */
 export class EverlockError extends Error {
+    static { brand(this, "EverlockError"); }
     name = "EverlockError";
     /** The exact reason. */
     code;
@@ -36,6 +38,7 @@ export class EverlockError extends Error {
 }
 /** The client was constructed with invalid options. */
 export class ConfigurationError extends EverlockError {
+    static { brand(this, "ConfigurationError"); }
     name = "ConfigurationError";
     /** @internal */
     constructor(message) {
@@ -44,18 +47,22 @@ export class ConfigurationError extends EverlockError {
 }
 /** The request is invalid, or its key holds a value that is not a lock. A retry does not help. */
 export class InvalidRequestError extends EverlockError {
+    static { brand(this, "InvalidRequestError"); }
     name = "InvalidRequestError";
 }
 /** The API key is missing, unknown or deleted, or its licence is not valid. */
 export class AuthenticationError extends EverlockError {
+    static { brand(this, "AuthenticationError"); }
     name = "AuthenticationError";
 }
 /** A rate limit or an allowance was exceeded, also after the retries. */
 export class RateLimitedError extends EverlockError {
+    static { brand(this, "RateLimitedError"); }
     name = "RateLimitedError";
 }
 /** Another owner held the lock until the wait ended, or its queue is full. Nothing is held. */
 export class ContendedError extends EverlockError {
+    static { brand(this, "ContendedError"); }
     name = "ContendedError";
     /** The number of attempts that the server made. */
     get attempts() {
@@ -68,6 +75,7 @@ export class ContendedError extends EverlockError {
 }
 /** The lock to extend or release does not exist, is held under another uuid, or was revoked. */
 export class NotHeldError extends EverlockError {
+    static { brand(this, "NotHeldError"); }
     name = "NotHeldError";
     /** Whether another owner holds the lock. */
     get heldByAnother() {
@@ -76,6 +84,7 @@ export class NotHeldError extends EverlockError {
 }
 /** A lock was lost while it was in use: its renewal failed, it was revoked, or another client released it. */
 export class LockLostError extends EverlockError {
+    static { brand(this, "LockLostError"); }
     name = "LockLostError";
     /** The result of the routine of `withLock`, if it ended without an error. */
     result;
@@ -87,10 +96,12 @@ export class LockLostError extends EverlockError {
 }
 /** The server, or a quorum of its nodes, was not available, also after the retries. */
 export class UnavailableError extends EverlockError {
+    static { brand(this, "UnavailableError"); }
     name = "UnavailableError";
 }
 /** No response arrived in time. */
 export class TimeoutError extends UnavailableError {
+    static { brand(this, "TimeoutError"); }
     name = "TimeoutError";
     /** @internal */
     constructor(timeoutMs, request) {
@@ -100,5 +111,6 @@ export class TimeoutError extends UnavailableError {
 }
 /** The response was not one of the lock API, or the server does not support the request. */
 export class UnexpectedResponseError extends EverlockError {
+    static { brand(this, "UnexpectedResponseError"); }
     name = "UnexpectedResponseError";
 }

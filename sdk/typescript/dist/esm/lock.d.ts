@@ -1,6 +1,5 @@
 /// <reference lib="esnext.disposable" preserve="true" />
-/** A held lock, as programs see it: one term of a {@link Hold}. */
-import type { Hold, Term } from "./hold.js";
+import type { Acquisition, Granted } from "./service.js";
 import type { Abortable } from "./types.js";
 /** A held lock. `await using` releases it at the end of the block. */
 export declare class Lock implements AsyncDisposable {
@@ -23,7 +22,7 @@ export declare class Lock implements AsyncDisposable {
     /** The number of attempts that the server made to acquire the lock. */
     readonly attempts: number;
     /** @internal */
-    constructor(hold: Hold, term: Term);
+    constructor(hold: Acquisition, term: Granted);
     /**
      * Aborted when the lock is lost, with a `LockLostError` as the reason. It stays the same through upgrades and
      * downgrades.

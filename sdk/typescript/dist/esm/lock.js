@@ -1,7 +1,10 @@
 /// <reference lib="esnext.disposable" preserve="true" />
+/** A held lock, as programs see it: one term of an {@link Acquisition}. */
+import { brand } from "./brand.js";
 const holds = new WeakMap();
 /** A held lock. `await using` releases it at the end of the block. */
 export class Lock {
+    static { brand(this, "Lock"); }
     /** The key, without the client's prefix. */
     key;
     /** The owner, with which the lock can be extended and released. */

@@ -30,8 +30,8 @@ export async function post(target, operation, fields, timeoutMs, signal, slowMs 
             signal: controller.signal,
             // Keys are not sent to another address.
             redirect: "manual",
-            // Browsers complete a release even if its page is closed.
-            keepalive: operation === "release",
+            // Browsers complete a release even if its page is closed. With `false`, Bun would close the connection.
+            ...(operation === "release" && { keepalive: true }),
         });
         return [response, await response.text()];
     };

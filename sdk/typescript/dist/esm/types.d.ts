@@ -34,7 +34,7 @@ export interface ClientOptions {
 }
 /** The options of all calls. */
 export interface Abortable {
-    /** Ends the call, which then rejects with the signal's reason. */
+    /** Ends the call, which then rejects with the signal's reason. In `withLock`, it ends only the wait for the lock. */
     readonly signal?: AbortSignal | undefined;
 }
 /** The options of `acquire`. */

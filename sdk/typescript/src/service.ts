@@ -1,0 +1,51 @@
+/** What `Everlock` and `Lock` need from a source of locks: a proxy, or the test double. */
+
+import type { EverlockError } from "./errors.js";
+import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
+import type {
+  Abortable,
+  AcquireOptions,
+  Acquired,
+  ExtendOptions,
+  Extended,
+  LockOptions,
+  ReleaseOptions,
+  Released,
+  StatusOptions,
+  StatusResponse,
+} from "./types.js";
+
+/** The private option of a client that replaces its proxy. */
+export const SERVICE: unique symbol = Symbol("service");
+
+/** Gets the error of a release that nobody waits for. */
+export type OnReleaseFailure = ((error: EverlockError) => void) | undefined;
+
+/** The operations of a client, after it has checked their options. All failures are errors, also with `softFail`. */
+export interface Service {
+  acquire(options: AcquireOptions, uuid: string): Promise<Acquired>;
+  hold(options: LockOptions, uuid: string, onReleaseFailure: OnReleaseFailure): Promise<Acquisition>;
+  extend(options: ExtendOptions): Promise<Extended>;
+  release(options: ReleaseOptions): Promise<Released>;
+  status(options: StatusOptions): Promise<StatusResponse>;
+  list(options: ListOptions): Promise<ListResponse>;
+  revoke(options: RevokeOptions): Promise<RevokeResponse>;
+  settled(): Promise<void>;
+}
+
+/** The time from one grant to the next conversion. */
+export interface Granted {
+  readonly grant: Acquired;
+}
+
+/** A lock from its grant to its release. Its methods take only terms that it has returned. */
+export interface Acquisition {
+  readonly term: Granted;
+  readonly signal: AbortSignal;
+  remainingMs(term: Granted): number;
+  extend(term: Granted, lease: number, options: Abortable): Promise<void>;
+  upgrade(term: Granted, options: Pick<AcquireOptions, "wait" | "signal">): Promise<Granted>;
+  downgrade(term: Granted): Promise<Granted>;
+  release(): Promise<void>;
+  dispose(): Promise<void>;
+}
