@@ -14,7 +14,7 @@ final class Acquisition {
     private static final long LONGEST_SILENCE = 30_000;
     private static final long GIVE_UP = -1;
 
-    private final Everlock client;
+    private final ProxyService client;
     private final Transport transport;
     private final JsonObject request;
     private final long wait;
@@ -25,7 +25,7 @@ final class Acquisition {
     private int failures;
     private boolean mayHold;
 
-    Acquisition(Everlock client, JsonObject request, long wait) {
+    Acquisition(ProxyService client, JsonObject request, long wait) {
         this.client = client;
         this.transport = client.transport();
         this.request = request;

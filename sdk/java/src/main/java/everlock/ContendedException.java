@@ -4,7 +4,8 @@ package everlock;
 public final class ContendedException extends EverlockException {
     private static final long serialVersionUID = 1L;
 
-    ContendedException(String message) {
+    /** Creates the exception, for example for a mock to throw. */
+    public ContendedException(String message) {
         super(message);
     }
 }

@@ -8,14 +8,11 @@ import javax.net.ssl.SSLContext;
 
 /** Takes distributed locks through everlock's proxy. Create one for each process; all threads may share it. */
 public final class Everlock implements AutoCloseable {
-    private final Transport transport;
-    private final Releases releases;
-    private final Holders holders = new Holders();
+    private final Service service;
     private final Map<ReentrantMutex.Owner, ReentrantMutex.Entry> entries = new ConcurrentHashMap<>();
 
-    private Everlock(Transport transport) {
-        this.transport = transport;
-        this.releases = new Releases(transport);
+    Everlock(Service service) {
+        this.service = service;
     }
 
     /** Begins the settings of a client. */
@@ -43,22 +40,33 @@ public final class Everlock implements AutoCloseable {
         return mutex(name);
     }
 
-    /** Waits some seconds for the clean-up after interrupted acquires. It releases no lock. */
+    /**
+     * Reads the state of a lock of any kind, and changes nothing. The lock may change before the result arrives, so use
+     * {@link Lock#tryAcquire()} to decide who works.
+     *
+     * @throws UnavailableException if no proxy can tell; it waits for at most ten seconds
+     */
+    public LockStatus status(String name) throws InterruptedException {
+        return service.status(Arguments.text("name", name, 1, Lock.MAX_NAME_BYTES));
+    }
+
+    /**
+     * Warns of ShedLock jobs that still run, and waits some seconds for the clean-up after interrupted acquires. It
+     * releases no lock.
+     */
     @Override
     public void close() {
-        releases.awaitUndos();
+        service.warnOfRunningJobs();
+        service.awaitUndos();
     }
 
-    Transport transport() {
-        return transport;
+    Service service() {
+        return service;
     }
 
+    /** Only for tests, which include those of earlier releases. */
     Releases releases() {
-        return releases;
-    }
-
-    Holders holders() {
-        return holders;
+        return ((ProxyService) service).releases();
     }
 
     Map<ReentrantMutex.Owner, ReentrantMutex.Entry> entries() {
@@ -97,7 +105,7 @@ public final class Everlock implements AutoCloseable {
         /** Creates the client. This sends no request. */
         public Everlock build() {
             Arguments.require(!urls.isEmpty(), "urls is empty: give the URL of a proxy, such as http://127.0.0.1:8080");
-            return new Everlock(new Transport(urls, apiKey, sslContext));
+            return new Everlock(new ProxyService(new Transport(urls, apiKey, sslContext)));
         }
     }
 }

@@ -4,7 +4,8 @@ package everlock;
 public class EverlockException extends RuntimeException {
     private static final long serialVersionUID = 1L;
 
-    EverlockException(String message) {
+    /** Creates the exception, for example for a mock to throw. */
+    public EverlockException(String message) {
         super(message);
     }
 }

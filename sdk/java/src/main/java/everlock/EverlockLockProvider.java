@@ -1,6 +1,5 @@
 package everlock;
 
-import com.google.gson.JsonObject;
 import java.time.Duration;
 import java.util.Optional;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
@@ -17,7 +16,7 @@ import net.javacrumbs.shedlock.support.Utils;
  * <p>{@code lockAtMostFor} is the minimum hold of a mutex, which the release lowers to {@code lockAtLeastFor}. The lock
  * is renewed as well, so that it outlives the restart of a single Redis server.
  */
-public final class EverlockLockProvider implements ExtensibleLockProvider {
+public final class EverlockLockProvider implements ExtensibleLockProvider, AutoCloseable {
     /** A shorter lease could end before its response arrives, in milliseconds. */
     private static final long SHORTEST_LEASE = 50;
     /** The status of a lock shows this note. */
@@ -45,7 +44,16 @@ public final class EverlockLockProvider implements ExtensibleLockProvider {
         }
     }
 
-    private Job acquire(LockConfiguration job) throws InterruptedException {
+    /**
+     * Logs a warning for each job of the client that still runs. Their locks stay, and the client remains usable.
+     * Spring calls this method when the application ends.
+     */
+    @Override
+    public void close() {
+        locks.service().warnOfRunningJobs();
+    }
+
+    private JobHolding acquire(LockConfiguration job) throws InterruptedException {
         Lock lock = locks.mutex(job.getName()).note(HOST).minHold(job.getLockAtMostFor());
         long most = job.getLockAtMostFor().toMillis();
         if (most < Lock.DEFAULT_LEASE) {
@@ -58,18 +66,16 @@ public final class EverlockLockProvider implements ExtensibleLockProvider {
         return acquire(lock);
     }
 
-    private Job acquire(Lock lock) throws InterruptedException {
-        JsonObject request = lock.request();
-        Moment began = Moment.now();
-        return new Job(locks, request, new Acquisition(locks, request, 0).run(), began);
+    private JobHolding acquire(Lock lock) throws InterruptedException {
+        return locks.service().acquireJob(lock.request());
     }
 
     private static final class JobLock extends AbstractSimpleLock {
-        private final Job job;
+        private final JobHolding job;
         /** The nodes count a minimum from the first acquire, and ShedLock from the extension, which is later. */
         private final long extendedAfter;
 
-        JobLock(LockConfiguration configuration, Job job, long extendedAfter) {
+        JobLock(LockConfiguration configuration, JobHolding job, long extendedAfter) {
             super(configuration);
             this.job = job;
             this.extendedAfter = extendedAfter;

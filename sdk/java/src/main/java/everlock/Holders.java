@@ -8,13 +8,13 @@ import java.util.concurrent.ConcurrentHashMap;
 
 /** Knows which thread has acquired each lock of a client, to warn of one that waits for itself. */
 final class Holders {
-    private final Map<Held, Thread> threads = new ConcurrentHashMap<>();
+    private final Map<Holding, Thread> threads = new ConcurrentHashMap<>();
 
-    void add(Held held) {
+    void add(Holding held) {
         threads.put(held, Thread.currentThread());
     }
 
-    void remove(Held held) {
+    void remove(Holding held) {
         threads.remove(held);
     }
 

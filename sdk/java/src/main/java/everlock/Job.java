@@ -15,13 +15,13 @@ import java.util.concurrent.Future;
  * <p>A node that restarts with its data confirms no ordinary extension during its pause, but lengthens the key all the
  * same. So the renewals go on until the pause is over, even if the stored minimum ends before.
  */
-final class Job {
+final class Job implements JobHolding {
     private static final long RETRY_AFTER = 250;
     /** How long an extension waits for the nodes before it goes on in the background. */
     private static final long EXTEND_WITHIN = 5_000;
     private static final long LONGEST_MINIMUM = Duration.ofDays(31).toMillis();
 
-    private final Everlock client;
+    private final ProxyService client;
     private final JsonObject request;
     /** The first grant. With its receipt, the nodes count each minimum from {@link #began}, also after a restart. */
     private final JsonObject grant;
@@ -45,7 +45,7 @@ final class Job {
     private String loss;
     private boolean isOver;
 
-    Job(Everlock client, JsonObject request, Reply grant, Moment began) {
+    Job(ProxyService client, JsonObject request, Reply grant, Moment began) {
         this.client = client;
         this.request = request;
         this.grant = grant.body();
@@ -56,16 +56,17 @@ final class Job {
         storedEnd = end;
         keptUntil = began;
         renewalLimit.follow(grant);
+        client.runningJobs().add(this);
         renewAfter(lease / 5);
     }
 
-    /** The time since the first acquire. */
-    long age() {
+    @Override
+    public long age() {
         return began.elapsed();
     }
 
-    /** Lets the lock last for this time from now. Returns false if it is lost, and throws after a refusal. */
-    boolean extend(long most) {
+    @Override
+    public boolean extend(long most) {
         Arguments.require(most <= LONGEST_MINIMUM, "lockAtMostFor must be at most 31 days");
         synchronized (this) {
             end = Moment.now().plus(most);
@@ -87,8 +88,8 @@ final class Job {
         }
     }
 
-    /** Releases the lock, which stays until the job has this age. */
-    void unlock(long least) {
+    @Override
+    public void unlock(long least) {
         JsonObject fields = Json.held(request, Math.min(least, LONGEST_MINIMUM));
         long rest;
         synchronized (this) {
@@ -103,9 +104,18 @@ final class Job {
             }
         }
         String reason = client.releases().release(fields, rest, rest, least < age() + rest);
+        client.runningJobs().remove(this);
         if (reason != null) {
             lose(reason);
         }
+    }
+
+    /** The lock is not released, since the job may work until the process ends. */
+    synchronized void warnOfShutdown() {
+        Warnings.log(request, "the job still runs at shutdown. If the process ends first, its lock stays for up to "
+                + (Math.max(end.left(), mayLast()) + 999) / 1_000 + " s; `everlock revoke` shortens that. "
+                + "Let the scheduler wait for its jobs: in Spring Boot, set "
+                + "spring.task.scheduling.shutdown.await-termination and await-termination-period");
     }
 
     /** The time for which the lock may still exist if no further request succeeds. */
@@ -125,6 +135,8 @@ final class Job {
         }
         if (end.left() > 0) {
             renew();
+        } else {
+            client.runningJobs().remove(this);
         }
     }
 
@@ -209,6 +221,7 @@ final class Job {
     /** The job may still run, so what is left of its lock stays. */
     private synchronized void lose(String reason) {
         isOver = true;
+        client.runningJobs().remove(this);
         if (loss == null) {
             loss = reason;
             Warnings.log(request, "the job has outlasted its lock: " + reason);

@@ -1,6 +1,7 @@
 package everlock;
 
 import com.google.gson.JsonArray;
+import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParseException;
 import com.google.gson.JsonParser;
@@ -8,6 +9,8 @@ import com.google.gson.JsonPrimitive;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
+import java.util.stream.Stream;
+import java.util.stream.StreamSupport;
 
 /** Reads fields. One that is missing or has another type counts as empty, zero or false. */
 final class Json {
@@ -38,6 +41,16 @@ final class Json {
 
     static boolean flag(JsonObject of, String field) {
         return of.get(field) instanceof JsonPrimitive value && value.isBoolean() && value.getAsBoolean();
+    }
+
+    static Stream<JsonElement> elements(JsonObject of, String field) {
+        return of.get(field) instanceof JsonArray all ? StreamSupport.stream(all.spliterator(), false) : Stream.empty();
+    }
+
+    /** The note of a request. The rest of its uuid is a secret. */
+    static String note(JsonObject request) {
+        String[] uuid = text(request, "uuid").split("#", 2);
+        return uuid.length > 1 ? uuid[1] : "";
     }
 
     static Set<String> names(JsonObject request) {

@@ -12,9 +12,9 @@ import java.util.UUID;
 public final class Lock {
     static final long DEFAULT_LEASE = 10_000;
     static final long MIN_LEASE = 10;
-    private static final int MAX_NAME_BYTES = 512;
+    static final int MAX_PERMITS = 10_000;
+    static final int MAX_NAME_BYTES = 512;
     private static final int MAX_NOTE_BYTES = 91;
-    private static final int MAX_PERMITS = 10_000;
 
     private final Everlock client;
     /** The fields of an acquire, as in the HTTP API. */
@@ -122,13 +122,11 @@ public final class Lock {
     }
 
     Held acquire(long wait) throws InterruptedException {
-        JsonObject request = request();
-        return Held.begin(client, request, new Acquisition(client, request, wait).run(), maxHold);
+        return new Held(client.service().acquire(request(), wait, maxHold));
     }
 
     Held acquireUninterruptibly(long wait) {
-        JsonObject request = request();
-        return Held.begin(client, request, new Acquisition(client, request, wait).runUninterruptibly(), maxHold);
+        return new Held(client.service().acquireUninterruptibly(request(), wait, maxHold));
     }
 
     /** The fields of a new acquisition. */

@@ -4,7 +4,8 @@ package everlock;
 public final class LockLostException extends EverlockException {
     private static final long serialVersionUID = 1L;
 
-    LockLostException(String message) {
+    /** Creates the exception, for example for a mock to throw. */
+    public LockLostException(String message) {
         super(message);
     }
 }

@@ -1,6 +1,7 @@
 package everlock;
 
 import com.google.gson.JsonObject;
+import com.google.gson.JsonPrimitive;
 import java.net.http.HttpResponse;
 import java.util.Set;
 import java.util.regex.Matcher;
@@ -47,6 +48,7 @@ record Reply(int status, JsonObject body, String failure, long retryAfter, Momen
                     && Json.number(body, "fencingToken") > 0
                     && uuid.equals(Json.text(Json.object(body, "config"), "uuid"));
             case "extend" -> Json.flag(body, "extended") && body.has("validity");
+            case "status" -> body.get("locked") instanceof JsonPrimitive locked && locked.isBoolean();
             default -> Json.flag(body, "released");
         };
     }

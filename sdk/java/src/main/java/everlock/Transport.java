@@ -41,7 +41,8 @@ final class Transport {
 
     private static Map<String, URI> routes(String url) {
         URI base = URI.create(url + "/lock/");
-        return Stream.of("acquire", "extend", "release").collect(Collectors.toMap(name -> name, base::resolve));
+        return Stream.of("acquire", "extend", "release", "status")
+                .collect(Collectors.toMap(name -> name, base::resolve));
     }
 
     int proxies() {

@@ -4,7 +4,8 @@ package everlock;
 public final class UnavailableException extends EverlockException {
     private static final long serialVersionUID = 1L;
 
-    UnavailableException(String message) {
+    /** Creates the exception, for example for a mock to throw. */
+    public UnavailableException(String message) {
         super(message);
     }
 }

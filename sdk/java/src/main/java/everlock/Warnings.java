@@ -3,15 +3,31 @@ package everlock;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
 
-/** Writes to the logger {@code everlock}. */
+/** Writes to the logger {@code everlock}, and during the shutdown of the JVM also to standard error. */
 final class Warnings {
     private Warnings() {
     }
 
     /** Names the lock of these fields, and its note. The rest of the uuid is a secret. */
     static void log(JsonObject fields, String message) {
-        String[] uuid = Json.text(fields, "uuid").split("#", 2);
-        String note = uuid.length > 1 ? " of " + new JsonPrimitive(uuid[1]) : "";
-        System.getLogger("everlock").log(System.Logger.Level.WARNING, fields.get("key") + note + ": " + message);
+        String note = Json.note(fields).isEmpty() ? "" : " of " + new JsonPrimitive(Json.note(fields));
+        String line = fields.get("key") + note + ": " + message;
+        System.getLogger("everlock").log(System.Logger.Level.WARNING, line);
+        // A shutdown hook of java.util.logging removes all handlers, including Spring Boot's bridge to its own log.
+        if (isShuttingDown()) {
+            System.err.println("WARNING everlock: " + line);
+        }
+    }
+
+    private static boolean isShuttingDown() {
+        try {
+            // This thread has started, so it is no hook that could still run.
+            Runtime.getRuntime().removeShutdownHook(Thread.currentThread());
+            return false;
+        } catch (IllegalStateException e) {
+            return true;
+        } catch (SecurityException e) {
+            return false;
+        }
     }
 }

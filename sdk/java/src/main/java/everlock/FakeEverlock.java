@@ -1,0 +1,55 @@
+package everlock;
+
+import java.time.Duration;
+
+/**
+ * Locks in memory, for the unit tests of an application. Pass {@link #client} to the code under test.
+ *
+ * <p>It opens no socket and starts no thread. Its time stands still until {@link #advance} is called. Waiters get a
+ * lock in no fixed order, and the limits of a deployment, such as the maximum lease, are not checked. All threads may
+ * share an instance.
+ */
+public final class FakeEverlock {
+    private final FakeService service = new FakeService();
+    private final Everlock client = new Everlock(service);
+
+    /** Begins with all names free. Instances share no locks. */
+    public FakeEverlock() {
+    }
+
+    /** The client that takes these locks. It also works in an {@link EverlockLockProvider}. */
+    public Everlock client() {
+        return client;
+    }
+
+    /**
+     * Makes a name busy, as if another process held it, or ends that. A wait with a limit fails at once, and one
+     * without a limit goes on until the name is free. Present holders keep their locks.
+     */
+    public void setBusy(String name, boolean isBusy) {
+        service.setBusy(Arguments.text("name", name, 1, Lock.MAX_NAME_BYTES), isBusy);
+    }
+
+    /**
+     * Begins or ends an outage, in which each acquire and status throws {@link UnavailableException} at once. Present
+     * holders keep their locks, and can release them.
+     */
+    public void setUnavailable(boolean isUnavailable) {
+        service.setUnavailable(isUnavailable);
+    }
+
+    /**
+     * Makes all holders of a name lose their locks, and ends its minimum hold. Their {@link Held#onLost} actions run in
+     * the calling thread, so they are done when this method returns.
+     *
+     * @throws IllegalStateException if the name is not held
+     */
+    public void lose(String name) {
+        service.lose(Arguments.text("name", name, 1, Lock.MAX_NAME_BYTES)).forEach(Runnable::run);
+    }
+
+    /** Lets time pass for minimum and maximum holds, for both times of ShedLock, and for waits with a limit. */
+    public void advance(Duration time) {
+        service.advance(Arguments.millis("time", time, 0)).forEach(Runnable::run);
+    }
+}

@@ -1,0 +1,20 @@
+package everlock;
+
+import java.util.List;
+import java.util.Map;
+
+/** The state behind a {@link Held}, which describes these methods. */
+interface Holding {
+    long token();
+
+    Map<String, Long> tokens();
+
+    List<Integer> permits();
+
+    /** The rest of the validity in milliseconds. It is 0 after a loss or the release. */
+    long left();
+
+    void onLost(Runnable action);
+
+    void close();
+}

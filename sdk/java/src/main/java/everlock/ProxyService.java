@@ -1,0 +1,82 @@
+package everlock;
+
+import com.google.gson.JsonObject;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+
+/** Gets locks from the proxies, and has the state that all locks of one client share. */
+final class ProxyService implements Service {
+    private final Transport transport;
+    private final Releases releases;
+    private final Holders holders = new Holders();
+    private final Set<Job> runningJobs = ConcurrentHashMap.newKeySet();
+
+    ProxyService(Transport transport) {
+        this.transport = transport;
+        this.releases = new Releases(transport);
+    }
+
+    @Override
+    public Holding acquire(JsonObject request, long wait, long maxHold) throws InterruptedException {
+        return RenewedLock.begin(this, request, new Acquisition(this, request, wait).run(), maxHold);
+    }
+
+    @Override
+    public Holding acquireUninterruptibly(JsonObject request, long wait, long maxHold) {
+        return RenewedLock.begin(this, request, new Acquisition(this, request, wait).runUninterruptibly(), maxHold);
+    }
+
+    @Override
+    public JobHolding acquireJob(JsonObject request) throws InterruptedException {
+        Moment began = Moment.now();
+        return new Job(this, request, new Acquisition(this, request, 0).run(), began);
+    }
+
+    /** The proxies share one timeout. Each gets a request, and one a second: its connection may have been stale. */
+    @Override
+    public LockStatus status(String name) throws InterruptedException {
+        var request = new JsonObject();
+        request.addProperty("key", name);
+        Moment began = Moment.now();
+        for (int untried = transport.proxies(); true; untried--) {
+            long timeout = (Transport.RESPONSE_TIMEOUT - began.elapsed()) / Math.max(untried, 1);
+            Reply reply = transport.post("status", request, Math.max(timeout, 1));
+            if (reply.isSuccess()) {
+                return new LockStatus(reply.body());
+            }
+            if (!reply.isUnknown() || untried == 0 || began.elapsed() >= Transport.RESPONSE_TIMEOUT) {
+                throw reply.exception(request);
+            }
+        }
+    }
+
+    @Override
+    public void warnOfRunningJobs() {
+        for (Job job : runningJobs) {
+            if (runningJobs.remove(job)) {
+                job.warnOfShutdown();
+            }
+        }
+    }
+
+    @Override
+    public void awaitUndos() {
+        releases.awaitUndos();
+    }
+
+    Transport transport() {
+        return transport;
+    }
+
+    Releases releases() {
+        return releases;
+    }
+
+    Holders holders() {
+        return holders;
+    }
+
+    Set<Job> runningJobs() {
+        return runningJobs;
+    }
+}

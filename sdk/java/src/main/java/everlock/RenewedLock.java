@@ -1,0 +1,217 @@
+package everlock;
+
+import com.google.gson.JsonArray;
+import com.google.gson.JsonElement;
+import com.google.gson.JsonObject;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.stream.StreamSupport;
+
+/** A lock that a proxy has granted. The shared timer renews it until it is closed. */
+final class RenewedLock implements Holding {
+    // Times are in milliseconds.
+    /** Timers stop while the machine is suspended, so the validity is checked at least this often. */
+    private static final long CHECK_EVERY = 1_000;
+    /** The bounds of the time between a renewal that fails and the next one. */
+    private static final long MIN_PAUSE = 20;
+    private static final long MAX_PAUSE = 1_000;
+
+    private final ProxyService client;
+    private final JsonObject request;
+    private final JsonObject grant;
+    private final long lease;
+    private final long maxHold;
+    private final Moment since = Moment.now();
+    /** Has the reason of a loss. */
+    private final CompletableFuture<String> lost = new CompletableFuture<>();
+
+    /** Guards the following fields. It is private, so that the application can't block the timer. */
+    private final Object state = new Object();
+    private final RenewalLimit limit = new RenewalLimit();
+    private Moment validUntil;
+    /** Null while no renewal is planned. */
+    private Moment renewAt;
+    private Future<?> timer = CompletableFuture.completedFuture(null);
+    private Future<?> renewal = timer;
+    /** The latest renewal, until it fails or any succeeds. */
+    private Renewal pending;
+    private String failure;
+    private boolean isRevoked;
+    private boolean isClosed;
+
+    private record Renewal(int proxy, Moment sent) {
+    }
+
+    private RenewedLock(ProxyService client, JsonObject request, JsonObject grant, long maxHold) {
+        this.client = client;
+        this.request = request;
+        this.grant = grant;
+        this.lease = Json.number(request, "lease");
+        this.maxHold = maxHold;
+    }
+
+    static RenewedLock begin(ProxyService client, JsonObject request, Reply grant, long maxHold) {
+        var held = new RenewedLock(client, request, grant.body(), maxHold);
+        client.holders().add(held);
+        held.lost.thenRun(() -> client.holders().remove(held));
+        synchronized (held.state) {
+            held.accept(grant);
+            held.tick();
+        }
+        return held;
+    }
+
+    @Override
+    public long token() {
+        return Json.number(grant, "fencingToken");
+    }
+
+    @Override
+    public Map<String, Long> tokens() {
+        var tokens = new HashMap<>(Map.of(Json.text(request, "key"), token()));
+        Json.object(grant, "fencingTokens").entrySet()
+                .forEach(it -> tokens.put(it.getKey(), it.getValue().getAsLong()));
+        return Map.copyOf(tokens);
+    }
+
+    @Override
+    public List<Integer> permits() {
+        if (grant.get("permitNumbers") instanceof JsonArray numbers) {
+            return StreamSupport.stream(numbers.spliterator(), false).map(JsonElement::getAsInt).toList();
+        }
+        return request.has("permits") ? List.of((int) Json.number(grant, "permit")) : List.of();
+    }
+
+    @Override
+    public void onLost(Runnable action) {
+        lost.thenRun(() -> Threads.ACTIONS.execute(action));
+    }
+
+    @Override
+    public void close() {
+        long minHold = Json.number(request, "minHold");
+        long within;
+        JsonObject fields;
+        synchronized (state) {
+            within = isRevoked ? Releases.WITHIN : left();
+            fields = Json.held(request, isRevoked ? 0 : minHold);
+        }
+        if (stop()) {
+            client.holders().remove(this);
+            long rest = Math.max(lease, minHold - since.elapsed());
+            boolean shortens = Json.number(fields, "minHold") < minHold;
+            // A lost lock may still be on the nodes.
+            String reason = lost.getNow(client.releases().release(fields, within, rest, shortens));
+            if (reason != null) {
+                throw new LockLostException(request.get("key") + ": the lock is lost: " + reason);
+            }
+        }
+    }
+
+    /** Ends the renewals. Returns false if that has been done before. */
+    private boolean stop() {
+        Future<?> latest;
+        synchronized (state) {
+            if (isClosed) {
+                return false;
+            }
+            isClosed = true;
+            timer.cancel(false);
+            latest = renewal;
+        }
+        latest.cancel(false);
+        return true;
+    }
+
+    @Override
+    public long left() {
+        synchronized (state) {
+            long left = isClosed || lost.isDone() ? 0 : validUntil.left();
+            if (left == 0 && !isClosed) {
+                lost.complete("its validity has ended: " + failure);
+            }
+            return left;
+        }
+    }
+
+    /** Notices the end of the validity, begins a renewal if one is due, and sets the timer again. */
+    private void tick() {
+        synchronized (state) {
+            long left = left();
+            if (since.elapsed() >= maxHold) {
+                renewAt = null;
+                failure = "maxHold is over";
+            }
+            if (left > 0 && untilRenewal() == 0) {
+                renew(left);
+            }
+            timer.cancel(false);
+            if (left > 0) {
+                long next = Math.min(left, untilRenewal());
+                timer = Threads.after(Math.min(next, CHECK_EVERY), this::tick);
+            }
+        }
+    }
+
+    private long untilRenewal() {
+        return renewAt == null ? Long.MAX_VALUE : Math.min(renewAt.left(), limit.left());
+    }
+
+    private JsonObject extension() {
+        JsonObject fields = Json.held(request, Json.number(request, "minHold"));
+        fields.addProperty("lease", lease);
+        fields.addProperty("validFor", Math.max(left(), 1));
+        fields.add("receipt", grant.get("receipt"));
+        return fields;
+    }
+
+    private void renew(long left) {
+        // A slow renewal may still succeed. So it goes on, beside one on the next proxy.
+        if (pending != null) {
+            client.transport().leave(pending.proxy);
+        }
+        var own = new Renewal(client.transport().current(), Moment.now());
+        long timeout = Math.min(left, Transport.RESPONSE_TIMEOUT);
+        pending = own;
+        limit.begin();
+        renewAt = own.sent.plus(Math.max(timeout / 3, 2 * MIN_PAUSE));
+        CompletableFuture<Reply> reply = client.transport().postAsync("extend", extension(), timeout);
+        renewal = reply;
+        reply.thenAccept(result -> renewed(result, own));
+    }
+
+    private void renewed(Reply reply, Renewal own) {
+        synchronized (state) {
+            long left = left();
+            if (left == 0) {
+                // A late success does not bring it back.
+                return;
+            }
+            if (reply.isSuccess()) {
+                accept(reply);
+            } else if (reply.isGone()) {
+                isRevoked = reply.is("revoked");
+                lost.complete(reply.failure());
+            } else if (pending == own) {
+                pending = null;
+                failure = reply.failure();
+                long pause = Math.min(Math.max(left / 8, MIN_PAUSE), MAX_PAUSE);
+                renewAt = own.sent.plus(Math.min(pause, limit.afterFailure()));
+            }
+            tick();
+        }
+    }
+
+    private void accept(Reply reply) {
+        limit.follow(reply);
+        // No more than a lease counts, and responses may arrive out of order.
+        Moment until = reply.validUntil().plus(-Math.max(reply.validUntil().left() - lease, 0));
+        validUntil = validUntil == null || until.left() > validUntil.left() ? until : validUntil;
+        pending = null;
+        renewAt = validUntil.plus(-lease * 2 / 3);
+        failure = "no renewal has succeeded in time";
+    }
+}

@@ -1,0 +1,24 @@
+package everlock;
+
+import com.google.gson.JsonObject;
+
+/** Grants the locks of a client. A request comes from {@link Lock#request}. Times are in milliseconds. */
+interface Service {
+    Holding acquire(JsonObject request, long wait, long maxHold) throws InterruptedException;
+
+    /** Goes on after an interruption, and sets the thread's flag in the end. */
+    Holding acquireUninterruptibly(JsonObject request, long wait, long maxHold);
+
+    /** Tries once. The request's minimum hold is the job's lockAtMostFor. */
+    JobHolding acquireJob(JsonObject request) throws InterruptedException;
+
+    LockStatus status(String name) throws InterruptedException;
+
+    /** Warns once of each running job whose lock would outlast this process. */
+    default void warnOfRunningJobs() {
+    }
+
+    /** Waits for the releases that follow interrupted acquires. */
+    default void awaitUndos() {
+    }
+}
