@@ -69,6 +69,10 @@
           <configLocation>checkstyle.xml</configLocation>
           <consoleOutput>true</consoleOutput>
           <includeTestSourceDirectory>true</includeTestSourceDirectory>
+          <testSourceDirectories>
+            <directory>${project.basedir}/src/test/java</directory>
+            <directory>${project.basedir}/spring-boot</directory>
+          </testSourceDirectories>
         </configuration>
         <dependencies>
           <dependency>

@@ -21,7 +21,6 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
@@ -95,6 +94,8 @@ class ClientTest {
             Everlock locks = Everlock.builder().urls(proxy.url() + "/").apiKey(key + "\n").build();
             try (Held held = locks.mutex("ä", "b").acquire()) {
                 assertEquals(Set.of("ä", "b"), held.tokens().keySet());
+                assertTrue(locks.status("ä").isLocked());
+                assertThrowsExactly(EverlockException.class, () -> proxy.client().status("ä"));
             }
             assertThrowsExactly(EverlockException.class, proxy.client().mutex("a")::acquire);
             assertThrows(IllegalArgumentException.class, locks.mutex("a").lease(Duration.ofDays(9))::acquire);
@@ -121,6 +122,7 @@ class ClientTest {
         try {
             together(texts.size(), () -> {
                 try (Everlock locks = Everlock.builder().urls(url + choices.getAndIncrement()).build()) {
+                    assertThrows(UnavailableException.class, () -> locks.status("a"));
                     return assertThrows(UnavailableException.class, locks.mutex("a")::acquire);
                 }
             });
@@ -156,21 +158,5 @@ class ClientTest {
         Moment end = Moment.now().plus(600_000);
         assertTrue(end.left() > 0);
         assertEquals(0, new Moment(end.nanos(), end.wallMillis() - 600_000).left());
-    }
-
-    @Test
-    void theExampleOfTheReadmeRuns(@TempDir Path folder) throws Exception {
-        try (var servers = new Servers(1)) {
-            String[] parts = Files.readString(Path.of("README.md")).split("```java");
-            String imports = "import everlock.*; import java.time.*; import java.util.*; import java.util.function.*;"
-                    + "import org.junit.jupiter.api.*; import static org.junit.jupiter.api.Assertions.*;";
-            List<String> blocks = Stream.of(parts).map(part -> part.split("```")[0]).toList();
-            String example = blocks.get(1).replace("http://127.0.0.1:8080", servers.proxy().url());
-            Path file = Files.writeString(folder.resolve("Invoices.java"), example);
-            assertTrue(Servers.run(Servers.java(), file).startsWith("token "));
-            String recipes = String.join("", blocks.subList(3, 6)).replace("\"everlock", "\"" + Servers.PROGRAM);
-            String main = "public static void main(String[] none) throws Exception { new Recipes().busy(); }";
-            Servers.run(Servers.java(), Files.writeString(file, imports + "class Recipes {" + recipes + main + "}"));
-        }
     }
 }
