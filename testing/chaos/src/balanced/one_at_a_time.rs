@@ -4,10 +4,11 @@
 //! their lengths and the first kind of cut.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use everlock_testkit::Dice;
-use everlock_testkit::history::Schedule;
+use everlock_testkit::history::{Event, Schedule};
 use everlock_testkit::workload::single::Incident;
 use tokio::time::sleep;
 
@@ -36,6 +37,27 @@ const ALL_KINDS_ON_THREE: u64 = 300;
 const ALL_KINDS_ON_ONE: u64 = 600;
 /// The same for each variant of an incident. The URL gets or loses its fence with the last incident of a round.
 const ALL_VARIANTS: u64 = 1_000;
+/// In microseconds after the only node is back: it is still in its pause, and holders can reclaim their locks.
+const RECLAIMS: Range<u64> = 4_000_000..20_000_000;
+
+/// Whether holders have tried to renew in the pauses of a single node, and none has succeeded. On a busy machine, each of
+/// these losses may have an excuse.
+pub(super) fn lacks_reclaims(events: &[Event]) -> bool {
+    let pauses = events.iter().filter_map(|event| match *event {
+        Event::DataLost { back, has_reclaims: true, .. } => {
+            Some(back + RECLAIMS.start..back + RECLAIMS.end)
+        }
+        _ => None,
+    });
+    let pauses: Vec<_> = pauses.collect();
+    let outcomes = events.iter().filter_map(|event| match event {
+        Event::Renewing { from, is_success, .. } => {
+            pauses.iter().any(|pause| pause.contains(from)).then_some(*is_success)
+        }
+        _ => None,
+    });
+    outcomes.max() == Some(false)
+}
 
 /// Prints the kinds of faults that were never injected, and returns a failure for each that the run had time for.
 pub(super) fn missed_kinds(counts: &Counts, options: &RunOptions) -> Vec<String> {
@@ -106,6 +128,22 @@ mod tests {
 
     use super::*;
     use crate::{Cli, Command};
+
+    #[test]
+    fn a_run_fails_if_all_renewals_in_the_pause_fail() {
+        let lacks = |has_reclaims, renewals: &[(u64, bool)]| {
+            let loss = Event::DataLost { from: 0, back: 0, until: 37_000_000, has_reclaims };
+            let renewals = renewals.iter().map(|&(second, is_success)| {
+                let (key, owner, from) = ("k".into(), "job".into(), second * 1_000_000);
+                Event::Renewing { key, owner, from, until: from, is_success }
+            });
+            lacks_reclaims(&renewals.chain([loss]).collect::<Vec<_>>())
+        };
+        assert!(lacks(true, &[(0, true), (5, false), (35, true)]));
+        assert!(!lacks(true, &[(5, false), (6, true)]));
+        assert!(!lacks(true, &[(1, false)]));
+        assert!(!lacks(false, &[(5, false)]));
+    }
 
     #[test]
     fn a_run_fails_if_it_had_the_time_for_a_kind_of_fault_and_missed_it() {

@@ -11,7 +11,7 @@ use super::Run;
 use super::command::COMMAND;
 use super::deployment::PROXIES;
 use super::driven::{DRIVEN, FIRST};
-use super::one_at_a_time::missed_kinds;
+use super::one_at_a_time::{lacks_reclaims, missed_kinds};
 use super::recorder::{Counts, FAULTS, RESPONSES, WORKLOAD};
 use super::sdk::SDK;
 use crate::pauses::{Cause, Pause, Shares, Target};
@@ -67,6 +67,9 @@ pub(super) fn judge(run: &Run, from: u64) -> Verdict {
     print_counts(&counts);
     if run.options.one_at_a_time {
         failures.extend(missed_kinds(&counts, &run.options));
+        if recorder.with_events(lacks_reclaims) {
+            failures.push("no hold was renewed in a pause of the node".to_owned());
+        }
     }
     recorder.with_events(|all| print_history(all, &exposure));
     println!(
