@@ -3,6 +3,7 @@
 //! Its safety rests on the look-ups and checks of the library's Redis client. So the proxies use that client, with a
 //! URL, on simulated connections and servers.
 
+mod crowds;
 mod host;
 mod interrupted;
 mod plan;

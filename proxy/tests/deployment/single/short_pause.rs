@@ -34,7 +34,7 @@ fn once() -> AcquireOptions {
 }
 
 /// One primary, and the addresses by which its clients reach it.
-struct Deployment {
+pub(super) struct Deployment {
     query: &'static str,
     notes: Arc<Notes>,
     clock: Arc<TokioClock>,
@@ -43,7 +43,7 @@ struct Deployment {
 }
 
 impl Deployment {
-    async fn open(query: &'static str, limits: Limits) -> Self {
+    pub(super) async fn open(query: &'static str, limits: Limits) -> Self {
         let notes = Arc::new(Notes::new(false));
         let clock = Arc::new(TokioClock::new(notes.origin));
         let setup = Setup { policy: "volatile-lru", has_replica: true };
@@ -76,11 +76,11 @@ impl Deployment {
             .simulated_network(move || Arc::clone(&address).connect())
     }
 
-    async fn client(&self, delay: u64) -> Redlock {
+    pub(super) async fn client(&self, delay: u64) -> Redlock {
         self.builder(delay).connect().await.unwrap()
     }
 
-    fn flush(&self) {
+    pub(super) fn flush(&self) {
         self.primary().state.lock().data = Data::default();
     }
 
@@ -227,7 +227,7 @@ async fn a_holder_that_has_started_in_an_outage_follows_a_short_recovery_wait() 
 }
 
 /// An extension as a proxy sends it for a client.
-fn by_receipt(grant: &Grant) -> LockRef {
+pub(super) fn by_receipt(grant: &Grant) -> LockRef {
     LockRef::from((grant.resource(), grant.owner())).with_receipt(&grant.receipt().unwrap())
 }
 
