@@ -85,7 +85,7 @@ impl Plan {
 type Part = (&'static str, fn(Plan) -> Vec<Table>);
 
 /// In the order of the report.
-const PARTS: [Part; 22] = [
+const PARTS: [Part; 23] = [
     ("few-servers", few_servers::run),
     ("own-keys", own_keys::run),
     ("renewals", renewals::run),
@@ -108,6 +108,7 @@ const PARTS: [Part; 22] = [
     ("http", http::run),
     ("start", start::run),
     ("overload", overload::run),
+    ("cancelled", overload::cancelled::run),
 ];
 
 fn main() {
@@ -148,6 +149,9 @@ fn main() {
     }
     let ratios = ratios::of(&tables).inspect(print);
     if let Some(file) = file {
+        if let Some(table) = tables.pop_if(|table| table.title == overload::cancelled::TITLE) {
+            report::write_section(&file, "cancelled", "", &table);
+        }
         if let Some(table) = tables.pop_if(|table| table.title == overload::TITLE) {
             report::write_overload(&file, &table);
         }

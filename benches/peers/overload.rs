@@ -2,6 +2,7 @@
 //!
 //! Each run has new servers, and a process of its own for the load.
 
+pub(crate) mod cancelled;
 mod crowd;
 mod holders;
 mod pressure;

@@ -33,16 +33,20 @@ pub(crate) fn write(file: &Path, plan: Plan, ratios: Option<&Table>, tables: &[T
 
 /// Replaces the section of the page that has this table and its chart.
 pub(crate) fn write_overload(file: &Path, table: &Table) {
-    const BEGIN: &str = "<!-- overload: begin -->\n";
-    const END: &str = "<!-- overload: end -->\n";
-    let old = fs::read_to_string(file).expect("the page can be read");
-    let (before, rest) = old.split_once(BEGIN).expect("the first mark exists");
-    let (_, after) = rest.split_once(END).expect("the last mark exists");
-    let chart = "![Locks per second by the number of clients](overload.svg)";
-    let section = format!("{chart}\n\n{}\n\n{table}\n{}\n", table.about, machine());
-    fs::write(file, format!("{before}{BEGIN}{section}{END}{after}")).expect("it can be written");
+    let chart = "![Locks per second by the number of clients](overload.svg)\n\n";
+    write_section(file, "overload", chart, table);
     fs::write(file.with_file_name("overload.svg"), drawing::curves(table))
         .expect("it can be written");
+}
+
+/// Replaces the text between the marks with this `name` by a `lead` and the table.
+pub(crate) fn write_section(file: &Path, name: &str, lead: &str, table: &Table) {
+    let [begin, end] = ["begin", "end"].map(|mark| format!("<!-- {name}: {mark} -->\n"));
+    let old = fs::read_to_string(file).expect("the page can be read");
+    let (before, rest) = old.split_once(&begin).expect("the first mark exists");
+    let (_, after) = rest.split_once(&end).expect("the last mark exists");
+    let section = format!("{lead}{}\n\n{table}\n{}\n", table.about, machine());
+    fs::write(file, format!("{before}{begin}{section}{end}{after}")).expect("it can be written");
 }
 
 fn machine() -> String {

@@ -7,9 +7,14 @@ use std::time::Duration;
 use everlock::Redlock;
 use everlock_benches::{Connection, LEASE, runtime};
 use rslock::LockManager;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-pub(super) struct Holders(Vec<Holder>);
+pub(super) struct Holders {
+    all: Vec<Holder>,
+    /// Its drop ends the thread of the holders that use HTTP.
+    running: watch::Sender<()>,
+}
 
 /// The end of its validity, and the least that was left before a renewal.
 #[derive(Clone)]
@@ -48,16 +53,16 @@ impl Holder {
 impl Holders {
     pub(super) fn new(count: usize) -> Self {
         let new = |_| Holder(Arc::new(Mutex::new((Instant::now() + LEASE, LEASE))));
-        Self((0..count).map(new).collect())
+        Self { all: (0..count).map(new).collect(), running: watch::Sender::default() }
     }
 
     /// Zero for each one that has lost its lock.
     pub(super) fn least(&self) -> Vec<Duration> {
-        self.0.iter().map(Holder::least).collect()
+        self.all.iter().map(Holder::least).collect()
     }
 
     fn named(&self) -> Vec<(String, Holder)> {
-        (0..self.0.len()).map(|number| format!("held:{number}")).zip(self.0.clone()).collect()
+        (0..self.all.len()).map(|number| format!("held:{number}")).zip(self.all.clone()).collect()
     }
 
     pub(super) async fn with_guards(&self, redlock: &Redlock) {
@@ -85,6 +90,7 @@ impl Holders {
     /// They have a thread of their own, like another application. Blocks until all have their locks.
     pub(super) fn over_http(&self, addr: SocketAddr) {
         let (all, (sender, acquired)) = (self.named(), mpsc::channel());
+        let mut running = self.running.subscribe();
         let hold = async move {
             for (name, holder) in all {
                 let lease = LEASE.as_millis();
@@ -98,7 +104,7 @@ impl Holders {
                 });
             }
             sender.send(()).expect("the caller waits");
-            std::future::pending::<()>().await;
+            let _ = running.changed().await;
         };
         std::thread::spawn(|| runtime(1).block_on(hold));
         acquired.recv().expect("the locks are free");
