@@ -69,7 +69,7 @@ impl Request {
             let ticket = round.ticket.clone();
             match rounds.after(self, &round, reason, &mut has_left).await {
                 Next::Fail(reason) => {
-                    self.fail(reason, &round, pass);
+                    self.fail(reason, &mut round, pass);
                     round.undo();
                     return None;
                 }
@@ -109,11 +109,13 @@ impl Request {
     }
 
     /// Ends an attempt whose last `round` has failed.
-    fn fail(&self, reason: Failure, round: &Round, pass: Pass) {
+    fn fail(&self, reason: Failure, round: &mut Round, mut pass: Pass) {
         self.record_failure(reason, Some(round));
         if reason == Failure::Unavailable && self.options.conversion.is_none() {
             let failure = self.progress.lock().last_failure.clone();
-            pass.end_in_outage(failure, self.inner.settings.patience);
+            pass.record_outage(failure, self.inner.settings.patience);
+            // After a timeout, the round may still be in the nodes' queues.
+            round.pass = (round.took >= Some(self.inner.settings.node_timeout)).then_some(pass);
         }
     }
 

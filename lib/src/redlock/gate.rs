@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A request that waits here has sent nothing, and neither its lease nor its node timeout has begun.
-//! - An attempt that is cancelled keeps its pass until a quorum has undone it. So callers can't fill the nodes' queues.
+//! - An attempt that is cancelled or times out keeps its pass until a quorum has undone it.
 //! - A pass counts for two [`PERIOD`]s at most while others wait. So a future that is not polled does not block them.
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -254,13 +254,13 @@ impl Pass {
         DetachedPass { since, open: Mutex::new((replies, Some(self))) }
     }
 
-    /// Records that the caller has left, after it had `waited` for a quorum's replies.
-    pub(crate) fn cancel(&mut self, waited: Duration) {
+    /// Records that the request has `waited` in vain for a quorum's replies: it has timed out, or the caller `has_left`.
+    pub(crate) fn cancel(&mut self, waited: Duration, has_left: bool) {
         (self.is_cancelled, self.took) = (true, None);
         let mut state = self.gate.state.lock();
         let active = state.active();
         state.window.record_cancelled(active, waited);
-        if self.stamp.was_oldest {
+        if has_left && self.stamp.was_oldest {
             state.line.record_waste();
         }
     }
@@ -270,8 +270,8 @@ impl Pass {
         self.took = Some(took);
     }
 
-    /// Ends a request that has found no quorum of nodes. Others leave the line once their `patience` with that is over.
-    pub(crate) fn end_in_outage(mut self, failure: FailedAttempt, patience: Duration) {
+    /// Records that the request has found no quorum of nodes. Others leave the line once their `patience` is over.
+    pub(crate) fn record_outage(&mut self, failure: FailedAttempt, patience: Duration) {
         self.has_found_outage = true;
         let now = failure.at;
         let mut state = self.gate.state.lock();

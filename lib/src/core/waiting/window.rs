@@ -74,7 +74,7 @@ impl Window {
         }
     }
 
-    /// Records that the caller of one of `active` requests has left, after it had `waited` for the nodes. If a queue was
+    /// Records that one of `active` requests was given up, after it had `waited` for the nodes. If a queue was
     /// the reason, that must not grow until replies show it.
     pub(crate) fn record_cancelled(&mut self, active: u32, waited: Duration) {
         let used = active.min(self.size);

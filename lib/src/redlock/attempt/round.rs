@@ -85,7 +85,7 @@ pub(crate) struct Round {
     pub(crate) started: Moment,
     /// The time until a quorum had replied, or the node timeout was over. `None` if it was decided sooner.
     pub(crate) took: Option<Duration>,
-    /// The attempt's pass, while that waits for the votes. If it is cancelled then, the pass goes with the undo.
+    /// The attempt's pass, while a quorum's votes are missing. If the round is dropped then, it goes with the undo.
     pub(super) pass: Option<Pass>,
     token: FencingToken,
     /// Undoes the round if the caller does not take the lock.
@@ -356,9 +356,9 @@ impl Round {
         drop(self);
     }
 
-    /// Keeps the pass of a cancelled attempt until a quorum of nodes has nothing left to do for this round.
+    /// Keeps the attempt's pass until a quorum of nodes has nothing left to do for this round.
     fn detach(&self, mut pass: Pass, age: Duration) -> Arc<DetachedPass> {
-        pass.cancel(self.took.unwrap_or(age));
+        pass.cancel(self.took.unwrap_or(age), self.outcome == AttemptOutcome::Cancelled);
         let pass = pass.detach(self.started, self.undo.request.inner.quorum());
         for vote in self.votes.replies().votes().flatten().filter(|vote| !vote.may_be_taken()) {
             pass.count(vote);

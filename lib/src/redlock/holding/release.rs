@@ -264,7 +264,7 @@ impl Inner {
         if let Some(mut pass) = pass {
             pass.took = Some(now.saturating_since(started));
             if has_grant && is_unanswered(&outcome) {
-                pass.end_in_outage(FailedAttempt::unanswered(now), PATIENCE_IN_LINE);
+                pass.record_outage(FailedAttempt::unanswered(now), PATIENCE_IN_LINE);
             }
         }
         let report = |outcome, since: Option<u64>| {

@@ -196,3 +196,16 @@ async fn a_dead_node_causes_no_second_round_on_slow_ones() {
     }
     assert_eq!(world.faulty[1].commands() - before, 4);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_attempt_that_has_timed_out_keeps_its_turn_until_it_is_undone() {
+    let (world, client) = simulated(1).await;
+    world.always(Mishap::Stopped);
+    let crowd = crowd(&client, 400, &once());
+    sleep(ms(1)).await;
+    let queued = client.queued_attempts();
+    sleep(ms(350)).await;
+    assert!(queued > 0 && client.queued_attempts() == queued);
+    world.heal();
+    assert_eq!(crowd.join_all().await.iter().flatten().count(), queued);
+}
