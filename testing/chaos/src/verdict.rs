@@ -90,8 +90,7 @@ pub(crate) fn pass(facts: &Facts, notes: &Path) -> ExitCode {
         outages.partition(|outage| outage.shares(&facts.pauses).excuse());
     outages.sort_by_key(|outage| outage.until);
     let (counted, failed): (Vec<_>, Vec<_>) = outages.iter().copied().partition(|outage| {
-        facts.schedule == Schedule::Overlapping
-            && matches!(outage.kind, OutageKind::Expired | OutageKind::Gone)
+        facts.schedule == Schedule::Overlapping && outage.kind == OutageKind::Expired
     });
     let allowed = Ceiling::of_holds(notes.renewing.len() as u64, notes.acquired.len() as u64);
     let mut faults = Vec::new();

@@ -167,11 +167,10 @@ fn only_overlapping_faults_may_lose_locks_and_only_up_to_the_ceiling() {
         facts.tallies.fenced.accepted = 6_000;
         pass(&facts, recorded(&notes).path()) == ExitCode::SUCCESS
     };
-    for kind in [OutageKind::Expired, OutageKind::Gone] {
-        assert!(passes(Schedule::Overlapping, kind, 6, 6_000));
-        assert!(!passes(Schedule::Overlapping, kind, 6, 5_999));
-        assert!(!passes(Schedule::OneAtATime, kind, 1, 0));
-    }
+    assert!(passes(Schedule::Overlapping, OutageKind::Expired, 6, 6_000));
+    assert!(!passes(Schedule::Overlapping, OutageKind::Expired, 6, 5_999));
+    assert!(!passes(Schedule::Overlapping, OutageKind::Gone, 1, 6_000));
+    assert!(!passes(Schedule::OneAtATime, OutageKind::Expired, 1, 6_000));
 }
 
 #[test]
