@@ -13,6 +13,7 @@
 //! A new operation or request needs an arm in `steps/ops.rs` or `steps/requests.rs`, and a new kind of data needs its
 //! lines in `dump.lua` and `contents.rs`. `mutation.rs` shows that the comparison notices a wrong script.
 
+mod cases;
 mod contents;
 mod format1;
 mod mutants;
@@ -28,6 +29,7 @@ use strum::VariantArray as _;
 
 use self::pair::{Difference, Pair};
 use self::server::Server;
+use self::steps::Steps;
 use super::scripts::{self, File};
 use crate::core::names::Resource;
 use crate::core::op::OpDiscriminants;
@@ -65,8 +67,27 @@ fn assemble(files: &[File<'_>]) -> Vec<String> {
 
 /// Runs the steps of one seed, up to the first difference. Returns the steps, too.
 async fn compare(server: &mut Server, seed: u64) -> (Option<Difference>, Vec<steps::Step>) {
-    let mut pair = Pair::new(server, seed).await;
+    let steps = Steps::new(seed, &server.connection.run_id);
+    let mut pair = Pair::new(server, steps).await;
     (pair.run().await.err(), pair.into_history())
+}
+
+/// The first difference in any of the fixed cases.
+async fn compare_cases(server: &mut Server) -> Option<Difference> {
+    for case in cases::all() {
+        let steps = Steps::of_case(case, &server.connection.run_id);
+        if let Err(difference) = Pair::new(server, steps).await.run().await {
+            return Some(difference);
+        }
+    }
+    None
+}
+
+#[tokio::test]
+async fn the_nodes_agree_in_each_fixed_case() {
+    if let Some(difference) = compare_cases(&mut Server::start().await).await {
+        panic!("{difference}");
+    }
 }
 
 #[tokio::test]

@@ -1,28 +1,34 @@
 //! Hazard: the comparison of the two nodes would not notice a wrong script.
 //!
-//! The server runs each [mutant](super::mutants) in place of its script, with the seeds that reach the changed code,
-//! until one of them shows a difference. That *kills* the mutant. Nothing is compiled again. The test takes minutes, so
-//! it runs only if it is asked for:
+//! The server runs each [mutant](super::mutants) in place of its script, with the seeds that reach the changed code
+//! and then the fixed cases, until one shows a difference. That *kills* the mutant. Nothing is compiled again. The test
+//! takes minutes, so it runs only if it is asked for:
 //!
 //! ```console
 //! cargo nextest run -P mutants --workspace --all-features --lib --no-capture
 //! ```
 //!
-//! `EVERLOCK_MUTANT_TRIES` is the most seeds for each mutant, and `EVERLOCK_MUTANTS=share.lua` chooses those whose names
-//! begin like this.
+//! The survivors must be those of `survivors.txt`. `EVERLOCK_MUTANT_TRIES` is the most seeds for each mutant, and
+//! `EVERLOCK_MUTANTS='share.lua|without GT'` chooses the mutants whose names have one of these parts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use everlock_testkit::schedules::number_in;
 
 use super::mutants::{self, Mutant};
 use super::server::Server;
-use super::{assemble, compare, files, seeds};
+use super::{assemble, compare, compare_cases, files, seeds};
 use crate::node::redis::scripts::File;
 
 const TRIES: u64 = 8;
-/// With so few tries, this share of all mutants must die, in per cent.
-const LEAST_KILLED: usize = 70;
+const SURVIVORS: &str = "src/node/redis/differential/survivors.txt";
+
+fn listed_survivors() -> BTreeSet<String> {
+    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(SURVIVORS));
+    let is_name = |line: &&str| !line.is_empty() && !line.starts_with('#');
+    text.unwrap().lines().filter(is_name).map(str::to_owned).collect()
+}
 
 /// For each mutant, the seeds with a step in which it would take another branch or leave out a write. The other seeds
 /// can't show it. Those with the most such calls of a script are first.
@@ -62,7 +68,7 @@ async fn any_differs(server: &mut Server, seeds: &[u64]) -> bool {
             return true;
         }
     }
-    false
+    compare_cases(server).await.is_some()
 }
 
 #[tokio::test]
@@ -74,14 +80,13 @@ async fn a_changed_comparison_or_a_removed_write_makes_a_difference() {
     for (name, text) in &files {
         mutants.push(mutants::of_file(name, text, mutants.iter().map(Vec::len).sum()));
     }
+    assert!(compare_cases(&mut server).await.is_none(), "a fixed case differs without any mutant");
     let reaching = seeds_that_reach(&mut server, &mutants).await;
-    // For each file, the numbers of killed mutants and of all.
-    let mut counts = BTreeMap::<&str, (usize, usize)>::new();
+    let is_chosen = |name: &str| chosen.split('|').any(|part| name.contains(part));
+    let (mut survivors, mut count) = (BTreeSet::new(), 0);
     let all =
         mutants.iter().enumerate().flat_map(|(file, all)| all.iter().map(move |it| (file, it)));
-    for (number, (file, mutant)) in
-        all.enumerate().filter(|(_, (_, it))| it.name.starts_with(&chosen))
-    {
+    for (number, (file, mutant)) in all.enumerate().filter(|(_, (_, it))| is_chosen(&it.name)) {
         let (text, mut changed) = (mutant.apply(files[file].1), files.clone());
         changed[file].1 = &text;
         server.replace_scripts(&assemble(&changed)).await;
@@ -90,17 +95,18 @@ async fn a_changed_comparison_or_a_removed_write_makes_a_difference() {
         if !is_killed {
             let (Mutant { name, line, .. }, reached) = (mutant, seeds.len());
             println!("survives {} of {reached} seeds: {name} (line {line})", reached.min(tries));
+            survivors.insert(name.clone());
         }
-        let (killed, all) = counts.entry(files[file].0).or_default();
-        (*killed, *all) = (*killed + usize::from(is_killed), *all + 1);
+        count += 1;
     }
-    for (file, (killed, all)) in &counts {
-        println!("{file}: {killed} of {all} killed");
-    }
-    let (killed, all) = counts.values().fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
-    println!("all: {killed} of {all} killed");
-    assert!(all > 0, "no mutant's name begins with {chosen}");
-    let unnoticed: Vec<_> = counts.iter().filter(|(_, (killed, _))| *killed == 0).collect();
-    assert!(unnoticed.is_empty(), "no mutant of these files makes a difference: {unnoticed:?}");
-    assert!(killed * 100 >= all * LEAST_KILLED, "too many mutants survive");
+    println!("{} of {count} mutants die", count - survivors.len());
+    assert!(count > 0, "no mutant's name has {chosen}");
+    let listed = listed_survivors().into_iter().filter(|name| is_chosen(name)).collect();
+    let new: Vec<_> = survivors.difference(&listed).collect();
+    assert!(new.is_empty(), "kill these mutants, or explain them in {SURVIVORS}: {new:#?}");
+    let dead: Vec<_> = listed.difference(&survivors).collect();
+    assert!(
+        dead.is_empty(),
+        "remove these mutants from {SURVIVORS}, since they die or have gone: {dead:#?}"
+    );
 }

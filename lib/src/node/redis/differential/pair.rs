@@ -117,8 +117,7 @@ pub(super) struct Pair<'a> {
 
 impl<'a> Pair<'a> {
     /// Two nodes without data.
-    pub(super) async fn new(server: &'a mut Server, seed: u64) -> Self {
-        let steps = Steps::new(seed, &server.connection.run_id);
+    pub(super) async fn new(server: &'a mut Server, steps: Steps) -> Self {
         server.reset(steps.channels).await;
         let (clock, published) = (Arc::<StoppedClock>::default(), Arc::<Mutex<Vec<_>>>::default());
         // Otherwise the times in a marker would depend on the round trip.

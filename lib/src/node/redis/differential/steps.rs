@@ -14,6 +14,7 @@ use std::time::Duration;
 use everlock_testkit::Dice;
 use strum::VariantArray as _;
 
+use super::cases::{self, Case};
 use super::contents::millis;
 use super::format1::{Fence, OldData};
 use super::main_lock;
@@ -278,6 +279,8 @@ pub(super) struct Steps {
     total: u16,
     /// The clock moves at one in so many ticks.
     haste: u64,
+    /// The operations, if they are not drawn.
+    case: Option<Case>,
 }
 
 impl Steps {
@@ -305,7 +308,18 @@ impl Steps {
             total: [1, 2, 3, 3, 4, 5][dice.index(6)],
             haste: [3, 5, 12][dice.index(3)],
             dice,
+            case: None,
         }
+    }
+
+    pub(super) fn of_case(case: Case, run_id: &str) -> Self {
+        let now = WallTime::from_micros(cases::START);
+        Self { theme: Theme::Anything, format: 3, now, case: Some(case), ..Self::new(0, run_id) }
+    }
+
+    /// The step of a fixed case at this tick. The first tick writes the marker.
+    fn fixed(&self) -> Option<&(u64, Op)> {
+        self.case.as_ref()?.get(usize::try_from(self.ticks.saturating_sub(2)).unwrap())
     }
 
     pub(super) fn locks(&self) -> [Resource; 2] {
@@ -314,7 +328,7 @@ impl Steps {
 
     /// Whether the server should be full for this step.
     pub(super) fn is_full(&self) -> bool {
-        self.dice.one_in(6)
+        self.case.is_none() && self.dice.one_in(6)
     }
 
     fn pick<T: Clone>(&self, of: &[T]) -> T {
@@ -339,7 +353,9 @@ impl Steps {
     pub(super) fn tick(&mut self, data: &Contents) -> Option<WallTime> {
         self.ticks += 1;
         let mut now = millis(self.now);
-        if self.dice.one_in(self.haste) {
+        if self.case.is_some() {
+            now += self.fixed()?.0 * 1_000;
+        } else if self.dice.one_in(self.haste) {
             let keys = data.keys.iter().chain(data.shares.iter().map(|(share, _)| share));
             let heirs =
                 data.keys.iter().filter_map(|it| Some(it.expires.minus(Heir::of(&it.owner)?.time)));
@@ -363,6 +379,9 @@ impl Steps {
     pub(super) fn next(&self, data: &Contents) -> Vec<Step> {
         if self.ticks == 1 {
             return self.first();
+        }
+        if let Some((_, op)) = self.fixed() {
+            return vec![Step::Op(op.clone())];
         }
         let mut steps = Vec::new();
         match &data.marker {

@@ -1,0 +1,180 @@
+//! Fixed sequences of operations, for the states that random steps seldom reach. They kill mutants that the seeds don't.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::main_lock;
+use crate::core::names::OwnerId;
+use crate::core::op::{ANY_TIME, AcquireMode, Hold, NewLease, Op, Turn};
+use crate::core::shared::{Access, Slots, Take, UPGRADABLE_SLOT};
+use crate::core::stored::entry::Call;
+use crate::core::stored::revocation;
+use crate::core::token::FencingToken;
+
+/// The nodes' time when a case begins, in microseconds.
+pub(super) const START: u64 = 1_800_000_000_000_000;
+const SECOND: Duration = Duration::from_secs(1);
+const PERMIT: Access = Access::Permits { count: 1, total: 5 };
+
+/// The operations of a case, each with the seconds that pass before it.
+pub(super) type Case = Vec<(u64, Op)>;
+
+/// The reading of the clients' token clock at this small position.
+const fn number(position: u64) -> u64 {
+    START - 1_024 * (100 - position)
+}
+
+/// An owner of the whole lock, or of one slot. Its methods take the position of their [`number`].
+#[derive(Clone, Copy)]
+struct Client {
+    owner: &'static str,
+    share: Option<(Access, u16)>,
+    lease: Duration,
+}
+
+impl Client {
+    const WHOLE: Self = Self { owner: "o", share: None, lease: SECOND };
+
+    /// A higher slot has a longer lease.
+    fn permit(owner: &'static str, slot: u16) -> Self {
+        Self { owner, share: Some((PERMIT, slot)), lease: SECOND * slot.into() }
+    }
+
+    fn with(access: Access) -> Self {
+        Self { share: Some((access, UPGRADABLE_SLOT)), ..Self::WHOLE }
+    }
+
+    fn id(self) -> OwnerId {
+        OwnerId::new(self.owner).unwrap()
+    }
+
+    fn op(self, choose: impl FnOnce(Hold<'_>) -> Op) -> Op {
+        let slots = self.share.map(|(access, slot)| {
+            Arc::new(Slots { numbers: vec![slot; access.count().into()], total: access.total() })
+        });
+        let (lock, owner) = (&main_lock(), &self.id());
+        choose(Hold { lock, owner, share: slots.as_ref(), min_hold: Duration::ZERO })
+    }
+
+    fn acquire(self, at: u64) -> Op {
+        self.request(at, number(at), false)
+    }
+
+    fn request(self, at: u64, token: u64, is_downgrade: bool) -> Op {
+        let (lock, owner, lease) = (main_lock(), self.id(), self.lease);
+        let (call, token) = (Call::of_client(number(at), at), FencingToken::new(token));
+        let Some((access, start)) = self.share else {
+            let (min_hold, mode) = (Duration::ZERO, AcquireMode::Script);
+            return Op::Acquire { lock, owner, lease, min_hold, call, token, mode, turn: None };
+        };
+        let take = Arc::new(Take {
+            access,
+            start,
+            low_start: None,
+            taken: None,
+            priority: number(at),
+            is_downgrade,
+            adopts: false,
+            follows: None,
+            counts_old_permits: false,
+        });
+        Op::AcquireShare { lock, owner, take, lease, call, token, turn: None }
+    }
+
+    fn extend(self, at: u64) -> Op {
+        self.op(|hold| hold.extend(number(at), ANY_TIME, NewLease::AtLeast(self.lease)))
+    }
+
+    fn release(self, at: u64) -> Op {
+        self.op(|hold| hold.release(number(at), true, true))
+    }
+
+    fn copy(self, at: u64, since: u64) -> Op {
+        self.op(|hold| hold.copy(number(at), number(since), self.lease, false))
+    }
+
+    fn revoke(self, at: u64) -> Op {
+        let key = revocation::key(&main_lock(), self.owner);
+        Op::Revoke { key, number: number(at), since: number(at), life: 8 * SECOND }
+    }
+}
+
+/// Raises the lock's highest token.
+fn record(at: u64) -> Op {
+    Op::RecordStep { lock: main_lock(), number: number(at) }
+}
+
+fn revocations() -> Vec<Vec<Op>> {
+    let (whole, reader) = (Client::WHOLE, Client::with(Access::UpgradableRead));
+    let mut cases = vec![
+        vec![whole.acquire(1), whole.revoke(1), reader.request(2, number(2), true)],
+        vec![reader.acquire(1), reader.revoke(1), Client::with(Access::Upgrade).acquire(2)],
+    ];
+    for it in [whole, Client::permit("o", 1)] {
+        // The second extension takes the short path. Only the last copy is of a later acquisition.
+        let revoked = [it.acquire(1), it.extend(2), it.revoke(2), it.extend(3)];
+        cases.push([&revoked[..], &[it.copy(4, 2), it.copy(6, 5), it.extend(7)]].concat());
+    }
+    cases
+}
+
+fn whole_locks() -> Vec<Vec<Op>> {
+    let (it, minute) = (Client::WHOLE, 60_000_000);
+    let job = Client { lease: 60 * SECOND, ..it };
+    let finish = job.op(|hold| Hold { min_hold: job.lease, ..hold }.release(number(2), true, true));
+    vec![
+        // A late renewal must not lower the highest token.
+        vec![it.acquire(1), it.extend(2), record(4), Client { lease: 2 * SECOND, ..it }.extend(3)],
+        // Two tokens come from wrong clocks.
+        vec![
+            it.request(1, START + 2 * minute, false),
+            it.release(1),
+            it.request(2, START + minute, false),
+        ],
+        // Only the tombstone of a finished job lasts as long as its key would.
+        vec![job.acquire(1), finish, job.release(3)],
+        vec![job.acquire(1), job.extend(2), job.release(3)],
+    ]
+}
+
+fn shared_locks() -> Vec<Vec<Op>> {
+    let [a, b, c] =
+        [("o", 1), ("o 2", 2), ("owner#4", 3)].map(|(of, slot)| Client::permit(of, slot));
+    let (reader, writer) = (Client::with(Access::UpgradableRead), Client::with(Access::Upgrade));
+    let turn = Turn { request: 1, ticket: FencingToken::new(number(2)), accepted: false };
+    let (lock, fewer) = (main_lock(), Some((Access::Permits { count: 1, total: 2 }, 1)));
+    let cut_off = Op::CutOffOwner { lock: lock.clone(), owner: a.id(), cutoff: number(2) };
+    let earlier = a.op(|hold| hold.extend(number(4), number(1), NewLease::AtLeast(SECOND)));
+    let undo = b.op(|hold| hold.undo(Call::of_client(number(2), 2), true));
+    let mut cases = vec![
+        vec![a.acquire(1), Op::SetMark { lock, turn, limit: 0 }, b.acquire(3)],
+        vec![a.acquire(1), Client { share: fewer, ..a }.copy(2, 1)],
+        vec![
+            cut_off,
+            Client::with(Access::Permits { count: 2, total: 5 }).request(1, number(3), false),
+        ],
+        vec![a.acquire(2), a.extend(3), earlier],
+        vec![a.acquire(1), b.acquire(2), undo],
+        vec![
+            Client { lease: 5 * SECOND, ..reader }.acquire(1),
+            writer.acquire(2),
+            writer.extend(1),
+        ],
+    ];
+    // The entry of `c` is then in the field `newest`.
+    let newest = [a.acquire(1), b.acquire(2), b.release(2), c.acquire(4), record(6)];
+    for last in [c.release(3), c.release(5), c.extend(7), b.acquire(7)] {
+        cases.push([&newest[..], &[last]].concat());
+    }
+    cases
+}
+
+pub(super) fn all() -> Vec<Case> {
+    let at_once = |ops: Vec<Op>| ops.into_iter().map(|op| (0, op)).collect();
+    let [a, b, c] =
+        [("o", 1), ("o 2", 1), ("owner#4", 5)].map(|(of, slot)| Client::permit(of, slot));
+    // The entry of `a` expires beside that of `c`.
+    let expired = |last| vec![(0, a.acquire(1)), (0, a.extend(2)), (0, c.acquire(3)), (2, last)];
+    let cases = [revocations(), whole_locks(), shared_locks()].concat().into_iter().map(at_once);
+    cases.chain([a.extend(4), b.copy(4, 4)].map(expired)).collect()
+}
