@@ -69,6 +69,7 @@ struct Cli {
 }
 
 #[derive(Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has only one")]
 enum Command {
     /// Injects faults and checks the results
     Run(options::RunOptions),

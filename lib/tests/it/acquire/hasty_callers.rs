@@ -80,7 +80,7 @@ async fn hasty_callers_leave_turns_to_patient_ones_and_keep_the_order_of_fifo() 
     }
     assert!(patient.join_all().await.iter().all(Result::is_ok));
     assert!(!hasty.is_finished());
-    assert_eq!(in_order.join_all().await, Vec::from_iter(0..40));
+    assert_eq!(in_order.join_all().await, (0..40).collect::<Vec<_>>());
 }
 
 #[tokio::test(start_paused = true)]
