@@ -89,3 +89,19 @@ def test_threads_go_on_if_the_exit_handlers_are_dropped_early(nodes, name, start
         {start}
     """
     assert output(nodes, code) == ["held"]
+
+
+def test_new_clients_of_a_daemon_thread_do_not_stop_the_finalizers_of_the_application():
+    code = """if True:
+        import sys, threading, weakref
+        import everlock
+        weakref.finalize(sys, print, "finalized")
+        for _ in range(200_000):
+            weakref.finalize(sys, int).atexit = False
+        def make_clients(clients):
+            while True:
+                clients.append(everlock.Client("memory://"))
+        sys.setswitchinterval(1e-5)
+        threading.Thread(target=make_clients, args=[[]], daemon=True).start()
+    """
+    assert subprocess.check_output([sys.executable, "-c", code], text=True, timeout=5 * PATIENCE) == "finalized\n"

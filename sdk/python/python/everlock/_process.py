@@ -9,7 +9,7 @@ import atexit
 import logging
 import os
 import sys
-import weakref
+from collections.abc import Callable
 
 from . import _native
 
@@ -47,7 +47,11 @@ class Connection:
 
     def __init__(self, settings: _native.Settings) -> None:
         self._settings = settings
-        weakref.finalize(self, _disconnect, settings).atexit = False
+
+    # Not `weakref.finalize`: if a daemon thread makes one during the exit, Python skips those of the application.
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if not is_finalizing():
+            _disconnect(self._settings)
 
     def client(self) -> _native.Client:
         process, settings = current(), self._settings
