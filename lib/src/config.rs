@@ -33,7 +33,7 @@ use crate::core::quorum::adoption::Adoption;
 use crate::core::shared::{Access, MOST_PERMITS};
 pub use crate::core::stored::minimum::MAX_MIN_HOLD;
 use crate::core::validity::Drift;
-use crate::core::waiting::persistence::Outlasts;
+use crate::core::waiting::outage_retry::Outlasts;
 use crate::core::waiting::schedule::SHORTEST_DELAY;
 use crate::error::ConfigError;
 

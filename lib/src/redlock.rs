@@ -47,7 +47,7 @@ use self::background::leftovers::Leftovers;
 use self::background::overdue::Overdue;
 use self::gate::Gate;
 use self::quorum::first_quorum::FirstQuorum;
-use self::shared::freed_slots::FreedSlots;
+use self::shared::freed_permits::FreedPermits;
 use self::shared::pace::Pace;
 use crate::clock::{Clock, Moment, WallTime};
 use crate::cluster::{Admissions, Cluster, Maintenance, NodeStatus, within};
@@ -61,7 +61,7 @@ use crate::core::op::Op;
 use crate::core::quorum::replies::Replies;
 use crate::core::token::TokenClock;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
-use crate::core::waiting::persistence::Rests;
+use crate::core::waiting::outage_retry::Rests;
 use crate::entropy::Entropy;
 use crate::environment::Environment;
 use crate::error::Error;
@@ -99,19 +99,19 @@ pub(crate) struct Inner {
     alarms: Alarms,
     waiting: Waiting,
     first_quorum: FirstQuorum,
-    freed_slots: FreedSlots,
+    freed_permits: FreedPermits,
     pace: Pace,
     rests: Mutex<Rests>,
     /// Bounds the attempts to acquire locks.
     attempts: Arc<Gate>,
-    /// Bounds the renewals of tickets and marks. They would expire in the line of the attempts.
+    /// Bounds the renewals of tickets and reservations. They would expire in the line of the attempts.
     reminders: Arc<Gate>,
     /// Bound the extensions and the releases of callers without a grant, who can name any number of locks.
     extensions: Arc<Gate>,
     releases: Arc<Gate>,
     /// Bounds the releases of grants, which must not wait behind those.
     grant_releases: Arc<Gate>,
-    /// Whether a reply has shown an upgrade that the upkeep may not know yet.
+    /// Whether a reply has shown an upgrade that the maintenance may not know yet.
     has_seen_format_3: AtomicBool,
 }
 
@@ -347,14 +347,14 @@ impl Inner {
         self.settings.max_lease.map_or(cluster, |own| own.min(cluster))
     }
 
-    /// The next number of the token clock, for a call, a release or an extension.
+    /// The next sequence number of the token clock, for a round, a release or an extension.
     fn number(&self) -> u64 {
         self.tokens.lock().number(self.clock.now())
     }
 
-    /// The time since a lock was acquired with this number.
-    fn age(&self, since: u64) -> Duration {
-        Duration::from_micros(self.number().saturating_sub(since))
+    /// The time since a lock was acquired with this sequence number.
+    fn age(&self, acquired_at: u64) -> Duration {
+        Duration::from_micros(self.number().saturating_sub(acquired_at))
     }
 
     /// Aligns the token clock with the replies to a command that was sent at `started`.

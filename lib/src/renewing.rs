@@ -49,7 +49,7 @@ pub struct Renewal {
 }
 
 /// What is due at the time of a turn.
-pub(crate) enum Turn {
+pub(crate) enum RenewalAction {
     Renew,
     /// No renewal follows any more: the time at which the validity ends, or the loss.
     Rest(Result<Moment, LossReason>),
@@ -136,8 +136,8 @@ impl Renewal {
             *self.due.lock() = Some(time);
             sleep_until(clock, time).await;
             let next = match self.turn(clock.now()) {
-                Turn::Renew => self.after(self.renew(clock, renew()).await, clock.now()),
-                Turn::Rest(next) => next,
+                RenewalAction::Renew => self.after(self.renew(clock, renew()).await, clock.now()),
+                RenewalAction::Rest(next) => next,
             };
             match next {
                 Ok(next) => time = next,
@@ -152,13 +152,13 @@ impl Renewal {
         self.next_turn(now, Renewed::Until(valid_until))
     }
 
-    pub(crate) fn turn(&self, now: Moment) -> Turn {
+    pub(crate) fn turn(&self, now: Moment) -> RenewalAction {
         let valid_until = self.valid_until();
         match (now < valid_until, self.is_over(now)) {
-            (true, false) => Turn::Renew,
-            (true, true) => Turn::Rest(Ok(valid_until)),
-            (false, false) => Turn::Rest(Err(LossReason::Expired)),
-            (false, true) => Turn::Rest(Err(LossReason::HeldTooLong)),
+            (true, false) => RenewalAction::Renew,
+            (true, true) => RenewalAction::Rest(Ok(valid_until)),
+            (false, false) => RenewalAction::Rest(Err(LossReason::Expired)),
+            (false, true) => RenewalAction::Rest(Err(LossReason::HeldTooLong)),
         }
     }
 

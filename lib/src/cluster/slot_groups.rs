@@ -18,21 +18,21 @@ use crate::core::members::layout::{Layout, MOST_GROUPS, Shape};
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind};
 use crate::error::ConfigError;
-use crate::node::redis::{Endpoint, RedisNode, Slots};
+use crate::node::redis::{Endpoint, HashSlots, RedisNode};
 
 /// How long a Redis Cluster may refuse commands at the start, and another client may take to initialise it.
 const PATIENCE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) struct SlotGroups {
-    pub(super) slots: Arc<Slots>,
+    pub(super) slots: Arc<HashSlots>,
     opener: Opener,
     /// The groups that an operator's commands use.
     clusters: OnceCell<Vec<Cluster>>,
 }
 
 impl SlotGroups {
-    pub(crate) fn new(slots: Arc<Slots>, opener: Opener) -> Self {
+    pub(crate) fn new(slots: Arc<HashSlots>, opener: Opener) -> Self {
         Self { slots, opener, clusters: OnceCell::new() }
     }
 

@@ -69,18 +69,18 @@ pub enum Command {
         /// The rest of its lease.
         lease: Duration,
     },
-    /// Deletes the lock, unless the owner acquired or extended it after this number.
+    /// Deletes the lock, unless the owner acquired or extended it after this sequence number.
     Release {
         /// The lock.
         resource: Resource,
         /// The owner id.
         owner: OwnerId,
-        /// The lock is deleted only if its number is not higher than this.
+        /// The lock is deleted only if its sequence number is not higher than this.
         up_to: u64,
         /// Whether to publish the release to waiters.
         publish: bool,
     },
-    /// Deletes the lock if only this call has taken it.
+    /// Deletes the lock if only this round has taken it.
     Undo {
         /// The lock.
         resource: Resource,

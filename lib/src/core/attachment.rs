@@ -8,7 +8,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::shared::{Slots, Take};
+use super::shared::{PermitNumbers, Take};
 
 /// The fields have the meanings that they have in [`Op`](super::op::Op).
 #[derive(Clone)]
@@ -19,14 +19,14 @@ pub(crate) enum Attachment {
     Take(Arc<Take>),
     Entry { is_upgrade: bool, tombstone: bool },
     Extension { entry: Option<bool>, began_by: u64 },
-    Slots { slots: Arc<Slots>, trims: bool },
+    PermitNumbers { permits: Arc<PermitNumbers>, trims: bool },
     Find { owner: Arc<str>, is_upgrade: bool },
-    Stale(Option<Arc<Slots>>),
-    Reclaim { slots: Option<Arc<Slots>>, since: u64 },
+    Stale(Option<Arc<PermitNumbers>>),
+    Reclaim { permits: Option<Arc<PermitNumbers>>, acquired_at: u64 },
     Leftover,
     Overtaken,
-    Burial,
-    Mark { limit: u16 },
+    Tombstone,
+    Reservation { limit: u16 },
 }
 
 /// The place for an attachment in a resource. Comparisons ignore it, so a wrapping node sees one name for each lock.

@@ -1,12 +1,12 @@
 //! Decisions about a lock that is held: its steps, its copies, its extension and its release.
 
 pub(crate) mod copies;
+pub(crate) mod copy_retry;
 pub(crate) mod extend;
 pub(crate) mod leftover;
 pub(crate) mod machine;
 pub(crate) mod missed;
 pub(crate) mod receipt;
-pub(crate) mod refill;
 pub(crate) mod release;
 pub(crate) mod stale_writer;
 pub(crate) mod step;

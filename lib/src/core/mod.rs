@@ -10,7 +10,7 @@
 //! These terms are used throughout:
 //!
 //! - **Call**: one round of requests of an acquire. The value of a lock's key names it, see [`stored::entry`].
-//! - **Token clock**: numbers calls, extensions and releases, so that nodes can order them. Tokens are made
+//! - **Token clock**: numbers rounds, extensions and releases, so that nodes can order them. Tokens are made
 //!   from these numbers, see [`token`].
 //! - **Step**: an acquire, a conversion or an extension that has succeeded. Later requests name it, see [`holding::step`].
 //! - **Fenced**: a node has fenced a token if it recorded it as the highest one of the lock. From then on it

@@ -9,11 +9,11 @@ mod entries;
 #[cfg(feature = "test-util")]
 pub(crate) mod explored;
 mod holders;
-mod marks;
 mod reading;
 mod rebuilding;
 mod reclaiming;
 mod releasing;
+mod reservations;
 mod shares;
 mod stale;
 mod surveying;
@@ -26,7 +26,7 @@ pub(crate) use reading::Reading;
 use std::collections::HashMap;
 
 use self::holders::Holders;
-use self::marks::Mark;
+use self::reservations::Reservation;
 use self::ticket_queue::{MAX_QUEUE, Queue, count};
 use self::tokens::Tokens;
 use super::members::marker::change::Change;
@@ -55,7 +55,7 @@ pub struct NodeState {
     queues: HashMap<Resource, Queue>,
     /// The readers and permits of shared locks.
     shares: HashMap<Resource, Holders>,
-    marks: HashMap<Resource, Vec<Mark>>,
+    reservations: HashMap<Resource, Vec<Reservation>>,
     /// The highest token of each lock.
     tokens: Tokens,
     /// The highest ticket of each queue.
@@ -149,7 +149,9 @@ impl NodeState {
             self.locks.retain(|_, lock| lock.expires > now);
             self.queues.retain(|_, queue| queue.expire(now) > 0);
             self.shares.retain(|name, _| self.locks.contains_key(name));
-            self.marks.retain(|_, marks| marks.iter().any(|mark| mark.expires > now));
+            self.reservations.retain(|_, reservations| {
+                reservations.iter().any(|reservation| reservation.expires > now)
+            });
             self.trim_tokens(oldest);
             self.tombstones.trim(now);
         }
@@ -206,27 +208,27 @@ impl NodeState {
             Op::Extend { owner, number, began_by, lease, .. } => {
                 self.extend(reading, lock, owner, (*number, *began_by), *lease)
             }
-            Op::Copy { owner, number, since, lease, min_hold, .. } => {
-                let entry = Entry::Held { number: *number, since: *since };
-                let expires = now.plus(rest(*min_hold, *since, *number).max(*lease));
+            Op::Copy { owner, number, acquired_at, lease, min_hold, .. } => {
+                let entry = Entry::Held { number: *number, since: *acquired_at };
+                let expires = now.plus(rest(*min_hold, *acquired_at, *number).max(*lease));
                 self.copy(reading, lock, Lock { entry, owner: owner.clone(), expires })
             }
-            Op::Revoke { number, since, life, .. } => {
-                let entry = Entry::Held { number: *number, since: *since };
+            Op::Revoke { number, acquired_at, life, .. } => {
+                let entry = Entry::Held { number: *number, since: *acquired_at };
                 let owner = OwnerId::unchecked(revocation::OWNER);
                 self.copy(reading, lock, Lock { entry, owner, expires: now.plus(*life) })
             }
             Op::Release { owner, up_to, tombstone, .. } => {
                 self.release(reading, lock, owner, *up_to, *tombstone)
             }
-            Op::Bury { up_to, .. } => self.tombstones.bury(reading, lock, *up_to),
+            Op::StoreTombstone { up_to, .. } => self.tombstones.store_missed(reading, lock, *up_to),
             Op::Finish { owner, up_to, min_hold, .. } => {
                 self.finish(reading, lock, owner, *up_to, *min_hold)
             }
             Op::RecordStep { number, .. } => {
                 self.release(reading, lock, &StoredOwner::Nobody.id(), *number, false)
             }
-            Op::Undo { owner, call, .. } => self.undo(now, lock, owner, *call),
+            Op::Undo { owner, round_id, .. } => self.undo(now, lock, owner, *round_id),
             Op::Inspect { .. } => self.lock(lock, now).map_or(Vote::Absent, |held| Vote::Holder {
                 owner: held.owner.as_str().into(),
                 remaining: Some(held.expires.saturating_since(now)),
@@ -251,7 +253,8 @@ impl NodeState {
 
     /// The same rules as in `acquire.lua`. If it is plain, those of `SET … NX` and `ZADD … GT CH`.
     fn acquire(&mut self, reading: &Reading<'_>, op: &Op, accepted: &mut bool) -> Vote {
-        let Op::Acquire { lock: resource, owner, lease, min_hold, call, token, mode, turn } = op
+        let Op::Acquire { lock: resource, owner, lease, min_hold, round_id, token, mode, turn } =
+            op
         else {
             return unexpected();
         };
@@ -265,14 +268,14 @@ impl NodeState {
             let holds = |lock: &Lock| {
                 let is_revoked =
                     || self.if_revoked(resource, owner.as_str(), lock.entry, now).is_some();
-                lock.owner == *owner && (!lock.entry.is_of(*call) || is_revoked())
+                lock.owner == *owner && (!lock.entry.is_of(*round_id) || is_revoked())
             };
             if position > 0 && !self.lock(resource, now).is_some_and(holds) {
                 return reading.guarded(false).unwrap_or(place);
             }
         }
         let lease = *min_hold.max(lease);
-        let (mut entry, mut expires) = (Entry::Call(*call), now.plus(lease));
+        let (mut entry, mut expires) = (Entry::Call(*round_id), now.plus(lease));
         if let Some(lock) = self.lock(resource, now) {
             if plain {
                 self.tokens.raise(resource, *token);
@@ -285,12 +288,12 @@ impl NodeState {
             if let Some(refusal) = self.if_revoked(resource, owner.as_str(), lock.entry, now) {
                 return reading.guarded(false).unwrap_or(refusal);
             }
-            if !lock.entry.is_replaced_by(*call) {
+            if !lock.entry.is_replaced_by(*round_id) {
                 if *mode != AcquireMode::Adopt {
                     let number = lock.entry.number();
                     return reading.guarded(false).unwrap_or(Vote::Newer { number });
                 }
-                entry = lock.entry.held_at(call.number());
+                entry = lock.entry.held_at(round_id.number());
             }
             expires = expires.max(lock.expires);
         }
@@ -299,10 +302,10 @@ impl NodeState {
             self.tokens.highest(resource)
         });
         let is_highest = self.tokens.raise(resource, *token);
-        if is_highest || entry == Entry::Call(*call) {
+        if is_highest || entry == Entry::Call(*round_id) {
             self.set(resource, entry, owner, expires);
         }
-        if is_highest && !plain && !self.stale.admits(resource, *call, *token) {
+        if is_highest && !plain && !self.stale.admits(resource, *round_id, *token) {
             return reading.taken(*token, false, Some(*token));
         }
         reading.taken(*token, is_highest, floor.filter(|_| !is_highest))
@@ -321,7 +324,7 @@ impl NodeState {
         let inherited = self.inherited(resource, owner, now);
         let lock = inherited.as_ref().or_else(|| self.lock(resource, now));
         let lock =
-            lock.filter(|lock| !(lock.owner == *owner && self.is_late_call(resource, lock, now)));
+            lock.filter(|lock| !(lock.owner == *owner && self.is_late_round(resource, lock, now)));
         let own = lock.filter(|lock| lock.owner == *owner);
         if let Some(later) = own.filter(|lock| lock.entry.since() > began_by) {
             return Vote::Newer { number: later.entry.number() };
@@ -354,7 +357,7 @@ impl NodeState {
             Some(StoredMarker { marker, recovery: None }) => marker.floor_base,
             Some(_) => FencingToken::ZERO,
         };
-        let holder = tombstone::Holder::of_lock(copy.owner.as_str());
+        let holder = tombstone::HolderId::of_lock(copy.owner.as_str());
         let released = self.tombstones.released_up_to(resource, holder, reading.time);
         if base.as_u64().max(released) >= copy.entry.number() {
             return Vote::Absent;

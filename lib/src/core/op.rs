@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::names::{OwnerId, Resource};
-use super::shared::{Access, Slots, Take};
+use super::shared::{Access, PermitNumbers, Take};
 use super::stored::entry::Call;
 use super::token::FencingToken;
 
@@ -31,8 +31,9 @@ pub(crate) enum AcquireMode {
 
 /// An operation of one node.
 ///
-/// A `number` is a reading of the token clock, and `since` the number with which the owner first took the lock.
-/// `publish` says whether the node tells waiters. `is_upgrade` chooses the owner's entry as a writer, not as a reader.
+/// A `number` is a reading of the token clock, and `acquired_at` the sequence number with which the owner first took
+/// the lock. `publish` says whether the node tells waiters. `is_upgrade` chooses the owner's entry as a writer, not as
+/// a reader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(
     test,
@@ -46,22 +47,22 @@ pub(crate) enum Op {
         owner: OwnerId,
         lease: Duration,
         min_hold: Duration,
-        call: Call,
+        round_id: Call,
         token: FencingToken,
         mode: AcquireMode,
         /// With FIFO, the node adds or renews this ticket, and grants the lock only if no other waiter is ahead.
         turn: Option<Turn>,
     },
-    /// Extends the owner's lease: `extend.lua`. A value whose `since` is above `began_by` stays as it is, and the vote is
-    /// `Newer`.
+    /// Extends the owner's lease: `extend.lua`. A value whose `acquired_at` is above `began_by` stays as it is, and the
+    /// vote is `Newer`.
     Extend { lock: Resource, owner: OwnerId, number: u64, began_by: u64, lease: NewLease },
-    /// Stores these slots, or else the whole lock, on a single node that waits: `reclaim.lua`. `since` is the token.
+    /// Stores these permits, or else the whole lock, on a single node that waits: `reclaim.lua`. `acquired_at` is the token.
     Reclaim {
         lock: Resource,
         owner: OwnerId,
-        slots: Option<Arc<Slots>>,
+        permits: Option<Arc<PermitNumbers>>,
         number: u64,
-        since: u64,
+        acquired_at: u64,
         lease: Duration,
     },
     /// Stores a lock that its holder has on other nodes, unless a tombstone covers `number`: `repair.lua`.
@@ -69,25 +70,25 @@ pub(crate) enum Op {
         lock: Resource,
         owner: OwnerId,
         number: u64,
-        since: u64,
+        acquired_at: u64,
         lease: Duration,
         min_hold: Duration,
     },
-    /// Deletes the owner's lock, unless its number is above `up_to`: `release.lua`. Only a release that goes to all
+    /// Deletes the owner's lock, unless its sequence number is above `up_to`: `release.lua`. Only a release that goes to all
     /// nodes may leave a [tombstone](super::rebuild::tombstone).
     Release { lock: Resource, owner: OwnerId, up_to: u64, publish: bool, tombstone: bool },
-    /// Stores the tombstone for a release that another node has missed, under its `key`: `bury.lua`.
-    Bury { key: Resource, up_to: u64 },
+    /// Stores the tombstone for a release that another node has missed, under its `key`: `store_tombstone.lua`.
+    StoreTombstone { key: Resource, up_to: u64 },
     /// A release that leaves the lock for the rest of its [minimum hold](super::stored::minimum): `finish.lua`.
     Finish { lock: Resource, owner: OwnerId, up_to: u64, publish: bool, min_hold: Duration },
-    /// Deletes the lock if only this call has taken it: `undo.lua`.
-    Undo { lock: Resource, owner: OwnerId, call: Call, publish: bool },
+    /// Deletes the lock if only this round has taken it: `undo.lua`.
+    Undo { lock: Resource, owner: OwnerId, round_id: Call, publish: bool },
     /// Returns the holder: `GET` and `PTTL`.
     Inspect { lock: Resource },
-    /// Records a number as the highest one of the lock, and deletes nothing: `release.lua`.
+    /// Records a sequence number as the highest one of the lock, and deletes nothing: `release.lua`.
     RecordStep { lock: Resource, number: u64 },
     /// Stores a [revocation](super::stored::revocation) under its `key`: `repair.lua`. `revoked.lua` reads it.
-    Revoke { key: Resource, number: u64, since: u64, life: Duration },
+    Revoke { key: Resource, number: u64, acquired_at: u64, life: Duration },
 
     /// Takes an entry of a [shared](super::shared) lock, and fences the token: `share.lua`.
     AcquireShare {
@@ -95,7 +96,7 @@ pub(crate) enum Op {
         owner: OwnerId,
         take: Arc<Take>,
         lease: Duration,
-        call: Call,
+        round_id: Call,
         token: FencingToken,
         turn: Option<Turn>,
     },
@@ -112,14 +113,14 @@ pub(crate) enum Op {
     CopyShare {
         lock: Resource,
         owner: OwnerId,
-        slots: Arc<Slots>,
-        /// Whether the entry loses its other slots, unless its number is higher than the copy's.
+        permits: Arc<PermitNumbers>,
+        /// Whether the entry loses its other permits, unless its sequence number is higher than the copy's.
         trims: bool,
         number: u64,
-        since: u64,
+        acquired_at: u64,
         lease: Duration,
     },
-    /// Deletes the owner's entry, unless its number is above `up_to`: `release_share.lua`.
+    /// Deletes the owner's entry, unless its sequence number is above `up_to`: `release_share.lua`.
     ReleaseShare {
         lock: Resource,
         owner: OwnerId,
@@ -128,26 +129,26 @@ pub(crate) enum Op {
         publish: bool,
         tombstone: bool,
     },
-    /// Deletes the owner's entry if only this call has taken it: `release_share.lua`.
-    UndoShare { lock: Resource, owner: OwnerId, is_upgrade: bool, call: Call, publish: bool },
+    /// Deletes the owner's entry if only this round has taken it: `release_share.lua`.
+    UndoShare { lock: Resource, owner: OwnerId, is_upgrade: bool, round_id: Call, publish: bool },
     /// Returns the owner's entry: `holder.lua`.
     InspectShare { lock: Resource, owner: OwnerId, is_upgrade: bool },
 
-    /// Sets a [cutoff](super::stored::stale) if the owner has these slots, or else the whole lock: `stale.lua`.
-    CutOff { lock: Resource, owner: OwnerId, slots: Option<Arc<Slots>>, cutoff: u64 },
+    /// Sets a [cutoff](super::stored::stale) if the owner has these permits, or else the whole lock: `stale.lua`.
+    CutOff { lock: Resource, owner: OwnerId, permits: Option<Arc<PermitNumbers>>, cutoff: u64 },
     /// Sets a cutoff if the owner has nothing of the lock, and no placeholder may stand for it: `stale.lua`.
     CutOffOwner { lock: Resource, owner: OwnerId, cutoff: u64 },
-    /// Deletes the values up to the cutoff that are in the way of these slots, or else of the whole lock: `stale.lua`.
+    /// Deletes the values up to the cutoff that are in the way of these permits, or else of the whole lock: `stale.lua`.
     /// For a reader or a permit, another owner's [writer](super::holding::stale_writer) stays, and the vote is `Exists`.
     DeleteStale {
         lock: Resource,
         owner: OwnerId,
-        slots: Option<Arc<Slots>>,
+        permits: Option<Arc<PermitNumbers>>,
         cutoff: u64,
-        since: u64,
+        acquired_at: u64,
     },
     /// Deletes the key of another owner's attempt whose token is not above the holder's: `stale.lua`.
-    DeleteOvertaken { lock: Resource, owner: OwnerId, token: FencingToken, since: u64 },
+    DeleteOvertaken { lock: Resource, owner: OwnerId, token: FencingToken, acquired_at: u64 },
 
     /// Joins the queue or renews the ticket, without an attempt to take the lock: `acquire.lua`.
     RenewTicket { lock: Resource, turn: Turn },
@@ -155,12 +156,12 @@ pub(crate) enum Op {
     LeaveQueue { lock: Resource, turn: Turn },
     /// Returns the length of the queue: `ZCARD`.
     CountQueue { lock: Resource },
-    /// Sets or renews a waiter's *mark*. Later requests get no slot above `limit` while it lasts: `waiter.lua`.
-    SetMark { lock: Resource, turn: Turn, limit: u16 },
-    /// Removes a mark: `waiter.lua`.
-    RemoveMark { lock: Resource, turn: Turn, limit: u16 },
-    /// Returns the number of marks of writers: `waiter.lua`.
-    CountMarks { lock: Resource },
+    /// Sets or renews a waiter's *reservation*. Later requests get no permit above `limit` while it lasts: `waiter.lua`.
+    SetReservation { lock: Resource, turn: Turn, limit: u16 },
+    /// Removes a reservation: `waiter.lua`.
+    RemoveReservation { lock: Resource, turn: Turn, limit: u16 },
+    /// Returns the number of reservations of writers: `waiter.lua`.
+    CountReservations { lock: Resource },
 
     /// Checks that the node votes and takes writes: `SET`.
     Ping,
@@ -180,7 +181,7 @@ impl Op {
             | Self::Inspect { lock }
             | Self::RecordStep { lock, .. }
             | Self::Revoke { key: lock, .. }
-            | Self::Bury { key: lock, .. }
+            | Self::StoreTombstone { key: lock, .. }
             | Self::AcquireShare { lock, .. }
             | Self::ExtendShare { lock, .. }
             | Self::CopyShare { lock, .. }
@@ -194,9 +195,9 @@ impl Op {
             | Self::RenewTicket { lock, .. }
             | Self::LeaveQueue { lock, .. }
             | Self::CountQueue { lock }
-            | Self::SetMark { lock, .. }
-            | Self::RemoveMark { lock, .. }
-            | Self::CountMarks { lock } => Some(lock),
+            | Self::SetReservation { lock, .. }
+            | Self::RemoveReservation { lock, .. }
+            | Self::CountReservations { lock } => Some(lock),
             Self::Ping => None,
         }
     }
@@ -213,7 +214,7 @@ impl Op {
             Self::Copy { .. }
             | Self::CopyShare { .. }
             | Self::Revoke { .. }
-            | Self::Bury { .. }
+            | Self::StoreTombstone { .. }
             | Self::DeleteStale { .. }
             | Self::DeleteOvertaken { .. } => "repair",
             Self::Release { .. }
@@ -222,9 +223,9 @@ impl Op {
             | Self::RecordStep { .. } => "release",
             Self::Undo { .. } | Self::UndoShare { .. } => "undo",
             Self::Inspect { .. } | Self::InspectShare { .. } => "inspect",
-            Self::RenewTicket { .. } | Self::SetMark { .. } => "renew_ticket",
-            Self::LeaveQueue { .. } | Self::RemoveMark { .. } => "leave_queue",
-            Self::CountQueue { .. } | Self::CountMarks { .. } => "queue",
+            Self::RenewTicket { .. } | Self::SetReservation { .. } => "renew_ticket",
+            Self::LeaveQueue { .. } | Self::RemoveReservation { .. } => "leave_queue",
+            Self::CountQueue { .. } | Self::CountReservations { .. } => "queue",
             Self::Ping => "ping",
         }
     }
@@ -234,7 +235,7 @@ impl Op {
         matches!(self, Self::Acquire { .. } | Self::AcquireShare { .. })
     }
 
-    /// The number with which it asks the node to confirm that the owner still holds the lock.
+    /// The sequence number with which it asks the node to confirm that the owner still holds the lock.
     pub(crate) const fn confirms(&self) -> Option<u64> {
         match self {
             Self::Extend { number, .. }
@@ -268,7 +269,7 @@ impl Op {
     /// Whether the node's marker decides if the answer counts.
     pub(crate) const fn needs_marker(&self) -> bool {
         self.can_grant()
-            || matches!(self, Self::Ping | Self::RenewTicket { .. } | Self::SetMark { .. })
+            || matches!(self, Self::Ping | Self::RenewTicket { .. } | Self::SetReservation { .. })
     }
 
     /// Whether only a node of the client's own cluster may get it.
@@ -284,7 +285,7 @@ impl Op {
             )
     }
 
-    /// Whether it reads or changes the entries or the marks of a shared lock.
+    /// Whether it reads or changes the entries or the reservations of a shared lock.
     pub(crate) const fn opens_shares(&self) -> bool {
         matches!(
             self,
@@ -299,9 +300,9 @@ impl Op {
                 | Self::CutOffOwner { .. }
                 | Self::DeleteStale { .. }
                 | Self::DeleteOvertaken { .. }
-                | Self::SetMark { .. }
-                | Self::RemoveMark { .. }
-                | Self::CountMarks { .. }
+                | Self::SetReservation { .. }
+                | Self::RemoveReservation { .. }
+                | Self::CountReservations { .. }
         )
     }
 
@@ -319,24 +320,24 @@ impl Op {
 
     /// Whether it is the release or the undo of all that this attempt may take, so that a node needs neither.
     pub(crate) fn cancels(&self, attempt: &Self) -> bool {
-        let (owner, call, entry) = match attempt {
-            Self::Acquire { owner, call, .. } => (owner, call, None),
-            Self::AcquireShare { owner, call, take, .. } => {
-                (owner, call, Some(take.access == Access::Upgrade))
+        let (owner, round_id, entry) = match attempt {
+            Self::Acquire { owner, round_id, .. } => (owner, round_id, None),
+            Self::AcquireShare { owner, round_id, take, .. } => {
+                (owner, round_id, Some(take.access == Access::Upgrade))
             }
             _ => return false,
         };
         // An owner may have a lock and entries of it, with separate releases.
         match self {
             Self::Release { owner: of, up_to, .. } => {
-                entry.is_none() && of == owner && call.number() <= *up_to
+                entry.is_none() && of == owner && round_id.number() <= *up_to
             }
             Self::ReleaseShare { owner: of, is_upgrade, up_to, .. } => {
-                entry == Some(*is_upgrade) && of == owner && call.number() <= *up_to
+                entry == Some(*is_upgrade) && of == owner && round_id.number() <= *up_to
             }
-            Self::Undo { call: undone, .. } => entry.is_none() && undone == call,
-            Self::UndoShare { is_upgrade, call: undone, .. } => {
-                entry == Some(*is_upgrade) && undone == call
+            Self::Undo { round_id: undone, .. } => entry.is_none() && undone == round_id,
+            Self::UndoShare { is_upgrade, round_id: undone, .. } => {
+                entry == Some(*is_upgrade) && undone == round_id
             }
             _ => false,
         }

@@ -42,8 +42,12 @@ impl StoredLock {
 
 /// The value of a shared lock's key.
 pub(crate) fn shared_value() -> String {
-    let since = Blocker::Shares.since();
-    format!("{}{}", Entry::Held { number: since, since }.head(), StoredOwner::Shares)
+    let acquired_at = Blocker::Shares.acquired_at();
+    format!(
+        "{}{}",
+        Entry::Held { number: acquired_at, since: acquired_at }.head(),
+        StoredOwner::Shares
+    )
 }
 
 /// An owner that may hold the lock.
@@ -75,10 +79,10 @@ impl Candidate {
         });
         Self {
             owner: entry.map_or(&*lock.value, |(_, owner)| owner.as_bytes()).to_vec(),
-            // A client whose clock is behind may have written a copy with a number below its `since`.
+            // A client whose clock is behind may have written a copy with a sequence number below its `acquired_at`.
             entry: entry.map(|(entry, _)| match entry {
                 Entry::Call(_) => entry.joined(entry),
-                Entry::Held { since, .. } => entry.held_at(since),
+                Entry::Held { since: acquired_at, .. } => entry.held_at(acquired_at),
             }),
             lease: lock.lease,
         }
@@ -169,7 +173,7 @@ pub(crate) fn copy(candidates: &[Candidate]) -> Option<StoredLock> {
         [one] => (&*one.owner, one.entry),
         _ => (
             placeholder.as_bytes(),
-            Some(Entry::Held { number, since: Blocker::Placeholder.since() }),
+            Some(Entry::Held { number, since: Blocker::Placeholder.acquired_at() }),
         ),
     };
     let head = entry.map(Entry::head);
@@ -200,7 +204,7 @@ mod tests {
         StoredLock { value, lease: Duration::from_secs(seconds), shares: None }
     }
 
-    fn call(owner: &str, number: u64, seconds: u64) -> StoredLock {
+    fn unpinned(owner: &str, number: u64, seconds: u64) -> StoredLock {
         lock(Entry::Call(Call::of_client(number, 1)), owner, seconds)
     }
 
@@ -208,37 +212,37 @@ mod tests {
         lock(Entry::Call(Call::of_client(number, 1).copied()), owner, seconds)
     }
 
-    fn held(owner: &str, (since, number): (u64, u64), seconds: u64) -> StoredLock {
-        lock(Entry::Held { number, since }, owner, seconds)
+    fn pinned(owner: &str, (acquired_at, number): (u64, u64), seconds: u64) -> StoredLock {
+        lock(Entry::Held { number, since: acquired_at }, owner, seconds)
     }
 
     fn placeholder(seconds: u64) -> StoredLock {
-        held(StoredOwner::PLACEHOLDER, (0, 0), seconds)
+        pinned(StoredOwner::PLACEHOLDER, (0, 0), seconds)
     }
 
-    /// The placeholder with this as the highest number of its owners.
+    /// The placeholder with this as the highest sequence number of its owners.
     fn up_to(number: u64, mut placeholder: StoredLock) -> StoredLock {
-        let head = Entry::Held { number, since: Blocker::Placeholder.since() }.head_bytes();
+        let head = Entry::Held { number, since: Blocker::Placeholder.acquired_at() }.head_bytes();
         placeholder.value[..head.len()].copy_from_slice(&head);
         placeholder
     }
 
-    /// A placeholder whose last seconds are for a call of this owner.
+    /// A placeholder whose last seconds are for a value of this owner.
     fn with_heir(seconds: u64, (owner, number): (&str, u64), last: u64) -> StoredLock {
         let (entry, time) = (Entry::Held { number, since: number }, Duration::from_secs(last));
-        held(&Heir { entry, owner, time }.placeholder(), (0, number), seconds)
+        pinned(&Heir { entry, owner, time }.placeholder(), (0, number), seconds)
     }
 
     #[test]
     fn a_placeholder_stands_for_other_owners_only_until_their_leases_end() {
         let (waits, has_it) = (with_heir(20, ("a", 5), 12), with_heir(12, ("a", 5), 12));
-        let (a, b) = (call("a", 5, 30), call("b", 6, 15));
+        let (a, b) = (unpinned("a", 5, 30), unpinned("b", 6, 15));
         let (waits, has_it, a, b) = (Some(&waits), Some(&has_it), Some(&a), Some(&b));
         for (witness, nodes, expected) in [
             (vec![waits, None], 3, waits.cloned()),
             (vec![waits, a], 3, Some(with_heir(30, ("a", 5), 22))),
             (vec![waits, b], 3, Some(up_to(6, with_heir(20, ("a", 5), 5)))),
-            (vec![has_it, None], 3, Some(held("a", (5, 5), 12))),
+            (vec![has_it, None], 3, Some(pinned("a", (5, 5), 12))),
             (vec![has_it, b], 3, Some(with_heir(15, ("b", 6), 3))),
             (vec![waits, None, None, None], 5, None),
             (vec![waits, b, None, None], 5, Some(copied("b", 6, 15))),
@@ -250,7 +254,7 @@ mod tests {
     #[test]
     fn a_job_that_finishes_during_a_rebuild_keeps_its_lock() {
         let (runs, finished) =
-            (call("a", 5, 9), held(&StoredOwner::Finished("a").to_string(), (5, 8), 9));
+            (unpinned("a", 5, 9), pinned(&StoredOwner::Finished("a").to_string(), (5, 8), 9));
         let (one, other) = (Some(&runs), Some(&finished));
         let both = candidates(&[one, other, None, None], 5);
         assert_eq!(copy(&both), Some(finished.clone()));
@@ -260,7 +264,7 @@ mod tests {
 
     #[test]
     fn the_copy_covers_each_owner_that_may_have_had_a_quorum() {
-        let (a, later_a, b) = (call("a", 5, 9), held("a", (5, 8), 3), call("b", 6, 20));
+        let (a, later_a, b) = (unpinned("a", 5, 9), pinned("a", (5, 8), 3), unpinned("b", 6, 20));
         let (blocked, foreign) =
             (placeholder(30), StoredLock { value: b"a".to_vec(), ..b.clone() });
         let (retry, repeated) =
@@ -270,10 +274,10 @@ mod tests {
         for (witness, nodes, expected) in [
             (vec![None, None], 3, None),
             (vec![a, None], 3, Some(copied("a", 5, 9))),
-            (vec![Some(&older), None], 3, Some(held("a", (5, 5), 9))),
+            (vec![Some(&older), None], 3, Some(pinned("a", (5, 5), 9))),
             (vec![a, Some(&retry)], 3, Some(copied("a", 7, 9))),
-            (vec![a, Some(&repeated)], 3, Some(held("a", (5, 7), 9))),
-            (vec![a, later_a], 3, Some(held("a", (5, 8), 9))),
+            (vec![a, Some(&repeated)], 3, Some(pinned("a", (5, 7), 9))),
+            (vec![a, later_a], 3, Some(pinned("a", (5, 8), 9))),
             (vec![a, b], 3, Some(with_heir(20, ("b", 6), 11))),
             (vec![a, blocked], 3, Some(up_to(5, placeholder(30)))),
             (vec![Some(&foreign), None], 3, Some(foreign.clone())),
@@ -291,8 +295,8 @@ mod tests {
     #[test]
     fn a_rival_that_tries_again_is_not_in_every_witness() {
         let witness = |locks: [StoredLock; 2]| candidates(&locks.each_ref().map(Some), 3);
-        let first = witness([call("holder", 5, 9), call("rival", 6, 9)]);
-        let second = witness([held("holder", (5, 8), 9), call("rival", 7, 9)]);
-        assert_eq!(copy(&remaining(&first, second)), Some(held("holder", (5, 8), 9)));
+        let first = witness([unpinned("holder", 5, 9), unpinned("rival", 6, 9)]);
+        let second = witness([pinned("holder", (5, 8), 9), unpinned("rival", 7, 9)]);
+        assert_eq!(copy(&remaining(&first, second)), Some(pinned("holder", (5, 8), 9)));
     }
 }

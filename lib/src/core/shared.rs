@@ -1,9 +1,10 @@
 //! Readers and permits: several owners share one lock, each with an entry of its own.
 //!
-//! Nodes that counted their holders could each admit other ones. So each entry has numbered *slots*, and votes count
-//! together only for the same slots. While any entry exists, the lock's key has the owner [`Shares`](super::stored::codes::StoredOwner::Shares).
+//! Nodes that counted their holders could each admit other ones. So each entry has numbered permits, and votes count
+//! together only for the same permits. While any entry exists, the lock's key has the owner
+//! [`Shares`](super::stored::codes::StoredOwner::Shares).
 //!
-//! Invariant: two entries conflict if they have a slot in common, or if a slot of either is beyond the other's total.
+//! Invariant: two entries conflict if they have a permit in common, or if a permit of either is beyond the other's total.
 
 use std::ops::RangeInclusive;
 
@@ -13,11 +14,11 @@ use super::token::FencingToken;
 pub(crate) const MOST_PERMITS: u16 = 10_000;
 /// The highest number of permits in format 2, where each is a lock of its own.
 pub(crate) const MOST_OLD_PERMITS: u16 = 100;
-/// The slot of the one reader that may upgrade. It is also the total of all readers.
-pub(crate) const UPGRADABLE_SLOT: u16 = MOST_PERMITS + 1;
+/// The permit of the one reader that may upgrade. It is also the total of all readers.
+pub(crate) const UPGRADABLE_PERMIT: u16 = MOST_PERMITS + 1;
 
 /// Whether nodes record this token, so that it can count without being the highest one. Only rounds for
-/// [taken](Take::taken) slots need that, and they propose odd tokens. All others spare the nodes the record.
+/// [taken](Take::taken) permits need that, and they propose odd tokens. All others spare the nodes the record.
 pub(crate) const fn is_recorded(token: FencingToken) -> bool {
     token.as_u64() % 2 == 1
 }
@@ -32,21 +33,21 @@ pub(crate) enum Access {
         total: u16,
     },
     /// All of the lock, for the owner who reads it with [`Access::UpgradableRead`]. That is a second entry, without
-    /// slots and with a total of zero, so that it conflicts with all entries of others.
+    /// permits and with a total of zero, so that it conflicts with all entries of others.
     Upgrade,
 }
 
 impl Access {
-    /// The highest slot that any holder may have meanwhile.
+    /// The highest permit that any holder may have meanwhile.
     pub(crate) const fn total(self) -> u16 {
         match self {
-            Self::Read | Self::UpgradableRead => UPGRADABLE_SLOT,
+            Self::Read | Self::UpgradableRead => UPGRADABLE_PERMIT,
             Self::Permits { total, .. } => total,
             Self::Upgrade => 0,
         }
     }
 
-    /// The number of slots.
+    /// The number of permits.
     pub(crate) const fn count(self) -> u16 {
         match self {
             Self::Read | Self::UpgradableRead => 1,
@@ -55,24 +56,24 @@ impl Access {
         }
     }
 
-    /// The slots that it may get.
+    /// The permits that it may get.
     pub(crate) const fn range(self) -> RangeInclusive<u16> {
         match self {
             Self::Read | Self::Upgrade => 1..=MOST_PERMITS,
-            Self::UpgradableRead => UPGRADABLE_SLOT..=UPGRADABLE_SLOT,
+            Self::UpgradableRead => UPGRADABLE_PERMIT..=UPGRADABLE_PERMIT,
             Self::Permits { total, .. } => 1..=total,
         }
     }
 
-    /// One of these slots, for a random number.
-    pub(crate) fn slot(self, random: u64) -> u16 {
+    /// One of these permits, for a random number.
+    pub(crate) fn permit(self, random: u64) -> u16 {
         let range = self.range();
         range.start() + u16::try_from(random % range.len() as u64).unwrap_or_default()
     }
 
-    /// The highest slot that later requests may get while this one waits, after a refusal. That
-    /// `is_beyond_total` if a holder has a slot beyond the total of this request.
-    /// `None` if the next free slot will do, so that they can't starve it.
+    /// The highest permit that later requests may get while this one waits, after a refusal. That
+    /// `is_beyond_total` if a holder has a permit beyond the total of this request.
+    /// `None` if the next free permit will do, so that they can't starve it.
     pub(crate) const fn limit_for_others(self, is_beyond_total: bool) -> Option<u16> {
         match self {
             Self::Upgrade => Some(0),
@@ -83,16 +84,16 @@ impl Access {
     }
 }
 
-/// The slots of an entry, and the total that its owner has asked for.
+/// The permits of an entry, and the total that its owner has asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Slots {
+pub(crate) struct PermitNumbers {
     /// In ascending order.
     pub(crate) numbers: Vec<u16>,
     pub(crate) total: u16,
 }
 
-impl Slots {
-    /// Stands for the owner's entry with this access, whichever slots it has.
+impl PermitNumbers {
+    /// Stands for the owner's entry with this access, whichever permits it has.
     pub(crate) const fn any(access: Access) -> Self {
         Self { numbers: Vec::new(), total: access.total() }
     }
@@ -116,12 +117,12 @@ impl Slots {
         other.numbers.iter().all(|number| self.numbers.binary_search(number).is_ok())
     }
 
-    /// Whether an entry with these slots and this total excludes all that one with the `other` ones does.
+    /// Whether an entry with these permits and this total excludes all that one with the `other` ones does.
     pub(crate) fn covers(&self, other: &Self) -> bool {
         self.total <= other.total && self.contains(other)
     }
 
-    /// Adds the slots that the same owner has on another node. The result conflicts with all that either did.
+    /// Adds the permits that the same owner has on another node. The result conflicts with all that either did.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.numbers.extend(&other.numbers);
         self.numbers.sort_unstable();
@@ -129,7 +130,7 @@ impl Slots {
         self.total = self.total.min(other.total);
     }
 
-    /// Removes all slots but these, which are in ascending order.
+    /// Removes all permits but these, which are in ascending order.
     pub(crate) fn keep_only(&mut self, numbers: &[u16]) {
         self.numbers.retain(|number| numbers.binary_search(number).is_ok());
     }
@@ -149,15 +150,15 @@ impl Slots {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Take {
     pub(crate) access: Access,
-    /// The node chooses the first free slots from this one on, and then from the lowest.
+    /// The node chooses the first free permits from this one on, and then from the lowest.
     pub(crate) start: u16,
-    /// For a reader: before that, the node looks among the first 100 slots in the same way, from this one on. Clients
-    /// of earlier releases read with a total of 100, and could not join readers with higher slots.
+    /// For a reader: before that, the node looks among the first 100 permits in the same way, from this one on. Clients
+    /// of earlier releases read with a total of 100, and could not join readers with higher permits.
     pub(crate) low_start: Option<u16>,
-    /// The slots that a quorum has given an earlier round, whose token was too low. The token of this round is above
+    /// The permits that a quorum has given an earlier round, whose token was too low. The token of this round is above
     /// the floors of that quorum. So it need not be the highest one, only unique.
     pub(crate) taken: Option<Vec<u16>>,
-    /// Only marks with a lower number restrict the request.
+    /// Only reservations with a lower `priority` restrict the request.
     pub(crate) priority: u64,
     /// Whether the entry replaces the owner's exclusive lock. Nodes that have neither refuse it.
     pub(crate) is_downgrade: bool,
@@ -170,8 +171,8 @@ pub(crate) struct Take {
 }
 
 impl Take {
-    /// The token for a round with this number. It is above `floor`. No section gets the lock from a reader or a permit,
-    /// so no tokens are left out for that.
+    /// The token for a round with this sequence number. It is above `floor`. No section gets the lock from a reader or
+    /// a permit, so no tokens are left out for that.
     pub(crate) fn token(&self, number: u64, floor: Option<FencingToken>) -> FencingToken {
         let least = FencingToken::new(number).max(floor.unwrap_or_default().next());
         if is_recorded(least) == self.taken.is_some() { least } else { least.next() }
@@ -182,19 +183,19 @@ impl Take {
 mod tests {
     use super::*;
 
-    fn slots(numbers: &[u16], total: u16) -> Slots {
-        Slots { numbers: numbers.to_vec(), total }
+    fn permits(numbers: &[u16], total: u16) -> PermitNumbers {
+        PermitNumbers { numbers: numbers.to_vec(), total }
     }
 
     #[test]
-    fn entries_conflict_by_their_slots_and_totals() {
+    fn entries_conflict_by_their_permits_and_totals() {
         let cases = [
-            (slots(&[1], 3), slots(&[2, 3], 3), false),
-            (slots(&[1, 2], 3), slots(&[2], 3), true),
-            (slots(&[1], 3), slots(&[3], 5), false),
-            (slots(&[1], 3), slots(&[4], 5), true),
-            (slots(&[], 0), slots(&[1], UPGRADABLE_SLOT), true),
-            (slots(&[], 0), slots(&[], 0), true),
+            (permits(&[1], 3), permits(&[2, 3], 3), false),
+            (permits(&[1, 2], 3), permits(&[2], 3), true),
+            (permits(&[1], 3), permits(&[3], 5), false),
+            (permits(&[1], 3), permits(&[4], 5), true),
+            (permits(&[], 0), permits(&[1], UPGRADABLE_PERMIT), true),
+            (permits(&[], 0), permits(&[], 0), true),
         ];
         for (one, other, conflicts) in cases {
             assert_eq!(one.conflicts_with(&other), conflicts, "{one:?} {other:?}");
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn only_rounds_for_taken_slots_propose_tokens_that_are_recorded() {
+    fn only_rounds_for_taken_permits_propose_tokens_that_are_recorded() {
         let cases = [
             (None, 10, None, 10),
             (None, 11, None, 12),
@@ -228,10 +229,13 @@ mod tests {
     }
 
     #[test]
-    fn slots_survive_their_text() {
-        for numbers in [&[][..], &[7], &[1, 20, UPGRADABLE_SLOT]] {
-            assert_eq!(Slots::parse(&Slots::text(numbers), 3), Some(slots(numbers, 3)));
+    fn permits_survive_their_text() {
+        for numbers in [&[][..], &[7], &[1, 20, UPGRADABLE_PERMIT]] {
+            assert_eq!(
+                PermitNumbers::parse(&PermitNumbers::text(numbers), 3),
+                Some(permits(numbers, 3))
+            );
         }
-        assert_eq!(Slots::parse("1,x", 3), None);
+        assert_eq!(PermitNumbers::parse("1,x", 3), None);
     }
 }

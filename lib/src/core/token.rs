@@ -78,7 +78,7 @@ const FAR_AHEAD: u64 = 1_000_000;
 const SHORT_ROUND: Duration = Duration::from_millis(250);
 
 /// A clock that follows the median of the nodes' clocks, and strictly rises. Its readings in microseconds are
-/// the numbers of calls, releases and extensions. Tokens are made from them.
+/// the sequence numbers of rounds, releases and extensions. Tokens are made from them.
 ///
 /// It runs on the local monotonic clock, so the wall clock may step.
 #[derive(Clone, Copy, Debug)]
@@ -103,20 +103,20 @@ impl TokenClock {
         micros(now.since_origin()).wrapping_add(self.offset)
     }
 
-    /// The next number.
+    /// The next sequence number.
     pub fn number(&mut self, now: Moment) -> u64 {
         self.last = self.time(now).max(self.last.saturating_add(1));
         self.last
     }
 
-    /// Makes the next numbers higher than that of another client, unless it is far ahead.
+    /// Makes the next sequence numbers higher than that of another client, unless it is far ahead.
     pub fn pass(&mut self, now: Moment, number: u64) {
         if number <= self.time(now).saturating_add(FAR_AHEAD) {
             self.last = self.last.max(number);
         }
     }
 
-    /// The token for this number. It is above `floor`.
+    /// The token for this sequence number. It is above `floor`.
     pub fn token(number: u64, floor: Option<FencingToken>) -> FencingToken {
         let step = u64::from(TOKENS_PER_GRANT);
         let own = number / step * step;
@@ -135,7 +135,7 @@ impl TokenClock {
     }
 
     /// The same if it was `median` at some time of a round that `took` this long until `now`. The client may have
-    /// been paused meanwhile. If that set the numbers back, a late release could delete a later lock.
+    /// been paused meanwhile. If that set the sequence numbers back, a late release could delete a later lock.
     pub(crate) fn align_after(&mut self, took: Duration, now: Moment, median: WallTime) {
         let (earliest, latest) = (median.as_micros(), median.plus(took).as_micros());
         let time =

@@ -20,10 +20,10 @@ pub const fn majority(nodes: usize) -> usize {
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum Vote {
-    /// The call holds the lock on this node, and its token is higher than all before it.
+    /// The round holds the lock on this node, and its token is higher than all before it.
     #[display("granted")]
     Granted,
-    /// The call holds the lock on this node, but its token is too low or too high.
+    /// The round holds the lock on this node, but its token is too low or too high.
     #[display("the token is too low{}", floor.map_or_else(String::new, |floor| format!(": it must be above {floor}")))]
     Unfenced {
         /// The next token must be above this one, if it is known.
@@ -48,7 +48,7 @@ pub enum Vote {
     Guarded {
         /// For how long; `None` if the node belongs to no cluster yet, or was not guarded yet.
         remaining: Option<Duration>,
-        /// Whether the call holds the lock there nevertheless.
+        /// Whether the round holds the lock there nevertheless.
         taken: bool,
     },
     /// The lease was extended.
@@ -74,7 +74,7 @@ pub enum Vote {
     /// The lock is free.
     #[display("not held")]
     Absent,
-    /// The call does not hold the lock any more.
+    /// The round does not hold the lock any more.
     #[display("undone")]
     Undone {
         /// Whether it held the lock before.
@@ -137,7 +137,7 @@ impl Vote {
         matches!(self, Self::Failed(it) if it.kind == FaultKind::Disconnected && it.maybe_done)
     }
 
-    /// Whether the call may hold the lock on the node, now or later.
+    /// Whether the round may hold the lock on the node, now or later.
     pub const fn may_be_taken(&self) -> bool {
         match self {
             Self::Granted | Self::Unfenced { .. } => true,

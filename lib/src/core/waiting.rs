@@ -2,7 +2,7 @@
 
 pub(crate) mod fairness;
 pub(crate) mod line;
-pub(crate) mod persistence;
+pub(crate) mod outage_retry;
 pub(crate) mod progress;
 pub(crate) mod release_quorum;
 pub(crate) mod schedule;

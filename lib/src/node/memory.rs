@@ -56,7 +56,7 @@ impl State {
         let marker = self.node.stored_marker().filter(|_| op.needs_marker());
         Details {
             generations: marker.and_then(|stored| stored.generations().cloned()),
-            slots: self.node.slots_of(op, vote).map(Arc::new),
+            permits: self.node.permits_of(op, vote).map(Arc::new),
             number: self.node.number_of(op),
         }
     }
@@ -180,7 +180,7 @@ impl MemoryNode {
     }
 }
 
-/// The lock and the number of the release that a command publishes. `None` if it publishes none.
+/// The lock and the sequence number of the release that a command publishes. `None` if it publishes none.
 fn published<'a>(op: &'a Op, vote: &Vote) -> Option<(&'a Resource, u64)> {
     let number = match (op, vote) {
         (
@@ -190,11 +190,12 @@ fn published<'a>(op: &'a Op, vote: &Vote) -> Option<(&'a Resource, u64)> {
             Vote::Released { .. } | Vote::Absent,
         ) => *up_to,
         (
-            Op::Undo { call, publish: true, .. } | Op::UndoShare { call, publish: true, .. },
+            Op::Undo { round_id, publish: true, .. }
+            | Op::UndoShare { round_id, publish: true, .. },
             Vote::Undone { deleted: true },
-        ) => call.number(),
+        ) => round_id.number(),
         (
-            Op::LeaveQueue { turn, .. } | Op::RemoveMark { turn, .. },
+            Op::LeaveQueue { turn, .. } | Op::RemoveReservation { turn, .. },
             Vote::LeftQueue { wakes: true },
         ) => turn.ticket.as_u64(),
         _ => return None,

@@ -71,7 +71,7 @@ pub(crate) enum Request {
         claim: u64,
         locks: Vec<(Resource, Option<StoredLock>)>,
     },
-    /// Deletes entries of shared locks, or some of their slots.
+    /// Deletes entries of shared locks, or some of their permits.
     DeleteShares {
         claim: u64,
         ended: Vec<(Resource, Vec<Ended>)>,

@@ -39,7 +39,7 @@ pub(crate) use self::connect::link::{Connect, from_function};
 pub use self::data::DataNode;
 pub(crate) use self::locate::endpoint::{Endpoint, Located};
 pub(crate) use self::locate::sentinel::Asker;
-pub(crate) use self::locate::slots::Slots;
+pub(crate) use self::locate::slots::HashSlots;
 use self::session::hints::Hints;
 use self::session::reconnect::{self, along_with};
 use self::session::task::{NodeTask, QueuedOp, Status};
@@ -178,7 +178,7 @@ impl Node for RedisNode {
             let mut connection = self.connection().await?;
             let response = match request.for_server(&connection.run_id)? {
                 Request::Mark(change) => {
-                    let marked = connection.mark_for_upkeep(change, &self.hints).await?;
+                    let marked = connection.mark_for_maintenance(change, &self.hints).await?;
                     self.data.note_marker(marked.marker());
                     Response::Marked(Box::new(marked))
                 }

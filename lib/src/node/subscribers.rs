@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::Subscription;
 use crate::core::names::Resource;
 
-/// Called with the number of each release of a lock on a node, and with `None` if a release may have been
+/// Called with the sequence number of each release of a lock on a node, and with `None` if a release may have been
 /// missed. It must not block.
 pub type OnRelease = Arc<dyn Fn(Option<u64>) + Send + Sync>;
 

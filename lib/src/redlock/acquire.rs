@@ -6,7 +6,7 @@
 //! result, `Place` leaves the queue, `Acquired` undoes a lock that was not taken, and `Ticket` leaves the
 //! nodes' queues. An attempt that the queue has begun for the request ends first, and is undone if it was won.
 
-mod persisting;
+mod outage_retry;
 mod retry;
 pub(crate) mod several;
 

@@ -77,8 +77,8 @@ impl Request {
                     round.undo();
                     round = ask(kind, ticket.as_ref());
                 }
-                Next::SameSlots(kind) => {
-                    rounds.keep_slots_of(round);
+                Next::SamePermits(kind) => {
+                    rounds.keep_permits_of(round);
                     round = ask(kind, ticket.as_ref());
                 }
                 Next::Adoptable => return Some(self.adoptable(&round)),

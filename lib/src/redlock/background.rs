@@ -4,7 +4,7 @@ pub(crate) mod alarms;
 pub(crate) mod cleanup;
 pub(crate) mod copies;
 pub(crate) mod leftovers;
+pub(crate) mod maintenance;
 mod missed;
 pub(crate) mod overdue;
 mod sweep;
-pub(crate) mod upkeep;

@@ -68,12 +68,12 @@ impl Inner {
         replies.of_format_3().filter(|vote| **vote == Vote::Absent).count() >= self.quorum()
     }
 
-    /// If the owner has repeated a request from before the upgrade of the nodes, its entry has the slot of its old
+    /// If the owner has repeated a request from before the upgrade of the nodes, its entry has the number of its old
     /// permit.
     pub(super) fn release_old_permits(&self, grant: &Grant) {
-        let slots = grant.share.iter().flat_map(|it| &it.numbers);
-        let old = slots.filter(|slot| **slot <= MOST_OLD_PERMITS);
-        for permit in old.filter_map(|slot| grant.key.old_permit(Some(*slot)).ok()) {
+        let permits = grant.share.iter().flat_map(|it| &it.numbers);
+        let old = permits.filter(|permit| **permit <= MOST_OLD_PERMITS);
+        for permit in old.filter_map(|number| grant.key.old_permit(Some(*number)).ok()) {
             self.release_in_background(&LockRef::by_key(permit, grant.owner.clone()));
         }
     }

@@ -1,6 +1,6 @@
 //! Which format the nodes of a group have, as far as this client knows, and what that allows.
 //!
-//! The upkeep reads it from the markers. A reply may show an upgrade before that. Nodes of format 1 are refused when
+//! The maintenance reads it from the markers. A reply may show an upgrade before that. Nodes of format 1 are refused when
 //! the client connects (`node/redis/format.rs`).
 //!
 //! Invariant: an operation for an entry is sent only after a node has shown format 3. Other implementations of `Node`
@@ -40,7 +40,7 @@ impl Inner {
         self.maintenance.token_lead().is_some() || self.has_seen_format_3.load(Ordering::Relaxed)
     }
 
-    /// Whether the markers had format 2 when the upkeep last read them. Clients of that format may then be running,
+    /// Whether the markers had format 2 when the maintenance last read them. Clients of that format may then be running,
     /// which know no minimum holds and no cutoffs.
     pub(super) fn has_format_2(&self) -> bool {
         self.maintenance.has_format_2()

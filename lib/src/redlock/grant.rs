@@ -12,7 +12,7 @@ use super::request::Request;
 use crate::clock::{Clock, Moment};
 use crate::core::names::{OwnerId, Resource, note};
 use crate::core::op::Hold;
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::token::FencingToken;
 use crate::core::waiting::token_range::TokenRange;
 
@@ -31,11 +31,11 @@ pub struct Grant {
     pub(super) key: Resource,
     pub(super) owner: OwnerId,
     /// The owner's entry, if it shares the lock.
-    pub(super) share: Option<Arc<Slots>>,
+    pub(super) share: Option<Arc<PermitNumbers>>,
     /// The minimum hold that the nodes keep.
     pub(super) min_hold: Duration,
     pub(super) token: FencingToken,
-    /// The number of the call that acquired it.
+    /// The sequence number of the round that acquired it.
     pub(super) number: u64,
     pub(super) validity: Validity,
     pub(super) attempts: u32,
@@ -101,7 +101,7 @@ impl Grant {
     /// The numbers of all permits, if the request has [taken](crate::AcquireOptions::take) several.
     pub fn permits(&self) -> Vec<u32> {
         match &self.share {
-            Some(slots) => slots.numbers.iter().copied().map(u32::from).collect(),
+            Some(permits) => permits.numbers.iter().copied().map(u32::from).collect(),
             None => self.permit.into_iter().collect(),
         }
     }

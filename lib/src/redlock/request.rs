@@ -45,7 +45,7 @@ pub(super) struct Request {
     pub(super) began: Moment,
     /// A random number.
     pub(super) id: u64,
-    /// The number of its last round, if a node's highest token has put that ahead of the clock.
+    /// The sequence number of its last round, if a node's highest token has put that ahead of the clock.
     pub(super) last_number: AtomicU64,
     /// Whether the lock is for a section of `with_lock`, which can pass it on without the nodes.
     pub(super) is_section: bool,
@@ -56,8 +56,8 @@ pub(super) struct Request {
     pub(super) is_revoked: AtomicBool,
     /// Whether an attempt has got no turn on the nodes in time.
     pub(super) has_missed_turn: AtomicBool,
-    /// Whether it has ended, and leaves its mark to the next request of its waiter.
-    pub(super) leaves_mark: AtomicBool,
+    /// Whether it has ended, and leaves its reservation to the next request of its waiter.
+    pub(super) leaves_reservation: AtomicBool,
     /// Notified when the request may have the lock, or has left the queue.
     pub(super) changed: Notify,
     /// Its place among the waiters, unless it has a ticket.
@@ -66,8 +66,8 @@ pub(super) struct Request {
     pub(super) limit_for_others: OnceLock<u16>,
     /// Whether a node has reported that permits of format 2 may be held.
     pub(super) counts_old_permits: AtomicBool,
-    /// Whether nodes have given a round different slots.
-    had_other_slots: AtomicBool,
+    /// Whether nodes have given a round different permits.
+    had_other_permits: AtomicBool,
     /// The rounds of its downgrade that a node may have executed. No undo restores the writer there, so the caller must
     /// not get a refusal.
     conversions: AtomicU32,
@@ -113,12 +113,12 @@ impl Request {
             }),
             is_revoked: AtomicBool::new(false),
             has_missed_turn: AtomicBool::new(false),
-            leaves_mark: AtomicBool::new(false),
+            leaves_reservation: AtomicBool::new(false),
             changed: Notify::new(),
             priority: OnceLock::new(),
             limit_for_others: OnceLock::new(),
             counts_old_permits: AtomicBool::new(false),
-            had_other_slots: AtomicBool::new(false),
+            had_other_permits: AtomicBool::new(false),
             conversions: AtomicU32::new(0),
             options,
         })
@@ -203,7 +203,7 @@ impl Request {
                     place.time_out();
                     // A request for several locks tries each once, and then waits.
                     let goes_on = self.tries_once() && !self.options.is_single_try;
-                    self.leaves_mark.store(place.continues() || goes_on, Ordering::Relaxed);
+                    self.leaves_reservation.store(place.continues() || goes_on, Ordering::Relaxed);
                 }
                 let age = inner.clock.now().saturating_since(at);
                 let retry_after = free_in.map(|left| left.saturating_sub(age));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::{Inner, Redlock};
 use crate::background::movable::MovableTasks;
-use crate::core::waiting::persistence::Obstacle;
+use crate::core::waiting::outage_retry::Obstacle;
 use crate::error::Error;
 
 /// Together, these give the shared thread a second.

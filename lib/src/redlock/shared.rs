@@ -3,7 +3,7 @@
 //! In format 3, each holder has an entry on the nodes (`core/shared.rs`), and a writer is a plain lock. In format 2,
 //! each permit is a lock of its own (`compat/permits.rs`). Such permits stay valid after an upgrade.
 
-pub(crate) mod freed_slots;
+pub(crate) mod freed_permits;
 pub(crate) mod pace;
 
 use std::sync::Arc;
@@ -175,7 +175,7 @@ impl Inner {
         }
     }
 
-    /// Releases the exclusive lock of an owner up to this number, also if that is an upgrade.
+    /// Releases the exclusive lock of an owner up to this sequence number, also if that is an upgrade.
     pub(super) fn release_exclusive(&self, whole: &LockRef, up_to: Option<u64>) {
         self.release_in_background(&whole.clone().following(up_to));
         self.release_in_background(&whole.entry(Access::Upgrade).following(up_to));

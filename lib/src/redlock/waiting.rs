@@ -11,8 +11,8 @@
 //! which decides the order between processes. The queue here has the same order, and only decides which request of
 //! this process tries next.
 
-mod mark;
 mod queue;
+mod reservation;
 mod task;
 
 use std::collections::HashMap;
@@ -22,10 +22,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-pub(super) use self::mark::EarlierMark;
-use self::mark::Mark;
 pub(super) use self::queue::AfterRelease;
 use self::queue::{Action, Event, WaitQueue};
+pub(super) use self::reservation::EarlierReservation;
+use self::reservation::Reservation;
 use super::Inner;
 use super::attempt::Acquired;
 use super::attempt::ticket::Ticket;
@@ -126,7 +126,7 @@ pub(super) async fn wait(
     // So close to the end of the plan, a renewal could arrive after the waiter's next request has left the queue.
     let quiet = inner.settings.node_timeout.min(RENEW_EVERY / 2);
     let is_ending = || request.options.place.is_some() && inner.remaining(request.end()) <= quiet;
-    let (mut overdue, mut mark) = (None, None);
+    let (mut overdue, mut reservation) = (None, None);
     loop {
         let left = inner.remaining(request.end());
         // That time begins when the request sees the end of its plan: the process may have been suspended.
@@ -149,10 +149,11 @@ pub(super) async fn wait(
         if ticket.is_some() {
             time = time.min(RENEW_EVERY);
         }
-        mark = mark.or_else(|| Mark::of(request, place.position.0));
-        if let Some(mark) = &mut mark {
-            mark.keep().await;
-            let due = if left.is_zero() { mark.due } else { mark.due.min(request.end()) };
+        reservation = reservation.or_else(|| Reservation::of(request, place.position.0));
+        if let Some(reservation) = &mut reservation {
+            reservation.keep().await;
+            let due =
+                if left.is_zero() { reservation.due } else { reservation.due.min(request.end()) };
             time = time.min(inner.remaining(due));
         }
         let changed = tokio::time::timeout(time, request.changed.notified()).await;

@@ -41,8 +41,8 @@ async fn at_once(
     results.iter().filter(|result| result.is_err()).for_each(assert_contended);
     let grants: Vec<_> = results.into_iter().flatten().collect();
     let tokens: BTreeSet<_> = grants.iter().map(Grant::token).collect();
-    let slots: BTreeSet<_> = grants.iter().map(Grant::permit).collect();
-    assert_eq!((tokens.len(), slots.len()), (grants.len(), grants.len()));
+    let numbers: BTreeSet<_> = grants.iter().map(Grant::permit).collect();
+    assert_eq!((tokens.len(), numbers.len()), (grants.len(), grants.len()));
     grants
 }
 

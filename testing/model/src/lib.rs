@@ -17,7 +17,7 @@
 //! [`minimum`] explores locks that stay after their job has ended.
 //! [`reclaims`] explores holders that keep their locks while a single node waits.
 //! [`revocations`] explores how an operator ends a stuck lock.
-//! [`refills`] explores extensions by name that fill free nodes, and [`strays`] the slots of failed attempts.
+//! [`copy_retries`] explores extensions by name that fill free nodes, and [`strays`] the permits of failed attempts.
 //! [`stale`] explores how a holder deletes the keys of dead rivals, and [`pauses`] replies that are read late.
 //! [`moving`] explores the move of a deployment to other nodes.
 
@@ -44,6 +44,7 @@ macro_rules! rules {
 }
 
 pub mod configs;
+pub mod copy_retries;
 pub mod evictions;
 pub mod generations;
 pub mod locks;
@@ -55,7 +56,6 @@ pub mod pauses;
 pub mod permits;
 pub mod rebuild;
 pub mod reclaims;
-pub mod refills;
 pub mod revocations;
 pub mod run;
 pub mod settings;

@@ -52,7 +52,7 @@ pub struct Config {
     /// Whether the first client stores copies within its validity: after an inspection, and after an
     /// extension that is not confirmed. It does not notice if another process releases its lock.
     pub copies: bool,
-    /// Whether copies have the number of the call, as the first tries do, and not a new one.
+    /// Whether copies have the sequence number of the round, as the first tries do, and not a new one.
     pub first_copies: bool,
     /// Whether the nodes have format 3, in which the floor base refuses no repairs.
     pub format_3: bool,
@@ -120,8 +120,9 @@ impl Config {
     fn may_release(&self, state: &State, client: usize) -> bool {
         let one = &state.clients[client];
         let phase = |kin: usize| state.clients[kin].phase;
-        let is_later =
-            |kin: usize| one.has_ended() && state.clients[kin].call > one.last_number(&self.rules);
+        let is_later = |kin: usize| {
+            one.has_ended() && state.clients[kin].round_id > one.last_number(&self.rules)
+        };
         matches!(one.phase, Phase::Idle | Phase::Holding)
             && self.kin(client).any(|kin| phase(kin) == Phase::Holding)
             && self.kin(client).all(|kin| phase(kin) != Phase::Trying || is_later(kin))
@@ -173,8 +174,10 @@ impl Config {
             let mut execute = |when| actions.push(Action::Execute { node, client, when });
             execute(When::Normal);
             let fences = match command {
-                Command::RaiseIfGreater(call) | Command::Acquire(call) => *call == one.call,
-                Command::SetIfAbsent(call) => self.whole_writes && *call == one.call,
+                Command::RaiseIfGreater(round_id) | Command::Acquire(round_id) => {
+                    *round_id == one.round_id
+                }
+                Command::SetIfAbsent(round_id) => self.whole_writes && *round_id == one.round_id,
                 _ => false,
             };
             if fences && one.follows(command.acquires()) {
@@ -242,7 +245,7 @@ impl Model for Config {
             Action::Extended { client } => state.extended(client),
             Action::Inspect { client } => state.inspect(self, client),
             Action::Copy { client } => state.copy(client),
-            Action::Refill { client } => state.refill(self, client),
+            Action::CopyRetry { client } => state.copy_retry(self, client),
             Action::EndValidity { client } => state.clients[client].over += 1,
             Action::Release { client } => state.release(self, client),
             Action::Execute { node, client, when } => {

@@ -1,7 +1,7 @@
 //! The rules of one node for one lock name: its Redis commands and scripts as pure functions.
 //!
 //! A function gets the stored state, the command's arguments and the node's time. It knows no other
-//! node and reads no clock. All times, tokens and other numbers are microseconds: a client takes
+//! node and reads no clock. All times, tokens and other sequence numbers are microseconds: a client takes
 //! numbers from its *token clock*, which follows the nodes' clocks and strictly rises.
 //!
 //! `docs/internals/rules.md` says why each rule is needed.
@@ -16,7 +16,7 @@ pub const HEADROOM: Time = 10_000_000;
 
 /// The id of one attempt to acquire a lock. It is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Call {
+pub struct RoundId {
     /// The token clock when the attempt began.
     pub number: u64,
     /// A random number that identifies the acquire request. All its attempts share it.
@@ -26,18 +26,18 @@ pub struct Call {
 /// The first word of a lock's value. It decides whether an undo may delete the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Entry {
-    /// The call that took the lock. Undoing this call deletes the lock.
-    Call(Call),
-    /// A repeated request or an extension has used the lock since, at this number. No undo deletes it.
-    Held(u64),
+    /// The round that took the lock. Undoing this round deletes the lock.
+    Unpinned(RoundId),
+    /// A repeated request or an extension has used the lock since, at this sequence number. No undo deletes it.
+    Pinned(u64),
 }
 
 impl Entry {
     /// When the lock was last taken or extended, by the token clock.
     pub const fn number(self) -> u64 {
         match self {
-            Self::Call(call) => call.number,
-            Self::Held(number) => number,
+            Self::Unpinned(round_id) => round_id.number,
+            Self::Pinned(number) => number,
         }
     }
 }
@@ -60,7 +60,7 @@ pub struct Key {
     pub lock: Option<Lock>,
     /// The highest token that was proposed to this node.
     pub floor: Floor,
-    /// The number of the tombstone of the owner whose command is executed.
+    /// The sequence number of the tombstone of the owner whose command is executed.
     pub released: Floor,
     /// Waiters with FIFO.
     pub queue: Queue,
@@ -111,7 +111,7 @@ pub enum Acquired {
 pub enum Released {
     /// The lock is deleted.
     Deleted,
-    /// The owner took or extended the lock later, at this number.
+    /// The owner took or extended the lock later, at this sequence number.
     Newer(u64),
     /// The owner did not have the lock.
     Nothing,
@@ -150,12 +150,19 @@ pub enum Extension {
 }
 
 impl Key {
-    /// Executes `SET K "<call> <owner>" NX PX <lease>`. Returns whether this took the lock.
-    pub fn set_if_absent(&mut self, now: Time, call: Call, owner: usize, lease: Time) -> bool {
+    /// Executes `SET K "<round id> <owner>" NX PX <lease>`. Returns whether this took the lock.
+    pub fn set_if_absent(
+        &mut self,
+        now: Time,
+        round_id: RoundId,
+        owner: usize,
+        lease: Time,
+    ) -> bool {
         self.expire(now);
         let absent = self.lock.is_none();
         if absent {
-            self.lock = Some(Lock { entry: Entry::Call(call), owner, expires: now + lease });
+            self.lock =
+                Some(Lock { entry: Entry::Unpinned(round_id), owner, expires: now + lease });
         }
         absent
     }
@@ -167,36 +174,38 @@ impl Key {
         &mut self,
         now: Time,
         marker: &Marker,
-        call: Call,
+        round_id: RoundId,
         owner: usize,
         (token, lease): (Token, Time),
-        ticket: Option<Call>,
+        ticket: Option<RoundId>,
     ) -> Acquired {
         self.expire(now);
         let ahead = ticket.map_or(0, |ticket| self.queue.join(now, ticket));
         // An earlier attempt of this request is being undone. It must not let the request skip the queue.
-        let is_undone = |earlier: Call| earlier.request == call.request;
+        let is_undone = |earlier: RoundId| earlier.request == round_id.request;
         let repeated =
-            |lock: &Lock| matches!(lock.entry, Entry::Call(earlier) if is_undone(earlier));
+            |lock: &Lock| matches!(lock.entry, Entry::Unpinned(earlier) if is_undone(earlier));
         let mut floor = self.floor;
         floor.lower_to(marker.highest_token(now));
         let fenced = floor.raise_if_greater(token);
         match &mut self.lock {
             Some(lock) if lock.owner == owner && (ahead == 0 || !repeated(lock)) => {
                 let entry = match lock.entry {
-                    Entry::Call(earlier) if is_undone(earlier) && earlier.number <= call.number => {
-                        Entry::Call(call)
+                    Entry::Unpinned(earlier)
+                        if is_undone(earlier) && earlier.number <= round_id.number =>
+                    {
+                        Entry::Unpinned(round_id)
                     }
-                    entry => Entry::Held(entry.number().max(call.number)),
+                    entry => Entry::Pinned(entry.number().max(round_id.number)),
                 };
                 // A vote without a token does not count, so an undo may still delete the lock.
-                if fenced || entry == Entry::Call(call) {
+                if fenced || entry == Entry::Unpinned(round_id) {
                     lock.entry = entry;
                     lock.expires = lock.expires.max(now + lease);
                 }
             }
             None if ahead == 0 => {
-                self.set_if_absent(now, call, owner, lease);
+                self.set_if_absent(now, round_id, owner, lease);
             }
             _ => return Acquired::Refused { ahead },
         }
@@ -204,14 +213,14 @@ impl Key {
         Acquired::Taken { fenced }
     }
 
-    /// Undoes one call. Returns whether this deleted the lock.
-    pub fn undo(&mut self, now: Time, call: Call, owner: usize) -> bool {
+    /// Undoes one round. Returns whether this deleted the lock.
+    pub fn undo(&mut self, now: Time, round_id: RoundId, owner: usize) -> bool {
         self.expire(now);
-        let is_its = |lock: &Lock| lock.owner == owner && lock.entry == Entry::Call(call);
+        let is_its = |lock: &Lock| lock.owner == owner && lock.entry == Entry::Unpinned(round_id);
         self.lock.take_if(|lock| is_its(lock)).is_some()
     }
 
-    /// Releases the owner's lock if it was last taken or extended at this number or before.
+    /// Releases the owner's lock if it was last taken or extended at this sequence number or before.
     pub fn release(&mut self, now: Time, owner: usize, up_to: u64) -> Released {
         self.expire(now);
         match &self.lock {
@@ -221,10 +230,10 @@ impl Key {
                     return Released::Newer(number);
                 }
                 // Another process may extend the lock at the same time, and must not repair it later.
-                if matches!(lock.entry, Entry::Held(_)) {
+                if matches!(lock.entry, Entry::Pinned(_)) {
                     self.record_release(up_to);
                 } else if number < up_to {
-                    // The next acquire must get a higher number.
+                    // The next acquire must get a higher sequence number.
                     self.floor.raise_if_greater(up_to);
                 }
                 self.lock = None;
@@ -249,9 +258,9 @@ impl Key {
     ) -> Extended {
         self.expire(now);
         match &mut self.lock {
-            // The call has come after its owner's release.
-            Some(Lock { entry: Entry::Call(call), owner: of, .. })
-                if *of == owner && call.number.max(1) <= self.released.0 =>
+            // The round has come after its owner's release.
+            Some(Lock { entry: Entry::Unpinned(round_id), owner: of, .. })
+                if *of == owner && round_id.number.max(1) <= self.released.0 =>
             {
                 Extended::Nothing { held: false }
             }
@@ -260,7 +269,7 @@ impl Key {
                     Extension::By(time) => lock.expires + time,
                     Extension::AtLeast(time) => lock.expires.max(now + time),
                 };
-                lock.entry = Entry::Held(lock.entry.number().max(number));
+                lock.entry = Entry::Pinned(lock.entry.number().max(number));
                 lock.expires = wanted.min(now + marker.max_lease);
                 self.floor.raise_if_greater(number);
                 Extended::For(lock.expires - now)
@@ -269,7 +278,7 @@ impl Key {
         }
     }
 
-    /// Stores a copy of the owner's lock, unless the lock may have been released since this number.
+    /// Stores a copy of the owner's lock, unless the lock may have been released since this sequence number.
     ///
     /// `floor_base` stands in for release numbers that the node lost. It is zero in format 3, where a
     /// rebuilt node must take copies at once.
@@ -286,11 +295,11 @@ impl Key {
             return Repaired::Refused;
         }
         let expires = now + lease;
-        let lock = self.lock.get_or_insert(Lock { entry: Entry::Held(number), owner, expires });
+        let lock = self.lock.get_or_insert(Lock { entry: Entry::Pinned(number), owner, expires });
         if lock.owner != owner {
             return Repaired::Other;
         }
-        lock.entry = Entry::Held(lock.entry.number().max(number));
+        lock.entry = Entry::Pinned(lock.entry.number().max(number));
         lock.expires = lock.expires.max(expires);
         Repaired::Stored
     }
@@ -314,8 +323,8 @@ pub struct Queue {
     /// The highest ticket. Nodes accept tickets by the same rules as tokens, under a separate name in
     /// `everlock~tokens`.
     pub floor: Floor,
-    /// The tickets with their expiry times. A ticket consists of a number and the id of the request.
-    pub tickets: Vec<(Call, Time)>,
+    /// The tickets with their expiry times. A ticket consists of a sequence number and the id of the request.
+    pub tickets: Vec<(RoundId, Time)>,
 }
 
 impl Queue {
@@ -326,9 +335,9 @@ impl Queue {
 
     /// Adds a request or renews its ticket. Returns the number of waiters ahead of it. If a request has
     /// several tickets, the highest one counts.
-    pub fn join(&mut self, now: Time, ticket: Call) -> usize {
+    pub fn join(&mut self, now: Time, ticket: RoundId) -> usize {
         self.expire(now);
-        let own = |one: &Call| one.request == ticket.request;
+        let own = |one: &RoundId| one.request == ticket.request;
         let last = self.tickets.iter().map(|(one, _)| *one).find(own);
         let ticket = last.map_or(ticket, |last| last.max(ticket));
         self.leave(ticket.request);

@@ -46,7 +46,7 @@ pub struct State {
     moved_at: Option<i8>,
     /// From when the client counts the discovery time, once it has read the reply.
     confirmed_at: Option<i8>,
-    /// The token clock minus the time, and its last number.
+    /// The token clock minus the time, and its last sequence number.
     offset: i8,
     last: i8,
     has_fallen: bool,

@@ -248,7 +248,7 @@ impl Config {
         let is_own = server.key.is_some_and(|(holder, _)| holder == owner);
         request.is_reclaim =
             request.is_renewal && (server.wait > 0 || !self.rules.only_while_waiting);
-        // The worst case after the wait: the key is that of a call, which any reclaim replaces.
+        // The worst case after the wait: the value is unpinned, so any reclaim replaces it.
         let replaces = request.is_reclaim && server.wait == 0;
         let may_store = request.is_reclaim || !request.is_renewal;
         if is_own || replaces || may_store && server.key.is_none() {

@@ -9,8 +9,8 @@ const NODES: usize = 3;
 const QUORUM: u32 = 2;
 /// The lease of an extension, in ticks. That of an acquire is one tick.
 const LEASE: u8 = 3;
-/// The highest number of a call.
-const CALLS: u8 = 2;
+/// The highest sequence number of a round.
+const ROUNDS: u8 = 2;
 
 /// The name of P1 in the output.
 pub const NO_OVERLAP: &str = "P1: the rival does not hold the lock while the holder relies on it";
@@ -33,8 +33,8 @@ rules! {
     releases_after_work,
     /// Nodes refuse repeated acquires, and not only extensions.
     refuses_repeats,
-    /// Nodes refuse only locks whose `since` is not above the revocation's number.
-    compares_since,
+    /// Nodes refuse only locks whose `acquired_at` is not above the revocation's sequence number.
+    compares_acquired_at,
     /// The operator reads the lease again, and checks that the revocation outlasts it.
     outlasts_lease,
     /// Only nodes that have both the lock and the revocation count.
@@ -66,11 +66,11 @@ enum Operator {
 pub struct State {
     locks: [Option<Key>; NODES],
     revocations: [Option<Key>; NODES],
-    calls: u8,
+    rounds: u8,
     /// For how long the holder's work may rely on the lock.
     validity: u8,
     operator: Operator,
-    /// The number of the revocation.
+    /// The sequence number of the revocation.
     number: u8,
     has_escaped: bool,
     has_hit_later: bool,
@@ -123,21 +123,21 @@ impl Config {
     /// `revoked.lua`
     fn refuses(self, state: &State, node: usize) -> bool {
         let both = state.locks[node].zip(state.revocations[node]);
-        both.is_some_and(|(lock, it)| lock.number <= it.number || !self.rules.compares_since)
+        both.is_some_and(|(lock, it)| lock.number <= it.number || !self.rules.compares_acquired_at)
     }
 
-    /// An extension, or an acquire with this number. An acquire that fails is undone.
-    fn ask(self, state: &mut State, nodes: u8, call: Option<u8>) {
-        let is_checked = call.is_none() || self.rules.refuses_repeats;
+    /// An extension, or an acquire with this sequence number. An acquire that fails is undone.
+    fn ask(self, state: &mut State, nodes: u8, round_id: Option<u8>) {
+        let is_checked = round_id.is_none() || self.rules.refuses_repeats;
         let refusing = those(nodes, |node| is_checked && self.refuses(state, node));
         let is_later =
             |node: usize| state.locks[node].is_some_and(|lock: Key| lock.number > state.number);
         state.has_hit_later |= each(refusing).any(is_later);
         let granting =
-            those(nodes & !refusing, |node| call.is_some() || state.locks[node].is_some());
-        let (has_quorum, lease) = (granting.count_ones() >= QUORUM, call.map_or(LEASE, |_| 1));
+            those(nodes & !refusing, |node| round_id.is_some() || state.locks[node].is_some());
+        let (has_quorum, lease) = (granting.count_ones() >= QUORUM, round_id.map_or(LEASE, |_| 1));
         for node in each(granting) {
-            let new = call.filter(|_| has_quorum).map(|number| Key { number, left: 0 });
+            let new = round_id.filter(|_| has_quorum).map(|number| Key { number, left: 0 });
             let lock = state.locks[node].or(new);
             state.locks[node] = lock.map(|lock| Key { left: lock.left.max(lease), ..lock });
         }
@@ -180,7 +180,7 @@ impl Model for Config {
         for nodes in 1..1u8 << NODES {
             let is_quorum = nodes.count_ones() >= QUORUM;
             actions.extend([Action::Extend(nodes), Action::Release(nodes)]);
-            actions.extend((state.calls < CALLS).then_some(Action::Acquire(nodes)));
+            actions.extend((state.rounds < ROUNDS).then_some(Action::Acquire(nodes)));
             actions.extend(match state.operator {
                 Operator::Idle if is_quorum => Some(Action::Read(nodes)),
                 Operator::Read(_) => Some(Action::Store(nodes)),
@@ -195,8 +195,8 @@ impl Model for Config {
         match (action, last.operator) {
             (Action::Tick, _) => state.tick(),
             (Action::Acquire(nodes), _) => {
-                state.calls += 1;
-                self.ask(&mut state, nodes, Some(last.calls + 1));
+                state.rounds += 1;
+                self.ask(&mut state, nodes, Some(last.rounds + 1));
             }
             (Action::Extend(nodes), _) => self.ask(&mut state, nodes, None),
             (Action::Release(nodes), _) => {

@@ -6,8 +6,8 @@ use std::hash::Hash;
 use stateright::{Checker, HasDiscoveries, Model};
 
 use crate::{
-    evictions, generations, locks, permits, rebuild, refills, revocations, settings, share_tokens,
-    shares, stale, strays, tickets, tokens,
+    copy_retries, evictions, generations, locks, permits, rebuild, revocations, settings,
+    share_tokens, shares, stale, strays, tickets, tokens,
 };
 
 /// A model whose states and steps can be compared and printed.
@@ -31,7 +31,7 @@ impl Explorable for permits::Config {}
 impl Explorable for rebuild::Config {}
 impl Explorable for crate::reclaims::Config {}
 impl Explorable for crate::reclaims::values::Config {}
-impl Explorable for refills::Config {}
+impl Explorable for copy_retries::Config {}
 impl Explorable for stale::Config {}
 impl Explorable for stale::entries::Config {}
 impl Explorable for stale::times::Config {}

@@ -14,14 +14,14 @@ const HIGHEST: u8 = 3;
 pub const RISING: &str = "P2: a token is higher than all that were granted before its request";
 /// The name of the promise that tokens differ.
 pub const UNIQUE: &str = "no two grants have the same token";
-/// The name of the promise for the holders of one slot.
-pub const IN_ORDER: &str = "the holders of one slot have rising tokens";
+/// The name of the promise for the holders of one permit.
+pub const IN_ORDER: &str = "the holders of one permit have rising tokens";
 
 /// The configuration of the model.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Config {
-    /// Whether both clients ask for the same slot.
-    pub same_slot: bool,
+    /// Whether both clients ask for the same permit.
+    pub same_permit: bool,
     /// Whether a third owner has an entry throughout, so that the nodes forget no tokens.
     pub stays_shared: bool,
     /// The rules.
@@ -136,7 +136,7 @@ impl Model for Config {
             }
             Action::Execute(client, node) => {
                 let (one, on) = (&mut state.clients[client], &mut state.nodes[node]);
-                (!self.same_slot || !on.entries[1 - client]).then_some(())?;
+                (!self.same_permit || !on.entries[1 - client]).then_some(())?;
                 if on.entries == [false; CLIENTS] && !self.stays_shared {
                     (on.used, on.base) = (0, if self.rules.raises_base { on.floor } else { 0 });
                 }
@@ -172,11 +172,11 @@ impl Model for Config {
                 |_, state: &State| !matches!(state.granted[..], [(one, _), (other, _)] if one == other),
             ),
             Property::always(IN_ORDER, |model: &Self, state: &State| {
-                !model.same_slot || state.granted.is_sorted_by_key(|(token, _)| *token)
+                !model.same_permit || state.granted.is_sorted_by_key(|(token, _)| *token)
             }),
             Property::sometimes(
                 "both have a grant, in any order that is allowed",
-                |model: &Self, state: &State| matches!(state.granted[..], [(one, _), (other, _)] if model.same_slot || one > other),
+                |model: &Self, state: &State| matches!(state.granted[..], [(one, _), (other, _)] if model.same_permit || one > other),
             ),
         ]
     }

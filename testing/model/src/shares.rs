@@ -1,6 +1,6 @@
-//! The model of readers and permits in format 3: entries with slots, plain locks, downgrades, and one rebuild.
+//! The model of readers and permits in format 3: entries with permits, plain locks, downgrades, and one rebuild.
 //!
-//! Each node chooses any free slot, so nodes may disagree. [`rebuild`](super::rebuild) shows that a rebuild sees
+//! Each node chooses any free permit, so nodes may disagree. [`rebuild`](super::rebuild) shows that a rebuild sees
 //! each entry that depends on the old server, so here it is one step. Tokens are in [`share_tokens`](super::share_tokens).
 
 use stateright::{Model, Property};
@@ -27,7 +27,7 @@ pub enum Kind {
     Writer,
     /// One of so many permits.
     Permit(u8),
-    /// An entry without slots and with a total of zero, as for an upgrade.
+    /// An entry without permits and with a total of zero, as for an upgrade.
     Upgrade,
 }
 
@@ -45,9 +45,9 @@ pub struct Config {
 }
 
 rules! {
-    /// Votes count together only for the same slot.
-    counts_by_slot,
-    /// Entries conflict if a slot of either is beyond the total of the other.
+    /// Votes count together only for the same permit.
+    counts_by_permit,
+    /// Entries conflict if a permit of either is beyond the total of the other.
     compares_totals,
     /// The lock's key exists while there is any entry.
     keeps_key,
@@ -67,7 +67,7 @@ rules! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Stored {
     Key,
-    Entry { slot: u8, total: u8 },
+    Entry { permit: u8, total: u8 },
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -98,7 +98,7 @@ pub struct State {
 /// A step. The first number is a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// A node executes the request, and chooses this slot.
+    /// A node executes the request, and chooses this permit.
     Take(usize, usize, u8),
     /// The client counts its votes.
     Count(usize),
@@ -121,8 +121,12 @@ impl Config {
         match (one, other) {
             (Stored::Key, Stored::Key) => true,
             (Stored::Key, _) | (_, Stored::Key) => self.rules.keeps_key,
-            (Stored::Entry { slot, total }, Stored::Entry { slot: other, total: its_total }) => {
-                slot == other || self.rules.compares_totals && (slot > its_total || other > total)
+            (
+                Stored::Entry { permit, total },
+                Stored::Entry { permit: other, total: its_total },
+            ) => {
+                permit == other
+                    || self.rules.compares_totals && (permit > its_total || other > total)
             }
         }
     }
@@ -138,21 +142,21 @@ impl Config {
             votes
                 .iter()
                 .flatten()
-                .filter(|other| *other == one || !self.rules.counts_by_slot)
+                .filter(|other| *other == one || !self.rules.counts_by_permit)
                 .count()
         };
         votes.into_iter().flatten().find(|one| same(one) >= QUORUM)
     }
 
-    fn take(&self, state: &mut State, client: usize, node: usize, slot: u8) -> Option<()> {
+    fn take(&self, state: &mut State, client: usize, node: usize, permit: u8) -> Option<()> {
         let stored = match (state.clients[client].phase, self.kinds[client]) {
             (Phase::Downgrading, _) => {
                 let has_key = state.nodes[node][client] == Some(Stored::Key);
                 (has_key || !self.rules.converts_only_own)
-                    .then_some(Stored::Entry { slot: 1, total: 2 })?
+                    .then_some(Stored::Entry { permit: 1, total: 2 })?
             }
-            (_, Kind::Permit(total)) => Stored::Entry { slot, total },
-            (_, Kind::Upgrade) => Stored::Entry { slot: 0, total: 0 },
+            (_, Kind::Permit(total)) => Stored::Entry { permit, total },
+            (_, Kind::Upgrade) => Stored::Entry { permit: 0, total: 0 },
             _ => Stored::Key,
         };
         self.fits(state, client, node, stored).then(|| {
@@ -168,7 +172,7 @@ impl Config {
             if self.agreed(one.votes).is_none() {
                 one.votes[0] = None;
             }
-            // If the peers have different slots, the copy has the one that may count.
+            // If the peers have different permits, the copy has the one that may count.
             let mut seen = state.nodes[1..].iter().filter_map(|node| node[client]);
             let copy = seen.clone().find(|it| Some(*it) == one.votes[0]).or_else(|| seen.next());
             state.nodes[0][client] =
@@ -203,7 +207,7 @@ impl Model for Config {
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         for (client, one) in state.clients.iter().enumerate() {
-            let slots = match self.kinds[client] {
+            let permits = match self.kinds[client] {
                 Kind::Absent => continue,
                 Kind::Permit(total) => total,
                 _ => 1,
@@ -211,7 +215,8 @@ impl Model for Config {
             match one.phase {
                 Phase::Asking | Phase::Downgrading => {
                     for node in (0..NODES).filter(|node| one.votes[*node].is_none()) {
-                        actions.extend((1..=slots).map(|slot| Action::Take(client, node, slot)));
+                        actions
+                            .extend((1..=permits).map(|permit| Action::Take(client, node, permit)));
                     }
                     actions.push(Action::Count(client));
                     actions.extend(
@@ -239,7 +244,7 @@ impl Model for Config {
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
         let mut state = last.clone();
         match action {
-            Action::Take(client, node, slot) => self.take(&mut state, client, node, slot)?,
+            Action::Take(client, node, permit) => self.take(&mut state, client, node, permit)?,
             Action::Count(client) => {
                 let votes = state.clients[client].votes;
                 state.hold(client, self.agreed(votes)?, votes);
@@ -258,7 +263,7 @@ impl Model for Config {
             }
             Action::LateDowngrade(node) => {
                 (!self.rules.compares_numbers).then_some(())?;
-                state.nodes[node][0] = Some(Stored::Entry { slot: 1, total: 2 });
+                state.nodes[node][0] = Some(Stored::Entry { permit: 1, total: 2 });
             }
             Action::Delete(client, node) => {
                 state.nodes[node][client] = None;

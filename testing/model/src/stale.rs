@@ -1,9 +1,9 @@
 //! The model of *stale* keys: those of a rival that a holder deletes, since they are in the way of its copies.
 //!
-//! The holder sets a *cutoff* on the nodes that have its lock, and then deletes the rival's values up to that number.
-//! Nodes that are free take the cutoff, too, as they do for a client that deletes the rival's leftovers.
-//! The rival may be alive, and each request of its rounds may come at any time. The holder may be released at any
-//! time without knowing it. Any node may be rebuilt.
+//! The holder sets a *cutoff* on the nodes that have its lock, and then deletes the rival's values up to that sequence
+//! number. Nodes that are free take the cutoff, too, as they do for a client that deletes the rival's leftovers. The
+//! rival may be alive, and each request of its rounds may come at any time. The holder may be released at any time
+//! without knowing it. Any node may be rebuilt.
 //!
 //! In a second configuration, the holder sets no cutoff. It deletes only the keys of attempts that its own token has
 //! *overtaken*.
@@ -18,9 +18,9 @@ pub const KEPT: &str = "P1: each node keeps a lock for as long as its owner reli
 
 const NODES: usize = 3;
 const QUORUM: usize = 2;
-/// The rival's rounds have the numbers 1 and 2.
+/// The rival's rounds have the sequence numbers 1 and 2.
 const ROUNDS: usize = 2;
-/// A token that is ahead of all numbers.
+/// A token that is ahead of all sequence numbers.
 const AHEAD: u8 = 3;
 
 rules! {
@@ -30,21 +30,21 @@ rules! {
     needs_lock,
     /// The cutoff raises the highest token, since plain commands read nothing else.
     raises_token,
-    /// A token above its round's number counts only if that number is above the cutoff.
+    /// A token above its round's sequence number counts only if that number is above the cutoff.
     cuts_acquires,
-    /// An extension counts only if its number is above the cutoff.
+    /// An extension counts only if its sequence number is above the cutoff.
     cuts_extensions,
-    /// A rebuilt node counts no round whose number is not above its floor base.
+    /// A rebuilt node counts no round whose sequence number is not above its floor base.
     cuts_after_rebuild,
-    /// Only values with a number up to the cutoff are deleted.
+    /// Only values with a sequence number up to the cutoff are deleted.
     compares_numbers,
-    /// A placeholder has the highest number of its owners.
+    /// A placeholder has the highest sequence number of its owners.
     numbers_placeholder,
     /// A placeholder is not deleted, but becomes the holder's lock.
     inherits,
-    /// A grant overtakes only the key of an attempt, and no held one.
+    /// A grant overtakes only the key of an attempt, and no pinned one.
     only_attempts,
-    /// It overtakes none on a node that has accepted a higher token that was above its round's number.
+    /// It overtakes none on a node that has accepted a higher token that was above its round's sequence number.
     records_ahead,
 }
 
@@ -80,7 +80,7 @@ struct Node {
 /// A round of the rival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// An acquire whose token is its number.
+    /// An acquire whose token is its sequence number.
     Plain,
     /// An acquire whose token is higher.
     Ahead,

@@ -13,7 +13,7 @@
 use stateright::{Model, Property};
 
 use super::locks::{NODES, QUORUM};
-use super::node::{Acquired, Call, Key, Marker, Queue, Time};
+use super::node::{Acquired, Key, Marker, Queue, RoundId, Time};
 use crate::Name;
 
 /// The maximum number of waiters.
@@ -174,8 +174,8 @@ const MARKER: Marker = Marker {
     highest_time: NOW,
 };
 
-fn name(waiter: usize, ticket: Ticket) -> Call {
-    Call { number: ticket, request: waiter as u64 }
+fn name(waiter: usize, ticket: Ticket) -> RoundId {
+    RoundId { number: ticket, request: waiter as u64 }
 }
 
 impl Node {
@@ -186,11 +186,11 @@ impl Node {
                     self.accept(rules, waiter, ticket, one);
                 }
                 let mut key = Key { queue: std::mem::take(&mut self.queue), ..Key::default() };
-                let call = name(waiter, ticket);
-                let acquired = key.acquire(NOW, &MARKER, call, waiter, (0, 1), Some(call));
+                let round_id = name(waiter, ticket);
+                let acquired = key.acquire(NOW, &MARKER, round_id, waiter, (0, 1), Some(round_id));
                 let first = matches!(acquired, Acquired::Taken { .. });
                 if first && !rules.taking_keeps_ticket {
-                    key.queue.leave(call.request);
+                    key.queue.leave(round_id.request);
                 }
                 self.queue = key.queue;
                 if ticket == one.ticket {

@@ -6,7 +6,7 @@
 //! later time, in the order of its link. If the first ones are no quorum, the owner gets no response and goes on.
 //! Meanwhile, proxies copy the lock and delete leftovers, a rival takes it and deletes stale keys, and nodes are rebuilt.
 //!
-//! **Left to other models.** No lease ends, and readers ask for different slots. A rebuild is one step:
+//! **Left to other models.** No lease ends, and readers ask for different permits. A rebuild is one step:
 //! [`rebuild`](super::rebuild) explores its passes.
 
 mod background;
@@ -35,33 +35,33 @@ pub const FREE: &str = "P4: no quorum keeps a lock that has ended";
 pub const SPARED: &str = "a late extension changes no value that was taken after it";
 
 rules! {
-    /// The number of an acquire is not below its token.
+    /// The sequence number of an acquire is not below its token.
     number_follows_token,
-    /// Nodes record the number of an extension as the highest token.
+    /// Nodes record the sequence number of an extension as the highest token.
     extension_is_recorded,
-    /// An extension is repeated with the highest number that it has found.
+    /// An extension is repeated with the highest sequence number that it has found.
     extension_catches_up,
-    /// Nodes refuse an extension for a value that was taken after its step or its number.
+    /// Nodes refuse an extension for a value that was taken after its step or its sequence number.
     extension_spares_later,
-    /// Nodes record the number of a release.
+    /// Nodes record the sequence number of a release.
     release_is_recorded,
-    /// A release that has found a higher number repeats it on all nodes, and waits for a quorum.
+    /// A release that has found a higher sequence number repeats it on all nodes, and waits for a quorum.
     release_repeats_everywhere,
-    /// A release that may get no response has the number of the last step, and no new one.
+    /// A release that may get no response has the sequence number of the last step, and no new one.
     release_names_step,
-    /// A quorum records a number that one node has shown, before the owner learns it as its step.
+    /// A quorum records a sequence number that one node has shown, before the owner learns it as its step.
     shown_step_is_recorded,
     /// A quorum confirms a cutoff before any value is deleted.
     cutoff_needs_quorum,
     /// A client stores a tombstone if a node misses its release.
-    buries,
+    stores_tombstones,
     /// A rebuild ignores the values that a tombstone on any peer covers.
     reads_tombstones,
     /// A stray copy is deleted without a tombstone.
-    only_releases_bury,
+    only_releases_leave_tombstones,
     /// A release that deletes a value late is sent to all nodes again.
     repeats_releases,
-    /// The undo of a call that has failed is followed by that of its copies.
+    /// The undo of a round that has failed is followed by that of its copies.
     undoes_copies,
     /// The undo that follows a success is not.
     spares_copies_of_grants,

@@ -15,7 +15,7 @@ use everlock::protocol::{
 };
 use everlock::{FencingToken, OwnerId, Resource, Vote};
 use everlock_model::node::{
-    Acquired, Call, Extended, Extension, Floor, HEADROOM, Key, Marker, Released, Repaired,
+    Acquired, Extended, Extension, Floor, HEADROOM, Key, Marker, Released, Repaired, RoundId,
     TICKET_LIFE, Time,
 };
 use everlock_testkit::Dice;
@@ -43,10 +43,10 @@ struct Both {
 struct Terms {
     owner: usize,
     lease: Time,
-    call: Call,
+    round_id: RoundId,
     token: u64,
     /// The ticket, and whether a quorum has accepted it.
-    turn: (Call, bool),
+    turn: (RoundId, bool),
 }
 
 impl Both {
@@ -124,11 +124,17 @@ impl Both {
         })
     }
 
-    fn acquire(&mut self, terms: &Terms, ticket: Option<Call>) -> Vote {
+    fn acquire(&mut self, terms: &Terms, ticket: Option<RoundId>) -> Vote {
         let (token, lease) = (terms.token, terms.lease);
         let marker = self.marker;
-        let acquired =
-            self.key.acquire(self.now, &marker, terms.call, terms.owner, (token, lease), ticket);
+        let acquired = self.key.acquire(
+            self.now,
+            &marker,
+            terms.round_id,
+            terms.owner,
+            (token, lease),
+            ticket,
+        );
         match acquired {
             Acquired::Taken { fenced } => self.taken(token, fenced),
             Acquired::Refused { ahead: 0 } => self.guarded(false).unwrap_or_else(|| self.other()),
@@ -144,7 +150,7 @@ impl Both {
     }
 
     /// Whether the node accepts the ticket, if it is new.
-    fn accepts(&mut self, (ticket, accepted): (Call, bool)) -> bool {
+    fn accepts(&mut self, (ticket, accepted): (RoundId, bool)) -> bool {
         let highest = self.marker.highest_token(self.now);
         let floor = &mut self.key.queue.floor;
         if !accepted {
@@ -163,8 +169,8 @@ impl Both {
         self.key.released = if kind == 7 { Floor(0) } else { released };
         let vote = match kind {
             0 => {
-                let call = terms.call;
-                let taken = self.key.set_if_absent(now, call, owner, terms.lease);
+                let round_id = terms.round_id;
+                let taken = self.key.set_if_absent(now, round_id, owner, terms.lease);
                 let greater = self.key.floor.raise_if_greater(terms.token);
                 if taken {
                     self.taken(terms.token, greater)
@@ -188,7 +194,7 @@ impl Both {
                 } else {
                     Extension::By(terms.lease)
                 };
-                let number = terms.call.number;
+                let number = terms.round_id.number;
                 let extended = self.key.extend(now, &marker, owner, number, extension);
                 let vote = match extended {
                     Extended::For(remaining) => {
@@ -200,19 +206,19 @@ impl Both {
                 self.guarded(false).unwrap_or(vote)
             }
             6 => {
-                let (number, lease) = (terms.call.number, terms.lease);
+                let (number, lease) = (terms.round_id.number, terms.lease);
                 match self.key.repair(now, marker.floor_base, owner, number, lease) {
                     Repaired::Stored => Vote::Granted,
                     Repaired::Other => Vote::Exists,
                     Repaired::Refused => Vote::Absent,
                 }
             }
-            7 => match self.key.release(now, owner, terms.call.number) {
+            7 => match self.key.release(now, owner, terms.round_id.number) {
                 Released::Deleted => Vote::Released { since: None },
                 Released::Newer(number) => Vote::Newer { number },
                 Released::Nothing => self.other(),
             },
-            8 => Vote::Undone { deleted: self.key.undo(now, terms.call, owner) },
+            8 => Vote::Undone { deleted: self.key.undo(now, terms.round_id, owner) },
             _ => {
                 let request = terms.turn.0.request;
                 let first = self.key.queue.tickets.first();
@@ -234,18 +240,30 @@ fn command(kind: u64, terms: &Terms) -> Command {
     let resource = Resource::new("r").unwrap();
     let owner = OwnerId::new(OWNERS[terms.owner]).unwrap();
     let lease = Duration::from_micros(terms.lease);
-    let call = protocol::Call::new(terms.call.number, terms.call.request);
+    let round_id = protocol::Call::new(terms.round_id.number, terms.round_id.request);
     let token = FencingToken::new(terms.token);
-    let number = terms.call.number;
+    let number = terms.round_id.number;
     let (ticket, accepted) = terms.turn;
     let turn = Turn { request: ticket.request, ticket: FencingToken::new(ticket.number), accepted };
     match kind {
-        0 | 1 => {
-            Command::Acquire { resource, owner, lease, call, token, plain: kind == 0, turn: None }
-        }
-        2 => {
-            Command::Acquire { resource, owner, lease, call, token, plain: false, turn: Some(turn) }
-        }
+        0 | 1 => Command::Acquire {
+            resource,
+            owner,
+            lease,
+            call: round_id,
+            token,
+            plain: kind == 0,
+            turn: None,
+        },
+        2 => Command::Acquire {
+            resource,
+            owner,
+            lease,
+            call: round_id,
+            token,
+            plain: false,
+            turn: Some(turn),
+        },
         3 => Command::RenewTicket { resource, turn },
         4 | 5 => Command::Extend {
             resource,
@@ -255,7 +273,7 @@ fn command(kind: u64, terms: &Terms) -> Command {
         },
         6 => Command::Repair { resource, owner, number, since: number, lease },
         7 => Command::Release { resource, owner, up_to: number, publish: false },
-        8 => Command::Undo { resource, owner, call, publish: false },
+        8 => Command::Undo { resource, owner, call: round_id, publish: false },
         _ => Command::LeaveQueue { resource, turn },
     }
 }
@@ -295,13 +313,13 @@ fn the_library_replies_like_the_model() {
                 1 => both.now + 100 * MAX_LEASE,
                 _ => both.now - draw(3) * SECOND + draw(3),
             };
-            let call = || Call { number: number(), request: draw(3) };
+            let round_id = || RoundId { number: number(), request: draw(3) };
             let terms = Terms {
                 owner: usize::try_from(draw(3)).unwrap(),
                 lease: (1 + draw(10)) * SECOND,
-                call: call(),
+                round_id: round_id(),
                 token: number(),
-                turn: (call(), draw(2) == 0),
+                turn: (round_id(), draw(2) == 0),
             };
             let kind = draw(10);
             let command = command(kind, &terms);

@@ -75,7 +75,7 @@ fn a_minority_takes_a_held_lock_for_a_leftover() {
 
 #[test]
 fn a_rebuild_spreads_a_short_lock_whose_release_one_node_has_missed() {
-    breaks(rebuilds, FREE, |rules| rules.buries = false);
+    breaks(rebuilds, FREE, |rules| rules.stores_tombstones = false);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn a_rebuild_spreads_a_lock_that_has_a_tombstone() {
 
 #[test]
 fn the_tombstone_of_a_stray_copy_hides_a_valid_lock() {
-    breaks(copied, KEPT, |rules| rules.only_releases_bury = false);
+    breaks(copied, KEPT, |rules| rules.only_releases_leave_tombstones = false);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn rebuilds_spread_a_lock_that_all_peers_have_after_its_release() {
 }
 
 #[test]
-fn rebuilds_spread_the_call_of_an_attempt_that_has_failed() {
+fn rebuilds_spread_the_value_of_an_attempt_that_has_failed() {
     breaks(one_attempt, FREE, |rules| rules.undoes_copies = false);
 }
 

@@ -1,7 +1,7 @@
 //! Retires the old nodes, and gives each new node what a rebuild from them would give it.
 //!
-//! One witness of each lock is enough, since retired nodes grant and extend nothing. But they still store the calls of
-//! clients that have not noticed the retirement. So recent locks are read again when these calls have been undone.
+//! One witness of each lock is enough, since retired nodes grant and extend nothing. But they still store the values of
+//! clients that have not noticed the retirement. So recent locks are read again when these rounds have been undone.
 //!
 //! Invariant: the peers are read only after their retirement, and checked after the last read.
 
@@ -100,7 +100,7 @@ pub(super) async fn copy(
     Ok(copied.into_inner())
 }
 
-/// Whether a lock may be the call of an acquire that has failed because its nodes were retired at this time.
+/// Whether a lock may be the value of an acquire that has failed because its nodes were retired at this time.
 fn may_be_undone(lock: &StoredLock, retired_at: WallTime) -> bool {
     let is_recent = |entry: Entry| {
         Blocker::of(entry.since()) == Blocker::Placeholder

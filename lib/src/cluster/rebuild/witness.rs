@@ -8,7 +8,7 @@ use super::{Rebuild, Stop};
 use crate::cluster::STEP_TIMEOUT;
 use crate::core::names::Resource;
 use crate::core::rebuild::StoredLock;
-use crate::core::rebuild::tombstone::{Holder, Tombstone, doubted};
+use crate::core::rebuild::tombstone::{HolderId, Tombstone, doubted};
 use crate::core::rebuild::witness::Witness;
 use crate::core::vote::Fault;
 use crate::node::{RecoveryClient, ReplyReceiver, Sealed};
@@ -84,7 +84,7 @@ impl Peers<'_> {
         &self,
         names: &[Resource],
         locks: &[Values<'a>],
-    ) -> Result<Vec<Vec<(Holder<'a>, Tombstone)>>, Failed> {
+    ) -> Result<Vec<Vec<(HolderId<'a>, Tombstone)>>, Failed> {
         let mut holders = Vec::new();
         for (index, values) in locks.iter().enumerate() {
             let room = MAX_TOMBSTONES - holders.len();

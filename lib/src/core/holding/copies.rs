@@ -27,7 +27,8 @@ pub(crate) fn is_own(vote: &Vote, owner: &OwnerId) -> bool {
 
 /// Whether it shows a value that this owner has taken after the step with this `number`: a repetition, or its next lock.
 pub(crate) fn is_later(vote: &Vote, owner: &OwnerId, number: u64) -> bool {
-    is_own(vote, owner) && matches!(vote, Vote::Holder { since, .. } if began_after(*since, number))
+    is_own(vote, owner)
+        && matches!(vote, Vote::Holder { since: acquired_at, .. } if began_after(*acquired_at, number))
 }
 
 /// Whether the owner may still hold the lock of the step with this `number`, by the replies to an inspection so far.
@@ -112,10 +113,10 @@ mod tests {
 
     /// `o`: the owner has the lock, `l`: a later one, `r`: a rival has it, `-`: free, `x`: failed, `?`: no reply yet.
     fn verdict(nodes: &str) -> Option<bool> {
-        let holder = |owner: &str, since| Vote::Holder {
+        let holder = |owner: &str, acquired_at| Vote::Holder {
             owner: owner.into(),
             remaining: None,
-            since: Some(since),
+            since: Some(acquired_at),
         };
         let vote = |node| match node {
             'o' => Some(holder("owner", 5)),

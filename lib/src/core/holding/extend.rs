@@ -4,8 +4,8 @@
 //! ```text
 //!     ┌─ (Inspecting) ◀─┐ a later value
 //!     ▼                 │
-//! Extending ────────────┴─▶ (Reclaiming) ─▶ (Refilling) ─┬─▶ Copying
-//!     ▲──────────────── a higher number, or a cutoff ────┴─▶ Ended
+//! Extending ────────────┴─▶ (Reclaiming) ─▶ (CopyAndRetry) ─┬─▶ Copying
+//!     ▲──────────────── a higher number, or a cutoff ───────┴─▶ Ended
 //! ```
 //!
 //! Invariant: the lock is stored on a node that lacks it only within its validity. So it was never free.
@@ -19,24 +19,24 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use self::round::{Round, verdict};
+use super::copy_retry::{CopyRetry, to_fill};
 use super::leftover::may_be_raised;
 use super::machine::{Client, Confirmation, Effect, Late, Machine, Request, Wait};
 use super::missed::Missed;
-use super::receipt::Acquisition;
-use super::refill::{Refill, to_fill};
+use super::receipt::ReceiptPart;
 use super::release::Bounds;
 use super::step::{RELEASED, Sighting, UNKNOWN, newer};
 use crate::core::op::{ANY_TIME, NewLease, Op};
 use crate::core::quorum::hold_outcome::{HoldOutcome, confirmed_for};
 use crate::core::quorum::replies::{Confirmed, Details, Replies};
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::stored::minimum::rest;
 use crate::core::time::Moment;
 use crate::core::validity::Drift;
 use crate::core::vote::{Vote, majority};
 
-/// How often a round that has met a cutoff is repeated. The repetition for a value with a higher number does not count,
-/// since safety depends on it.
+/// How often a round that has met a cutoff is repeated. The repetition for a value with a higher sequence number does
+/// not count, since safety depends on it.
 const MAX_CUTOFFS: u32 = 3;
 
 /// After so many rounds that nodes have refused for a later value, the next ones extend any value of the owner.
@@ -49,11 +49,11 @@ enum State {
     /// Step 2: finds out whether the owner has acquired the lock again after this step.
     Inspecting(u64),
     /// Step 3: a single node that waits stores the lock again, with this lease.
-    Reclaiming(Arc<Acquisition>, Duration),
+    Reclaiming(Arc<ReceiptPart>, Duration),
     /// Step 4: like step 1, after the free nodes were sent copies. A round that `ends_early` does not wait for silent
     /// nodes, so that the free ones are filled again.
-    Refilling {
-        refill: Refill,
+    CopyAndRetry {
+        copy_retry: CopyRetry,
         lease: NewLease,
         ends_early: bool,
     },
@@ -84,9 +84,9 @@ pub(crate) struct Extend {
     /// The lease that the caller wants, and the one for the next round.
     wanted: NewLease,
     lease: NewLease,
-    /// No round has a lower number.
+    /// No round has a lower sequence number.
     floor: u64,
-    /// The rounds so far, and the number and the start of the last one.
+    /// The rounds so far, and the sequence number and the start of the last one.
     rounds: u64,
     number: u64,
     started: Moment,
@@ -97,7 +97,7 @@ pub(crate) struct Extend {
     /// The repetitions of step 2.
     refusals: u32,
     /// Step 4 comes before step 5, and again only if step 2 has interrupted it.
-    may_refill: bool,
+    may_copy_and_retry: bool,
     /// The repetitions of step 5.
     cutoffs: u32,
     has_caught_up: bool,
@@ -109,7 +109,7 @@ fn has_expired(client: &impl Client, now: Moment) -> bool {
 }
 
 impl Extend {
-    /// `floor` is the highest number that the lock is known to have.
+    /// `floor` is the highest sequence number that the lock is known to have.
     pub(crate) fn new(step: Option<u64>, lease: NewLease, floor: u64, drift: Drift) -> Self {
         Self {
             state: State::Extending,
@@ -123,15 +123,15 @@ impl Extend {
             unread: SmallVec::new(),
             step: step.filter(|step| *step != UNKNOWN),
             refusals: 0,
-            may_refill: true,
+            may_copy_and_retry: true,
             cutoffs: 0,
             has_caught_up: false,
             effects: Vec::new(),
         }
     }
 
-    /// Step 1: the highest `since` of the values to extend. A round that arrives late must not make the owner's next call
-    /// held, since no undo would delete that.
+    /// Step 1: the highest `acquired_at` of the values to extend. A round that arrives late must not pin the owner's
+    /// next value, since no undo would delete that.
     fn began_by(&self) -> u64 {
         self.step.unwrap_or(if self.refusals < MAX_REFUSALS { self.number } else { ANY_TIME })
     }
@@ -185,9 +185,9 @@ impl Extend {
     fn fill(&mut self, client: &impl Client, round: &Round) -> Option<NewLease> {
         let end = (round.outcome == HoldOutcome::Unavailable).then(|| client.valid_until())??;
         let lacking = to_fill(&round.replies)?;
-        // Without a grant, the slots come from the nodes.
+        // Without a grant, the permits come from the nodes.
         let is_by_name = !client.has_grant() && client.hold().share.is_some();
-        if is_by_name && !round.replies.rules_out_other_slots() {
+        if is_by_name && !round.replies.rules_out_other_permits() {
             return None;
         }
         let (lock, _) = round.lock(client.hold(), end)?;
@@ -199,7 +199,7 @@ impl Extend {
         round.extensions().map(|(remaining, _)| remaining).max().map(NewLease::AtLeast)
     }
 
-    /// Step 5: the lease for another round, after a cutoff or a value with a higher number.
+    /// Step 5: the lease for another round, after a cutoff or a value with a higher sequence number.
     fn catch_up(&mut self, round: &Round) -> Option<NewLease> {
         if round.was_cut_off() {
             self.cutoffs += 1;
@@ -220,16 +220,16 @@ impl Extend {
         now: Moment,
     ) -> Option<State> {
         if let Some(next) = self.after_refusal(round) {
-            self.may_refill |= matches!(last, State::Refilling { .. });
+            self.may_copy_and_retry |= matches!(last, State::CopyAndRetry { .. });
             return Some(next);
         }
         let is_extending = matches!(last, State::Extending);
-        if let State::Refilling { refill, lease, ends_early: true } = last
+        if let State::CopyAndRetry { copy_retry, lease, ends_early: true } = last
             && round.outcome == HoldOutcome::Unavailable
             && !has_expired(client, now)
         {
             let lease = self.fill(client, round).unwrap_or(lease);
-            return Some(State::Refilling { refill, lease, ends_early: false });
+            return Some(State::CopyAndRetry { copy_retry, lease, ends_early: false });
         }
         if round.was_cut_off()
             && let Some(median) = round.replies.median_time()
@@ -239,11 +239,11 @@ impl Extend {
         if is_extending && let Some(reclaiming) = self.reclaim(client, round, now) {
             return Some(reclaiming);
         }
-        let filled = if self.may_refill { self.fill(client, round) } else { None };
-        self.may_refill = false;
+        let filled = if self.may_copy_and_retry { self.fill(client, round) } else { None };
+        self.may_copy_and_retry = false;
         let next = if let Some(lease) = filled {
-            let refill = Refill::after(&round.replies, now, client.node_timeout());
-            State::Refilling { refill, lease, ends_early: false }
+            let copy_retry = CopyRetry::after(&round.replies, now, client.node_timeout());
+            State::CopyAndRetry { copy_retry, lease, ends_early: false }
         } else {
             self.lease = self.catch_up(round)?;
             State::Extending
@@ -289,9 +289,9 @@ impl Extend {
     ) {
         let Some((lock, confirmed)) = round.lock(client.hold(), valid_until) else { return };
         self.state = State::Copying(lock, confirmed);
-        for (node, vote) in round.replies.votes_by_slots().enumerate() {
+        for (node, vote) in round.replies.votes_by_permits().enumerate() {
             if let Some(vote) = vote {
-                self.copy_if_lacking(client, (node, vote, round.replies.slots_of(node)), || now);
+                self.copy_if_lacking(client, (node, vote, round.replies.permits_of(node)), || now);
             }
         }
         for (node, vote, details) in &take(&mut self.unread) {
@@ -306,12 +306,12 @@ impl Extend {
     fn copy_if_lacking(
         &mut self,
         client: &impl Client,
-        (node, vote, slots): (usize, &Vote, Option<&Slots>),
+        (node, vote, permits): (usize, &Vote, Option<&PermitNumbers>),
         now: impl FnOnce() -> Moment,
     ) {
         let State::Copying(lock, confirmed) = &self.state else { return };
         match vote {
-            Vote::Extended { .. } if !confirmed.has_strays(slots) => return,
+            Vote::Extended { .. } if !confirmed.has_strays(permits) => return,
             Vote::Guarded { remaining: None, .. } => self.effects.push(Effect::CheckNodes),
             Vote::Guarded { .. } => self.effects.push(Effect::NoteGuard(vote.clone())),
             _ => {}
@@ -355,21 +355,21 @@ impl Machine for Extend {
         self.unread.clear();
         let op = match &self.state {
             State::Reclaiming(acquisition, lease) => {
-                // The token does not raise the number: a caller may have made it up.
-                let since = acquisition.token.as_u64();
+                // The token does not raise the sequence number: a caller may have made it up.
+                let acquired_at = acquisition.token.as_u64();
                 Op::Reclaim {
                     lock: hold.lock.clone(),
                     owner: hold.owner.clone(),
-                    slots: acquisition.slots.clone(),
+                    permits: acquisition.permits.clone(),
                     number,
-                    since,
-                    lease: rest(hold.min_hold, since, number).max(*lease),
+                    acquired_at,
+                    lease: rest(hold.min_hold, acquired_at, number).max(*lease),
                 }
             }
-            State::Refilling { lease, .. } => hold.extend(number, self.began_by(), *lease),
+            State::CopyAndRetry { lease, .. } => hold.extend(number, self.began_by(), *lease),
             _ => hold.extend(number, self.began_by(), self.lease),
         };
-        let granted = hold.share.filter(|_| client.has_grant()).map(|slots| &**slots);
+        let granted = hold.share.filter(|_| client.has_grant()).map(|permits| &**permits);
         (Request::Change { op, round: self.rounds }, Replies::of_extension(nodes, now, granted))
     }
 
@@ -380,11 +380,11 @@ impl Machine for Extend {
             ),
             _ if replies.pending() > client.nodes() / 2 => Wait::On,
             _ if verdict(replies).is_some() || newer(replies).is_some() => Wait::Over,
-            State::Refilling { refill, ends_early: early @ false, .. }
-                if refill.is_due(replies, now) =>
+            State::CopyAndRetry { copy_retry, ends_early: early @ false, .. }
+                if copy_retry.is_due(replies, now) =>
             {
                 *early = true;
-                Wait::Until(refill.next_try(now))
+                Wait::Until(copy_retry.next_try(now))
             }
             _ => Wait::On,
         }
@@ -405,7 +405,7 @@ impl Machine for Extend {
         self.effects.extend(replies.needs_check().then_some(Effect::CheckNodes));
         let outcome = verdict(&replies).unwrap_or(HoldOutcome::Unavailable);
         let has_ended_early = outcome == HoldOutcome::Unavailable
-            && matches!(last, State::Refilling { ends_early: true, .. });
+            && matches!(last, State::CopyAndRetry { ends_early: true, .. });
         let round = Round { number: self.number, outcome, replies };
         match self.next_state(client, last, &round, now) {
             Some(next) => self.go_to(next),
@@ -419,7 +419,7 @@ impl Machine for Extend {
         match &self.state {
             _ if round != self.rounds => {}
             State::Copying(_, confirmed) => {
-                let reply = (node, confirmed.judge(vote, details), details.slots.as_deref());
+                let reply = (node, confirmed.judge(vote, details), details.permits.as_deref());
                 self.copy_if_lacking(client, reply, now);
             }
             _ => self.unread.push((node, vote.clone(), details.clone())),

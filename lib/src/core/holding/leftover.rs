@@ -1,8 +1,8 @@
 //! Decides when a lock may have a *leftover*: a value on a minority of nodes, whose owner has it on no quorum.
 //!
-//! A request that has failed may have raised the value's number beyond that of the release, or marked a call as held. Or
-//! the release was so late that a rebuild has copied the value. The next rebuild would put it on a quorum, where it looks
-//! like a held lock.
+//! A request that has failed may have raised the value's sequence number beyond that of the release, or pinned an
+//! unpinned value. Or the release was so late that a rebuild has copied the value. The next rebuild would put it on a
+//! quorum, where it looks like a held lock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,12 +19,12 @@ use crate::core::vote::{Reply, Vote, majority};
 /// A rebuild keeps no copy of a value that is deleted within this time: its passes are further apart.
 const SOON: Duration = Duration::from_millis(400);
 
-/// Whether a rebuild may have kept a copy of a call that `began` then, and is deleted `now`.
+/// Whether a rebuild may have kept a copy of the value of a round that `began` then, and is deleted `now`.
 pub(crate) fn may_be_copied(began: Moment, now: Moment) -> bool {
     now > began + SOON
 }
 
-/// What a client knows of the call that it undoes on one node.
+/// What a client knows of the round that it undoes on one node.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Undone {
     /// Whether the undo finds it there, unless a rebuild or another request has changed its value.
@@ -37,8 +37,8 @@ pub(crate) struct Undone {
 pub(crate) fn for_all_nodes(end: &Op, undone: Undone) -> Option<Op> {
     let mut op = end.clone();
     match &mut op {
-        Op::Undo { call, .. } | Op::UndoShare { call, .. } if undone.given_up.is_some() => {
-            *call = call.copied();
+        Op::Undo { round_id, .. } | Op::UndoShare { round_id, .. } if undone.given_up.is_some() => {
+            *round_id = round_id.copied();
         }
         Op::Release { tombstone: true, .. } | Op::ReleaseShare { tombstone: true, .. } => {}
         // A finished job answers like a lock, so its repetitions would not end.
@@ -60,7 +60,7 @@ pub(crate) fn is_doubtful(vote: &Vote, undone: Undone, is_late: impl FnOnce() ->
 }
 
 /// Whether a quorum has refused an extension or the end of a job that another node may have executed. The value there
-/// then has a higher number than the tombstone of the release that it has missed.
+/// then has a higher sequence number than the tombstone of the release that it has missed.
 pub(crate) fn may_be_raised<'a>(mut votes: impl Iterator<Item = Option<&'a Vote>> + Clone) -> bool {
     let counts = Counts::of(votes.clone());
     counts.absent + counts.other >= majority(votes.clone().count())
@@ -69,16 +69,16 @@ pub(crate) fn may_be_raised<'a>(mut votes: impl Iterator<Item = Option<&'a Vote>
 
 /// The lock or the entry of an owner that may be left over.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Leftover {
+pub(crate) struct SuspectedLeftover {
     lock: Resource,
     owner: OwnerId,
     /// For an entry, whether it is that of an upgrade.
     entry: Option<bool>,
 }
 
-impl Leftover {
+impl SuspectedLeftover {
     pub(crate) fn of(hold: Hold<'_>) -> Self {
-        let entry = hold.share.map(|slots| slots.is_exclusive());
+        let entry = hold.share.map(|permits| permits.is_exclusive());
         Self { lock: hold.lock.clone(), owner: hold.owner.clone(), entry }
     }
 
@@ -100,8 +100,8 @@ impl Leftover {
         Some(Self { lock: lock.clone(), owner: owner.clone(), entry })
     }
 
-    /// The owners on a minority of the nodes, by the `values` of all nodes. Those with a number from `before` on are
-    /// left out, since their requests may be under way.
+    /// The owners on a minority of the nodes, by the `values` of all nodes. Those with a sequence number from `before`
+    /// on are left out, since their requests may be under way.
     pub(crate) fn among(lock: &Resource, values: &[Option<&StoredLock>], before: u64) -> Vec<Self> {
         let mut owners: BTreeMap<_, (usize, u64)> = BTreeMap::new();
         for (holder, entry) in values.iter().flatten().flat_map(|value| holders(value)) {

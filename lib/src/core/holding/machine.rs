@@ -12,12 +12,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::leftover::Leftover;
+use super::leftover::SuspectedLeftover;
 use super::missed::Missed;
-use super::receipt::Acquisition;
+use super::receipt::ReceiptPart;
 use crate::core::op::{Hold, Op};
 use crate::core::quorum::replies::{Details, Replies};
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::time::{Moment, WallTime};
 use crate::core::vote::Vote;
 
@@ -29,20 +29,21 @@ pub(crate) trait Client {
     fn hold(&self) -> Hold<'_>;
     /// Whether the caller has the grant, and not only the lock's name.
     fn has_grant(&self) -> bool;
-    /// The number of the step that the caller has named.
+    /// The sequence number of the step that the caller has named.
     fn step(&self) -> Option<u64>;
     /// The end of the validity, if the caller knows it.
     fn valid_until(&self) -> Option<Moment>;
     /// Whether a node is known to wait for its rebuild.
     fn knows_of_rebuild(&self) -> bool;
     /// The acquisition and the maximum lease, if the caller can reclaim the lock.
-    fn reclaimable(&self) -> Option<(Arc<Acquisition>, Duration)>;
+    fn reclaimable(&self) -> Option<(Arc<ReceiptPart>, Duration)>;
 }
 
 pub(crate) trait Machine {
     type Outcome;
 
-    /// The request of the present state, and the empty list for its replies. `present` is a new number of the token clock.
+    /// The request of the present state, and the empty list for its replies. `present` is a new sequence number of the
+    /// token clock.
     fn begin_round(
         &mut self,
         client: &impl Client,
@@ -122,17 +123,17 @@ pub(crate) enum Effect {
     /// Sends a release to all nodes, until they have executed it.
     SendToAll(Op),
     /// Stores the tombstone of a release on all nodes.
-    Bury(Op),
+    StoreTombstone(Op),
     /// Calls [`Machine::overdue`] at this time, unless all nodes have replied.
     CheckAt(Moment),
-    /// Releases the owner's read lock up to this number.
+    /// Releases the owner's read lock up to this sequence number.
     ReleaseReader(u64),
     /// Other processes wait for the lock: a node has published the release to them.
     NoteSubscribers { node: usize, count: u32 },
 
     /// Extends the validity of the grant.
     ValidUntil(Moment),
-    /// Sends a copy with this number to a node.
+    /// Sends a copy with this sequence number to a node.
     Copy { lock: Confirmation, node: usize, number: u64 },
     /// Keeps trying to copy the lock to a node that has given this vote.
     CopyLater { lock: Confirmation, node: usize, vote: Vote },
@@ -142,12 +143,12 @@ pub(crate) enum Effect {
     CheckNodes,
 
     /// Looks for a leftover because of this vote, and deletes it.
-    FindLeftover(Leftover, Vote),
-    /// The same for a value whose number the operation [may have raised](super::leftover::may_be_raised).
+    FindLeftover(SuspectedLeftover, Vote),
+    /// The same for a value whose sequence number the operation [may have raised](super::leftover::may_be_raised).
     FindRaised,
     /// Sends nodes the releases that they have missed.
     PassOnReleases(Missed),
-    /// Sets the token clock beyond this number.
+    /// Sets the token clock beyond this sequence number.
     PassNumber(u64),
     /// Sets it beyond the cutoffs, by the nodes' time in a round that `started` then.
     PassCutoffs { median: WallTime, started: Moment },
@@ -156,11 +157,11 @@ pub(crate) enum Effect {
 /// What the replies to an extension have shown of the lock, for its copies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Confirmation {
-    pub(crate) share: Option<Arc<Slots>>,
-    pub(crate) since: u64,
+    pub(crate) share: Option<Arc<PermitNumbers>>,
+    pub(crate) acquired_at: u64,
     pub(crate) number: u64,
     pub(crate) valid_until: Moment,
     /// The nodes that have confirmed it, a bit each.
     pub(crate) nodes: u64,
-    pub(crate) has_all_slots: bool,
+    pub(crate) has_all_permits: bool,
 }

@@ -1,26 +1,26 @@
-//! What a holder without a grant must show to reclaim its locks: the token and the slots of each.
+//! What a holder without a grant must show to reclaim its locks: the token and the permits of each.
 //!
 //! The text has a part for each lock, in the order of their names and with dots in between. A part is the token, or
-//! `token:total:slots`. Slots have commas in between, and `3-7` stands for five of them.
+//! `token:total:permits`. Permits have commas in between, and `3-7` stands for five of them.
 
 use std::fmt;
 use std::sync::Arc;
 
-use crate::core::shared::{Slots, UPGRADABLE_SLOT};
+use crate::core::shared::{PermitNumbers, UPGRADABLE_PERMIT};
 use crate::core::token::FencingToken;
 
 /// One acquisition of one lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Acquisition {
+pub(crate) struct ReceiptPart {
     pub(crate) token: FencingToken,
     /// `None` for the whole lock.
-    pub(crate) slots: Option<Arc<Slots>>,
+    pub(crate) permits: Option<Arc<PermitNumbers>>,
 }
 
 /// Lets a process without the [`Grant`](crate::Grant) keep a lock that a single server has forgotten: see
 /// [`LockRef::with_receipt`](crate::LockRef::with_receipt). Pass it on with `to_string` and [`Receipt::parse`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Receipt(pub(crate) Vec<Arc<Acquisition>>);
+pub struct Receipt(pub(crate) Vec<Arc<ReceiptPart>>);
 
 impl Receipt {
     /// Reads the text of a receipt.
@@ -30,7 +30,7 @@ impl Receipt {
         if parts.len() > 2 && text.contains(':') {
             return None;
         }
-        let parts = parts.into_iter().map(|part| Acquisition::parse(part).map(Arc::new));
+        let parts = parts.into_iter().map(|part| ReceiptPart::parse(part).map(Arc::new));
         parts.collect::<Option<_>>().map(Self)
     }
 
@@ -54,14 +54,14 @@ fn number<T: std::str::FromStr>(text: &str) -> Option<T> {
     text.bytes().all(|it| it.is_ascii_digit()).then(|| text.parse().ok())?
 }
 
-impl Acquisition {
+impl ReceiptPart {
     fn parse(text: &str) -> Option<Self> {
         let (token, share) = text.split_once(':').map_or((text, None), |(it, of)| (it, Some(of)));
         let token = number(token).filter(|it| *it <= FencingToken::MAX.as_u64())?;
         let token = FencingToken::new(token);
-        let Some(share) = share else { return Some(Self { token, slots: None }) };
+        let Some(share) = share else { return Some(Self { token, permits: None }) };
         let (total, ranges) = share.split_once(':')?;
-        let total = number(total).filter(|it| *it <= UPGRADABLE_SLOT)?;
+        let total = number(total).filter(|it| *it <= UPGRADABLE_PERMIT)?;
         let mut numbers = Vec::new();
         for range in ranges.split_terminator(',') {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
@@ -71,9 +71,9 @@ impl Acquisition {
             }
             numbers.extend(first..=last);
         }
-        // Only the entry of an upgrade has no slots.
+        // Only the entry of an upgrade has no permits.
         (numbers.is_empty() == (total == 0))
-            .then(|| Self { token, slots: Some(Arc::new(Slots { numbers, total })) })
+            .then(|| Self { token, permits: Some(Arc::new(PermitNumbers { numbers, total })) })
     }
 }
 
@@ -81,9 +81,9 @@ impl fmt::Display for Receipt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, part) in self.0.iter().enumerate() {
             write!(f, "{}{}", if index == 0 { "" } else { "." }, part.token)?;
-            let Some(slots) = &part.slots else { continue };
-            write!(f, ":{}:", slots.total)?;
-            for (index, run) in slots.numbers.chunk_by(|one, next| one + 1 == *next).enumerate() {
+            let Some(permits) = &part.permits else { continue };
+            write!(f, ":{}:", permits.total)?;
+            for (index, run) in permits.numbers.chunk_by(|one, next| one + 1 == *next).enumerate() {
                 write!(f, "{}{}", if index == 0 { "" } else { "," }, run[0])?;
                 if let [_, .., last] = run {
                     write!(f, "-{last}")?;

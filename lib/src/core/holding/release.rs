@@ -8,7 +8,7 @@
 //!                          └─ no lock ─▶ CheckingVoters or CheckingPause ─▶ Ended
 //! ```
 //!
-//! Invariant: when a release returns, a quorum has recorded the highest number that it has sent to any node. So its
+//! Invariant: when a release returns, a quorum has recorded the highest sequence number that it has sent to any node. So its
 //! commands that are still under way can't delete a later acquisition.
 
 mod bounds;
@@ -22,9 +22,9 @@ use std::time::Duration;
 pub(crate) use self::bounds::Bounds;
 use self::denial::{may_have_had_it, on_voters};
 pub(crate) use self::denial::{slow_after, wait_for_release};
-use self::found::{Found, deleted_since};
+use self::found::{Found, deleted_acquired_at};
 use self::later::{Later, Verdict};
-use super::leftover::{Leftover, Undone, for_all_nodes, may_be_raised};
+use super::leftover::{SuspectedLeftover, Undone, for_all_nodes, may_be_raised};
 use super::machine::{Client, Effect, Late, Machine, Request, Wait};
 use super::step::{UNKNOWN, is_recorded, newer};
 use crate::core::op::Op;
@@ -36,21 +36,21 @@ use crate::core::stored::minimum::whole_millis;
 use crate::core::time::Moment;
 use crate::core::vote::{Vote, majority};
 
-/// The most rounds of step 2, if nodes report a higher number each time.
+/// The most rounds of step 2, if nodes report a higher sequence number each time.
 const MAX_ROUNDS: u32 = 3;
 
 #[derive(Clone)]
 enum State {
     /// Step 2: the nodes delete the owner's values.
     Deleting,
-    /// Step 2 is decided, but the last nodes may show a higher number. While a node is rebuilt, only the caller can end
-    /// such a value.
+    /// Step 2 is decided, but the last nodes may show a higher sequence number. While a node is rebuilt, only the
+    /// caller can end such a value.
     Lingering,
     /// Step 4: finds out whether the values that are left belong to the acquisition of the caller's step.
     Inspecting,
     /// Step 4: asks which of the nodes without them have lost data.
     FindingEmptied(Box<Later>),
-    /// Step 4: a quorum records their number, before the caller learns it.
+    /// Step 4: a quorum records their sequence number, before the caller learns it.
     RecordingStep {
         step: u64,
         is_held: bool,
@@ -68,7 +68,7 @@ enum State {
 pub(crate) enum Outcome {
     Released {
         /// When the lock was first taken.
-        since: Option<u64>,
+        acquired_at: Option<u64>,
         /// The step of the values that a minority of nodes has kept.
         rest: Option<u64>,
         /// Whether it has deleted a whole lock on a minority only, and another node has entries.
@@ -77,7 +77,7 @@ pub(crate) enum Outcome {
         was_forgotten: bool,
     },
     /// With the replies to the last round of step 2.
-    Failed { why: HoldOutcome, since: Option<u64>, replies: Box<Replies> },
+    Failed { why: HoldOutcome, acquired_at: Option<u64>, replies: Box<Replies> },
     /// The lock may still be held, with this later step.
     Outdated(u64),
     /// Too few nodes have answered a round of step 4.
@@ -95,7 +95,7 @@ pub(crate) struct Release {
     pub(crate) nodes_time: u64,
     /// Whether nodes publish the release. They don't if a waiter of this process is next.
     pub(crate) publish: bool,
-    /// The rounds of step 2 so far, and the number, the start and the replies of the last one.
+    /// The rounds of step 2 so far, and the sequence number, the start and the replies of the last one.
     rounds: u32,
     up_to: u64,
     sent: Moment,
@@ -107,16 +107,16 @@ pub(crate) struct Release {
     /// Whether one of them was missing after the node timeout.
     is_overdue: bool,
     found: Found,
-    /// The earliest `since` in the replies to the rounds, and the last one in any reply.
-    first_since: Option<u64>,
-    last_since: Option<u64>,
-    /// For an upgrade: the number up to which its read lock was released.
+    /// The earliest `acquired_at` in the replies to the rounds, and the last one in any reply.
+    first_acquired_at: Option<u64>,
+    last_acquired_at: Option<u64>,
+    /// For an upgrade: the sequence number up to which its read lock was released.
     reader_up_to: u64,
     effects: Vec<Effect>,
 }
 
 impl Release {
-    /// Step 1: the `bounds` have the number of the first round.
+    /// Step 1: the `bounds` have the sequence number of the first round.
     pub(crate) fn new(nodes: usize, bounds: Bounds, now: Moment, present: u64) -> Self {
         Self {
             state: State::Deleting,
@@ -133,18 +133,18 @@ impl Release {
             unanswered: 0,
             is_overdue: false,
             found: Found::nothing(nodes),
-            first_since: None,
-            last_since: None,
+            first_acquired_at: None,
+            last_acquired_at: None,
             reader_up_to: 0,
             effects: Vec::new(),
         }
     }
 
-    /// The operation of step 2 with this number.
+    /// The operation of step 2 with this sequence number.
     pub(crate) fn op(&self, client: &impl Client, up_to: u64) -> Op {
         let mut hold = client.hold();
         if !hold.min_hold.is_zero() {
-            // The nodes take the number for the present time when they compute the rest of the minimum.
+            // The nodes take the sequence number for the present time when they compute the rest of the minimum.
             let ahead = Duration::from_millis(up_to.saturating_sub(self.nodes_time) / 1_000);
             let age = if client.has_grant() { 0 } else { self.nodes_time.saturating_sub(up_to) };
             let minimum = (hold.min_hold + ahead).saturating_sub(Duration::from_micros(age));
@@ -162,7 +162,9 @@ impl Release {
         }
         let is_slow = || now > self.sent + slow_after(client.node_timeout());
         match reply.vote {
-            Vote::Released { since } => self.note_deleted(client, node, since, self.up_to),
+            Vote::Released { since: acquired_at } => {
+                self.note_deleted(client, node, acquired_at, self.up_to);
+            }
             ref vote if may_have_had_it(vote, self.present) && is_slow() => {
                 self.found.note_slow(node);
             }
@@ -176,12 +178,20 @@ impl Release {
         replies.pending() <= may_be_missing && self.found.outcome(replies).is_some()
     }
 
-    /// A node has deleted the lock, which was first taken there at `since`.
-    fn note_deleted(&mut self, client: &impl Client, node: usize, since: Option<u64>, up_to: u64) {
+    /// A node has deleted the lock, which was first taken there at `acquired_at`.
+    fn note_deleted(
+        &mut self,
+        client: &impl Client,
+        node: usize,
+        acquired_at: Option<u64>,
+        up_to: u64,
+    ) {
         self.found.note_deleted(node);
-        // A node that had an earlier call of the owner has left no tombstone, although a copy may be under way to it.
-        if since.is_some_and(|new| self.last_since.replace(new).is_some_and(|last| last != new)) {
-            self.effects.push(Effect::Bury(self.op(client, up_to)));
+        // A node that had an earlier value of the owner has left no tombstone, although a copy may be under way to it.
+        if acquired_at
+            .is_some_and(|new| self.last_acquired_at.replace(new).is_some_and(|last| last != new))
+        {
+            self.effects.push(Effect::StoreTombstone(self.op(client, up_to)));
         }
         // The request may be dropped before it has its outcome. With a step, one node shows that the upgrade was granted.
         if client.hold().share.is_some()
@@ -201,7 +211,8 @@ impl Release {
 
     /// Chooses between steps 3, 4 and 5, and the end.
     fn after_deletion(&mut self, client: &impl Client, replies: Replies) -> Option<Outcome> {
-        self.first_since = deleted_since(&replies).flatten().chain(self.first_since).min();
+        self.first_acquired_at =
+            deleted_acquired_at(&replies).flatten().chain(self.first_acquired_at).min();
         let newer = newer(&replies);
         self.deletion = replies;
         if let Some(number) = self.bounds.next(self.up_to, newer)
@@ -210,7 +221,7 @@ impl Release {
             return self.catch_up(number);
         }
         if let Some(number) = newer {
-            let leftover = Leftover::of(client.hold());
+            let leftover = SuspectedLeftover::of(client.hold());
             self.effects.push(Effect::FindLeftover(leftover, Vote::Newer { number }));
         } else if !client.hold().min_hold.is_zero() && may_be_raised(self.deletion.votes()) {
             self.effects.push(Effect::FindRaised);
@@ -227,7 +238,7 @@ impl Release {
         }
     }
 
-    /// Step 3: all nodes get the higher number. Those that had no key may get a late acquire or copy.
+    /// Step 3: all nodes get the higher sequence number. Those that had no key may get a late acquire or copy.
     fn catch_up(&mut self, number: u64) -> Option<Outcome> {
         self.effects.push(Effect::PassNumber(number));
         self.up_to = number;
@@ -292,16 +303,25 @@ impl Release {
         if why == HoldOutcome::Done {
             return self.succeed(client, None);
         }
-        Outcome::Failed { why, since: self.first_since, replies: self.deletion.clone().into() }
+        Outcome::Failed {
+            why,
+            acquired_at: self.first_acquired_at,
+            replies: self.deletion.clone().into(),
+        }
     }
 
     fn succeed(&mut self, client: &impl Client, rest: Option<u64>) -> Outcome {
         self.release_reader(client, self.up_to);
         let has_met_shares = client.hold().share.is_none()
-            && deleted_since(&self.deletion).count() < majority(client.nodes())
+            && deleted_acquired_at(&self.deletion).count() < majority(client.nodes())
             && self.deletion.votes().flatten().any(|it| it.blocker() == Some(Blocker::Shares));
         let was_forgotten = rest.is_none() && self.found.deletions() == 0;
-        Outcome::Released { since: self.first_since, rest, has_met_shares, was_forgotten }
+        Outcome::Released {
+            acquired_at: self.first_acquired_at,
+            rest,
+            has_met_shares,
+            was_forgotten,
+        }
     }
 }
 
@@ -392,12 +412,12 @@ impl Machine for Release {
         let highest = if is_last { up_to.max(self.bounds.at_once) } else { up_to };
         let doubt = |leftover| Effect::FindLeftover(leftover, vote.clone());
         match *vote {
-            Vote::Released { since } => {
-                self.note_deleted(client, node, since, up_to);
+            Vote::Released { since: acquired_at } => {
+                self.note_deleted(client, node, acquired_at, up_to);
                 if self.is_overdue {
                     let again = for_all_nodes(&self.op(client, up_to), Undone::default());
                     self.effects.extend(again.map(Effect::SendToAll));
-                    self.effects.push(doubt(Leftover::of(client.hold())));
+                    self.effects.push(doubt(SuspectedLeftover::of(client.hold())));
                 }
             }
             Vote::Failed(_) => self.repeat_on(client, node, highest),
@@ -406,12 +426,12 @@ impl Machine for Release {
             }
             Vote::Newer { number } => {
                 self.found.note_kept(node, number);
-                self.effects.push(doubt(Leftover::of(client.hold())));
+                self.effects.push(doubt(SuspectedLeftover::of(client.hold())));
             }
             // The owner may have upgraded there, which the caller would have found out from this reply.
             _ if vote.blocker() == Some(Blocker::Shares) => {
                 self.found.note_kept(node, u64::MAX);
-                self.effects.push(doubt(Leftover::of(client.hold()).upgrade()));
+                self.effects.push(doubt(SuspectedLeftover::of(client.hold()).upgrade()));
             }
             _ => {}
         }
@@ -420,7 +440,7 @@ impl Machine for Release {
     /// Step 6: a node has not replied within the node timeout. A rebuild would copy its value.
     fn overdue(&mut self, client: &impl Client) {
         self.is_overdue = true;
-        self.effects.push(Effect::Bury(self.op(client, self.up_to)));
+        self.effects.push(Effect::StoreTombstone(self.op(client, self.up_to)));
     }
 
     fn abandon(&mut self) {

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::machine::{Client, Late, Machine, Request, Wait};
-use super::receipt::Acquisition;
+use super::receipt::ReceiptPart;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{Hold, Op};
 use crate::core::quorum::replies::{Details, Replies};
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::time::Moment;
 use crate::core::vote::{Reply, Vote};
 
@@ -18,7 +18,7 @@ pub(crate) struct Caller {
     pub(crate) nodes: usize,
     pub(crate) lock: Resource,
     pub(crate) owner: OwnerId,
-    pub(crate) share: Option<Arc<Slots>>,
+    pub(crate) share: Option<Arc<PermitNumbers>>,
     pub(crate) step: Option<u64>,
     pub(crate) valid_until: Option<Moment>,
     pub(crate) number: u64,
@@ -58,7 +58,7 @@ impl Client for Caller {
         false
     }
 
-    fn reclaimable(&self) -> Option<(Arc<Acquisition>, Duration)> {
+    fn reclaimable(&self) -> Option<(Arc<ReceiptPart>, Duration)> {
         None
     }
 }

@@ -12,7 +12,7 @@ use crate::core::names::{OwnerId, Resource};
 use crate::core::op::Op;
 use crate::core::rebuild::shares::StoredShare;
 use crate::core::rebuild::{StoredLock, shared_value};
-use crate::core::shared::{Access, Take, UPGRADABLE_SLOT};
+use crate::core::shared::{Access, Take, UPGRADABLE_PERMIT};
 use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::token::FencingToken;
@@ -38,7 +38,7 @@ fn entries(stored: &StoredLock) -> impl Iterator<Item = &StoredShare> {
 }
 
 fn reader<'a>(stored: &'a StoredLock, owner: &str) -> Option<&'a StoredShare> {
-    entries(stored).find(|it| *it.owner == *owner && !it.slots.is_exclusive())
+    entries(stored).find(|it| *it.owner == *owner && !it.permits.is_exclusive())
 }
 
 fn writers(stored: &StoredLock) -> impl Iterator<Item = Writer<'_>> {
@@ -46,7 +46,7 @@ fn writers(stored: &StoredLock) -> impl Iterator<Item = Writer<'_>> {
     let key = key.filter(|(_, owner)| {
         matches!(StoredOwner::of(owner), StoredOwner::Client(_) | StoredOwner::Finished(_))
     });
-    let upgrades = entries(stored).filter(|it| it.slots.is_exclusive());
+    let upgrades = entries(stored).filter(|it| it.permits.is_exclusive());
     key.map(|(entry, owner)| Writer { owner, entry, is_upgrade: false })
         .into_iter()
         .chain(upgrades.map(|it| Writer { owner: &it.owner, entry: it.entry, is_upgrade: true }))
@@ -64,7 +64,7 @@ impl Blocked<'_> {
         (seen.clone().filter(shows_holder).count() >= majority(nodes.len())).then_some(())?;
         let here = nodes[node].as_ref()?;
         let end = |writer: Writer<'_>| {
-            let may_replace_it = |it: &&StoredShare| matches!(it.entry, Entry::Held { since, .. } if since > writer.entry.since());
+            let may_replace_it = |it: &&StoredShare| matches!(it.entry, Entry::Held { since: acquired_at, .. } if acquired_at > writer.entry.since());
             let readers = seen.clone().filter_map(|stored| reader(stored, writer.owner));
             match readers.filter(may_replace_it).max_by_key(|it| it.entry.number()) {
                 Some(read) => self.downgrade(&writer, read),
@@ -87,11 +87,11 @@ impl Blocked<'_> {
     }
 
     /// The downgrade that the node has missed. It keeps the writer's lease, and grants no token. With a later
-    /// number than the reader's first one, the entry would look like another acquisition.
+    /// sequence number than the reader's first one, the entry would look like another acquisition.
     fn downgrade(self, writer: &Writer<'_>, read: &StoredShare) -> Op {
-        let start = read.slots.numbers.first().copied().unwrap_or(1);
+        let start = read.permits.numbers.first().copied().unwrap_or(1);
         let take = Take {
-            access: if start == UPGRADABLE_SLOT { Access::UpgradableRead } else { Access::Read },
+            access: if start == UPGRADABLE_PERMIT { Access::UpgradableRead } else { Access::Read },
             start,
             low_start: None,
             taken: None,
@@ -106,7 +106,7 @@ impl Blocked<'_> {
             owner: OwnerId::unchecked(writer.owner),
             take: Arc::new(take),
             lease: Duration::from_millis(1),
-            call: Call::of_client(read.entry.since().max(writer.entry.number()), 0),
+            round_id: Call::of_client(read.entry.since().max(writer.entry.number()), 0),
             token: FencingToken::ZERO,
             turn: None,
         }
@@ -116,30 +116,30 @@ impl Blocked<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::shared::Slots;
+    use crate::core::shared::PermitNumbers;
 
     const LEASE: Duration = Duration::from_secs(9);
 
     /// `W`: a writer since 5, `N`: one after the cutoff, `U`: an upgrade since 5, `h`: the holder, `d`: a reader after the
-    /// writer, `e`: one from before it, `c`: the call of a reader, `-`: nothing.
+    /// writer, `e`: one from before it, `c`: a reader's unpinned entry, `-`: nothing.
     fn node(text: &str) -> Option<StoredLock> {
-        let held = |number| Entry::Held { number, since: number };
+        let pinned = |number| Entry::Held { number, since: number };
         let share = |owner: &str, entry, numbers: &[u16]| {
-            let total = if numbers.is_empty() { 0 } else { UPGRADABLE_SLOT };
-            let slots = Slots { numbers: numbers.to_vec(), total };
-            StoredShare { owner: owner.into(), entry, slots, lease: LEASE }
+            let total = if numbers.is_empty() { 0 } else { UPGRADABLE_PERMIT };
+            let permits = PermitNumbers { numbers: numbers.to_vec(), total };
+            StoredShare { owner: owner.into(), entry, permits, lease: LEASE }
         };
         let of_letter = |letter| match letter {
-            'h' => share("holder", held(8), &[1]),
-            'U' => share("w", held(5), &[]),
-            'd' => share("w", held(7).held_at(9), &[3]),
+            'h' => share("holder", pinned(8), &[1]),
+            'U' => share("w", pinned(5), &[]),
+            'd' => share("w", pinned(7).held_at(9), &[3]),
             'e' => share("w", Entry::Held { number: 9, since: 4 }, &[3]),
             _ => share("w", Entry::Call(Call::new(7, 1)), &[3]),
         };
         let (value, shares) = match text {
             "-" => return None,
-            "W" => (held(5).head() + "w", None),
-            "N" => (held(11).head() + "w", None),
+            "W" => (pinned(5).head() + "w", None),
+            "N" => (pinned(11).head() + "w", None),
             _ => (shared_value(), Some(text.chars().map(of_letter).collect())),
         };
         Some(StoredLock { value: value.into(), lease: LEASE, shares })
@@ -153,8 +153,8 @@ mod tests {
             Op::ReleaseShare { is_upgrade: true, up_to, .. } => {
                 format!("release upgrade to {up_to}")
             }
-            Op::AcquireShare { take, call, .. } if take.is_downgrade => {
-                format!("slot {} at {}", take.start, call.number())
+            Op::AcquireShare { take, round_id, .. } if take.is_downgrade => {
+                format!("permit {} at {}", take.start, round_id.number())
             }
             other => panic!("{other:?}"),
         };
@@ -165,12 +165,12 @@ mod tests {
     #[test]
     fn a_writer_is_downgraded_if_other_nodes_have_done_that_and_deleted_otherwise() {
         for (nodes, expected) in [
-            ("W hd h", Some("slot 3 at 7")),
-            ("U hd h", Some("slot 3 at 7")),
-            ("W h h h d", Some("slot 3 at 7")),
+            ("W hd h", Some("permit 3 at 7")),
+            ("U hd h", Some("permit 3 at 7")),
+            ("W h h h d", Some("permit 3 at 7")),
             ("W h h", Some("release to 10")),
             ("W he hc", Some("release to 10")),
-            ("Ue hd h", Some("slot 3 at 7")),
+            ("Ue hd h", Some("permit 3 at 7")),
             ("Ue he h", Some("release upgrade to 10")),
             ("N h h", Some("")),
             ("W - h", None),

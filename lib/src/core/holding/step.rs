@@ -1,10 +1,10 @@
 //! Names the step that a request follows: the acquire, conversion or extension whose response the caller has.
 //!
 //! An owner's requests pass through clients whose clocks differ, and any of them may be late. So "up to now" says
-//! nothing, and a request ends only values up to the number of its step.
+//! nothing, and a request ends only values up to the sequence number of its step.
 //!
-//! Invariant: a quorum of nodes has recorded the number of a step before a caller learns it. So each later acquire of
-//! the lock stores a higher one.
+//! Invariant: a quorum of nodes has recorded the sequence number of a step before a caller learns it. So each later
+//! acquire of the lock stores a higher one.
 
 use std::fmt;
 
@@ -16,13 +16,13 @@ use crate::core::quorum::replies::Replies;
 use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::vote::{Vote, majority};
 
-/// In place of a number: the caller knows no step, so the request ends nothing.
+/// In place of a sequence number: the caller knows no step, so the request ends nothing.
 pub(crate) const UNKNOWN: u64 = 0;
-/// In place of a number: an earlier request has released this lock, and is repeated for other locks.
+/// In place of a sequence number: an earlier request has released this lock, and is repeated for other locks.
 pub(crate) const RELEASED: u64 = 1;
 
-/// The number of a step for each of its locks, in the order of their names. This is for the proxy, and not part of the
-/// stable interface.
+/// The sequence number of a step for each of its locks, in the order of their names. This is for the proxy, and not
+/// part of the stable interface.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step(SmallVec<[u64; 2]>);
@@ -67,14 +67,14 @@ impl Step {
         Self(SmallVec::from_slice(&[number]))
     }
 
-    /// The step of several locks, from the name and the number of each.
+    /// The step of several locks, from the name and the sequence number of each.
     pub(crate) fn of_all<N: Ord>(locks: impl IntoIterator<Item = (N, u64)>) -> Self {
         let mut locks: Vec<_> = locks.into_iter().collect();
         locks.sort();
         Self(locks.into_iter().map(|(_, number)| number).collect())
     }
 
-    /// The number for the lock with this index among `count`. A step for other locks names nothing.
+    /// The sequence number for the lock with this index among `count`. A step for other locks names nothing.
     pub(crate) fn number(&self, index: usize, count: usize) -> u64 {
         match *self.0 {
             [RELEASED] => RELEASED,
@@ -83,7 +83,7 @@ impl Step {
         }
     }
 
-    /// The number of a step that has one lock.
+    /// The sequence number of a step that has one lock.
     pub(crate) fn only_number(&self) -> u64 {
         self.number(0, 1)
     }
@@ -98,12 +98,12 @@ impl fmt::Display for Step {
     }
 }
 
-/// Whether a value that was first taken at `since` belongs to an acquisition after this step.
-pub(crate) fn began_after(since: Option<u64>, step: u64) -> bool {
-    step != UNKNOWN && since.is_some_and(|since| since > step)
+/// Whether a value that was first taken at `acquired_at` belongs to an acquisition after this step.
+pub(crate) fn began_after(acquired_at: Option<u64>, step: u64) -> bool {
+    step != UNKNOWN && acquired_at.is_some_and(|acquired_at| acquired_at > step)
 }
 
-/// The highest number of the owner's values that a release or an extension has left as they were.
+/// The highest sequence number of the owner's values that a release or an extension has left as they were.
 pub(crate) fn newer(replies: &Replies) -> Option<u64> {
     let numbers = replies.votes().filter_map(|vote| match vote {
         Some(Vote::Newer { number }) => Some(*number),
@@ -112,7 +112,7 @@ pub(crate) fn newer(replies: &Replies) -> Option<u64> {
     numbers.max()
 }
 
-/// Whether a quorum has recorded a number, by the replies to [`Op::RecordStep`](crate::core::op::Op::RecordStep).
+/// Whether a quorum has recorded a sequence number, by the replies to [`Op::RecordStep`](crate::core::op::Op::RecordStep).
 pub(crate) fn is_recorded(replies: &Replies) -> bool {
     let counts = Counts::of(replies.votes());
     counts.absent + counts.other >= majority(replies.votes().count())
@@ -129,7 +129,7 @@ pub(crate) struct Sighting {
     /// The nodes that have failed or have a placeholder.
     unknown: usize,
     pending: usize,
-    /// The highest number that it has on any node.
+    /// The highest sequence number that it has on any node.
     pub(crate) highest: u64,
 }
 
@@ -143,8 +143,8 @@ impl Sighting {
         for (node, vote) in replies.votes().enumerate() {
             match vote {
                 None => seen.pending += 1,
-                Some(Vote::Holder { owner, since, .. }) if is_own(owner) => {
-                    if began_after(*since, step) {
+                Some(Vote::Holder { owner, since: acquired_at, .. }) if is_own(owner) => {
+                    if began_after(*acquired_at, step) {
                         seen.later += 1;
                     } else {
                         seen.same += 1;
@@ -238,8 +238,11 @@ mod tests {
     fn seen(nodes: &str, step: u64) -> Sighting {
         let mut replies = Replies::new(nodes.len(), Moment::default());
         for (node, kind) in nodes.chars().enumerate() {
-            let own =
-                |since| Vote::Holder { owner: "o".into(), remaining: None, since: Some(since) };
+            let own = |acquired_at| Vote::Holder {
+                owner: "o".into(),
+                remaining: None,
+                since: Some(acquired_at),
+            };
             let (vote, number) = match kind {
                 's' => (own(5), Some(12)),
                 'l' => (own(20), Some(25)),

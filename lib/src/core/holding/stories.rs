@@ -46,15 +46,15 @@ fn question(op: &Op) -> String {
     }
 }
 
-/// A word, and for some the number and the `since` of the owner's value.
+/// A word, and for some the sequence number and the `acquired_at` of the owner's value.
 fn answer((node, text): (usize, &str)) -> Option<(usize, Vote, Details)> {
     let mut numbers = text.split(' ').filter_map(|word| word.parse().ok());
-    let (number, since) = (numbers.next(), numbers.next().or(Some(5)));
+    let (number, acquired_at) = (numbers.next(), numbers.next().or(Some(5)));
     let vote = match text.split(' ').next().unwrap() {
         "silent" => return None,
-        "deleted" => Vote::Released { since },
-        "extended" => Vote::Extended { remaining: LEASE, since },
-        "has" => Vote::Holder { owner: "me".into(), remaining: None, since },
+        "deleted" => Vote::Released { since: acquired_at },
+        "extended" => Vote::Extended { remaining: LEASE, since: acquired_at },
+        "has" => Vote::Holder { owner: "me".into(), remaining: None, since: acquired_at },
         "newer" => Vote::Newer { number: number.unwrap() },
         "free" => Vote::Absent,
         "taken" => Vote::Held { remaining: None, since: Some(1 << 50) },
@@ -101,13 +101,13 @@ fn extended(run: &mut Scripted<Extend>, story: &str) -> Result<u64, HoldOutcome>
 }
 
 #[test]
-fn a_release_that_a_node_misses_is_buried_and_later_sent_to_all() {
+fn a_release_that_a_node_misses_gets_a_tombstone_and_is_later_sent_to_all() {
     let mut run = release(Some(5));
     let op = run.op();
     assert_eq!(released(&mut run, "release up to 5: deleted, deleted, silent"), Ok(None));
     assert!(matches!(run.machine.take_effects()[..], [Effect::CheckAt(_)]));
     run.machine.overdue(&run.caller);
-    assert_eq!(run.machine.take_effects(), [Effect::Bury(op.clone())]);
+    assert_eq!(run.machine.take_effects(), [Effect::StoreTombstone(op.clone())]);
     let (node, vote, details) = &answer((2, "deleted")).unwrap();
     run.machine.late_reply(
         &run.caller,
@@ -196,9 +196,9 @@ fn a_later_value_on_a_minority_counts_for_the_renewal() {
     assert_eq!(extended(&mut renewal(caller(3, Some(5))), story), Ok(12));
 }
 
-/// History 1403433. If the caller had left, only the first round would meet its owner's next call.
+/// History 1403433. If the caller had left, only the first round would meet its owner's next value.
 #[test]
-fn an_extension_needs_a_second_round_for_a_call_after_its_own_number() {
+fn an_extension_needs_a_second_round_for_a_value_after_its_own_number() {
     let story = "
         extend at 10 if begun by 10: newer 12, newer 12, newer 12
         extend at 12 if begun by 12: extended, extended, extended";

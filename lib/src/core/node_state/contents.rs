@@ -8,7 +8,7 @@ use crate::core::members::marker::KEEP_TOKENS;
 use crate::core::members::marker::stored::StoredMarker;
 use crate::core::names::Resource;
 use crate::core::op::Turn;
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::stored::entry::Entry;
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
@@ -17,15 +17,15 @@ use crate::core::token::FencingToken;
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     pub(crate) marker: Option<StoredMarker>,
-    pub(crate) keys: Vec<Held>,
-    pub(crate) tombstones: Vec<Held>,
-    pub(crate) shares: Vec<(Held, Slots)>,
+    pub(crate) keys: Vec<StoredValue>,
+    pub(crate) tombstones: Vec<StoredValue>,
+    pub(crate) shares: Vec<(StoredValue, PermitNumbers)>,
     pub(crate) records: Vec<(Resource, Record, u64)>,
     pub(crate) waiters: Vec<Waiter>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Held {
+pub(crate) struct StoredValue {
     pub(crate) lock: Resource,
     pub(crate) owner: Arc<str>,
     pub(crate) entry: Entry,
@@ -45,7 +45,7 @@ pub(crate) enum Record {
     Recent,
 }
 
-/// A ticket in a queue, or a mark if it has a limit.
+/// A ticket in a queue, or a reservation if it has a limit.
 #[derive(Debug)]
 pub(crate) struct Waiter {
     pub(crate) lock: Resource,
@@ -63,7 +63,7 @@ impl NodeState {
             locks,
             queues: _,
             shares,
-            marks: _,
+            reservations: _,
             tokens,
             tickets,
             stale,
@@ -77,7 +77,7 @@ impl NodeState {
             waiters: self.waiters(now),
             ..Contents::default()
         };
-        let held = |lock: &Resource, owner: &str, entry, expires| Held {
+        let held = |lock: &Resource, owner: &str, entry, expires| StoredValue {
             lock: lock.clone(),
             owner: owner.into(),
             entry,
@@ -90,7 +90,7 @@ impl NodeState {
             let Some(holders) = shares.get(name).filter(counts) else { continue };
             let before = all.shares.len();
             for ((owner, _), it) in holders.entries.iter().filter(|(_, it)| it.expires > now) {
-                all.shares.push((held(name, owner, it.entry, it.expires), it.slots.clone()));
+                all.shares.push((held(name, owner, it.entry, it.expires), it.permits.clone()));
             }
             if all.shares.len() > before {
                 all.records.push((name.clone(), Record::Base, holders.base.as_u64()));
@@ -126,8 +126,8 @@ impl NodeState {
                 Waiter { lock, request, ticket, limit: None, expires: it.expires }
             }));
         }
-        for (lock, marks) in &self.marks {
-            all.extend(marks.iter().map(|it| {
+        for (lock, reservations) in &self.reservations {
+            all.extend(reservations.iter().map(|it| {
                 let (lock, Turn { request, ticket, .. }) = (lock.clone(), it.turn);
                 Waiter { lock, request, ticket, limit: Some(it.limit), expires: it.expires }
             }));

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::holders::Holder;
+use super::holders::ShareEntry;
 use super::shares::Key;
 use super::stale::CUT_OFF;
 use super::{NodeState, Reading};
@@ -40,7 +40,7 @@ impl NodeState {
             return CUT_OFF;
         }
         let mut remaining = holder.expires.saturating_since(now);
-        if self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.slots)) {
+        if self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.permits)) {
             return Vote::blocked_by(Blocker::Placeholder, remaining);
         }
         // An upgrade takes over the read lock. Its response may have been lost, so it keeps that lease.
@@ -53,10 +53,10 @@ impl NodeState {
             self.remove_entry(lock, &reader, now);
         }
         self.tokens.raise(lock, FencingToken::new(number));
-        let (remaining, since) = (extend(remaining), Some(holder.entry.since()));
+        let (remaining, acquired_at) = (extend(remaining), Some(holder.entry.since()));
         (holder.entry, holder.expires) = (holder.entry.held_at(number), now.plus(remaining));
         self.put_entry(lock, id.clone(), holder);
-        Vote::Extended { remaining, since }
+        Vote::Extended { remaining, since: acquired_at }
     }
 
     pub(super) fn copy_entry(
@@ -64,34 +64,34 @@ impl NodeState {
         reading: &Reading<'_>,
         (lock, key): (&Resource, Key),
         id: ShareId,
-        mut copy: Holder,
+        mut copy: ShareEntry,
         trims: bool,
     ) -> Vote {
-        let holder = tombstone::Holder::of_entry(&id.0, id.1);
+        let holder = tombstone::HolderId::of_entry(&id.0, id.1);
         let released = self.tombstones.released_up_to(lock, holder, reading.time);
         if reading.marker.is_none() || released >= copy.entry.number() {
             return Vote::Absent;
         }
-        let differs = |own: &Holder| {
-            own.entry.number() <= copy.entry.number() && own.slots.numbers != copy.slots.numbers
+        let differs = |own: &ShareEntry| {
+            own.entry.number() <= copy.entry.number() && own.permits.numbers != copy.permits.numbers
         };
         if trims && key == Key::Shared && self.entry_of(lock, &id).is_some_and(differs) {
             let holders = self.shares.entry(lock.clone()).or_default();
-            holders.keep_slots(&id, &copy.slots.numbers);
+            holders.keep_permits(&id, &copy.permits.numbers);
             // Without other entries, the copy is stored.
             if !holders.entries.is_empty() {
                 self.settle(lock);
             }
         }
         if let Some(own) = self.entry_of(lock, &id) {
-            copy.slots.merge(&own.slots);
+            copy.permits.merge(&own.permits);
             if !self.is_revoked_before(lock, &id.0, [own.entry, copy.entry], reading.time) {
                 copy.entry = own.entry.held_at(copy.entry.number());
             }
             copy.expires = copy.expires.max(own.expires);
         }
         if self.held_by_another(lock, key, reading.time).is_some()
-            || self.shares.get(lock).is_some_and(|all| all.conflicts(&id, &copy.slots))
+            || self.shares.get(lock).is_some_and(|all| all.conflicts(&id, &copy.permits))
         {
             return Vote::Exists;
         }
@@ -112,7 +112,7 @@ impl NodeState {
         if let Some(number) = entry.map(Entry::number).filter(|number| *number > up_to) {
             return Vote::Newer { number };
         }
-        let holder = leaves_tombstone.then(|| tombstone::Holder::of_entry(&id.0, id.1));
+        let holder = leaves_tombstone.then(|| tombstone::HolderId::of_entry(&id.0, id.1));
         self.record_release(reading, (lock, holder), entry, up_to, Duration::ZERO);
         let Some(entry) = entry else {
             return self.held_by_another(lock, key, now).unwrap_or(Vote::Absent);

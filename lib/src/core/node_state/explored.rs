@@ -1,7 +1,7 @@
 //! Lets the model in `testing/model/` execute the rules of a node, and of releases and extensions.
 //! This is not part of the stable interface.
 //!
-//! A node has one lock, and its time stands still. Owners, requests and numbers are small integers.
+//! A node has one lock, and its time stands still. Owners, requests and sequence numbers are small integers.
 
 mod proxy;
 
@@ -20,15 +20,15 @@ use crate::core::members::settings::ClusterSettings;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{ANY_TIME, AcquireMode, Hold, NewLease, Op};
 use crate::core::quorum::replies::Details;
-use crate::core::rebuild::tombstone::{Holder, Tombstone, burial, doubted};
+use crate::core::rebuild::tombstone::{HolderId, Tombstone, doubted, tombstone_for};
 use crate::core::rebuild::witness::Witness;
-use crate::core::shared::{Access, Slots, Take, UPGRADABLE_SLOT};
+use crate::core::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
 use crate::core::stored::codes::Blocker;
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::time::WallTime;
 use crate::core::token::FencingToken;
 
-/// The time of the number zero. Each further one is a grant's range of tokens later.
+/// The time of the sequence number zero. Each further one is a grant's range of tokens later.
 const ZERO: u64 = 1_800_000_000_000_000;
 const NOW: WallTime = WallTime::from_micros(ZERO + 1_000_000);
 const LEASE: Duration = Duration::from_mins(1);
@@ -50,19 +50,19 @@ impl Kind {
     /// All of them.
     pub const ALL: [Self; 3] = [Self::Whole, Self::Reader, Self::Upgrade];
 
-    fn slots(self, owner: u8) -> Option<Arc<Slots>> {
-        let reader = Slots { numbers: vec![slot_of(owner)], total: UPGRADABLE_SLOT };
+    fn permits(self, owner: u8) -> Option<Arc<PermitNumbers>> {
+        let reader = PermitNumbers { numbers: vec![permit_of(owner)], total: UPGRADABLE_PERMIT };
         match self {
             Self::Whole => None,
             Self::Reader => Some(Arc::new(reader)),
-            Self::Upgrade => Some(Arc::new(Slots::any(Access::Upgrade))),
+            Self::Upgrade => Some(Arc::new(PermitNumbers::any(Access::Upgrade))),
         }
     }
 
-    fn holder(self, owner: &str) -> Holder<'_> {
+    fn holder(self, owner: &str) -> HolderId<'_> {
         match self {
-            Self::Whole => Holder::of_lock(owner),
-            _ => Holder::of_entry(owner, self == Self::Upgrade),
+            Self::Whole => HolderId::of_lock(owner),
+            _ => HolderId::of_entry(owner, self == Self::Upgrade),
         }
     }
 }
@@ -120,8 +120,8 @@ pub struct Value {
     pub since: u8,
 }
 
-const fn slot_of(owner: u8) -> u16 {
-    if owner == 0 { UPGRADABLE_SLOT } else { 1 }
+const fn permit_of(owner: u8) -> u16 {
+    if owner == 0 { UPGRADABLE_PERMIT } else { 1 }
 }
 
 const fn micros(number: u8) -> u64 {
@@ -139,13 +139,13 @@ fn name() -> Resource {
 impl Order {
     fn op(self) -> Op {
         let (lock, owner) = (name(), OwnerId::unchecked(OWNERS[usize::from(self.owner)]));
-        let (number, slots, min_hold) =
-            (micros(self.number), self.kind.slots(self.owner), Duration::ZERO);
-        let hold = Hold { lock: &lock, owner: &owner, share: slots.as_ref(), min_hold };
-        let call = |request: u8| Call::of_client(number, request.into());
+        let (number, permits, min_hold) =
+            (micros(self.number), self.kind.permits(self.owner), Duration::ZERO);
+        let hold = Hold { lock: &lock, owner: &owner, share: permits.as_ref(), min_hold };
+        let round_id = |request: u8| Call::of_client(number, request.into());
         match self.verb {
             Verb::Acquire { request, token, follows, adopts } => {
-                let (call, token) = (call(request), FencingToken::new(micros(token)));
+                let (round_id, token) = (round_id(request), FencingToken::new(micros(token)));
                 let (lease, turn) = (LEASE, None);
                 if self.kind == Kind::Whole {
                     return Op::Acquire {
@@ -153,7 +153,7 @@ impl Order {
                         owner,
                         lease,
                         min_hold,
-                        call,
+                        round_id,
                         token,
                         mode: if adopts { AcquireMode::Adopt } else { AcquireMode::Script },
                         turn,
@@ -163,7 +163,7 @@ impl Order {
                 let read = if self.owner == 0 { Access::UpgradableRead } else { Access::Read };
                 let take = Arc::new(Take {
                     access: if is_reader { read } else { Access::Upgrade },
-                    start: slot_of(self.owner),
+                    start: permit_of(self.owner),
                     low_start: None,
                     taken: None,
                     priority: number,
@@ -172,7 +172,7 @@ impl Order {
                     follows: follows.map(micros),
                     counts_old_permits: false,
                 });
-                Op::AcquireShare { lock, owner, take, lease, call, token, turn }
+                Op::AcquireShare { lock, owner, take, lease, round_id, token, turn }
             }
             Verb::Inspect => hold.inspect(),
             Verb::Ping => Op::Ping,
@@ -181,15 +181,16 @@ impl Order {
             }
             Verb::Copy { since } => hold.copy(number, micros(since), LEASE, true),
             Verb::Release { tombstone } => hold.release(number, false, tombstone),
-            Verb::Bury => burial(&hold.release(number, false, true)).expect("it has a tombstone"),
-            Verb::Undo { request, of_copy } => {
-                hold.undo(if of_copy { call(request).copied() } else { call(request) }, false)
+            Verb::Bury => {
+                tombstone_for(&hold.release(number, false, true)).expect("it has a tombstone")
             }
+            Verb::Undo { request, of_copy } => hold
+                .undo(if of_copy { round_id(request).copied() } else { round_id(request) }, false),
             Verb::RecordStep => Op::RecordStep { lock, number },
-            Verb::CutOff => Op::CutOff { lock, owner, slots, cutoff: number },
+            Verb::CutOff => Op::CutOff { lock, owner, permits, cutoff: number },
             Verb::CutOffOwner => Op::CutOffOwner { lock, owner, cutoff: number },
             Verb::DeleteStale { since } => {
-                Op::DeleteStale { lock, owner, slots, cutoff: number, since: micros(since) }
+                Op::DeleteStale { lock, owner, permits, cutoff: number, acquired_at: micros(since) }
             }
         }
     }
@@ -239,8 +240,9 @@ impl Node {
         if !is_recorded {
             self.0.tokens = tokens;
         }
-        let (slots, number) = (self.0.slots_of(&op, &vote).map(Arc::new), self.0.number_of(&op));
-        Answer { vote, details: Details { generations: None, slots, number } }
+        let (permits, number) =
+            (self.0.permits_of(&op, &vote).map(Arc::new), self.0.number_of(&op));
+        Answer { vote, details: Details { generations: None, permits, number } }
     }
 
     /// The node that a rebuild makes of these peers, which get the releases that they have missed.
@@ -273,14 +275,14 @@ impl Node {
         let blocked = Blocked { lock, holder, cutoff: micros(cutoff) };
         let release = Verb::Release { tombstone: false };
         let (kind, number, verb) = match blocked.end_writers(node, &values)?.pop()? {
-            Op::AcquireShare { call, take, .. } => {
+            Op::AcquireShare { round_id, take, .. } => {
                 let downgrade = Verb::Acquire {
                     request: 0,
                     token: 0,
                     follows: take.follows.map(small),
                     adopts: true,
                 };
-                (Kind::Reader, call.number(), downgrade)
+                (Kind::Reader, round_id.number(), downgrade)
             }
             Op::Release { up_to, .. } => (Kind::Whole, up_to, release),
             Op::ReleaseShare { up_to, .. } => (Kind::Upgrade, up_to, release),

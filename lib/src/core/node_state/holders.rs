@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use crate::core::rebuild::shares::ShareId;
-use crate::core::shared::{Access, Slots, is_recorded};
+use crate::core::shared::{Access, PermitNumbers, is_recorded};
 use crate::core::stored::codes::Blocker;
 use crate::core::stored::entry::Entry;
 use crate::core::time::WallTime;
@@ -17,15 +17,15 @@ const TOKEN_WINDOW: u64 = 2_000_000;
 const FORGETS: u64 = 61;
 
 #[derive(Clone, Debug)]
-pub(super) struct Holder {
+pub(super) struct ShareEntry {
     pub(super) entry: Entry,
-    pub(super) slots: Slots,
+    pub(super) permits: PermitNumbers,
     pub(super) expires: WallTime,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Holders {
-    pub(super) entries: BTreeMap<ShareId, Holder>,
+    pub(super) entries: BTreeMap<ShareId, ShareEntry>,
     /// The tokens above `base` that the node has accepted, if they are [recorded](is_recorded).
     pub(super) tokens: BTreeSet<FencingToken>,
     pub(super) base: FencingToken,
@@ -36,44 +36,44 @@ impl Holders {
         Self { base, ..Self::default() }
     }
 
-    /// Whether an entry with these slots conflicts with any other. An upgrade passes its owner's entry as a reader.
-    pub(super) fn conflicts(&self, id: &ShareId, slots: &Slots) -> bool {
+    /// Whether an entry with these permits conflicts with any other. An upgrade passes its owner's entry as a reader.
+    pub(super) fn conflicts(&self, id: &ShareId, permits: &PermitNumbers) -> bool {
         let reader = (Arc::clone(&id.0), false);
         let mut others = self.entries.iter().filter(|(of, _)| *of != id && **of != reader);
-        others.any(|(_, other)| slots.conflicts_with(&other.slots))
+        others.any(|(_, other)| permits.conflicts_with(&other.permits))
     }
 
-    /// Removes all other slots of an entry, and the entry if none is left.
-    pub(super) fn keep_slots(&mut self, id: &ShareId, numbers: &[u16]) {
+    /// Removes all other permits of an entry, and the entry if none is left.
+    pub(super) fn keep_permits(&mut self, id: &ShareId, numbers: &[u16]) {
         let Some(holder) = self.entries.get_mut(id) else { return };
-        holder.slots.keep_only(numbers);
-        if holder.slots.numbers.is_empty() {
+        holder.permits.keep_only(numbers);
+        if holder.permits.numbers.is_empty() {
             self.entries.remove(id);
         }
     }
 
-    /// Takes from the entries of other owners up to the cutoff what conflicts with these slots, or else with the whole
+    /// Takes from the entries of other owners up to the cutoff what conflicts with these permits, or else with the whole
     /// lock. They may hold the rest. Returns whether any has changed, and whether an upgrade stays that
     /// is in the way of a reader or a permit.
     pub(super) fn trim_stale(
         &mut self,
         owner: &str,
-        slots: Option<&Slots>,
+        permits: Option<&PermitNumbers>,
         cutoff: u64,
     ) -> (bool, bool) {
-        let whole = Slots::any(Access::Upgrade);
-        let (slots, mut has_changed, mut has_writer) = (slots.unwrap_or(&whole), false, false);
-        self.entries.retain(|(of, is_upgrade), Holder { entry, slots: other, .. }| {
-            let is_own = **of == *owner && (slots.is_exclusive() || !is_upgrade);
-            if is_own || entry.number() > cutoff || !slots.conflicts_with(other) {
+        let whole = PermitNumbers::any(Access::Upgrade);
+        let (permits, mut has_changed, mut has_writer) = (permits.unwrap_or(&whole), false, false);
+        self.entries.retain(|(of, is_upgrade), ShareEntry { entry, permits: other, .. }| {
+            let is_own = **of == *owner && (permits.is_exclusive() || !is_upgrade);
+            if is_own || entry.number() > cutoff || !permits.conflicts_with(other) {
                 return true;
             }
-            if *is_upgrade && **of != *owner && !slots.is_exclusive() {
+            if *is_upgrade && **of != *owner && !permits.is_exclusive() {
                 has_writer = true;
                 return true;
             }
-            other.numbers.retain(|it| *it <= slots.total && !slots.numbers.contains(it));
-            other.total = other.total.max(slots.numbers.last().copied().unwrap_or_default());
+            other.numbers.retain(|it| *it <= permits.total && !permits.numbers.contains(it));
+            other.total = other.total.max(permits.numbers.last().copied().unwrap_or_default());
             has_changed = true;
             !other.numbers.is_empty()
         });
@@ -81,22 +81,22 @@ impl Holders {
     }
 
     pub(super) fn taken(&self) -> BTreeSet<u16> {
-        self.entries.values().flat_map(|holder| holder.slots.numbers.iter().copied()).collect()
+        self.entries.values().flat_map(|holder| holder.permits.numbers.iter().copied()).collect()
     }
 
     pub(super) fn lowest_total(&self) -> Option<u16> {
-        self.entries.values().map(|holder| holder.slots.total).min()
+        self.entries.values().map(|holder| holder.permits.total).min()
     }
 
     pub(super) fn expiries(&self) -> impl Iterator<Item = WallTime> {
         self.entries.values().map(|holder| holder.expires)
     }
 
-    /// The `since` of a refusal. It is the same on nodes that have the same holders.
+    /// The `acquired_at` of a refusal. It is the same on nodes that have the same holders.
     pub(super) fn digest(&self) -> Blocker {
         let mut hasher = DefaultHasher::new();
         for (id, holder) in &self.entries {
-            (id, &holder.slots.numbers).hash(&mut hasher);
+            (id, &holder.permits.numbers).hash(&mut hasher);
         }
         Blocker::digest(hasher.finish())
     }

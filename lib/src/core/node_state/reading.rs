@@ -90,7 +90,7 @@ impl Reading<'_> {
         }
     }
 
-    /// The vote of a node that has taken the lock for the call. `is_highest` says whether the token is
+    /// The vote of a node that has taken the lock for the round. `is_highest` says whether the token is
     /// higher than all before it. If not, `floor` is the highest one, if it is known.
     pub(crate) fn taken(
         &self,
@@ -141,16 +141,16 @@ impl Reading<'_> {
                 Vote::Failed(Fault { maybe_done: taken, ..fault })
             }
             (
-                Op::Acquire { call, token, .. } | Op::AcquireShare { call, token, .. },
+                Op::Acquire { round_id, token, .. } | Op::AcquireShare { round_id, token, .. },
                 Vote::Granted,
-            ) if self.may_be_cut_off(call.number()) => Vote::Unfenced { floor: Some(*token) },
+            ) if self.may_be_cut_off(round_id.number()) => Vote::Unfenced { floor: Some(*token) },
             (_, Vote::Extended { .. })
                 if op.confirms().is_some_and(|it| self.may_be_cut_off(it)) =>
             {
                 Vote::Guarded { remaining: Some(Duration::ZERO), taken: false }
             }
-            (_, Vote::Extended { remaining, since }) => {
-                Vote::Extended { remaining: remaining.min(settings.max_lease), since }
+            (_, Vote::Extended { remaining, since: acquired_at }) => {
+                Vote::Extended { remaining: remaining.min(settings.max_lease), since: acquired_at }
             }
             (_, vote @ Vote::Held { remaining, .. })
                 if op.confirms().is_some() && vote.blocker() == Some(Blocker::Placeholder) =>
@@ -161,7 +161,7 @@ impl Reading<'_> {
         }
     }
 
-    /// Whether the node may have lost a [cutoff](crate::core::stored::stale) for a round with this number.
+    /// Whether the node may have lost a [cutoff](crate::core::stored::stale) for a round with this sequence number.
     fn may_be_cut_off(&self, number: u64) -> bool {
         let Some(StoredMarker { marker, recovery: Some(recovery) }) = self.marker else {
             return false;

@@ -1,6 +1,6 @@
 //! The rules of one node for rebuilds: the same as in `scan.lua`, `read.lua` and `store.lua`.
 
-use super::holders::{Holder, Holders};
+use super::holders::{Holders, ShareEntry};
 use super::shares::Key;
 use super::{Lock, NodeState};
 use crate::core::names::{OwnerId, Resource};
@@ -31,7 +31,7 @@ impl NodeState {
             entries.filter(|(_, it)| it.expires > now).map(|((owner, _), it)| StoredShare {
                 owner: owner.clone(),
                 entry: it.entry,
-                slots: it.slots.clone(),
+                permits: it.permits.clone(),
                 lease: it.expires.saturating_since(now),
             });
         stored.shares = stored.may_have_shares().then(|| shares.collect());
@@ -49,7 +49,7 @@ impl NodeState {
         let heir = Heir::of(lock.owner.as_str())?;
         let is_due = heir.owner == owner.as_str()
             && heir.waits(lock.expires.saturating_since(now)).is_zero()
-            && self.tombstones.released_up_to(name, tombstone::Holder::of_lock(heir.owner), now)
+            && self.tombstones.released_up_to(name, tombstone::HolderId::of_lock(heir.owner), now)
                 < heir.entry.number();
         is_due.then(|| Lock { entry: heir.entry, owner: owner.clone(), expires: lock.expires })
     }
@@ -64,7 +64,7 @@ impl NodeState {
         })
     }
 
-    /// The highest number of any lock that is not above `up_to`. A server has all of these in one sorted set.
+    /// The highest sequence number of any lock that is not above `up_to`. A server has all of these in one sorted set.
     pub(crate) fn highest_token(&self, up_to: FencingToken) -> FencingToken {
         let all = [&self.tokens, &self.tickets, &self.stale.cutoffs, &self.stale.ahead];
         all.iter().map(|numbers| numbers.highest_up_to(up_to)).max().unwrap_or_default()
@@ -91,9 +91,9 @@ impl NodeState {
                 let holder = |it: &StoredShare| {
                     (
                         it.id(),
-                        Holder {
+                        ShareEntry {
                             entry: it.entry,
-                            slots: it.slots.clone(),
+                            permits: it.permits.clone(),
                             expires: now.plus(it.lease),
                         },
                     )
@@ -113,7 +113,7 @@ impl NodeState {
         true
     }
 
-    /// Deletes entries of shared locks or some of their slots, if this claim rebuilds the node. Returns whether it does.
+    /// Deletes entries of shared locks or some of their permits, if this claim rebuilds the node. Returns whether it does.
     pub(crate) fn delete_shares(
         &mut self,
         claim: u64,
@@ -125,7 +125,7 @@ impl NodeState {
             let key = self.open(name, now);
             if let Some(holders) = self.shares.get_mut(name) {
                 for (id, numbers) in ids {
-                    holders.keep_slots(id, numbers);
+                    holders.keep_permits(id, numbers);
                 }
             }
             if key == Key::Shared {

@@ -1,20 +1,20 @@
 //! The rules of a single node for a holder that reclaims its lock during the wait: the same as in `reclaim.lua`.
 //!
-//! Of two acquisitions that exclude each other, the earlier one has ended. A call may be an attempt during the wait,
-//! whatever its number.
+//! Of two acquisitions that exclude each other, the earlier one has ended. An unpinned value may be an attempt during
+//! the wait, whatever its sequence number.
 //!
-//! Invariant: a value that was reclaimed is held, and its `since` is not below its token. So only the reclaim of a
+//! Invariant: a value that was reclaimed is pinned, and its `acquired_at` is not below its token. So only the reclaim of a
 //! later acquisition replaces it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::holders::Holder;
+use super::holders::ShareEntry;
 use super::shares::Key;
 use super::{NodeState, Reading};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::rebuild::tombstone;
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::stored::codes::Blocker;
 use crate::core::stored::entry::Entry;
 use crate::core::stored::revocation;
@@ -25,7 +25,7 @@ use crate::core::vote::Vote;
 /// The whole lock or an entry, in the way of a reclaim.
 struct Found {
     owner: Arc<str>,
-    slots: Option<Slots>,
+    permits: Option<PermitNumbers>,
     entry: Entry,
     expires: WallTime,
 }
@@ -43,7 +43,7 @@ impl NodeState {
         &mut self,
         reading: &Reading<'_>,
         (lock, key): (&Resource, Key),
-        (owner, slots): (&OwnerId, Option<&Slots>),
+        (owner, permits): (&OwnerId, Option<&PermitNumbers>),
         asked: Entry,
         lease: Duration,
     ) -> Option<Vote> {
@@ -53,28 +53,32 @@ impl NodeState {
         }
         // The owner's release may have overtaken this reclaim. Over HTTP, the writer of an upgrade is released like a
         // whole lock.
-        let is_released = |slots| {
-            let holder = tombstone::Holder::of(owner.as_str(), slots);
+        let is_released = |permits| {
+            let holder = tombstone::HolderId::of(owner.as_str(), permits);
             self.tombstones.released_up_to(lock, holder, now) >= asked.since().max(1)
         };
-        if is_released(slots) || slots.is_some_and(Slots::is_exclusive) && is_released(None) {
+        if is_released(permits)
+            || permits.is_some_and(PermitNumbers::is_exclusive) && is_released(None)
+        {
             return Some(Vote::Absent);
         }
         let held = self.lock(lock, now).map(|held| held.held(now));
         if key == Key::Placeholder {
             return held;
         }
-        let found = self.in_the_way(lock, key, (owner, slots), now);
-        let (mut number, mut since, mut expires) = (asked.number(), asked.since(), now.plus(lease));
-        let mut earliest = since;
+        let found = self.in_the_way(lock, key, (owner, permits), now);
+        let (mut number, mut acquired_at, mut expires) =
+            (asked.number(), asked.since(), now.plus(lease));
+        let mut earliest = acquired_at;
         for other in &found {
             let is_own = *other.owner == *owner.as_str();
             match other.entry {
-                Entry::Held { number: its_number, since: its_since }
-                    if is_own && other.slots.as_ref() == slots =>
+                Entry::Held { number: its_number, since: its_acquired_at }
+                    if is_own && other.permits.as_ref() == permits =>
                 {
-                    (number, since) = (number.max(its_number), since.max(its_since));
-                    earliest = earliest.min(its_since);
+                    (number, acquired_at) =
+                        (number.max(its_number), acquired_at.max(its_acquired_at));
+                    earliest = earliest.min(its_acquired_at);
                 }
                 Entry::Held { since: later, .. } if later >= asked.since() => return held,
                 _ => {}
@@ -88,22 +92,22 @@ impl NodeState {
             return Some(Vote::blocked_by(Blocker::Revocation, Duration::ZERO));
         }
 
-        let entry = Entry::Held { number, since };
-        if let Some(slots) = slots.cloned() {
+        let entry = Entry::Held { number, since: acquired_at };
+        if let Some(permits) = permits.cloned() {
             if let Some(holders) = self.shares.get_mut(lock) {
                 for other in found {
-                    let is_upgrade = other.slots.is_some_and(|it| it.is_exclusive());
+                    let is_upgrade = other.permits.is_some_and(|it| it.is_exclusive());
                     holders.entries.remove(&(other.owner, is_upgrade));
                 }
             }
-            let id = (owner.as_str().into(), slots.is_exclusive());
-            self.put_entry(lock, id, Holder { entry, slots, expires });
+            let id = (owner.as_str().into(), permits.is_exclusive());
+            self.put_entry(lock, id, ShareEntry { entry, permits, expires });
         } else {
             self.shares.remove(lock);
             self.set(lock, entry, owner, expires);
         }
         self.tokens.raise(lock, FencingToken::new(asked.number()));
-        Some(Vote::Extended { remaining: expires.saturating_since(now), since: Some(since) })
+        Some(Vote::Extended { remaining: expires.saturating_since(now), since: Some(acquired_at) })
     }
 
     /// The owner's own value, and those that exclude it.
@@ -111,21 +115,27 @@ impl NodeState {
         &self,
         lock: &Resource,
         key: Key,
-        (owner, slots): (&OwnerId, Option<&Slots>),
+        (owner, permits): (&OwnerId, Option<&PermitNumbers>),
         now: WallTime,
     ) -> Vec<Found> {
         if let Some(whole) = self.lock(lock, now).filter(|_| key == Key::Exclusive) {
             let owner = whole.owner.as_str().into();
-            return vec![Found { owner, slots: None, entry: whole.entry, expires: whole.expires }];
+            return vec![Found {
+                owner,
+                permits: None,
+                entry: whole.entry,
+                expires: whole.expires,
+            }];
         }
         let entries = self.shares.get(lock).into_iter().flat_map(|holders| &holders.entries);
         let found = entries.filter(|((of, _), other)| {
-            **of == *owner.as_str() || slots.is_none_or(|slots| slots.conflicts_with(&other.slots))
+            **of == *owner.as_str()
+                || permits.is_none_or(|permits| permits.conflicts_with(&other.permits))
         });
         found
             .map(|((of, _), it)| Found {
                 owner: Arc::clone(of),
-                slots: Some(it.slots.clone()),
+                permits: Some(it.permits.clone()),
                 entry: it.entry,
                 expires: it.expires,
             })

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Lock, NodeState, Reading};
 use crate::core::names::{OwnerId, Resource};
-use crate::core::rebuild::tombstone::{Holder, Tombstone};
+use crate::core::rebuild::tombstone::{HolderId, Tombstone};
 use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::stored::minimum::rest;
@@ -21,11 +21,12 @@ impl Lock {
 }
 
 impl NodeState {
-    /// Whether the value is a call that has come after its owner's release. Its undo must still delete it.
-    pub(super) fn is_late_call(&self, resource: &Resource, lock: &Lock, now: WallTime) -> bool {
-        let released =
-            || self.tombstones.released_up_to(resource, Holder::of_lock(lock.owner.as_str()), now);
-        matches!(lock.entry, Entry::Call(call) if call.number().max(1) <= released())
+    /// Whether the value is that of a round that has come after its owner's release. Its undo must still delete it.
+    pub(super) fn is_late_round(&self, resource: &Resource, lock: &Lock, now: WallTime) -> bool {
+        let released = || {
+            self.tombstones.released_up_to(resource, HolderId::of_lock(lock.owner.as_str()), now)
+        };
+        matches!(lock.entry, Entry::Call(round_id) if round_id.number().max(1) <= released())
     }
 
     pub(super) fn release(
@@ -54,8 +55,8 @@ impl NodeState {
         if entry.is_some() {
             self.locks.remove(resource);
         }
-        let holder = tombstone.then(|| Holder::of_lock(owner.as_str()));
-        // The highest number stands for any. No acquire could get above it.
+        let holder = tombstone.then(|| HolderId::of_lock(owner.as_str()));
+        // The highest sequence number stands for any. No acquire could get above it.
         if up_to < Call::MAX_NUMBER {
             self.record_release(reading, (resource, holder), entry, up_to, life);
         }
@@ -66,19 +67,20 @@ impl NodeState {
     pub(super) fn record_release(
         &mut self,
         reading: &Reading<'_>,
-        (lock, holder): (&Resource, Option<Holder<'_>>),
+        (lock, holder): (&Resource, Option<HolderId<'_>>),
         deleted: Option<Entry>,
         up_to: u64,
         life: Duration,
     ) {
-        let is_call = deleted.is_some_and(Entry::is_original_call);
-        // The next acquire must get a higher number. That of a call is recorded already, by its token.
-        if !is_call || deleted.map(Entry::number) != Some(up_to) {
+        let is_original_round = deleted.is_some_and(Entry::is_original_round);
+        // The next acquire must get a higher sequence number. That of a round is recorded already, by its token.
+        if !is_original_round || deleted.map(Entry::number) != Some(up_to) {
             self.tokens.raise(lock, FencingToken::new(up_to));
         }
-        // Unless the node had just the call, a late request or a copy may be under way to it. In a pause, so may a reclaim.
+        // Unless the node had just the unpinned value, a late request or a copy may be under way to it. In a pause, so
+        // may a reclaim.
         let is_paused = || reading.marker.is_some_and(|stored| stored.is_paused(reading.time));
-        if let Some(holder) = holder.filter(|_| !is_call || is_paused()) {
+        if let Some(holder) = holder.filter(|_| !is_original_round || is_paused()) {
             self.tombstones.leave(reading, (lock, holder), Tombstone::entry(up_to), life);
         }
     }
@@ -100,7 +102,7 @@ impl NodeState {
         let vote = self.release(reading, resource, owner, up_to, false);
         if !matches!(vote, Vote::Newer { .. }) {
             self.tokens.raise(resource, FencingToken::new(up_to));
-            let holder = (resource, Holder::of_lock(owner.as_str()));
+            let holder = (resource, HolderId::of_lock(owner.as_str()));
             self.tombstones.leave(reading, holder, Tombstone::of_job(up_to), Duration::ZERO);
         }
         if let (Vote::Released { .. }, Some((entry, expires))) = (&vote, before) {
@@ -118,9 +120,9 @@ impl NodeState {
         now: WallTime,
         resource: &Resource,
         owner: &OwnerId,
-        call: Call,
+        round_id: Call,
     ) -> Vote {
-        let is_its = |lock: &Lock| lock.owner == *owner && lock.entry == Entry::Call(call);
+        let is_its = |lock: &Lock| lock.owner == *owner && lock.entry == Entry::Call(round_id);
         let deleted = self.lock(resource, now).is_some_and(is_its);
         if deleted {
             self.locks.remove(resource);

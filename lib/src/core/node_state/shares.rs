@@ -7,14 +7,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::holders::{Holder, Holders};
-use super::{NodeState, Reading, marks, unexpected};
+use super::holders::{Holders, ShareEntry};
+use super::{NodeState, Reading, reservations, unexpected};
 use crate::core::members::marker::stored::StoredMarker;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::Op;
 use crate::core::rebuild::shares::ShareId;
 use crate::core::rebuild::tombstone;
-use crate::core::shared::{Access, MOST_OLD_PERMITS, Slots, Take, UPGRADABLE_SLOT};
+use crate::core::shared::{Access, MOST_OLD_PERMITS, PermitNumbers, Take, UPGRADABLE_PERMIT};
 use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::time::WallTime;
@@ -34,7 +34,7 @@ pub(super) enum Key {
 struct Asked<'a> {
     take: &'a Take,
     id: ShareId,
-    call: Call,
+    round_id: Call,
     token: FencingToken,
     expires: WallTime,
     /// The vote if other waiters are ahead in the queue.
@@ -46,9 +46,9 @@ fn id_of(owner: &OwnerId, is_upgrade: bool) -> ShareId {
 }
 
 impl NodeState {
-    /// The slots that go with the reply to an operation that was just executed. A refusal has none: the owner's earlier
-    /// entry may have fewer slots than the request, and clients would count other votes for these.
-    pub(crate) fn slots_of(&self, op: &Op, vote: &Vote) -> Option<Slots> {
+    /// The permits that go with the reply to an operation that was just executed. A refusal has none: the owner's earlier
+    /// entry may have fewer permits than the request, and clients would count other votes for these.
+    pub(crate) fn permits_of(&self, op: &Op, vote: &Vote) -> Option<PermitNumbers> {
         let id = match op {
             Op::AcquireShare { owner, take, .. } if vote.may_be_taken() => {
                 id_of(owner, take.access == Access::Upgrade)
@@ -58,21 +58,21 @@ impl NodeState {
             {
                 id_of(owner, *is_upgrade)
             }
-            Op::Reclaim { slots, .. } => return slots.as_deref().cloned(),
+            Op::Reclaim { permits, .. } => return permits.as_deref().cloned(),
             _ => return None,
         };
-        Some(self.entry_of(op.lock()?, &id)?.slots.clone())
+        Some(self.entry_of(op.lock()?, &id)?.permits.clone())
     }
 
-    /// The number of the value that an extension or an inspection has just found. For a ping, it is the floor base.
+    /// The sequence number of the value that an extension or an inspection has just found. For a ping, it is the floor base.
     pub(crate) fn number_of(&self, op: &Op) -> Option<u64> {
         let entry = match op {
             Op::Ping => return Some(self.marker()?.floor_base.as_u64()),
             Op::Extend { lock, .. }
             | Op::Inspect { lock }
-            | Op::Reclaim { lock, slots: None, .. } => self.locks.get(lock)?.entry,
-            Op::Reclaim { lock, owner, slots: Some(slots), .. } => {
-                self.entry_of(lock, &id_of(owner, slots.is_exclusive()))?.entry
+            | Op::Reclaim { lock, permits: None, .. } => self.locks.get(lock)?.entry,
+            Op::Reclaim { lock, owner, permits: Some(permits), .. } => {
+                self.entry_of(lock, &id_of(owner, permits.is_exclusive()))?.entry
             }
             Op::ExtendShare { lock, owner, is_upgrade, .. }
             | Op::InspectShare { lock, owner, is_upgrade } => {
@@ -94,14 +94,14 @@ impl NodeState {
         let now = reading.time;
         let key = self.open(lock, now);
         match op {
-            Op::AcquireShare { owner, take, lease, call, token, turn, .. } => {
+            Op::AcquireShare { owner, take, lease, round_id, token, turn, .. } => {
                 let queued = match turn.map(|turn| self.join(reading, lock, turn, accepted)) {
                     Some(full @ Vote::QueueFull { .. }) => return full,
                     place => place.filter(|it| matches!(it, Vote::Queued { position: 1.., .. })),
                 };
                 let (id, expires) =
                     (id_of(owner, take.access == Access::Upgrade), now.plus(*lease));
-                let asked = Asked { take, id, call: *call, token: *token, expires, queued };
+                let asked = Asked { take, id, round_id: *round_id, token: *token, expires, queued };
                 let vote = self.take(reading, lock, key, &asked);
                 vote.unwrap_or_else(|refusal| reading.guarded(false).unwrap_or(refusal))
             }
@@ -120,18 +120,22 @@ impl NodeState {
                     .filter(|_| !matches!(vote, Vote::Newer { .. }))
                     .unwrap_or(vote)
             }
-            Op::Reclaim { owner, slots, number, since, lease, .. } => {
-                let (of, entry) =
-                    ((owner, slots.as_deref()), Entry::Held { number: *number, since: *since });
+            Op::Reclaim { owner, permits, number, acquired_at, lease, .. } => {
+                let of = (owner, permits.as_deref());
+                let entry = Entry::Held { number: *number, since: *acquired_at };
                 reading.of_reclaim(self.reclaim(reading, (lock, key), of, entry, *lease))
             }
-            Op::CopyShare { owner, slots, trims, number, since, lease, .. } => {
-                let entry = Entry::Held { number: *number, since: *since };
-                let copy = Holder { entry, slots: Slots::clone(slots), expires: now.plus(*lease) };
+            Op::CopyShare { owner, permits, trims, number, acquired_at, lease, .. } => {
+                let entry = Entry::Held { number: *number, since: *acquired_at };
+                let copy = ShareEntry {
+                    entry,
+                    permits: PermitNumbers::clone(permits),
+                    expires: now.plus(*lease),
+                };
                 self.copy_entry(
                     reading,
                     (lock, key),
-                    id_of(owner, slots.is_exclusive()),
+                    id_of(owner, permits.is_exclusive()),
                     copy,
                     *trims,
                 )
@@ -142,10 +146,10 @@ impl NodeState {
                 let id = id_of(owner, *is_upgrade);
                 self.release_entry(reading, (lock, key), &id, *up_to, *tombstone)
             }
-            Op::UndoShare { owner, is_upgrade, call, .. } => {
+            Op::UndoShare { owner, is_upgrade, round_id, .. } => {
                 let id = id_of(owner, *is_upgrade);
                 let deleted =
-                    self.entry_of(lock, &id).is_some_and(|it| it.entry == Entry::Call(*call));
+                    self.entry_of(lock, &id).is_some_and(|it| it.entry == Entry::Call(*round_id));
                 if deleted {
                     self.remove_entry(lock, &id, now);
                 }
@@ -159,25 +163,28 @@ impl NodeState {
                     since: Some(holder.entry.since()),
                 })
             }
-            Op::CutOff { owner, slots, cutoff, .. } => {
-                let vote = self.cut_off(reading, (lock, key), (owner, slots.as_deref()), *cutoff);
+            Op::CutOff { owner, permits, cutoff, .. } => {
+                let vote = self.cut_off(reading, (lock, key), (owner, permits.as_deref()), *cutoff);
                 reading.guarded(false).unwrap_or(vote)
             }
             Op::CutOffOwner { owner, cutoff, .. } => {
                 let vote = self.cut_off_owner(reading, (lock, key), owner, *cutoff);
                 reading.guarded(false).unwrap_or(vote)
             }
-            Op::DeleteStale { owner, slots, cutoff, since, .. } => {
-                let (of, entry) =
-                    ((owner, slots.as_deref()), Entry::Held { number: *cutoff, since: *since });
+            Op::DeleteStale { owner, permits, cutoff, acquired_at, .. } => {
+                let of = (owner, permits.as_deref());
+                let entry = Entry::Held { number: *cutoff, since: *acquired_at };
                 self.delete_stale(reading, (lock, key), of, entry)
             }
             Op::DeleteOvertaken { owner, token, .. } => Vote::Undone {
                 deleted: self.delete_overtaken(reading, lock, owner, token.as_u64()),
             },
-            Op::SetMark { .. } | Op::RemoveMark { .. } | Op::CountMarks { .. } => {
+            Op::SetReservation { .. }
+            | Op::RemoveReservation { .. }
+            | Op::CountReservations { .. } => {
                 let is_open = matches!(self.key(lock, now), Key::Free | Key::Shared);
-                marks::vote(self.marks.entry(lock.clone()).or_default(), op, is_open, now)
+                let of_lock = self.reservations.entry(lock.clone()).or_default();
+                reservations::vote(of_lock, op, is_open, now)
             }
             _ => unexpected(),
         }
@@ -214,8 +221,8 @@ impl NodeState {
     /// Gives a shared or free key the lease of its last entry.
     pub(super) fn settle(&mut self, lock: &Resource) {
         if let Some(expires) = self.shares.get(lock).and_then(|all| all.expiries().max()) {
-            let since = Blocker::Shares.since();
-            let entry = Entry::Held { number: since, since };
+            let acquired_at = Blocker::Shares.acquired_at();
+            let entry = Entry::Held { number: acquired_at, since: acquired_at };
             self.set(lock, entry, &StoredOwner::Shares.id(), expires);
         } else {
             self.locks.remove(lock);
@@ -223,7 +230,7 @@ impl NodeState {
         }
     }
 
-    pub(super) fn entry_of(&self, lock: &Resource, id: &ShareId) -> Option<&Holder> {
+    pub(super) fn entry_of(&self, lock: &Resource, id: &ShareId) -> Option<&ShareEntry> {
         self.shares.get(lock)?.entries.get(id)
     }
 
@@ -237,7 +244,7 @@ impl NodeState {
     }
 
     /// Stores an entry. The first one raises the floor above all tokens that the last exclusive holder may have used.
-    pub(super) fn put_entry(&mut self, lock: &Resource, id: ShareId, holder: Holder) {
+    pub(super) fn put_entry(&mut self, lock: &Resource, id: ShareId, holder: ShareEntry) {
         let holders = self.shares.entry(lock.clone()).or_insert_with(|| {
             let base = self.tokens.highest(lock).last_of_grant();
             self.tokens.raise(lock, base);
@@ -261,14 +268,14 @@ impl NodeState {
         key: Key,
         asked: &Asked<'_>,
     ) -> Result<Vote, Vote> {
-        let (Asked { take, id, call, token, .. }, now) = (asked, reading.time);
+        let (Asked { take, id, round_id, token, .. }, now) = (asked, reading.time);
         let (reader, writer) = ((Arc::clone(&id.0), false), (Arc::clone(&id.0), true));
         let has_key = self.holder(lock, now).is_some_and(|owner| owner.as_str() == &*id.0);
         let converts = take.is_downgrade && (has_key || self.entry_of(lock, &writer).is_some());
         let own = self.entry_of(lock, id).filter(|_| !converts).cloned();
         let had_entry = converts || own.is_some();
-        let may_upgrade = |it: &Holder| {
-            it.slots.numbers.contains(&UPGRADABLE_SLOT)
+        let may_upgrade = |it: &ShareEntry| {
+            it.permits.numbers.contains(&UPGRADABLE_PERMIT)
                 && take.follows.is_none_or(|step| it.entry.since() <= step)
         };
         let lacks_lock = take.is_downgrade && !converts
@@ -285,19 +292,19 @@ impl NodeState {
         }
         if converts
             && has_key
-            && self.lock(lock, now).is_some_and(|key| self.is_late_call(lock, key, now))
+            && self.lock(lock, now).is_some_and(|key| self.is_late_round(lock, key, now))
         {
             return Err(Vote::Absent);
         }
         let highest = of_entries.into_iter().chain([of_key]).flatten().map(Entry::number).max();
-        if let Some(number) = highest.filter(|number| converts && *number > call.number()) {
-            // The owner may have acquired the lock again. Otherwise the client's next round has a higher number.
+        if let Some(number) = highest.filter(|number| converts && *number > round_id.number()) {
+            // The owner may have acquired the lock again. Otherwise the client's next round has a higher sequence number.
             return Err(Vote::Newer { number });
         }
         if own.is_some() || take.is_downgrade || take.access == Access::Upgrade {
             self.refusal_of(lock, &id.0, now).map_or(Ok(()), Err)?;
         }
-        let is_repeated = |it: &Holder| it.entry.is_of(*call);
+        let is_repeated = |it: &ShareEntry| it.entry.is_of(*round_id);
         let waits = self.entry_of(lock, id).is_none_or(is_repeated);
         if let Some(queued) = asked.queued.clone().filter(|_| waits) {
             return Err(queued);
@@ -308,13 +315,13 @@ impl NodeState {
         }
         // The request has come after its owner's release.
         let released =
-            self.tombstones.released_up_to(lock, tombstone::Holder::of_entry(&id.0, id.1), now);
-        if released >= call.number().max(1) {
+            self.tombstones.released_up_to(lock, tombstone::HolderId::of_entry(&id.0, id.1), now);
+        if released >= round_id.number().max(1) {
             return Err(Vote::Newer { number: released });
         }
-        let mut holder = Holder {
-            entry: Entry::Call(*call),
-            slots: Slots::any(take.access),
+        let mut holder = ShareEntry {
+            entry: Entry::Call(*round_id),
+            permits: PermitNumbers::any(take.access),
             expires: asked.expires,
         };
         if converts {
@@ -323,25 +330,26 @@ impl NodeState {
             if let Some(holders) = self.shares.get_mut(lock) {
                 holders.entries.retain(|of, _| of.0 != id.0);
             }
-            holder.entry = holder.entry.held_at(call.number());
-            holder.slots.numbers.push(take.low_start.unwrap_or(take.start));
+            holder.entry = holder.entry.held_at(round_id.number());
+            holder.permits.numbers.push(take.low_start.unwrap_or(take.start));
         } else if let Some(own) = own {
-            holder.slots.merge(&own.slots);
-            let (numbers, range) = (&holder.slots.numbers, take.access.range());
+            holder.permits.merge(&own.permits);
+            let (numbers, range) = (&holder.permits.numbers, take.access.range());
             let fits = numbers.len() >= take.access.count().into()
                 && numbers.iter().all(|number| range.contains(number));
-            if !fits || self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.slots)) {
+            if !fits || self.shares.get(lock).is_some_and(|all| all.conflicts(id, &holder.permits))
+            {
                 return Err(self.refusal(lock, now, None));
             }
-            if !own.entry.is_replaced_by(*call) {
+            if !own.entry.is_replaced_by(*round_id) {
                 if !take.adopts {
                     return Err(Vote::Newer { number: own.entry.number() });
                 }
-                holder.entry = own.entry.held_at(call.number());
+                holder.entry = own.entry.held_at(round_id.number());
             }
             holder.expires = holder.expires.max(own.expires);
         } else {
-            holder.slots.numbers = self.free_slots(lock, take, id, now)?;
+            holder.permits.numbers = self.free_permits(lock, take, id, now)?;
             // The owner releases an upgrade to end its reader, so the upgrade must not expire first.
             let read = self.entry_of(lock, &reader).map(|it| it.expires);
             holder.expires = holder.expires.max(read.unwrap_or(now));
@@ -350,7 +358,7 @@ impl NodeState {
         self.tokens.lower_if_too_high(lock, reading);
         let floor = self.tokens.highest(lock);
         let is_highest = self.tokens.raise(lock, *token);
-        let is_cut_off = self.stale.is_cut_off(lock, call.number());
+        let is_cut_off = self.stale.is_cut_off(lock, round_id.number());
         let holders = self.shares.entry(lock.clone()).or_default();
         // Without the entry of the first round, a release may have come in between.
         let counts = is_highest || take.taken.is_some() && had_entry && holders.is_unused(*token);
@@ -366,12 +374,12 @@ impl NodeState {
     fn refusal(&self, lock: &Resource, now: WallTime, blocker: Option<Blocker>) -> Vote {
         let holders = self.shares.get(lock).filter(|all| !all.entries.is_empty());
         let ends = holders.and_then(|all| all.expiries().min()).unwrap_or(now);
-        let blocker = blocker.or(holders.map(Holders::digest)).unwrap_or(Blocker::HigherSlot);
+        let blocker = blocker.or(holders.map(Holders::digest)).unwrap_or(Blocker::HigherPermit);
         Vote::blocked_by(blocker, ends.saturating_since(now))
     }
 
-    /// The slots for a new entry. The error is the vote of a refusal.
-    fn free_slots(
+    /// The permits for a new entry. The error is the vote of a refusal.
+    fn free_permits(
         &self,
         lock: &Resource,
         take: &Take,
@@ -395,18 +403,21 @@ impl NodeState {
         let (holders, mut taken): (_, BTreeSet<_>) =
             (self.shares.get(lock), old.into_iter().collect());
         if take.access == Access::Upgrade {
-            let has_others = holders.is_some_and(|all| all.conflicts(id, &Slots::any(take.access)));
+            let has_others =
+                holders.is_some_and(|all| all.conflicts(id, &PermitNumbers::any(take.access)));
             let is_alone = !has_others && taken.is_empty();
             return is_alone.then(Vec::new).ok_or_else(|| self.refusal(lock, now, None));
         }
         taken.extend(holders.iter().flat_map(|all| all.taken()));
         if taken.last().is_some_and(|highest| *highest > take.access.total()) {
-            return Err(self.refusal(lock, now, Some(Blocker::HigherSlot)));
+            return Err(self.refusal(lock, now, Some(Blocker::HigherPermit)));
         }
-        let marks = self.marks.get(lock).into_iter().flatten();
-        let marks = marks.filter(|it| it.expires > now && it.turn.ticket.as_u64() < take.priority);
-        let mark = marks.min_by_key(|mark| mark.limit);
-        let limits = [holders.and_then(Holders::lowest_total), old_total, mark.map(|it| it.limit)];
+        let reservations = self.reservations.get(lock).into_iter().flatten();
+        let reservations =
+            reservations.filter(|it| it.expires > now && it.turn.ticket.as_u64() < take.priority);
+        let reservation = reservations.min_by_key(|reservation| reservation.limit);
+        let limits =
+            [holders.and_then(Holders::lowest_total), old_total, reservation.map(|it| it.limit)];
         let range = take.access.range();
         let range = *range.start()..=limits.into_iter().flatten().fold(*range.end(), u16::min);
         let (later, lower) = (start..=*range.end(), *range.start()..start);
@@ -419,11 +430,12 @@ impl NodeState {
         let free = wanted.filter(|number| range.contains(number) && !taken.contains(number));
         let mut free: Vec<_> = free.take(needed).collect();
         free.sort_unstable();
-        match mark {
+        match reservation {
             _ if free.len() == needed => Ok(free),
-            Some(mark) => {
-                Err(Vote::blocked_by(Blocker::EarlierWaiter, mark.expires.saturating_since(now)))
-            }
+            Some(reservation) => Err(Vote::blocked_by(
+                Blocker::EarlierWaiter,
+                reservation.expires.saturating_since(now),
+            )),
             None => Err(self.refusal(lock, now, None)),
         }
     }

@@ -7,8 +7,8 @@ use super::tokens::Tokens;
 use super::{Lock, NodeState, Reading};
 use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::names::{OwnerId, Resource};
-use crate::core::rebuild::tombstone::Holder;
-use crate::core::shared::Slots;
+use crate::core::rebuild::tombstone::HolderId;
+use crate::core::shared::PermitNumbers;
 use crate::core::stored::codes::Blocker;
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::stored::stale::is_timely;
@@ -28,23 +28,23 @@ fn takes(reading: &Reading<'_>, cutoff: u64) -> bool {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Records {
     pub(super) cutoffs: Tokens,
-    /// The highest token that was above the number of its round, for the whole lock.
+    /// The highest token that was above the sequence number of its round, for the whole lock.
     pub(super) ahead: Tokens,
 }
 
 impl Records {
-    /// Whether a round with this number comes too late to count.
+    /// Whether a round with this sequence number comes too late to count.
     pub(super) fn is_cut_off(&self, lock: &Resource, number: u64) -> bool {
         let cutoff = self.cutoffs.highest(lock).as_u64();
         cutoff > 0 && cutoff >= number
     }
 
     /// Records a round for the whole lock whose token is the highest one. Returns whether it counts.
-    pub(super) fn admits(&mut self, lock: &Resource, call: Call, token: FencingToken) -> bool {
-        if token.as_u64() > call.number() {
+    pub(super) fn admits(&mut self, lock: &Resource, round_id: Call, token: FencingToken) -> bool {
+        if token.as_u64() > round_id.number() {
             self.ahead.raise(lock, token);
         }
-        !self.is_cut_off(lock, call.number())
+        !self.is_cut_off(lock, round_id.number())
     }
 
     pub(super) fn trim(&mut self, oldest: Option<FencingToken>) {
@@ -63,7 +63,7 @@ impl NodeState {
         token: u64,
     ) -> bool {
         let is_overtaken = |present: &Lock| {
-            matches!(present.entry, Entry::Call(call) if call.number() <= token && !call.is_copy())
+            matches!(present.entry, Entry::Call(round_id) if round_id.number() <= token && !round_id.is_copy())
                 && present.owner != *owner
         };
         self.lock(lock, reading.time).is_some_and(is_overtaken)
@@ -72,21 +72,21 @@ impl NodeState {
             && self.locks.remove(lock).is_some()
     }
 
-    /// Sets a cutoff if the owner has these slots, or else the whole lock.
+    /// Sets a cutoff if the owner has these permits, or else the whole lock.
     pub(super) fn cut_off(
         &mut self,
         reading: &Reading<'_>,
         (lock, key): (&Resource, Key),
-        (owner, slots): (&OwnerId, Option<&Slots>),
+        (owner, permits): (&OwnerId, Option<&PermitNumbers>),
         cutoff: u64,
     ) -> Vote {
-        let has_entry = |slots: &Slots| {
-            let id = (owner.as_str().into(), slots.is_exclusive());
+        let has_entry = |permits: &PermitNumbers| {
+            let id = (owner.as_str().into(), permits.is_exclusive());
             key == Key::Shared
-                && self.entry_of(lock, &id).is_some_and(|own| own.slots.contains(slots))
-                && !self.shares.get(lock).is_some_and(|all| all.conflicts(&id, slots))
+                && self.entry_of(lock, &id).is_some_and(|own| own.permits.contains(permits))
+                && !self.shares.get(lock).is_some_and(|all| all.conflicts(&id, permits))
         };
-        let has_lock = slots.map_or(self.holder(lock, reading.time) == Some(owner), has_entry);
+        let has_lock = permits.map_or(self.holder(lock, reading.time) == Some(owner), has_entry);
         self.set_cutoff(reading, lock, has_lock, cutoff)
     }
 
@@ -124,12 +124,12 @@ impl NodeState {
         Vote::Extended { remaining: Duration::ZERO, since: None }
     }
 
-    /// Deletes what is in the way of these slots, or else of the whole lock. The number of `entry` is the cutoff.
+    /// Deletes what is in the way of these permits, or else of the whole lock. The sequence number of `entry` is the cutoff.
     pub(super) fn delete_stale(
         &mut self,
         reading: &Reading<'_>,
         (lock, key): (&Resource, Key),
-        (owner, slots): (&OwnerId, Option<&Slots>),
+        (owner, permits): (&OwnerId, Option<&PermitNumbers>),
         entry: Entry,
     ) -> Vote {
         let cutoff = entry.number();
@@ -137,25 +137,25 @@ impl NodeState {
             return Vote::Undone { deleted: false };
         };
         let (is_old, expires) = (present.entry.number() <= cutoff, present.expires);
-        let shares_lock = slots.is_some_and(|slots| !slots.is_exclusive());
+        let shares_lock = permits.is_some_and(|permits| !permits.is_exclusive());
         if key == Key::Exclusive {
             if is_old && shares_lock && !present.belongs_to(owner) {
                 return Vote::Exists;
             }
             // The holder of an entry may have left its own key, on a node that has missed its downgrade.
-            let stays = present.belongs_to(owner) && (slots.is_none() || present.owner != *owner);
+            let stays = present.belongs_to(owner) && (permits.is_none() || present.owner != *owner);
             return Vote::Undone { deleted: is_old && !stays && self.locks.remove(lock).is_some() };
         }
         let holders = self.shares.get_mut(lock);
         let (mut has_changed, has_writer) =
-            holders.map(|all| all.trim_stale(owner.as_str(), slots, cutoff)).unwrap_or_default();
+            holders.map(|all| all.trim_stale(owner.as_str(), permits, cutoff)).unwrap_or_default();
         let has_entries = self.shares.get(lock).is_some_and(|all| !all.entries.is_empty());
-        let holder = Holder::of_lock(owner.as_str());
+        let holder = HolderId::of_lock(owner.as_str());
         let is_released =
             self.tombstones.released_up_to(lock, holder, reading.time) >= entry.since().max(1);
         match key {
             Key::Shared if has_changed => self.settle(lock),
-            Key::Placeholder if is_old && slots.is_some() => {
+            Key::Placeholder if is_old && permits.is_some() => {
                 self.settle(lock);
                 has_changed = true;
             }

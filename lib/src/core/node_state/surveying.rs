@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::NodeState;
-use super::holders::Holder;
+use super::holders::ShareEntry;
 use super::shares::Key;
 use super::ticket_queue::count;
 use crate::core::names::Resource;
@@ -32,7 +32,7 @@ impl NodeState {
         let key = self.has_revocations.then(|| revocation::key(name, owner))?;
         self.lock(&key, now).filter(|revocation| entry.since() <= revocation.entry.number())?;
         let remaining = Some(self.lock(name, now)?.expires.saturating_since(now));
-        Some(Vote::Held { remaining, since: Some(Blocker::Revocation.since()) })
+        Some(Vote::Held { remaining, since: Some(Blocker::Revocation.acquired_at()) })
     }
 
     /// The same for the lock's key and for any entry of this owner.
@@ -66,7 +66,7 @@ impl NodeState {
             let Some(reader) = reader.cloned() else { return true };
             let is_revoked = self.if_revoked(name, owner, reader.entry, now).is_some();
             if is_revoked {
-                self.put_entry(name, id, Holder { expires, ..reader });
+                self.put_entry(name, id, ShareEntry { expires, ..reader });
             }
             return is_revoked;
         }
@@ -95,7 +95,7 @@ impl NodeState {
         (names.into_iter().take(PAGE).map(|(_, name)| name).collect(), next)
     }
 
-    /// The holders of a lock, and the length of its queue or the number of its marks.
+    /// The holders of a lock, and the length of its queue or the number of its reservations.
     pub(crate) fn survey(&mut self, name: &Resource, now: WallTime) -> Seen {
         let queued = self.queues.get_mut(name).map_or(0, |queue| count(queue.expire(now)));
         let seen = |owner: &str, entry: Entry, expires: WallTime, total| SeenHolder {
@@ -113,8 +113,13 @@ impl NodeState {
         let entries = self.shares.get(name).into_iter().flat_map(|all| &all.entries);
         let holders = entries
             .filter(|(_, holder)| holder.expires > now)
-            .map(|(id, holder)| seen(&id.0, holder.entry, holder.expires, holder.slots.total));
-        let marks = self.marks.get(name).into_iter().flatten().filter(|mark| mark.expires > now);
-        Seen::new(holders.collect(), queued.max(count(marks.count())))
+            .map(|(id, holder)| seen(&id.0, holder.entry, holder.expires, holder.permits.total));
+        let reservations = self
+            .reservations
+            .get(name)
+            .into_iter()
+            .flatten()
+            .filter(|reservation| reservation.expires > now);
+        Seen::new(holders.collect(), queued.max(count(reservations.count())))
     }
 }

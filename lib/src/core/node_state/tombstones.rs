@@ -1,4 +1,4 @@
-//! The tombstones on one node: the same rules as in `tombstone.lua`, `bury.lua` and `released.lua`.
+//! The tombstones on one node: the same rules as in `tombstone.lua`, `store_tombstone.lua` and `released.lua`.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::core::members::marker::stored::StoredMarker;
 use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::names::Resource;
 use crate::core::rebuild::StoredLock;
-use crate::core::rebuild::tombstone::{Holder, LIFE, Tombstone};
+use crate::core::rebuild::tombstone::{HolderId, LIFE, Tombstone};
 use crate::core::stored::entry::Entry;
 use crate::core::time::WallTime;
 use crate::core::vote::Vote;
@@ -22,7 +22,7 @@ impl Tombstones {
     pub(super) fn leave(
         &mut self,
         reading: &Reading<'_>,
-        (lock, of): (&Resource, Holder<'_>),
+        (lock, of): (&Resource, HolderId<'_>),
         tombstone: Entry,
         life: Duration,
     ) {
@@ -33,7 +33,12 @@ impl Tombstones {
     }
 
     /// Records a release that another node has missed, for as long as its value may last.
-    pub(super) fn bury(&mut self, reading: &Reading<'_>, key: &Resource, up_to: u64) -> Vote {
+    pub(super) fn store_missed(
+        &mut self,
+        reading: &Reading<'_>,
+        key: &Resource,
+        up_to: u64,
+    ) -> Vote {
         if up_to > reading.time.plus(TOKEN_LEAD).as_micros() {
             return Vote::Absent;
         }
@@ -55,8 +60,8 @@ impl Tombstones {
         self.0.get(key).copied().filter(|(_, expires)| *expires > now)
     }
 
-    /// The number of a holder's tombstone, or zero.
-    pub(super) fn released_up_to(&self, lock: &Resource, of: Holder<'_>, now: WallTime) -> u64 {
+    /// The sequence number of a holder's tombstone, or zero.
+    pub(super) fn released_up_to(&self, lock: &Resource, of: HolderId<'_>, now: WallTime) -> u64 {
         if self.0.is_empty() {
             return 0;
         }

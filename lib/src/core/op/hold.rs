@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{NewLease, Op};
 use crate::core::names::{OwnerId, Resource};
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::stored::entry::Call;
 
 /// What an owner holds.
@@ -14,8 +14,8 @@ use crate::core::stored::entry::Call;
 pub(crate) struct Hold<'a> {
     pub(crate) lock: &'a Resource,
     pub(crate) owner: &'a OwnerId,
-    /// The owner's entry; `None` for the whole lock. Only a copy needs the numbers of its slots.
-    pub(crate) share: Option<&'a Arc<Slots>>,
+    /// The owner's entry; `None` for the whole lock. Only a copy needs the numbers of its permits.
+    pub(crate) share: Option<&'a Arc<PermitNumbers>>,
     /// The minimum hold that the nodes keep; zero for an ordinary lock.
     pub(crate) min_hold: Duration,
 }
@@ -23,7 +23,7 @@ pub(crate) struct Hold<'a> {
 impl Hold<'_> {
     /// The lock, the owner, and for an entry whether it is that of an upgrade.
     fn names(self) -> (Resource, OwnerId, Option<bool>) {
-        (self.lock.clone(), self.owner.clone(), self.share.map(|slots| slots.is_exclusive()))
+        (self.lock.clone(), self.owner.clone(), self.share.map(|permits| permits.is_exclusive()))
     }
 
     pub(crate) fn extend(self, number: u64, began_by: u64, lease: NewLease) -> Op {
@@ -35,12 +35,14 @@ impl Hold<'_> {
         }
     }
 
-    /// With `trims`, the owner has no other slots.
-    pub(crate) fn copy(self, number: u64, since: u64, lease: Duration, trims: bool) -> Op {
+    /// With `trims`, the owner has no other permits.
+    pub(crate) fn copy(self, number: u64, acquired_at: u64, lease: Duration, trims: bool) -> Op {
         let (lock, owner, _) = self.names();
         match self.share.cloned() {
-            None => Op::Copy { lock, owner, number, since, lease, min_hold: self.min_hold },
-            Some(slots) => Op::CopyShare { lock, owner, slots, trims, number, since, lease },
+            None => Op::Copy { lock, owner, number, acquired_at, lease, min_hold: self.min_hold },
+            Some(permits) => {
+                Op::CopyShare { lock, owner, permits, trims, number, acquired_at, lease }
+            }
         }
     }
 
@@ -59,11 +61,11 @@ impl Hold<'_> {
         }
     }
 
-    pub(crate) fn undo(self, call: Call, publish: bool) -> Op {
+    pub(crate) fn undo(self, round_id: Call, publish: bool) -> Op {
         match self.names() {
-            (lock, owner, None) => Op::Undo { lock, owner, call, publish },
+            (lock, owner, None) => Op::Undo { lock, owner, round_id, publish },
             (lock, owner, Some(is_upgrade)) => {
-                Op::UndoShare { lock, owner, is_upgrade, call, publish }
+                Op::UndoShare { lock, owner, is_upgrade, round_id, publish }
             }
         }
     }

@@ -18,9 +18,9 @@ pub(crate) struct Ending {
     jobs: BTreeSet<Vec<u8>>,
     /// The placeholders of the first reading.
     placeholders: BTreeSet<String>,
-    /// Later acquisitions have a higher number, once a quorum has recorded this one.
+    /// Later acquisitions have a higher sequence number, once a quorum has recorded this one.
     pub(crate) number: u64,
-    /// A higher number is from a wrong clock, or stands for another Redlock client. No node may record it.
+    /// A higher sequence number is from a wrong clock, or stands for another Redlock client. No node may record it.
     most: u64,
 }
 
@@ -46,7 +46,7 @@ impl Ending {
         let (jobs, placeholders) = Default::default();
         let mut ending = Self { jobs, placeholders, number: present, most };
         for one in seen.iter().flat_map(|node| &node.holders) {
-            if latest.is_some() && one.since() > latest {
+            if latest.is_some() && one.acquired_at() > latest {
                 continue;
             }
             if one.is_placeholder() {
@@ -66,7 +66,8 @@ impl Ending {
     pub(crate) fn targets(&self, seen: &[&Seen]) -> Vec<Target> {
         let all = || seen.iter().flat_map(|node| &node.holders);
         let is_later = |one: &&SeenHolder| {
-            one.since().is_some_and(|since| since > self.number && since <= self.most)
+            one.acquired_at()
+                .is_some_and(|acquired_at| acquired_at > self.number && acquired_at <= self.most)
         };
         let renewed: BTreeSet<_> = all().filter(is_later).map(|one| job(&one.owner)).collect();
         let is_ended = |one: &&SeenHolder| match one.entry.filter(|_| one.is_placeholder()) {
@@ -74,7 +75,7 @@ impl Ending {
             None => self.jobs.contains(job(&one.owner)) && !renewed.contains(job(&one.owner)),
         };
         let mut targets: Vec<_> = all().filter(is_ended).map(|one| self.target(one)).collect();
-        // Of each owner, the highest number stays.
+        // Of each owner, the highest sequence number stays.
         targets.sort_unstable_by(|one, other| other.cmp(one));
         targets.dedup_by(|one, other| one.owner == other.owner);
         targets
@@ -99,8 +100,8 @@ impl Ending {
 mod tests {
     use super::*;
 
-    fn node(owner: &str, since: u64, number: u64) -> Seen {
-        let value = Entry::Held { number, since }.head() + owner;
+    fn node(owner: &str, acquired_at: u64, number: u64) -> Seen {
+        let value = Entry::Held { number, since: acquired_at }.head() + owner;
         Seen::new(vec![SeenHolder::of(&value, None, false, 0)], 0)
     }
 

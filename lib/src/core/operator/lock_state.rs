@@ -35,11 +35,11 @@ impl LockState {
         for vote in votes {
             nodes += 1;
             match vote {
-                Vote::Holder { owner, remaining, since } => {
+                Vote::Holder { owner, remaining, since: acquired_at } => {
                     let (left, first) = holders.entry(owner).or_default();
                     left.push(remaining.unwrap_or(Duration::MAX));
                     // If nodes have different acquisitions, the owner has repeated its request.
-                    *first = (*first).into_iter().chain(*since).min();
+                    *first = (*first).into_iter().chain(*acquired_at).min();
                 }
                 Vote::Absent | Vote::NotALock => {}
                 _ => missing += 1,
@@ -49,10 +49,10 @@ impl LockState {
         let first = holders.into_iter().max_by_key(|(_, (left, _))| left.len());
         let most = first.as_ref().map_or(0, |(_, (left, _))| left.len());
         match first {
-            Some((owner, (mut left, since))) if most >= quorum => {
+            Some((owner, (mut left, acquired_at))) if most >= quorum => {
                 left.sort_unstable_by(|one, other| other.cmp(one));
                 let remaining = Some(left[quorum - 1]).filter(|left| *left < Duration::MAX);
-                Self::Held { owner: Arc::clone(owner), since, remaining }
+                Self::Held { owner: Arc::clone(owner), since: acquired_at, remaining }
             }
             _ if most + missing >= quorum => Self::Unknown,
             _ => Self::Free,
@@ -65,11 +65,11 @@ mod tests {
     use super::*;
     use crate::core::vote::{Fault, FaultKind};
 
-    fn holder(owner: &str, since: u64, seconds: u64) -> Vote {
+    fn holder(owner: &str, acquired_at: u64, seconds: u64) -> Vote {
         Vote::Holder {
             owner: owner.into(),
             remaining: Some(Duration::from_secs(seconds)),
-            since: Some(since),
+            since: Some(acquired_at),
         }
     }
 

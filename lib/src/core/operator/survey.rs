@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use crate::core::shared::UPGRADABLE_SLOT;
+use crate::core::shared::UPGRADABLE_PERMIT;
 use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::stored::entry::Entry;
 use crate::core::vote::majority;
@@ -50,7 +50,7 @@ impl ListedKind {
         match total {
             0 if StoredOwner::is_finished(owner) => Self::Finished,
             0 => Self::Exclusive,
-            UPGRADABLE_SLOT => Self::Shared,
+            UPGRADABLE_PERMIT => Self::Shared,
             _ => Self::Permits,
         }
     }
@@ -69,7 +69,7 @@ impl Seen {
     /// An owner that has upgraded may have two entries. The later one stands for both.
     pub(crate) fn new(mut holders: Vec<SeenHolder>, waiters: u32) -> Self {
         holders.sort_unstable_by(|one, other| {
-            (&one.owner, other.since()).cmp(&(&other.owner, one.since()))
+            (&one.owner, other.acquired_at()).cmp(&(&other.owner, one.acquired_at()))
         });
         holders.dedup_by(|earlier, later| {
             let is_same = earlier.owner == later.owner;
@@ -108,12 +108,12 @@ impl SeenHolder {
         Self { owner, kind, entry: entry.map(|(entry, _)| entry), remaining, is_revoked }
     }
 
-    pub(crate) fn since(&self) -> Option<u64> {
+    pub(crate) fn acquired_at(&self) -> Option<u64> {
         self.entry.map(Entry::since)
     }
 
     pub(crate) fn is_placeholder(&self) -> bool {
-        self.since().map(Blocker::of) == Some(Blocker::Placeholder)
+        self.acquired_at().map(Blocker::of) == Some(Blocker::Placeholder)
     }
 }
 
@@ -127,11 +127,12 @@ pub(crate) struct Owner<'a> {
 impl Owner<'_> {
     /// When it took the lock on each node. These differ if it has repeated its request.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
-        self.copies.iter().filter_map(|copy| copy.since())
+        self.copies.iter().filter_map(|copy| copy.acquired_at())
     }
 
-    /// The number that most nodes have, or the lowest of those. A node that has missed a release keeps an older one.
-    pub(crate) fn since(&self) -> Option<u64> {
+    /// The sequence number that most nodes have, or the lowest of those. A node that has missed a release keeps an
+    /// older one.
+    pub(crate) fn acquired_at(&self) -> Option<u64> {
         let others = |number: u64| self.numbers().filter(|other| *other != number).count();
         self.numbers().min_by_key(|number| (others(*number), *number))
     }
@@ -149,7 +150,8 @@ impl Owner<'_> {
 /// Whether these nodes have the same acquisitions, so that other nodes can't change the result.
 pub(crate) fn is_unanimous(seen: &[&Seen]) -> bool {
     let is_same = |one: &SeenHolder, other: &SeenHolder| {
-        (&one.owner, one.since(), one.is_revoked) == (&other.owner, other.since(), other.is_revoked)
+        (&one.owner, one.acquired_at(), one.is_revoked)
+            == (&other.owner, other.acquired_at(), other.is_revoked)
     };
     seen.windows(2).all(|pair| {
         let (one, other) = (&pair[0].holders, &pair[1].holders);
@@ -169,7 +171,7 @@ pub(crate) fn owners<'a>(seen: &[&'a Seen], nodes: usize) -> Vec<Owner<'a>> {
         .filter(|copies| copies.len() + unknown >= majority(nodes))
         .map(|copies| Owner { id: &copies[0].owner, copies: copies.to_vec() })
         .collect();
-    owners.sort_by_key(Owner::since);
+    owners.sort_by_key(Owner::acquired_at);
     owners
 }
 
@@ -203,9 +205,10 @@ mod tests {
     /// Each character is a node that was read: `-` is free, `?` has a placeholder, and a digit is an owner.
     fn seen(read: &str) -> Vec<Seen> {
         let node = |char: char| {
-            let since =
-                char.to_digit(10).map_or(Blocker::Placeholder.since(), |it| 10 + u64::from(it));
-            let value = format!("{}{char}", Entry::Held { number: 20, since }.head());
+            let acquired_at = char
+                .to_digit(10)
+                .map_or(Blocker::Placeholder.acquired_at(), |it| 10 + u64::from(it));
+            let value = format!("{}{char}", Entry::Held { number: 20, since: acquired_at }.head());
             let holder = SeenHolder::of(&value, None, false, 0);
             Seen { holders: Vec::from_iter((char != '-').then_some(holder)), ..Seen::default() }
         };
@@ -237,13 +240,13 @@ mod tests {
 
     #[test]
     fn a_node_that_has_missed_a_release_does_not_date_the_next_acquisition() {
-        let [old, new] = [11, 17].map(|since| {
-            let value = format!("{}owner", Entry::Held { number: 20, since }.head());
+        let [old, new] = [11, 17].map(|acquired_at| {
+            let value = format!("{}owner", Entry::Held { number: 20, since: acquired_at }.head());
             Seen::new(vec![SeenHolder::of(&value, None, false, 0)], 0)
         });
         assert!(!is_unanimous(&[&old, &new]));
-        assert_eq!(owners(&[&old, &new, &new], 3)[0].since(), Some(17));
-        assert_eq!(owners(&[&new, &old, &old], 3)[0].since(), Some(11));
+        assert_eq!(owners(&[&old, &new, &new], 3)[0].acquired_at(), Some(17));
+        assert_eq!(owners(&[&new, &old, &old], 3)[0].acquired_at(), Some(11));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Decides when a request *adopts* the values that another request of its owner has stored.
 //!
-//! A repeated acquire relies on these values, so it makes them held and raises their numbers. No undo reverses that. But
+//! A repeated acquire relies on these values, so it pins them and raises their sequence numbers. No undo reverses that. But
 //! nodes can't tell them from values whose release is late, and a request that fails would keep those alive.
 //!
 //! Invariant: a request adopts values only if a round has shown that it can't win without them, and can with them.

@@ -1,10 +1,10 @@
 //! The replies of the nodes to one command.
 //!
 //! Invariant: grants and extensions count together only if the clocks of their nodes agree, and if no
-//! reply knows that one of their servers was replaced. For readers and permits, they must also have the same slots.
+//! reply knows that one of their servers was replaced. For readers and permits, they must also have the same permits.
 
 mod late;
-mod slots;
+mod permits;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 pub(crate) use self::late::Confirmed;
-use self::slots::{Wanted, for_slots};
+use self::permits::{Wanted, for_permits};
 use crate::core::clocks::{Agreement, Span};
 use crate::core::members::generation::Generations;
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::stored::stale::LONGEST_ROUND;
 use crate::core::time::{Moment, WallTime, median_of};
 use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
@@ -28,9 +28,9 @@ static DOUBTED: Vote = Vote::Guarded { remaining: None, taken: true };
 pub(crate) struct Details {
     /// The generations in the node's marker.
     pub(crate) generations: Option<Arc<Generations>>,
-    /// The slots of the owner's entry, after an acquire or an extension.
-    pub(crate) slots: Option<Arc<Slots>>,
-    /// The number of the value that an extension or an inspection has found. For a ping, it is the floor base.
+    /// The permits of the owner's entry, after an acquire or an extension.
+    pub(crate) permits: Option<Arc<PermitNumbers>>,
+    /// The sequence number of the value that an extension or an inspection has found. For a ping, it is the floor base.
     pub(crate) number: Option<u64>,
 }
 
@@ -43,26 +43,26 @@ pub struct Replies {
     pending: usize,
     /// The generations of the replies that have them, with their nodes.
     generations: SmallVec<[(usize, Arc<Generations>); 3]>,
-    /// The same for slots.
-    slots: Vec<(usize, Arc<Slots>)>,
-    /// The same for the numbers of values.
+    /// The same for permits.
+    permits: Vec<(usize, Arc<PermitNumbers>)>,
+    /// The same for the sequence numbers of values.
     numbers: Vec<(usize, u64)>,
     wanted: Wanted,
-    /// The slots that the votes count for.
-    agreed: Option<Arc<Slots>>,
+    /// The permits that the votes count for.
+    agreed: Option<Arc<PermitNumbers>>,
 }
 
 impl Replies {
     /// No replies yet from this number of nodes. The command was sent at `sent` or later.
     pub fn new(nodes: usize, sent: Moment) -> Self {
         let all = std::iter::repeat_with(|| None).take(nodes).collect();
-        let (generations, slots, numbers) = (SmallVec::new(), Vec::new(), Vec::new());
+        let (generations, permits, numbers) = (SmallVec::new(), Vec::new(), Vec::new());
         Self {
             sent,
             all,
             pending: nodes,
             generations,
-            slots,
+            permits,
             numbers,
             wanted: Wanted::Most,
             agreed: None,
@@ -79,10 +79,10 @@ impl Replies {
         &mut self,
         node: usize,
         mut reply: Reply,
-        Details { generations, slots, number }: Details,
+        Details { generations, permits, number }: Details,
         now: Moment,
     ) {
-        let Some(slot @ None) = self.all.get_mut(node) else { return };
+        let Some(permit @ None) = self.all.get_mut(node) else { return };
         // Timeouts don't run while the machine is suspended.
         if now.saturating_since(self.sent) > LONGEST_ROUND
             && (reply.vote.is_confirmation() || reply.vote.may_be_taken())
@@ -90,7 +90,7 @@ impl Replies {
             reply = Reply::failed(Fault::maybe_executed(FaultKind::Timeout, ""));
         }
         let shift = reply.shift(self.sent, now);
-        *slot = Some((reply, shift));
+        *permit = Some((reply, shift));
         self.pending -= 1;
         if let Some(number) = number {
             self.numbers.push((node, number));
@@ -101,10 +101,10 @@ impl Replies {
         if !self.generations.is_empty() {
             self.discard_outdated(node);
         }
-        if let Some(slots) = slots {
-            self.slots.push((node, slots));
+        if let Some(permits) = permits {
+            self.permits.push((node, permits));
         }
-        if !self.slots.is_empty() {
+        if !self.permits.is_empty() {
             self.agree();
         }
     }
@@ -123,8 +123,9 @@ impl Replies {
     fn discard_outdated(&mut self, new: usize) {
         let of = |node| self.generations.iter().find(|(of, _)| *of == node).map(|(_, it)| &**it);
         let own = of(new);
-        for (node, slot) in self.all.iter_mut().enumerate() {
-            let Some((reply, _)) = slot.as_mut().filter(|(reply, _)| reply.clock.is_some()) else {
+        for (node, permit) in self.all.iter_mut().enumerate() {
+            let Some((reply, _)) = permit.as_mut().filter(|(reply, _)| reply.clock.is_some())
+            else {
                 continue;
             };
             let is_outdated = if node == new {
@@ -145,7 +146,7 @@ impl Replies {
         self.all.get(node)?.as_ref().map(|(reply, _)| reply)
     }
 
-    /// The number of the value that an extension or an inspection has found on a node.
+    /// The sequence number of the value that an extension or an inspection has found on a node.
     pub(crate) fn number_of(&self, node: usize) -> Option<u64> {
         self.numbers.iter().find(|(of, _)| *of == node).map(|(_, number)| *number)
     }
@@ -159,9 +160,9 @@ impl Replies {
     /// Adds a timeout for each node that has not replied.
     pub fn time_out(&mut self) {
         self.pending = 0;
-        for slot in self.all.iter_mut().filter(|slot| slot.is_none()) {
+        for permit in self.all.iter_mut().filter(|permit| permit.is_none()) {
             let timeout = Fault::maybe_executed(FaultKind::Timeout, "");
-            *slot = Some((Reply::failed(timeout), Span::ANY));
+            *permit = Some((Reply::failed(timeout), Span::ANY));
         }
     }
 
@@ -173,7 +174,7 @@ impl Replies {
     /// The replies, by node.
     pub fn iter(&self) -> impl Iterator<Item = Option<&Reply>> + Clone {
         let all = self.all.iter();
-        all.map(|slot| slot.as_ref().map(|(reply, _)| reply))
+        all.map(|permit| permit.as_ref().map(|(reply, _)| reply))
     }
 
     /// The votes, by node.
@@ -185,8 +186,8 @@ impl Replies {
     /// others is replaced by [`Vote::Guarded`].
     pub fn counted(&self) -> impl Iterator<Item = Option<&Vote>> + Clone {
         let agreed = self.confirmed();
-        self.by_slots().map(move |slot| {
-            let (vote, shift) = slot?;
+        self.by_permits().map(move |permit| {
+            let (vote, shift) = permit?;
             let counts = !vote.is_confirmation() || agreed.includes(shift);
             Some(if counts { vote } else { &DOUBTED })
         })
@@ -194,7 +195,7 @@ impl Replies {
 
     /// The largest group of agreeing clocks among the nodes that granted or extended the lock.
     pub(crate) fn confirmed(&self) -> Agreement {
-        let confirmations = self.by_slots().flatten().filter(|(vote, _)| vote.is_confirmation());
+        let confirmations = self.by_permits().flatten().filter(|(vote, _)| vote.is_confirmation());
         Agreement::of_votes(confirmations.map(|(_, shift)| shift))
     }
 
@@ -234,7 +235,7 @@ impl Replies {
         let votes = move |(reply, shift): &(Reply, Span)| {
             reply.vote == Vote::Pong && (agreed.includes(*shift) || !has_quorum)
         };
-        self.all.iter().map(move |slot| slot.as_ref().is_some_and(votes))
+        self.all.iter().map(move |permit| permit.as_ref().is_some_and(votes))
     }
 
     /// The median of the nodes' clocks, each corrected by its baseline. `None` unless a quorum of nodes has

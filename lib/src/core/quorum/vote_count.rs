@@ -147,10 +147,10 @@ impl VoteCount {
     }
 
     fn votes(&self) -> impl Iterator<Item = &Vote> {
-        self.replies.votes_by_slots().flatten()
+        self.replies.votes_by_permits().flatten()
     }
 
-    /// For readers and permits: a quorum has given the round the same slots, but its token is too low. Returns the
+    /// For readers and permits: a quorum has given the round the same permits, but its token is too low. Returns the
     /// highest floor of that quorum. A token above it is higher than all that were granted before.
     pub(crate) fn floor_of_takers(&self) -> Option<FencingToken> {
         let floor = |vote: &Vote| match vote {
@@ -186,7 +186,7 @@ impl VoteCount {
             && self.replies.counted().flatten().filter(votes).count() >= quorum
     }
 
-    /// Whether a quorum has granted the lock, or has given the same slots to a token that is too low.
+    /// Whether a quorum has granted the lock, or has given the same permits to a token that is too low.
     pub(crate) fn is_taken_by_quorum(&self) -> bool {
         self.replies.confirmed().count >= majority(self.terms.nodes)
             || self.floor_of_takers().is_some()
@@ -266,8 +266,8 @@ impl VoteCount {
     fn most_nodes_of_another_owner(&self) -> usize {
         let mut nodes = BTreeMap::new();
         for vote in self.votes() {
-            if let Vote::Held { since, .. } = vote {
-                *nodes.entry(since).or_default() += 1;
+            if let Vote::Held { since: acquired_at, .. } = vote {
+                *nodes.entry(acquired_at).or_default() += 1;
             }
         }
         nodes.into_values().max().unwrap_or_default()
@@ -286,7 +286,7 @@ impl VoteCount {
                 Vote::Unfenced { floor } => {
                     Some(floor.unwrap_or(FencingToken::new(ahead.as_micros())))
                 }
-                // An adoption or a downgrade needs a higher number than the owner's value has.
+                // An adoption or a downgrade needs a higher sequence number than the owner's value has.
                 Vote::Newer { number } => Some(FencingToken::new(*number)),
                 _ => None,
             })

@@ -30,7 +30,7 @@ pub(crate) fn add_converting(
         let whole = keys.iter().filter(|key| key.is_of(owner));
         let writers = [upgraded.len(), whole.clone().count()];
         let converting: usize = writers.iter().sum();
-        // The number of read entries does not show that they are copied: an earlier one may have another slot.
+        // The number of read entries does not show that they are copied: an earlier one may have another permit.
         let is_copied = copied.contains(id) || writers.iter().any(|count| *count >= needed);
         if is_copied || converting == 0 || read.len() + converting < needed {
             continue;
@@ -71,16 +71,16 @@ mod tests {
     use crate::core::names::Resource;
     use crate::core::rebuild::witness::Witness;
     use crate::core::rebuild::{candidates, copy};
-    use crate::core::shared::{Slots, UPGRADABLE_SLOT};
+    use crate::core::shared::{PermitNumbers, UPGRADABLE_PERMIT};
     use crate::core::stored::entry::Entry;
 
     const ENTRY: Entry = Entry::Held { number: 6, since: 5 };
 
     fn share(numbers: &[u16], seconds: u64) -> StoredShare {
-        let total = if numbers.is_empty() { 0 } else { UPGRADABLE_SLOT };
-        let (slots, lease) =
-            (Slots { numbers: numbers.to_vec(), total }, Duration::from_secs(seconds));
-        StoredShare { owner: "w".into(), entry: ENTRY, slots, lease }
+        let total = if numbers.is_empty() { 0 } else { UPGRADABLE_PERMIT };
+        let (permits, lease) =
+            (PermitNumbers { numbers: numbers.to_vec(), total }, Duration::from_secs(seconds));
+        StoredShare { owner: "w".into(), entry: ENTRY, permits, lease }
     }
 
     fn shared(share: StoredShare) -> StoredLock {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_reader_with_another_slot_does_not_hide_a_downgrade() {
+    fn an_earlier_reader_with_another_permit_does_not_hide_a_downgrade() {
         let earlier = StoredShare { entry: Entry::Held { number: 2, since: 2 }, ..share(&[8], 1) };
         let (earlier, reader) = (shared(earlier), shared(share(&[7], 9)));
         for (writer, expected) in [(Some(whole(20)), vec![share(&[7], 20)]), (None, vec![])] {

@@ -14,37 +14,40 @@ use crate::core::vote::majority;
 const SHORTER_BY: Duration = Duration::from_secs(1);
 const SHORTER_BY_PART: u32 = 20;
 
-/// A node, and the acquisition that it lacks, by its *since*.
+/// A node, and the acquisition that it lacks, by its `acquired_at`.
 pub(crate) type Gap = (usize, u64);
 
-/// An owner with the slots that it has, if the lock is shared.
-type Holder<'a> = (&'a [u8], Option<&'a [u16]>);
+/// An owner with the permits that it has, if the lock is shared.
+type OwnerPermits<'a> = (&'a [u8], Option<&'a [u16]>);
 
-/// Each holder in a value, with its *since* and its lease.
-fn holders(lock: &StoredLock) -> Vec<(Holder<'_>, u64, Duration)> {
+/// Each holder in a value, with its `acquired_at` and its lease.
+fn holders(lock: &StoredLock) -> Vec<(OwnerPermits<'_>, u64, Duration)> {
     if let Some(shares) = &lock.shares {
         let entries = shares.iter();
         return entries
-            .map(|it| ((it.owner.as_bytes(), Some(&*it.slots.numbers)), it.entry.since(), it.lease))
+            .map(|it| {
+                ((it.owner.as_bytes(), Some(&*it.permits.numbers)), it.entry.since(), it.lease)
+            })
             .collect();
     }
     let whole = std::str::from_utf8(&lock.value).ok().and_then(Entry::parse);
     let whole = whole.map(|(entry, owner)| (StoredOwner::job(owner.as_bytes()), entry.since()));
-    whole.map(|(owner, since)| ((owner, None), since, lock.lease)).into_iter().collect()
+    whole.map(|(owner, acquired_at)| ((owner, None), acquired_at, lock.lease)).into_iter().collect()
 }
 
 /// The nodes that lack a holder that a quorum has, or would lose it earlier. `values` has one lock on all nodes.
 pub(crate) fn gaps(values: &[Option<&StoredLock>]) -> BTreeSet<Gap> {
     let mut all: BTreeMap<_, (u64, Vec<Duration>)> = BTreeMap::new();
     for (node, lock) in values.iter().enumerate() {
-        for (holder, since, lease) in lock.iter().flat_map(|lock| holders(lock)) {
-            let (first, leases) =
-                all.entry(holder).or_insert_with(|| (since, vec![Duration::ZERO; values.len()]));
-            (*first, leases[node]) = (since.min(*first), lease);
+        for (holder, acquired_at, lease) in lock.iter().flat_map(|lock| holders(lock)) {
+            let (first, leases) = all
+                .entry(holder)
+                .or_insert_with(|| (acquired_at, vec![Duration::ZERO; values.len()]));
+            (*first, leases[node]) = (acquired_at.min(*first), lease);
         }
     }
     let mut gaps = BTreeSet::new();
-    for (since, leases) in all.into_values() {
+    for (acquired_at, leases) in all.into_values() {
         let mut sorted = leases.clone();
         sorted.sort_unstable();
         let of_quorum = sorted[values.len() - majority(values.len())];
@@ -53,7 +56,7 @@ pub(crate) fn gaps(values: &[Option<&StoredLock>]) -> BTreeSet<Gap> {
         let is_blocked =
             |node: usize| values[node].is_some_and(|lock| Candidate::of(lock).is_placeholder());
         let lacking = (0..values.len()).filter(|node| leases[*node] < least && !is_blocked(*node));
-        gaps.extend(lacking.map(|node| (node, since)));
+        gaps.extend(lacking.map(|node| (node, acquired_at)));
     }
     gaps
 }

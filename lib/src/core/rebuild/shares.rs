@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::stored::entry::Entry;
 use crate::core::vote::majority;
 
 /// Tells the entries of a lock apart: the owner id, and whether it is the entry of an upgrade.
 pub(crate) type ShareId = (Arc<str>, bool);
 
-/// An entry with the slots that it may keep. If it has none of them, it is deleted.
+/// An entry with the permits that it may keep. If it has none of them, it is deleted.
 pub(crate) type Ended = (ShareId, Vec<u16>);
 
 /// One owner's entry of a shared lock on one node.
@@ -22,14 +22,14 @@ pub(crate) type Ended = (ShareId, Vec<u16>);
 pub(crate) struct StoredShare {
     pub(crate) owner: Arc<str>,
     pub(crate) entry: Entry,
-    pub(crate) slots: Slots,
+    pub(crate) permits: PermitNumbers,
     /// The rest of its lease.
     pub(crate) lease: Duration,
 }
 
 impl StoredShare {
     pub(crate) fn id(&self) -> ShareId {
-        (Arc::clone(&self.owner), self.slots.is_exclusive())
+        (Arc::clone(&self.owner), self.permits.is_exclusive())
     }
 }
 
@@ -44,23 +44,23 @@ pub(crate) fn by_owner<'a>(
     all
 }
 
-/// The entries and slots in a witness that may have been on a quorum of the cluster's `nodes`.
+/// The entries and permits in a witness that may have been on a quorum of the cluster's `nodes`.
 pub(crate) fn copies(witness: &[&[StoredShare]], nodes: usize) -> Vec<StoredShare> {
     let unread = nodes - witness.len();
     let merged = |seen: Vec<&StoredShare>| {
         let mut copy = (*seen.first()?).clone();
         for one in &seen {
-            copy.slots.merge(&one.slots);
+            copy.permits.merge(&one.permits);
             copy.lease = copy.lease.max(one.lease);
             copy.entry = copy.entry.joined(one.entry);
         }
         let may_be_held = |peers: usize| peers + unread >= majority(nodes);
         let peers = |number: u16| {
-            seen.iter().filter(|one| one.slots.numbers.binary_search(&number).is_ok()).count()
+            seen.iter().filter(|one| one.permits.numbers.binary_search(&number).is_ok()).count()
         };
-        copy.slots.numbers.retain(|number| may_be_held(peers(*number)));
-        let has_slots = !copy.slots.numbers.is_empty() || copy.slots.is_exclusive();
-        (has_slots && may_be_held(seen.len())).then_some(copy)
+        copy.permits.numbers.retain(|number| may_be_held(peers(*number)));
+        let has_permits = !copy.permits.numbers.is_empty() || copy.permits.is_exclusive();
+        (has_permits && may_be_held(seen.len())).then_some(copy)
     };
     by_owner(witness.iter().copied()).into_values().filter_map(merged).collect()
 }
@@ -69,8 +69,8 @@ pub(crate) fn copies(witness: &[&[StoredShare]], nodes: usize) -> Vec<StoredShar
 pub(crate) fn ended(own: &[StoredShare], copies: &[StoredShare]) -> Vec<Ended> {
     let held = by_owner([copies]);
     let ended = |own: &StoredShare| match held.get(&own.id()).and_then(|all| all.first()) {
-        Some(copy) if copy.slots.contains(&own.slots) => None,
-        copy => Some((own.id(), copy.map(|it| it.slots.numbers.clone()).unwrap_or_default())),
+        Some(copy) if copy.permits.contains(&own.permits) => None,
+        copy => Some((own.id(), copy.map(|it| it.permits.numbers.clone()).unwrap_or_default())),
     };
     own.iter().filter_map(ended).collect()
 }

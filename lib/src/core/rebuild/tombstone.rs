@@ -1,8 +1,8 @@
-//! *Tombstones*: the record that an owner has released its values of a lock, up to a number.
+//! *Tombstones*: the record that an owner has released its values of a lock, up to a sequence number.
 //!
-//! A release leaves one (`tombstone.lua`), unless the node had just its call: short locks are too many. Its client stores
-//! one on the other nodes if a node misses the release (`bury.lua`). A node refuses the copies and entries that its
-//! tombstone covers (`released.lua`), and a rebuild ignores such values on all peers.
+//! A release leaves one (`tombstone.lua`), unless the node had just its unpinned value: short locks are too many. Its
+//! client stores one on the other nodes if a node misses the release (`store_tombstone.lua`). A node refuses the copies
+//! and entries that its tombstone covers (`released.lua`), and a rebuild ignores such values on all peers.
 //!
 //! A single node that waits keeps one of each release, and refuses the reclaims whose tokens it covers.
 //!
@@ -17,7 +17,7 @@ use super::shares::StoredShare;
 use super::{StoredLock, shared_value};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::Op;
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::stored::codes::StoredOwner;
 use crate::core::stored::entry::{Call, Entry};
 
@@ -30,8 +30,8 @@ pub(crate) const LIFE: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tombstone {
     up_to: u64,
-    /// Those of release 0.3.0 cover only the acquisition that began with this number.
-    since: Option<u64>,
+    /// Those of release 0.3.0 cover only the acquisition that began with this sequence number.
+    acquired_at: Option<u64>,
 }
 
 impl Tombstone {
@@ -39,50 +39,54 @@ impl Tombstone {
     pub(crate) fn read(value: &[u8]) -> Option<Self> {
         let entry = Entry::of_value(value)?;
         let up_to = entry.number();
-        Some(Self { up_to, since: Some(entry.since()).filter(|since| *since != up_to) })
+        Some(Self {
+            up_to,
+            acquired_at: Some(entry.since()).filter(|acquired_at| *acquired_at != up_to),
+        })
     }
 
-    /// The entry for the tombstone of a release with this number.
+    /// The entry for the tombstone of a release with this sequence number.
     pub(crate) const fn entry(up_to: u64) -> Entry {
         Entry::Held { number: up_to, since: up_to }
     }
 
-    /// The same for a job with a minimum hold. It stops copies, but covers no value: no lock has this `since`.
+    /// The same for a job with a minimum hold. It stops copies, but covers no value: no lock has this `acquired_at`.
     pub(crate) const fn of_job(up_to: u64) -> Entry {
         Entry::Held { number: up_to, since: Call::MAX_NUMBER }
     }
 
     pub(crate) fn covers(self, value: Entry) -> bool {
-        value.number() <= self.up_to && self.since.is_none_or(|since| since == value.since())
+        value.number() <= self.up_to
+            && self.acquired_at.is_none_or(|acquired_at| acquired_at == value.since())
     }
 }
 
 /// The operation that stores the tombstone for a release that a node has missed. `None` if it may leave none.
-pub(crate) fn burial(release: &Op) -> Option<Op> {
+pub(crate) fn tombstone_for(release: &Op) -> Option<Op> {
     let (holder, lock, up_to) = match release {
         Op::Release { lock, owner, up_to, tombstone: true, .. } => {
-            (Holder::of_lock(owner.as_str()), lock, *up_to)
+            (HolderId::of_lock(owner.as_str()), lock, *up_to)
         }
         Op::ReleaseShare { lock, owner, is_upgrade, up_to, tombstone: true, .. } => {
-            (Holder::of_entry(owner.as_str(), *is_upgrade), lock, *up_to)
+            (HolderId::of_entry(owner.as_str(), *is_upgrade), lock, *up_to)
         }
         _ => return None,
     };
-    Some(Op::Bury { key: holder.key(lock), up_to })
+    Some(Op::StoreTombstone { key: holder.key(lock), up_to })
 }
 
 /// The owner of the whole lock, or of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Holder<'a> {
+pub(crate) struct HolderId<'a> {
     /// `w` for the whole lock. Entries have the letter of their field (`holders.lua`).
     kind: char,
     owner: &'a str,
 }
 
-impl<'a> Holder<'a> {
-    /// The owner of an entry with these slots, or else of the whole lock.
-    pub(crate) fn of(owner: &'a str, share: Option<&Slots>) -> Self {
-        share.map_or(Self::of_lock(owner), |slots| Self::of_entry(owner, slots.is_exclusive()))
+impl<'a> HolderId<'a> {
+    /// The owner of an entry with these permits, or else of the whole lock.
+    pub(crate) fn of(owner: &'a str, share: Option<&PermitNumbers>) -> Self {
+        share.map_or(Self::of_lock(owner), |permits| Self::of_entry(owner, permits.is_exclusive()))
     }
 
     pub(crate) const fn of_lock(owner: &'a str) -> Self {
@@ -93,7 +97,7 @@ impl<'a> Holder<'a> {
         Self { kind: if is_exclusive { 'x' } else { 's' }, owner }
     }
 
-    /// The release of its values up to a number, for a node that has missed that.
+    /// The release of its values up to a sequence number, for a node that has missed that.
     pub(crate) fn release(self, lock: &Resource, up_to: u64) -> Op {
         let (lock, owner) = (lock.clone(), OwnerId::unchecked(self.owner));
         let (is_upgrade, publish, tombstone) = (self.kind == 'x', true, true);
@@ -111,23 +115,23 @@ impl<'a> Holder<'a> {
     }
 }
 
-fn of_share(share: &StoredShare) -> (Holder<'_>, Entry) {
-    (Holder::of_entry(&share.owner, share.slots.is_exclusive()), share.entry)
+fn of_share(share: &StoredShare) -> (HolderId<'_>, Entry) {
+    (HolderId::of_entry(&share.owner, share.permits.is_exclusive()), share.entry)
 }
 
 /// `None` for a shared lock, a placeholder, and the value of another Redlock client.
-fn of_whole(lock: &StoredLock) -> Option<(Holder<'_>, Entry)> {
+fn of_whole(lock: &StoredLock) -> Option<(HolderId<'_>, Entry)> {
     let (entry, owner) = Entry::parse(std::str::from_utf8(&lock.value).ok()?)?;
     let owner = if let StoredOwner::Finished(job) = StoredOwner::of(owner) { job } else { owner };
-    (!lock.may_have_shares()).then_some((Holder::of_lock(owner), entry))
+    (!lock.may_have_shares()).then_some((HolderId::of_lock(owner), entry))
 }
 
 /// The owners of a value or of its entries.
-pub(crate) fn holders(lock: &StoredLock) -> impl Iterator<Item = (Holder<'_>, Entry)> {
+pub(crate) fn holders(lock: &StoredLock) -> impl Iterator<Item = (HolderId<'_>, Entry)> {
     lock.shares.iter().flatten().map(of_share).chain(of_whole(lock))
 }
 
-fn is_covered((holder, entry): (Holder<'_>, Entry), by: &[(Holder<'_>, Tombstone)]) -> bool {
+fn is_covered((holder, entry): (HolderId<'_>, Entry), by: &[(HolderId<'_>, Tombstone)]) -> bool {
     by.iter().any(|(of, tombstone)| tombstone.covers(entry) && *of == holder)
 }
 
@@ -135,14 +139,14 @@ fn is_covered((holder, entry): (Holder<'_>, Entry), by: &[(Holder<'_>, Tombstone
 pub(crate) fn missed_releases(
     name: &Resource,
     lock: &StoredLock,
-    tombstones: &[(Holder<'_>, Tombstone)],
+    tombstones: &[(HolderId<'_>, Tombstone)],
 ) -> Vec<Op> {
     let released = holders(lock).filter(|value| is_covered(*value, tombstones));
     released.map(|(holder, entry)| holder.release(name, entry.number())).collect()
 }
 
 /// The holders in a witness with an acquisition that some peers lack. Only these can have a tombstone that matters.
-pub(crate) fn doubted<'a>(witness: &[Option<&'a StoredLock>]) -> Vec<Holder<'a>> {
+pub(crate) fn doubted<'a>(witness: &[Option<&'a StoredLock>]) -> Vec<HolderId<'a>> {
     let mut peers: BTreeMap<_, usize> = BTreeMap::new();
     for lock in witness.iter().flatten() {
         for (holder, entry) in holders(lock) {
@@ -158,7 +162,7 @@ pub(crate) fn doubted<'a>(witness: &[Option<&'a StoredLock>]) -> Vec<Holder<'a>>
 /// The value of a peer without what these tombstones cover.
 pub(crate) fn without_released(
     lock: &StoredLock,
-    tombstones: &[(Holder<'_>, Tombstone)],
+    tombstones: &[(HolderId<'_>, Tombstone)],
 ) -> Option<StoredLock> {
     if of_whole(lock).is_some_and(|value| is_covered(value, tombstones)) {
         return None;
@@ -177,10 +181,10 @@ mod tests {
     use super::*;
 
     const LAST: Entry = Entry::Held { number: 8, since: 5 };
-    const DELETED: Tombstone = Tombstone { up_to: 8, since: Some(5) };
+    const DELETED: Tombstone = Tombstone { up_to: 8, acquired_at: Some(5) };
 
-    fn whole(owner: &str, since: u64, number: u64) -> StoredLock {
-        let value = (Entry::Held { number, since }.head() + owner).into_bytes();
+    fn whole(owner: &str, acquired_at: u64, number: u64) -> StoredLock {
+        let value = (Entry::Held { number, since: acquired_at }.head() + owner).into_bytes();
         StoredLock { value, lease: LIFE, shares: None }
     }
 
@@ -188,7 +192,7 @@ mod tests {
         let share = |owner: &&str| StoredShare {
             owner: (*owner).into(),
             entry: LAST,
-            slots: Slots { numbers: vec![1], total: 2 },
+            permits: PermitNumbers { numbers: vec![1], total: 2 },
             lease: LIFE,
         };
         StoredLock { value, lease: LIFE, shares: Some(owners.iter().map(share).collect()) }
@@ -200,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_tombstone_of_an_earlier_release_covers_only_its_acquisition_up_to_its_number() {
-        let tombstones = [(Holder::of_lock("a"), DELETED)];
+        let tombstones = [(HolderId::of_lock("a"), DELETED)];
         for released in [whole("a", 5, 8), whole("a", 5, 5)] {
             assert_eq!(without_released(&released, &tombstones), None);
         }
@@ -213,13 +217,13 @@ mod tests {
 
     #[test]
     fn a_tombstone_covers_each_acquisition_of_its_owner_up_to_its_number() {
-        let missed = Tombstone { up_to: 8, since: None };
+        let missed = Tombstone { up_to: 8, acquired_at: None };
         assert_eq!(Tombstone::read(&Tombstone::entry(8).head_bytes()), Some(missed));
-        let (name, tombstones) = (Resource::new("r").unwrap(), [(Holder::of_lock("a"), missed)]);
+        let (name, tombstones) = (Resource::new("r").unwrap(), [(HolderId::of_lock("a"), missed)]);
         let finished = StoredOwner::Finished("a").to_string();
         for released in [whole("a", 5, 7), whole("a", 7, 7), whole(&finished, 2, 7)] {
             assert_eq!(without_released(&released, &tombstones), None);
-            let release = Holder::of_lock("a").release(&name, 7);
+            let release = HolderId::of_lock("a").release(&name, 7);
             assert_eq!(missed_releases(&name, &released, &tombstones), [release]);
         }
         for kept in [whole("a", 5, 9), whole("b", 5, 8), shared(&["a"])] {
@@ -230,7 +234,7 @@ mod tests {
     #[test]
     fn a_shared_lock_ends_with_its_last_entry_and_a_placeholder_stays() {
         let tombstones =
-            [(Holder::of_entry("a", false), DELETED), (Holder::of_entry("b", true), DELETED)];
+            [(HolderId::of_entry("a", false), DELETED), (HolderId::of_entry("b", true), DELETED)];
         let placeholder =
             |owners| with_entries(whole(StoredOwner::PLACEHOLDER, 0, 8).value, owners);
         for (lock, rest) in [
@@ -247,8 +251,8 @@ mod tests {
         let (a, later, both, one) =
             (whole("a", 5, 5), whole("a", 5, 8), shared(&["a", "b"]), shared(&["a"]));
         assert_eq!(doubted(&[Some(&a), Some(&later)]), []);
-        assert_eq!(doubted(&[Some(&a), Some(&whole("a", 8, 8))]), [Holder::of_lock("a")]);
-        assert_eq!(doubted(&[Some(&a), None]), [Holder::of_lock("a")]);
-        assert_eq!(doubted(&[Some(&both), Some(&one)]), [Holder::of_entry("b", false)]);
+        assert_eq!(doubted(&[Some(&a), Some(&whole("a", 8, 8))]), [HolderId::of_lock("a")]);
+        assert_eq!(doubted(&[Some(&a), None]), [HolderId::of_lock("a")]);
+        assert_eq!(doubted(&[Some(&both), Some(&one)]), [HolderId::of_entry("b", false)]);
     }
 }

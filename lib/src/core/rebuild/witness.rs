@@ -2,7 +2,7 @@
 
 use super::conversions::{add_converting, has_downgraded};
 use super::shares::{self, StoredShare};
-use super::tombstone::{Holder, Tombstone, missed_releases, without_released};
+use super::tombstone::{HolderId, Tombstone, missed_releases, without_released};
 use super::{Candidate, StoredLock, candidates, copy};
 use crate::core::names::Resource;
 use crate::core::op::Op;
@@ -19,7 +19,7 @@ impl Witness {
     /// The witness of a lock with these `values` on the peers, in a cluster of so many `nodes`.
     pub(crate) fn of(
         (name, values): (&Resource, &[Option<&StoredLock>]),
-        tombstones: &[(Holder<'_>, Tombstone)],
+        tombstones: &[(HolderId<'_>, Tombstone)],
         nodes: usize,
     ) -> Self {
         if !tombstones.is_empty() {

@@ -1,9 +1,9 @@
-//! The values that stand for something else than a client's lock: small `since` numbers, and long owners.
+//! The values that stand for something else than a client's lock: small `acquired_at` numbers, and long owners.
 //!
 //! Nodes store and return these bytes, so they can't change. Only this file knows them. The scripts get them from
 //! here, through `node/redis/scripts.rs`.
 //!
-//! Invariant: no call has such a number. Each such owner is too long for an owner id, so no client can extend or
+//! Invariant: no round has such a sequence number. Each such owner is too long for an owner id, so no client can extend or
 //! release its key.
 
 use std::time::Duration;
@@ -11,48 +11,48 @@ use std::time::Duration;
 use crate::core::names::OwnerId;
 use crate::core::vote::Vote;
 
-/// What has a lock, or is in the way of a request, by the `since` of a value or a vote.
+/// What has a lock, or is in the way of a request, by the `acquired_at` of a value or a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Blocker {
     /// A rebuild has found several owners, and any of them may be the holder.
     Placeholder,
     /// Readers or permits.
     Shares,
-    /// The mark of an earlier waiter.
+    /// The reservation of an earlier waiter.
     EarlierWaiter,
-    /// A holder whose slot is beyond the request's total.
-    HigherSlot,
+    /// A holder whose permit is beyond the request's total.
+    HigherPermit,
     /// The request's own owner is revoked.
     Revocation,
-    /// An owner that took the lock with this number. For entries, it is a digest of all of them.
+    /// An owner that took the lock with this sequence number. For entries, it is a digest of all of them.
     Holder(u64),
 }
 
 impl Blocker {
-    pub(crate) const fn of(since: u64) -> Self {
-        match since {
+    pub(crate) const fn of(acquired_at: u64) -> Self {
+        match acquired_at {
             0 => Self::Placeholder,
             1 => Self::Shares,
             11 => Self::EarlierWaiter,
-            12 => Self::HigherSlot,
+            12 => Self::HigherPermit,
             1_000_000_000 => Self::Revocation,
-            since => Self::Holder(since),
+            acquired_at => Self::Holder(acquired_at),
         }
     }
 
     /// Entries with this hash, which changes when the holders do.
     pub(crate) const fn digest(hash: u64) -> Self {
-        Self::Holder(Self::HigherSlot.since() + 1 + (hash >> 24))
+        Self::Holder(Self::HigherPermit.acquired_at() + 1 + (hash >> 24))
     }
 
-    pub(crate) const fn since(self) -> u64 {
+    pub(crate) const fn acquired_at(self) -> u64 {
         match self {
             Self::Placeholder => 0,
             Self::Shares => 1,
             Self::EarlierWaiter => 11,
-            Self::HigherSlot => 12,
+            Self::HigherPermit => 12,
             Self::Revocation => 1_000_000_000,
-            Self::Holder(since) => since,
+            Self::Holder(acquired_at) => acquired_at,
         }
     }
 }
@@ -60,13 +60,13 @@ impl Blocker {
 impl Vote {
     /// A refusal for this reason.
     pub(crate) const fn blocked_by(blocker: Blocker, remaining: Duration) -> Self {
-        Self::Held { remaining: Some(remaining), since: Some(blocker.since()) }
+        Self::Held { remaining: Some(remaining), since: Some(blocker.acquired_at()) }
     }
 
     /// Why the node has refused a request. `None` for other votes, and for the key of another Redlock client.
     pub(crate) const fn blocker(&self) -> Option<Blocker> {
-        if let Self::Held { since: Some(since), .. } = self {
-            Some(Blocker::of(*since))
+        if let Self::Held { since: Some(acquired_at), .. } = self {
+            Some(Blocker::of(*acquired_at))
         } else {
             None
         }
@@ -74,8 +74,8 @@ impl Vote {
 
     /// The same for what an inspection has found.
     pub(crate) const fn found(&self) -> Option<Blocker> {
-        if let Self::Holder { since: Some(since), .. } = self {
-            Some(Blocker::of(*since))
+        if let Self::Holder { since: Some(acquired_at), .. } = self {
+            Some(Blocker::of(*acquired_at))
         } else {
             None
         }
@@ -155,8 +155,8 @@ mod tests {
     #[test]
     fn codes_are_read_as_they_are_written() {
         use StoredOwner::{Client, Finished, Placeholder, Shares};
-        for since in (0..20).chain([1_000_000_000, u64::MAX]) {
-            assert_eq!(Blocker::of(since).since(), since);
+        for acquired_at in (0..20).chain([1_000_000_000, u64::MAX]) {
+            assert_eq!(Blocker::of(acquired_at).acquired_at(), acquired_at);
         }
         for owner in [Client("me"), Finished("me"), Shares, Placeholder(""), Placeholder("; x")] {
             assert_eq!(StoredOwner::of(&owner.to_string()), owner);

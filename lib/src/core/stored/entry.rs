@@ -1,12 +1,12 @@
 //! The value of a lock's key: the lock's entry and its owner.
 //!
-//! The entry is the number and the request of the call that took the lock:
+//! The entry is the sequence number and the request of the round that took the lock:
 //! `1797546840123456:00c0ffee00c0ffee 0197c2f4-…`. Once the lock was extended or the request repeated,
-//! it is *held*, and a `+` and the first call's number replace the request:
+//! it is *pinned*, and a `+` and the first round's number replace the request:
 //! `1797546850123456+1797546840123456 0197c2f4-…`. Numbers have 16 digits, so that their texts compare
 //! as the numbers do.
 //!
-//! Invariant: an undo deletes a lock only if its value is exactly that of the undone call.
+//! Invariant: an undo deletes a lock only if its value is exactly that of the undone round.
 
 use crate::core::names::OwnerId;
 
@@ -14,14 +14,14 @@ use crate::core::names::OwnerId;
 pub(crate) const HEAD_BYTES: usize = 34;
 /// A request has this many random bits. The others are a tag.
 const ID_BITS: u32 = 40;
-/// The tag of the calls that clients send.
+/// The tag of the round ids that clients send.
 pub(crate) const OWN: u64 = 0xca_11ed;
 /// The tag of the copies that rebuilds make of these.
 pub(crate) const COPY: u64 = 0xc0_91ed;
 
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
 
-/// A number with 16 digits of this base, or the highest such number.
+/// A number with 16 digits of this base, or the highest such sequence number.
 pub(crate) fn digits<const BASE: u64>(number: u64) -> [u8; 16] {
     let mut rest = BASE.checked_pow(16).map_or(number, |limit| number.min(limit - 1));
     let (mut digits, pairs) = ([0; 16], &const { pairs::<BASE>() });
@@ -58,10 +58,10 @@ pub struct Call {
 }
 
 impl Call {
-    /// The highest number: 16 digits.
+    /// The highest sequence number: 16 digits.
     pub(crate) const MAX_NUMBER: u64 = 9_999_999_999_999_999;
 
-    /// A round of a client's request with this random `id`, whose token is not above its number.
+    /// A round of a client's request with this random `id`, whose token is not above its sequence number.
     pub(crate) const fn of_client(number: u64, id: u64) -> Self {
         Self::new(number, id).tagged(OWN)
     }
@@ -70,7 +70,7 @@ impl Call {
         Self { request: tag << ID_BITS | self.request & ((1 << ID_BITS) - 1), ..self }
     }
 
-    /// The call as a rebuild stores it. The undo that follows a success does not delete that.
+    /// The round id as a rebuild stores it. The undo that follows a success does not delete that.
     pub(crate) const fn copied(self) -> Self {
         self.tagged(COPY)
     }
@@ -104,13 +104,13 @@ impl Call {
 /// How a lock was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// Only this call has taken the lock.
+    /// Only this round has taken the lock.
     Call(Call),
     /// The request was repeated, or the lock extended. No undo deletes it.
     Held {
         /// The token clock when that was last done.
         number: u64,
-        /// The number of the call that took it.
+        /// The sequence number of the round that took it.
         since: u64,
     },
 }
@@ -119,7 +119,7 @@ impl Entry {
     /// The token clock when the lock was last taken or extended.
     pub const fn number(self) -> u64 {
         match self {
-            Self::Call(call) => call.number,
+            Self::Call(round_id) => round_id.number,
             Self::Held { number, .. } => number,
         }
     }
@@ -127,28 +127,29 @@ impl Entry {
     /// The token clock when the lock was first taken.
     pub const fn since(self) -> u64 {
         match self {
-            Self::Call(call) => call.number,
-            Self::Held { since, .. } => since,
+            Self::Call(round_id) => round_id.number,
+            Self::Held { since: acquired_at, .. } => acquired_at,
         }
     }
 
-    /// Whether only a round of this call's request has taken the lock, or this is the copy of an earlier one.
-    pub(crate) fn is_of(self, call: Call) -> bool {
-        matches!(self, Self::Call(own) if own.request == call.request
-            || own.number < call.number && own.request == call.copied().request)
+    /// Whether only a round of the same request has taken the lock, or this is the copy of an earlier one.
+    pub(crate) fn is_of(self, round_id: Call) -> bool {
+        matches!(self, Self::Call(own) if own.request == round_id.request
+            || own.number < round_id.number && own.request == round_id.copied().request)
     }
 
-    /// Whether this call takes its place. An earlier round of the same request is being undone.
-    pub(crate) fn is_replaced_by(self, call: Call) -> bool {
-        self.is_of(call) && self.number() <= call.number
+    /// Whether this round takes its place. An earlier round of the same request is being undone.
+    pub(crate) fn is_replaced_by(self, round_id: Call) -> bool {
+        self.is_of(round_id) && self.number() <= round_id.number
     }
 
-    /// Whether it is a call that has come from its client, and not from a rebuild.
-    pub(crate) const fn is_original_call(self) -> bool {
-        matches!(self, Self::Call(call) if !call.is_copy())
+    /// Whether it is an unpinned value that has come from its client, and not from a rebuild.
+    pub(crate) const fn is_original_round(self) -> bool {
+        matches!(self, Self::Call(round_id) if !round_id.is_copy())
     }
 
-    /// What a rebuild stores for two values of one owner: the later call if both are of one request, or else a held entry.
+    /// What a rebuild stores for two values of one owner: the later round id if both are of one request, or else a
+    /// pinned entry.
     pub(crate) fn joined(self, other: Self) -> Self {
         match (self, other) {
             (Self::Call(one), Self::Call(other))
@@ -165,7 +166,7 @@ impl Entry {
         }
     }
 
-    /// The entry after a repeated request or an extension with this number.
+    /// The entry after a repeated request or an extension with this sequence number.
     #[must_use]
     pub fn held_at(self, number: u64) -> Self {
         Self::Held { number: number.max(self.number()), since: self.since() }
@@ -184,8 +185,8 @@ impl Entry {
     /// The same without an allocation.
     pub(crate) fn head_bytes(self) -> [u8; HEAD_BYTES] {
         let (kind, second) = match self {
-            Self::Call(call) => (b':', digits::<16>(call.request)),
-            Self::Held { since, .. } => (b'+', digits::<10>(since)),
+            Self::Call(round_id) => (b':', digits::<16>(round_id.request)),
+            Self::Held { since: acquired_at, .. } => (b'+', digits::<10>(acquired_at)),
         };
         let mut head = [b' '; HEAD_BYTES];
         head[..16].copy_from_slice(&digits::<10>(self.number()));
@@ -218,12 +219,12 @@ mod tests {
     #[test]
     fn values_are_read_as_they_were_written() {
         let owner = OwnerId::new("an owner").unwrap();
-        let call = Entry::Call(Call::new(1_797_546_840_123_456, u64::MAX));
-        for entry in [call, call.held_at(1_797_546_850_123_456)] {
+        let unpinned = Entry::Call(Call::new(1_797_546_840_123_456, u64::MAX));
+        for entry in [unpinned, unpinned.held_at(1_797_546_850_123_456)] {
             let value = entry.value(&owner);
             assert_eq!(Entry::parse(&value), Some((entry, "an owner")), "{value}");
         }
-        assert_eq!(call.held_at(5).number(), call.number(), "it never falls");
+        assert_eq!(unpinned.held_at(5).number(), unpinned.number(), "it never falls");
     }
 
     #[test]

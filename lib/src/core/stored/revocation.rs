@@ -1,7 +1,7 @@
 //! Revocations: an operator's order that one acquisition of a lock must not be extended.
 //!
 //! A revocation is stored like a lock, under a key of its own for each lock and owner. So it expires, and rebuilds copy
-//! it. Nodes refuse the owner's requests if the lock's `since` is not above the revocation's number.
+//! it. Nodes refuse the owner's requests if the lock's `acquired_at` is not above the revocation's sequence number.
 //!
 //! Invariant: a revocation ends no lock that its holder may rely on, so it can't cause a second holder.
 

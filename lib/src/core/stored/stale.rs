@@ -2,8 +2,8 @@
 //!
 //! A node with such a value would count as failed for the holder, and rebuilds would spread it. But the rival may be
 //! alive, and may still win with that node's vote. So the holder first sets a *cutoff* on a quorum of the nodes that
-//! have its lock. From then on, these count no round with a number up to the cutoff. Only then does the holder delete
-//! the values up to that number. `stale.lua` does both.
+//! have its lock. From then on, these count no round with a sequence number up to the cutoff. Only then does the holder
+//! delete the values up to that number. `stale.lua` does both.
 //!
 //! That needs a quorum. But the holder's grant has *overtaken* the attempts with lower tokens, which can't win any
 //! more. So it deletes their keys even if a node fails right after the grant.

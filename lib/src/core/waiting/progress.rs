@@ -26,7 +26,7 @@ pub(crate) struct FailedAttempt {
     pub(crate) at: Moment,
     /// The end of the first attempt that found no quorum of nodes, if this one found none either.
     pub(crate) since: Moment,
-    /// When it was proposed, as a sequence number. Zero if no attempt was made yet.
+    /// When it was proposed, as an event index. Zero if no attempt was made yet.
     pub(crate) proposed: u64,
     /// A random number in `0.0..1.0`, which spreads the next attempts of several clients.
     pub(crate) roll: f64,

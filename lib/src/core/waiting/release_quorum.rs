@@ -4,8 +4,8 @@
 //! publish the next release, or an undo that only it executed, before another has published this release.
 //!
 //! Invariant: a quorum that publishes a release wakes waiters once, unless it is a release of this client, and
-//! no attempt has failed since. If messages may be missing, or a release is sent again with a higher number, there can be
-//! one more wake-up.
+//! no attempt has failed since. If messages may be missing, or a release is sent again with a higher sequence number,
+//! there can be one more wake-up.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -14,7 +14,7 @@ use crate::core::validity::RENEW_AT;
 /// The tokens after that of a grant.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TokenRange {
-    /// When the grant was proposed, as a sequence number.
+    /// When the grant was proposed, as an event index.
     pub(crate) proposed: u64,
     pub(crate) lease: Duration,
 }

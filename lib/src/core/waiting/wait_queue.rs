@@ -56,7 +56,7 @@ pub(crate) struct WaitQueue<W, L> {
     /// earlier tickets can leave the queue without a release. The pause doubles with each attempt.
     pause: Duration,
     releases: ReleaseQuorum,
-    /// The last release, as a sequence number.
+    /// The last release, as an event index.
     last_release: u64,
     /// A release that was sent without `PUBLISH`, since an attempt was sent right behind it. If that fails, the
     /// release is sent again, with `PUBLISH`.
@@ -113,13 +113,13 @@ impl<W: Clone, L> WaitQueue<W, L> {
                 self.try_at = None;
                 self.grant(position, lock, roll, now, out);
             }
-            Event::Releasing { number, release, sequence } => {
-                self.release(number, release, sequence, now, out);
+            Event::Releasing { number, release, event_index } => {
+                self.release(number, release, event_index, now, out);
             }
             Event::Released { try_at } => self.wake_first(try_at, out),
-            Event::Published { node, release, sequence } => {
+            Event::Published { node, release, event_index } => {
                 if self.releases.record(node, release) {
-                    let try_at = self.record_release(sequence, now);
+                    let try_at = self.record_release(event_index, now);
                     self.wake_first(try_at, out);
                 }
             }

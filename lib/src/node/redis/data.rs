@@ -72,7 +72,7 @@ impl DataNode {
         self.sessions.load(Ordering::Relaxed)
     }
 
-    /// Notes the marker that the upkeep has read.
+    /// Notes the marker that the maintenance has read.
     pub(super) fn note_marker(&self, marker: Option<&Marker>) {
         let mut hasher = DefaultHasher::new();
         marker

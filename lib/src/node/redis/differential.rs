@@ -66,7 +66,7 @@ fn assemble(files: &[File<'_>]) -> Vec<String> {
 }
 
 /// Runs the steps of one seed, up to the first difference. Returns the steps, too.
-async fn compare(server: &mut Server, seed: u64) -> (Option<Difference>, Vec<steps::Step>) {
+async fn compare(server: &mut Server, seed: u64) -> (Option<Difference>, Vec<steps::TestStep>) {
     let steps = Steps::new(seed, &server.connection.run_id);
     let mut pair = Pair::new(server, steps).await;
     (pair.run().await.err(), pair.into_history())

@@ -11,17 +11,17 @@ use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::node_state::ticket_queue::{MAX_QUEUE, TICKET_LIFE};
 use crate::core::rebuild::shared_value;
 use crate::core::rebuild::tombstone;
-use crate::core::shared::UPGRADABLE_SLOT;
+use crate::core::shared::UPGRADABLE_PERMIT;
 use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::stored::stale::{GREATEST_AGE, MOST_AHEAD};
 use crate::core::stored::{entry, heir, revocation};
 
-/// The prefix of the members of `everlock~tokens` that are no locks. Earlier releases store the number of a lock's last
-/// release under it.
+/// The prefix of the members of `everlock~tokens` that are no locks. Earlier releases store the sequence number of a
+/// lock's last release under it.
 const RECORD: &str = "everlock~released:";
 /// The prefix of the member with a lock's cutoff.
 const CUTOFF: &str = "everlock~released:everlock~cutoff:";
-/// The same for its highest token that was above the number of its round.
+/// The same for its highest token that was above the sequence number of its round.
 const TOKEN_AHEAD: &str = "everlock~released:everlock~ahead:";
 /// The member of a shared lock's sorted set that has the base of its recent tokens (see `holders.lua`).
 const BASE_MEMBER: &str = "the base of the recent tokens, which is a member of more than 64 bytes";
@@ -62,21 +62,21 @@ fn text_of<'a>(name: &str, files: &[File<'a>]) -> &'a str {
 /// The positions in a lock's value, from 1 on as in Lua. A field is its first and its last one.
 ///
 /// ```text
-/// 1797546840123456:ca11ed0123456789 owner    the number, the kind, and a request that begins with its tag
-/// 1797546850123456+1797546840123456 owner    the number, the kind and the since
+/// 1797546840123456:ca11ed0123456789 owner    the sequence number, the kind, and a request that begins with its tag
+/// 1797546850123456+1797546840123456 owner    the number, the kind and the `acquired_at`
 /// ```
 const POSITIONS: [(&str, &str); 10] = [
     ("NUMBER_FIELD", "1, 16"),
     ("NUMBER_LENGTH", "16"),
     ("KIND_AT", "17"),
     ("KIND_AND_TAG", "17, 23"),
-    ("SINCE_FIELD", "18, 33"),
+    ("ACQUIRED_AT_FIELD", "18, 33"),
     ("SPACE_AT", "34"),
     ("OWNER_AT", "35"),
     // All that comes before the owner.
     ("HEAD_FIELD", "1, 34"),
     ("HEAD_LENGTH", "34"),
-    // The argument of a release has a number, a sign and the owner.
+    // The argument of a release has a sequence number, a sign and the owner.
     ("SIGN_AT", "17"),
 ];
 
@@ -100,9 +100,9 @@ static CONSTANTS: LazyLock<[(&str, String); 21]> = LazyLock::new(|| {
         ("TICKET_LIFE", TICKET_LIFE.as_millis().to_string()),
         ("CHANNEL", CHANNEL.to_owned()),
         ("SHARED_VALUE", shared_value()),
-        ("UPGRADABLE_SLOT", UPGRADABLE_SLOT.to_string()),
-        ("BEHIND_WAITER", Blocker::EarlierWaiter.since().to_string()),
-        ("BEYOND_TOTAL", Blocker::HigherSlot.since().to_string()),
+        ("UPGRADABLE_PERMIT", UPGRADABLE_PERMIT.to_string()),
+        ("BEHIND_WAITER", Blocker::EarlierWaiter.acquired_at().to_string()),
+        ("BEYOND_TOTAL", Blocker::HigherPermit.acquired_at().to_string()),
         ("HEIR_PATTERN", heir::lua_pattern()),
     ]
 });
@@ -128,7 +128,7 @@ scripts! {
     RECLAIM = "reclaim.lua";
     REPAIR = "repair.lua";
     RELEASE = "release.lua";
-    BURY = "bury.lua";
+    STORE_TOMBSTONE = "store_tombstone.lua";
     FINISH = "finish.lua";
     UNDO = "undo.lua";
     LEAVE_QUEUE = "leave_queue.lua";
@@ -148,7 +148,7 @@ scripts! {
     SHORTEN = "shorten.lua";
     SURVEY = "survey.lua";
     // The parts.
-    ["cutoff.lua", "entry.lua", "holders.lua", "join.lua", "keep_slots.lua", "newest.lua", "paused.lua",
+    ["cutoff.lua", "entry.lua", "holders.lua", "join.lua", "keep_permits.lua", "newest.lua", "paused.lua",
         "released.lua", "renew.lua", "request.lua", "revoked.lua", "sharded.lua", "tickets.lua", "tombstone.lua"]
 }
 
@@ -159,7 +159,7 @@ pub(super) static ALL: [&LazyLock<Script>; 16] = [
     &RECLAIM,
     &REPAIR,
     &RELEASE,
-    &BURY,
+    &STORE_TOMBSTONE,
     &FINISH,
     &UNDO,
     &LEAVE_QUEUE,

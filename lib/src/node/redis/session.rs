@@ -52,7 +52,7 @@ const CHECK_TICKS: u32 = 20;
 const HEARTBEAT_TICKS: u32 = 4;
 /// A server that closes a connection sooner than this counts as down. The shortest `timeout` of Redis is a second.
 const SHORTEST_LIFE: Duration = Duration::from_secs(1);
-/// An idle session checks the server itself if the upkeep has not read the marker for this long.
+/// An idle session checks the server itself if the maintenance has not read the marker for this long.
 const MAX_MARKER_AGE: Duration = Duration::from_secs(7);
 /// The first vote after a rest may need a name look-up, a connection with TLS and a login, and then its own round trip.
 const WAKE_UP_ROUND_TRIPS: u32 = 8;
@@ -322,8 +322,8 @@ impl<'a> Session<'a> {
         self.connection.known.round_trip() * WAKE_UP_ROUND_TRIPS > timeout
     }
 
-    /// Looks at the upkeep's last answer, which saves an idle session its own requests.
-    fn follow_upkeep(&mut self, is_idle: bool) {
+    /// Looks at the maintenance's last answer, which saves an idle session its own requests.
+    fn follow_maintenance(&mut self, is_idle: bool) {
         let shared = &mut self.task.hints.lock().idle;
         (shared.is_idle, self.unwritten) = (is_idle, shared.unwritten);
         self.needs_check |= std::mem::take(&mut shared.has_failed);
@@ -348,7 +348,7 @@ impl<'a> Session<'a> {
         self.unchecked_ticks = self.unchecked_ticks.saturating_add(1);
         let now = self.now();
         let is_idle = self.is_idle(now);
-        self.follow_upkeep(is_idle);
+        self.follow_maintenance(is_idle);
         let is_due = if is_idle {
             self.marker.read_at + MAX_MARKER_AGE < now
         } else {

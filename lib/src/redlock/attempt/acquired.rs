@@ -25,19 +25,19 @@ impl Request {
     pub(super) fn acquired(&self, won: Won, round: &Round) -> Acquired {
         let lease = self.options.lease_time();
         let undo = Arc::clone(&round.undo);
-        let (replies, slots) = (round.votes.replies(), round.votes.replies().agreed_slots());
+        let (replies, permits) = (round.votes.replies(), round.votes.replies().agreed_permits());
         let grant = Grant {
             resource: self.name.clone(),
             key: self.key.clone(),
-            share: slots.cloned(),
+            share: permits.cloned(),
             min_hold: self.min_hold(),
             owner: self.owner.clone(),
             token: won.token,
-            number: undo.call.number(),
-            validity: Validity::new(won.valid_until, undo.call.number()),
+            number: undo.round_id.number(),
+            validity: Validity::new(won.valid_until, undo.round_id.number()),
             attempts: self.attempts(),
             clock: Arc::clone(&self.inner.clock),
-            permit: slots.and_then(|slots| slots.numbers.first().copied().map(u32::from)),
+            permit: permits.and_then(|permits| permits.numbers.first().copied().map(u32::from)),
             parts: Arc::default(),
             tokens: Arc::default(),
             next_tokens: self.is_section.then_some(TokenRange { proposed: round.proposed, lease }),
@@ -96,7 +96,7 @@ impl Acquired {
     /// The id of the request that acquired the lock on the nodes.
     pub(in crate::redlock) fn request(&self) -> Option<u64> {
         let Some(Source::Round(undo)) = &self.source else { return None };
-        Some(undo.call.request())
+        Some(undo.round_id.request())
     }
 
     /// Whether another request must adopt the lock before it can be taken.

@@ -13,13 +13,13 @@ use tokio::time::timeout;
 use super::ticket::Ticket;
 use super::undo::Undo;
 use crate::clock::Moment;
-use crate::core::holding::leftover::Leftover;
+use crate::core::holding::leftover::SuspectedLeftover;
 use crate::core::op::{AcquireMode, Op};
 use crate::core::quorum::adoption::Adoption;
 use crate::core::quorum::replies::{Confirmed, Replies};
 use crate::core::quorum::stragglers::Keep;
 use crate::core::quorum::vote_count::{Failure, Terms, VoteCount, Won};
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::stored::entry::Call;
 use crate::core::token::FencingToken;
 use crate::core::vote::Vote;
@@ -34,7 +34,7 @@ use crate::redlock::request::Request;
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// Numbers the process's joins, proposals of tokens and releases in their order.
-pub(crate) fn next_sequence_number() -> u64 {
+pub(crate) fn next_event_index() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
     LAST.fetch_add(1, Ordering::SeqCst) + 1
 }
@@ -47,8 +47,8 @@ pub(crate) enum Kind {
     WithoutRival { above: Option<FencingToken> },
     /// The last round has asked for another one. That may have shown that this one `adopts` the owner's values.
     Again { above: Option<FencingToken>, adopts: bool },
-    /// For readers and permits: a quorum has given the last round these slots, but its token was too low.
-    SameSlots { above: FencingToken, slots: Vec<u16>, adopts: bool },
+    /// For readers and permits: a quorum has given the last round these permits, but its token was too low.
+    SamePermits { above: FencingToken, permits: Vec<u16>, adopts: bool },
 }
 
 impl Kind {
@@ -57,12 +57,12 @@ impl Kind {
             Self::First { above } | Self::WithoutRival { above } | Self::Again { above, .. } => {
                 above
             }
-            Self::SameSlots { above, .. } => Some(above),
+            Self::SamePermits { above, .. } => Some(above),
         }
     }
 
     const fn adopts(&self) -> bool {
-        matches!(self, Self::Again { adopts: true, .. } | Self::SameSlots { adopts: true, .. })
+        matches!(self, Self::Again { adopts: true, .. } | Self::SamePermits { adopts: true, .. })
     }
 
     /// Whether other clients are known to want the lock.
@@ -71,14 +71,14 @@ impl Kind {
             && (self.above().is_some() || request.has_waited())
     }
 
-    fn into_slots(self) -> Option<Vec<u16>> {
-        if let Self::SameSlots { slots, .. } = self { Some(slots) } else { None }
+    fn into_permits(self) -> Option<Vec<u16>> {
+        if let Self::SamePermits { permits, .. } = self { Some(permits) } else { None }
     }
 }
 
 /// A round that was sent. When it is dropped, it is undone unless it has acquired the lock.
 pub(crate) struct Round {
-    /// When it was proposed, as a sequence number.
+    /// When it was proposed, as an event index.
     pub(crate) proposed: u64,
     pub(crate) ticket: Option<Arc<Ticket>>,
     pub(crate) votes: VoteCount,
@@ -97,21 +97,21 @@ pub(crate) struct Round {
     /// Whether it [adopts](crate::core::quorum::adoption) the values of other requests of the owner.
     pub(crate) adopts: bool,
     pub(crate) is_undone: bool,
-    /// Whether the next round has asked for its slots, and has replaced its call.
+    /// Whether the next round has asked for its permits, and has replaced its value.
     pub(crate) is_replaced: bool,
 }
 
 impl Round {
-    /// For readers and permits: the round for the slots that a quorum has given this one, whose token was too low.
-    /// `None` if there are none. The request has sent `earlier` such rounds for these slots.
+    /// For readers and permits: the round for the permits that a quorum has given this one, whose token was too low.
+    /// `None` if there are none. The request has sent `earlier` such rounds for these permits.
     pub(crate) fn with_higher_token(&self, earlier: usize) -> Option<Kind> {
-        // After an undo, others may have held the slots.
+        // After an undo, others may have held the permits.
         let floor = self.votes.floor_of_takers().filter(|_| !self.is_undone)?;
         // Others may have seen the same floor. A wider spread would push all tokens ahead of the clocks.
         let spread = self.undo.request.inner.entropy.bits() % (32 << (3 * earlier));
         let above = FencingToken::new(floor.as_u64() + spread);
-        let slots = self.votes.replies().agreed_slots()?.numbers.clone();
-        Some(Kind::SameSlots { above, slots, adopts: self.adopts })
+        let permits = self.votes.replies().agreed_permits()?.numbers.clone();
+        Some(Kind::SamePermits { above, permits, adopts: self.adopts })
     }
 
     /// Sends a round to all nodes. Its lease counts from `started`.
@@ -124,13 +124,13 @@ impl Round {
         let (inner, above, is_contended) =
             (&request.inner, kind.above(), kind.is_contended(request));
         let turn = ticket.map(|ticket| ticket.propose(above));
-        let proposed = next_sequence_number();
+        let proposed = next_event_index();
         let adopts =
             kind.adopts() || request.options.adoption == Adoption::AtOnce || request.is_downgrade();
         request.begin_round();
-        let take = request.take(turn, kind.into_slots(), adopts);
+        let take = request.take(turn, kind.into_permits(), adopts);
         let (number, token) = request.propose(take.as_ref(), above, started);
-        let share = take.as_ref().map(|take| Arc::new(Slots::any(take.access)));
+        let share = take.as_ref().map(|take| Arc::new(PermitNumbers::any(take.access)));
         let lease = request.options.lease_time();
         let nodes = inner.nodes.len();
         let votes = VoteCount::new(Terms {
@@ -143,12 +143,12 @@ impl Round {
             new_ticket: turn.is_some_and(|turn| !turn.accepted),
         });
         let not_after = (started + inner.settings.node_timeout).min(votes.valid_until());
-        let call = Call::of_client(number, request.id);
+        let round_id = Call::of_client(number, request.id);
         let is_first =
             turn.is_none() && request.attempts() == 0 && request.options.renews.is_none();
         let (lock, owner) = (request.key.clone(), request.owner.clone());
         let op = if let Some(take) = take.map(Arc::new) {
-            Op::AcquireShare { lock, owner, take, lease, call, token, turn }
+            Op::AcquireShare { lock, owner, take, lease, round_id, token, turn }
         } else {
             let mode = match (adopts, is_first) {
                 (true, _) => AcquireMode::Adopt,
@@ -160,7 +160,7 @@ impl Round {
                 owner,
                 lease,
                 min_hold: request.min_hold(),
-                call,
+                round_id,
                 token,
                 mode,
                 turn,
@@ -172,7 +172,7 @@ impl Round {
             && !is_contended
             && request.options.owner.is_none()
             && not_after >= started + LONGEST_DELAY * 2;
-        let undo = Undo::new(request, call, started, share);
+        let undo = Undo::new(request, round_id, started, share);
         let late = Arc::clone(&undo);
         let driver = Driver::with_late_details(not_after, move |node, vote, details| {
             if let Some(confirmed) = late.won.get() {
@@ -219,7 +219,7 @@ impl Round {
         };
         let verdict = |votes: &mut VoteCount, node: usize, now| {
             let is_as_planned = match votes.replies().of(node).map(|it| &it.vote) {
-                Some(Vote::Unfenced { .. }) => votes.replies().agreed_slots().is_some(),
+                Some(Vote::Unfenced { .. }) => votes.replies().agreed_permits().is_some(),
                 // The first nodes need no help from one that is down.
                 Some(Vote::Failed(_)) => first.is_some_and(|first| !first[node]),
                 vote => vote == Some(&Vote::Granted),
@@ -316,8 +316,8 @@ impl Round {
             replies.votes().flatten().for_each(|vote| inner.maintenance.note(vote));
         }
         if replies.votes().flatten().any(|vote| matches!(vote, Vote::Newer { .. })) {
-            // Beside this round's calls, a leftover may have looked like a held lock to the client that searches for it.
-            inner.delete_leftover(Leftover::of(self.undo.hold()), &Vote::Absent);
+            // Beside this round's values, a leftover may have looked like a held lock to the client that searches for it.
+            inner.delete_leftover(SuspectedLeftover::of(self.undo.hold()), &Vote::Absent);
         }
         if replies.needs_check() {
             inner.maintenance_due.notify_one();
@@ -333,7 +333,7 @@ impl Round {
         if result.is_ok() {
             // This must be set before the receiver closes, since later responses check it.
             let _ = self.undo.won.set(Confirmed::by(replies));
-            for (node, vote) in replies.votes_by_slots().enumerate() {
+            for (node, vote) in replies.votes_by_permits().enumerate() {
                 if let Some(vote) = vote {
                     self.undo.after_win(node, vote);
                 }
@@ -373,7 +373,7 @@ impl Round {
         let ends = is_cancelled || self.undo.request.options.most_retries() == 0;
         let publish = ends && self.ticket.is_none();
         for node in self.votes.to_undo() {
-            // A rebuild may have replaced the call, another request of the owner may have made it held, and a downgrade
+            // A rebuild may have replaced the value, another request of the owner may have pinned it, and a downgrade
             // leaves none.
             let request = &self.undo.request;
             let is_expected = match self.votes.replies().of(node).map(|reply| &reply.vote) {

@@ -17,15 +17,15 @@ pub(super) struct Rounds {
     count: u32,
     /// How long the next one keeps its values while it waits for slow nodes.
     pub(super) keep: Keep,
-    /// Rounds whose slots the present one asks for. If they were undone, others could hold these in between.
+    /// Rounds whose permits the present one asks for. If they were undone, others could hold these in between.
     kept: Vec<Round>,
 }
 
 pub(super) enum Next {
     /// Another round, after this one is undone.
     Again(Kind),
-    /// Another round for the slots of this one, which is [kept](Rounds::keep_slots_of).
-    SameSlots(Kind),
+    /// Another round for the permits of this one, which is [kept](Rounds::keep_permits_of).
+    SamePermits(Kind),
     /// The owner has the lock already, and the request has [deferred](Adoption::Deferred) its adoption.
     Adoptable,
     /// The caller has left.
@@ -41,12 +41,12 @@ impl Rounds {
         Self { count: 1, keep, kept: Vec::new() }
     }
 
-    /// Whether the slots of the present round have been taken without a gap.
+    /// Whether the permits of the present round have been taken without a gap.
     pub(super) fn are_unbroken(&self, now: Moment) -> bool {
         self.kept.first().is_none_or(|first| first.votes.valid_until() > now)
     }
 
-    pub(super) fn keep_slots_of(&mut self, mut round: Round) {
+    pub(super) fn keep_permits_of(&mut self, mut round: Round) {
         round.is_replaced = true;
         self.kept.push(round);
     }
@@ -86,7 +86,7 @@ impl Rounds {
         self.count += u32::from(counts);
         self.keep = if is_repeated { Keep::UntilTimeout } else { self.keep.next(&round.votes) };
         if let Some(kind) = round.with_higher_token(self.kept.len()) {
-            return Next::SameSlots(kind);
+            return Next::SamePermits(kind);
         }
         // This undoes the earlier rounds.
         self.kept.clear();

@@ -1,6 +1,6 @@
 //! Locks that are acquired, and that the caller may still give back.
 //!
-//! Invariant: giving them back undoes only the calls that acquired them. A release would also end an earlier hold of
+//! Invariant: giving them back undoes only the rounds that acquired them. A release would also end an earlier hold of
 //! the same owner, or that of its repeated request.
 
 use super::Acquired;

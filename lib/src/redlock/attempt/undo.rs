@@ -7,7 +7,7 @@ use crate::clock::Moment;
 use crate::core::holding::leftover::{Undone, may_be_copied};
 use crate::core::op::Hold;
 use crate::core::quorum::replies::Confirmed;
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::stored::entry::Call;
 use crate::core::vote::Vote;
 use crate::redlock::Grant;
@@ -19,25 +19,25 @@ use crate::redlock::request::Request;
 /// Undoes one round, or has its lock copied. It exists longer than the round, to handle late replies.
 pub(crate) struct Undo {
     pub(super) request: Arc<Request>,
-    pub(crate) call: Call,
+    pub(crate) round_id: Call,
     started: Moment,
     /// The owner's entry, if the round has asked for one.
-    pub(super) share: Option<Arc<Slots>>,
+    pub(super) share: Option<Arc<PermitNumbers>>,
     /// Set if the round has acquired the lock.
     pub(super) won: OnceLock<Confirmed>,
     lacking: Lacking,
 }
 
 impl Undo {
-    /// For the round with this `call`, which asks for a `share` of the lock or for all of it.
+    /// For the round with this id, which asks for a `share` of the lock or for all of it.
     pub(super) fn new(
         request: &Arc<Request>,
-        call: Call,
+        round_id: Call,
         started: Moment,
-        share: Option<Arc<Slots>>,
+        share: Option<Arc<PermitNumbers>>,
     ) -> Arc<Self> {
         let (request, won, lacking) = (Arc::clone(request), OnceLock::new(), Lacking::default());
-        Arc::new(Self { request, call, started, share, won, lacking })
+        Arc::new(Self { request, round_id, started, share, won, lacking })
     }
 
     /// Handles a reply to a round that acquired the lock. Nodes that granted it keep it. Others that have
@@ -69,12 +69,12 @@ impl Undo {
             owner: grant.owner.clone(),
             share: grant.share.clone(),
             min_hold: grant.min_hold,
-            since: self.call.number(),
-            number: self.call.number(),
+            acquired_at: self.round_id.number(),
+            number: self.round_id.number(),
             valid_until: grant.valid_until(),
             validity: Some(grant.validity.clone()),
             confirmed: self.won.get().map_or(0, |confirmed| confirmed.nodes),
-            has_all_slots: self.won.get().is_some_and(|confirmed| confirmed.has_all_slots),
+            has_all_permits: self.won.get().is_some_and(|confirmed| confirmed.has_all_permits),
             token: grant.share.is_none().then_some(grant.token),
         };
         for (gap, lock) in self.lacking.held(lock) {
@@ -92,7 +92,7 @@ impl Undo {
         }
     }
 
-    /// Undoes a round on which nothing relies. The call `is_expected` there, unless a rebuild has replaced it.
+    /// Undoes a round on which nothing relies. Its value `is_expected` there, unless a rebuild has replaced it.
     pub(super) fn give_up(
         &self,
         node: usize,
@@ -109,7 +109,7 @@ impl Undo {
     }
 
     fn send(&self, node: usize, undone: Undone, publish: bool, pass: Option<Arc<DetachedPass>>) {
-        let (request, op) = (&self.request, self.hold().undo(self.call, publish));
+        let (request, op) = (&self.request, self.hold().undo(self.round_id, publish));
         let retry_for = RETRY_FOR + request.options.lease_time().max(request.min_hold());
         request.inner.cleanup.undo((node, undone), op, retry_for, request.trace.as_ref(), pass);
     }

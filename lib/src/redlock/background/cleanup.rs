@@ -15,9 +15,11 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::clock::Moment;
-use crate::core::holding::leftover::{Leftover, Undone, for_all_nodes, is_doubtful, may_be_copied};
+use crate::core::holding::leftover::{
+    SuspectedLeftover, Undone, for_all_nodes, is_doubtful, may_be_copied,
+};
 use crate::core::op::Op;
-use crate::core::rebuild::tombstone::burial;
+use crate::core::rebuild::tombstone::tombstone_for;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote, majority};
 use crate::entropy::roll;
 use crate::environment::Environment;
@@ -157,7 +159,7 @@ impl Cleanup {
         self.queues[node].send(op, retry_for, trace, Undone::default(), None);
     }
 
-    /// The same for the undo of a call. The `pass` counts the node's first reply.
+    /// The same for the undo of a round. The `pass` counts the node's first reply.
     pub(crate) fn undo(
         &self,
         (node, undone): (usize, Undone),
@@ -169,7 +171,7 @@ impl Cleanup {
         self.queues[node].send(op, retry_for, trace, undone, pass);
     }
 
-    /// Sends a release, or the undo of a call's copies, to all nodes.
+    /// Sends a release, or the undo of a round's copies, to all nodes.
     pub(crate) fn send_to_all(&self, end: &Op) {
         let undone = Undone { is_expected: false, given_up: Some(self.environment.clock.now()) };
         for queue in &self.queues {
@@ -178,10 +180,10 @@ impl Cleanup {
     }
 
     /// Stores the tombstone of a release on all nodes that are up.
-    pub(crate) fn bury(&self, release: &Op) {
-        let Some(burial) = burial(release) else { return };
+    pub(crate) fn store_tombstone(&self, release: &Op) {
+        let Some(tombstone) = tombstone_for(release) else { return };
         for queue in self.queues.iter().filter(|queue| serves(&*queue.node)) {
-            queue.send(burial.clone(), REPLY_TIMEOUT, None, Undone::default(), None);
+            queue.send(tombstone.clone(), REPLY_TIMEOUT, None, Undone::default(), None);
         }
     }
 
@@ -253,10 +255,10 @@ impl Queue {
     }
 
     /// Stores a tombstone on the other nodes that are up.
-    fn bury(&self, burial: &Op) {
+    fn store_tombstone(&self, tombstone: &Op) {
         let others = self.others.get().into_iter().flatten().filter_map(Weak::upgrade);
         for other in others.filter(|other| serves(&*other.node)) {
-            other.send(burial.clone(), REPLY_TIMEOUT, None, Undone::default(), None);
+            other.send(tombstone.clone(), REPLY_TIMEOUT, None, Undone::default(), None);
         }
     }
 
@@ -288,7 +290,7 @@ impl Queue {
     ) {
         // A long outage must not fill the other nodes.
         let is_new = !pending.has_failed && state.commands.len() < MAX_COMMANDS;
-        let burial = is_new.then(|| burial(&pending.op)).flatten();
+        let tombstone = is_new.then(|| tombstone_for(&pending.op)).flatten();
         pending.has_failed = true;
         // Waiters may have found the lock held since.
         pending.op.publish();
@@ -297,8 +299,8 @@ impl Queue {
         let repeats = std::mem::replace(&mut state.repeats, true);
         drop(state);
         self.give_up(given_up);
-        if let Some(burial) = burial {
-            self.bury(&burial);
+        if let Some(tombstone) = tombstone {
+            self.store_tombstone(&tombstone);
         }
         self.changed.notify_waiters();
         if !repeats {
@@ -376,7 +378,7 @@ impl Queue {
                 || pending.undone.given_up.is_some_and(|began| may_be_copied(began, now))
         };
         let is_doubtful = is_doubtful(vote, pending.undone, is_late);
-        // After a failure, the node may have lost the call that another one has got from it.
+        // After a failure, the node may have lost the value that another one has got from it.
         let may_be_lost = pending.has_failed && matches!(vote, Vote::Undone { .. });
         if (is_doubtful || may_be_lost)
             && let Some(client) = self.client.upgrade()
@@ -390,7 +392,7 @@ impl Queue {
             }) {
                 client.cleanup.send_to_all(&again);
             }
-            if let Some(leftover) = Leftover::of_end(&pending.op).filter(|_| is_doubtful) {
+            if let Some(leftover) = SuspectedLeftover::of_end(&pending.op).filter(|_| is_doubtful) {
                 client.delete_leftover(leftover, vote);
             }
         }

@@ -22,18 +22,18 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::table::{Sent, Step, Table};
+use self::table::{CopyAction, Sent, Table};
 use super::cleanup::RETRY_FOR;
 use crate::clock::Moment;
 use crate::core::holding::copies::{
     FIRST_PAUSE, has_ended, is_later, is_own, may_be_held, stray_copies,
 };
-use crate::core::holding::leftover::Leftover;
+use crate::core::holding::leftover::SuspectedLeftover;
 use crate::core::members::servers::Servers;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{Hold, Op};
 use crate::core::quorum::replies::Replies;
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::node::serves;
@@ -57,19 +57,19 @@ pub(crate) struct HeldLock {
     pub(crate) key: Resource,
     pub(crate) owner: OwnerId,
     /// The owner's entry, if it shares the lock.
-    pub(crate) share: Option<Arc<Slots>>,
+    pub(crate) share: Option<Arc<PermitNumbers>>,
     pub(crate) min_hold: Duration,
     /// When it was first taken, by the token clock.
-    pub(crate) since: u64,
-    /// The number of the acquire or extension. A later release has a higher one.
+    pub(crate) acquired_at: u64,
+    /// The sequence number of the acquire or extension. A later release has a higher one.
     pub(crate) number: u64,
     pub(crate) valid_until: Moment,
     /// The validity of its grant, which ends with a release. `None` if the lock was extended by its name.
     pub(crate) validity: Option<Validity>,
     /// The nodes that have confirmed it, a bit each.
     pub(crate) confirmed: u64,
-    /// Whether the nodes have shown that the owner was granted no other slots than those of `share`.
-    pub(crate) has_all_slots: bool,
+    /// Whether the nodes have shown that the owner was granted no other permits than those of `share`.
+    pub(crate) has_all_permits: bool,
     /// The token with which a quorum has just granted the whole lock. `None` after an extension.
     pub(crate) token: Option<FencingToken>,
 }
@@ -93,7 +93,8 @@ impl HeldLock {
     /// The operation that stores a copy. `None` if the validity has ended.
     fn copy(&self, number: u64, now: Moment) -> Option<Op> {
         let lease = self.remaining(now);
-        (!lease.is_zero()).then(|| self.hold().copy(number, self.since, lease, self.has_all_slots))
+        (!lease.is_zero())
+            .then(|| self.hold().copy(number, self.acquired_at, lease, self.has_all_permits))
     }
 }
 
@@ -143,7 +144,7 @@ pub(crate) struct Copies {
     /// Copies of earlier owners whose entries were replaced before their check.
     unchecked: Mutex<Vec<(HeldLock, Sent)>>,
     /// The checks to repeat, in the order of their times.
-    undecided: Mutex<VecDeque<(Moment, Step)>>,
+    undecided: Mutex<VecDeque<(Moment, CopyAction)>>,
     changed: Arc<Notify>,
 }
 
@@ -198,9 +199,9 @@ impl Inner {
         driver.send_to(&*self.nodes[node], node, op);
     }
 
-    async fn take_step(self: Arc<Self>, step: Step) {
+    async fn take_step(self: Arc<Self>, step: CopyAction) {
         match step {
-            Step::Copy { lock, refused_by, blocked } => {
+            CopyAction::Copy { lock, refused_by, blocked } => {
                 if let Some(node) = refused_by
                     && self.end_if_released(&lock, node).await
                 {
@@ -209,7 +210,7 @@ impl Inner {
                 // A cutoff that waits for a silent node must not delay the copies.
                 join(self.delete_stale(&lock, &blocked), self.try_to_copy(&lock)).await;
             }
-            Step::Check(lock, sent) => self.check_copies(lock, &sent).await,
+            CopyAction::Check(lock, sent) => self.check_copies(lock, &sent).await,
         }
     }
 
@@ -241,12 +242,12 @@ impl Inner {
             is_held == Some(false) || has_ended(replies.votes(), &lock.owner, lock.confirmed);
         if is_doubtful && replies.votes().flatten().any(has_lock) {
             is_held = self.is_held_on_voters(lock, &replies).await.or(is_held.filter(|it| *it));
-            self.delete_leftover(Leftover::of(lock.hold()), &Vote::Absent);
+            self.delete_leftover(SuspectedLeftover::of(lock.hold()), &Vote::Absent);
         }
         let now = self.clock.now();
         let took = now.saturating_since(started);
         let lacking = self.copies.table.lock().inspected(lock, is_held, took, now);
-        // A copy would make the call of a later request held, which may still fail.
+        // A copy would pin the value of a later request, which may still fail.
         let has_later =
             |node| replies.of(node).is_some_and(|it| is_later(&it.vote, &lock.owner, lock.number));
         for node in lacking.into_iter().filter(|node| self.takes_copies(*node) && !has_later(*node))
@@ -281,7 +282,7 @@ impl Inner {
         };
         let (mut replies, mut left) = inspect().await;
         if !left.is_empty() {
-            // A copy may have a number that no quorum knows. Once it is recorded, the owner's next acquire gets a
+            // A copy may have a sequence number that no quorum knows. Once it is recorded, the owner's next acquire gets a
             // higher one, or the second inspection shows it.
             let is_recorded = self.record_step(&lock.key, sent.number).await.is_ok();
             (replies, left) = inspect().await;
@@ -293,7 +294,7 @@ impl Inner {
         }
         let own = replies.iter().filter(|reply| is_own(&reply.vote, &lock.owner)).count();
         if left.is_empty() && (1..self.quorum()).contains(&own) {
-            self.delete_leftover(Leftover::of(lock.hold()), &Vote::Absent);
+            self.delete_leftover(SuspectedLeftover::of(lock.hold()), &Vote::Absent);
         }
         let has_failed = replies.iter().any(|reply| matches!(reply.vote, Vote::Failed(_)));
         if own >= self.quorum() {
@@ -306,7 +307,7 @@ impl Inner {
         } else if left.is_empty() && has_failed && sent.repeats < MAX_REPEATS {
             let mut sent = sent.clone();
             sent.repeats += 1;
-            let again = (self.clock.now() + REPEAT_AFTER, Step::Check(lock.clone(), sent));
+            let again = (self.clock.now() + REPEAT_AFTER, CopyAction::Check(lock.clone(), sent));
             self.copies.undecided.lock().push_back(again);
         }
         // This leaves no tombstone: the lock may still be valid, if some nodes have lost it and others are silent.
@@ -354,7 +355,7 @@ async fn run(client: Weak<Inner>) {
             while steps.len() < MAX_INSPECTIONS
                 && let Some(step) = unchecked
                     .pop()
-                    .map(|(lock, sent)| Step::Check(lock, sent))
+                    .map(|(lock, sent)| CopyAction::Check(lock, sent))
                     .or_else(|| table.next_step(&are_up, now))
                     .or_else(|| {
                         undecided.front().filter(|(at, _)| *at <= now)?;

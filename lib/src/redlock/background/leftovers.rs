@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::cleanup::RETRY_FOR;
-use crate::core::holding::leftover::Leftover;
+use crate::core::holding::leftover::SuspectedLeftover;
 use crate::core::holding::release::{slow_after, wait_for_release};
 use crate::core::op::Hold;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
@@ -30,7 +30,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 /// The leftovers that one client looks for. Each has a task.
 pub(crate) struct Leftovers {
-    searches: Mutex<BTreeMap<Leftover, Search>>,
+    searches: Mutex<BTreeMap<SuspectedLeftover, Search>>,
     turns: Arc<Semaphore>,
 }
 
@@ -44,7 +44,7 @@ impl Default for Leftovers {
 struct Search {
     /// The tries since the last doubt.
     tries: u32,
-    /// The highest number that a node has shown.
+    /// The highest sequence number that a node has shown.
     newer: u64,
     /// Whether a process that ends should wait for the next try.
     is_urgent: bool,
@@ -52,7 +52,7 @@ struct Search {
 
 impl Leftovers {
     /// Where the search must wait for its turn. `None` if it is urgent.
-    fn turns_for(&self, leftover: &Leftover) -> Option<Arc<Semaphore>> {
+    fn turns_for(&self, leftover: &SuspectedLeftover) -> Option<Arc<Semaphore>> {
         let is_urgent = self.searches.lock().get(leftover)?.is_urgent;
         (!is_urgent).then(|| Arc::clone(&self.turns))
     }
@@ -65,7 +65,7 @@ impl Leftovers {
 
 impl Inner {
     /// Looks for a leftover, and deletes it. `vote` is the reason for the doubt.
-    pub(crate) fn delete_leftover(self: &Arc<Self>, leftover: Leftover, vote: &Vote) {
+    pub(crate) fn delete_leftover(self: &Arc<Self>, leftover: SuspectedLeftover, vote: &Vote) {
         let is_ended = matches!(
             vote,
             Vote::Newer { .. } | Vote::Released { .. } | Vote::Undone { deleted: true }
@@ -76,18 +76,22 @@ impl Inner {
         self.search(leftover, Search { newer, ..Search::default() }, delay);
     }
 
-    /// The same if a request may have raised the number of a value. No tombstone covers that,
+    /// The same if a request may have raised the sequence number of a value. No tombstone covers that,
     /// and the former holder is about to end.
     pub(crate) fn delete_raised(self: &Arc<Self>, hold: Hold<'_>) {
         // After this time, a release that is under way does not answer that the lock was not held.
         let delay = slow_after(self.settings.node_timeout);
-        self.search(Leftover::of(hold), Search { is_urgent: true, ..Search::default() }, delay);
+        self.search(
+            SuspectedLeftover::of(hold),
+            Search { is_urgent: true, ..Search::default() },
+            delay,
+        );
     }
 
-    fn search(self: &Arc<Self>, leftover: Leftover, new: Search, delay: Duration) {
+    fn search(self: &Arc<Self>, leftover: SuspectedLeftover, new: Search, delay: Duration) {
         let Some(now) = self.tokens.lock().nodes_time(self.clock.now()) else { return };
         let newer = new.newer;
-        // With fewer nodes, a quorum is all of them. Nodes take no cutoff for a number from a wrong clock.
+        // With fewer nodes, a quorum is all of them. Nodes take no cutoff for a sequence number from a wrong clock.
         if self.nodes.len() < 3 || self.has_format_2() || newer > now.plus(MOST_AHEAD).as_micros() {
             return;
         }
@@ -103,13 +107,13 @@ impl Inner {
         }
     }
 
-    /// One try, for values up to the number `newer` at least. Returns whether no further one is needed.
+    /// One try, for values up to the sequence number `newer` at least. Returns whether no further one is needed.
     ///
     /// `awaited` has the nodes that failed in the last try, if the others had no value. While these are down, nothing is
     /// sent: an overload makes many undos late, and their searches would prolong it.
     async fn try_to_delete(
         &self,
-        leftover: &Leftover,
+        leftover: &SuspectedLeftover,
         newer: u64,
         awaited: &mut Vec<usize>,
     ) -> bool {
@@ -146,7 +150,7 @@ impl Inner {
 }
 
 /// While this waits, it does not keep the client alive.
-async fn run(client: Weak<Inner>, leftover: Leftover, mut pause: Duration) {
+async fn run(client: Weak<Inner>, leftover: SuspectedLeftover, mut pause: Duration) {
     let mut awaited = Vec::new();
     loop {
         tokio::time::sleep(pause).await;

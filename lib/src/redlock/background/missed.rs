@@ -12,7 +12,7 @@ use crate::core::holding::missed::Missed;
 use crate::core::names::Resource;
 use crate::core::op::Hold;
 use crate::core::quorum::replies::Replies;
-use crate::core::rebuild::tombstone::{Holder, Tombstone};
+use crate::core::rebuild::tombstone::{HolderId, Tombstone};
 use crate::core::stored::entry::Entry;
 use crate::core::vote::Vote;
 use crate::redlock::Inner;
@@ -22,7 +22,7 @@ impl Inner {
     /// the releases are sent, so they precede the next round.
     pub(crate) async fn pass_on_own_release(&self, hold: Hold<'_>, replies: &Replies) {
         let Some(Missed { answered, suspects }) = Missed::by_owner(replies) else { return };
-        let holder = Holder::of(hold.owner.as_str(), hold.share.map(|slots| &**slots));
+        let holder = HolderId::of(hold.owner.as_str(), hold.share.map(|permits| &**permits));
         let (key, timeout) = (Arc::from([holder.key(hold.lock)]), self.settings.node_timeout);
         let found =
             join_all(answered.iter().map(|node| self.reader(*node, timeout).read(&key))).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
-use crate::core::holding::leftover::Leftover;
+use crate::core::holding::leftover::SuspectedLeftover;
 use crate::core::vote::{Fault, Vote};
 use crate::redlock::{Inner, Redlock};
 
@@ -48,7 +48,7 @@ impl Inner {
         let all = try_join_all((0..self.nodes.len()).map(|node| reader(node).read(&keys))).await?;
         for (index, key) in keys.iter().enumerate() {
             let values: Vec<_> = all.iter().map(|locks| locks[index].as_ref()).collect();
-            for leftover in Leftover::among(key, &values, before) {
+            for leftover in SuspectedLeftover::among(key, &values, before) {
                 self.delete_leftover(leftover, &Vote::Absent);
             }
         }

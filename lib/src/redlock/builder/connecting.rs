@@ -20,21 +20,21 @@ use crate::config::{
 use crate::core::members::init::Init;
 use crate::core::members::recovery::Markers;
 use crate::core::validity::{DEFAULT_DRIFT_MARGIN, Drift, MAX_DRIFT_FACTOR};
-use crate::core::waiting::persistence::Rests;
+use crate::core::waiting::outage_retry::Rests;
 use crate::entropy::check_process;
 use crate::environment::Environment;
 use crate::error::ConfigError;
 use crate::node::memory::MemoryNode;
-use crate::node::redis::{Located, RedisNode, Slots};
+use crate::node::redis::{HashSlots, Located, RedisNode};
 use crate::redlock::background::alarms::Alarms;
 use crate::redlock::background::cleanup::Cleanup;
 use crate::redlock::background::copies::Copies;
 use crate::redlock::background::leftovers::Leftovers;
+use crate::redlock::background::maintenance;
 use crate::redlock::background::overdue::Overdue;
-use crate::redlock::background::upkeep;
 use crate::redlock::gate::Gate;
 use crate::redlock::quorum::first_quorum::FirstQuorum;
-use crate::redlock::shared::freed_slots::FreedSlots;
+use crate::redlock::shared::freed_permits::FreedPermits;
 use crate::redlock::shared::pace::Pace;
 use crate::redlock::waiting::Waiting;
 use crate::redlock::{Inner, Redlock};
@@ -146,7 +146,7 @@ impl RedlockBuilder {
             alarms: Alarms::default(),
             waiting: Waiting::default(),
             first_quorum: FirstQuorum::default(),
-            freed_slots: FreedSlots::default(),
+            freed_permits: FreedPermits::default(),
             rests: Rests::new(self.clock.now()).into(),
             pace: Pace::default(),
             has_seen_format_3: false.into(),
@@ -158,7 +158,7 @@ impl RedlockBuilder {
             inner.maintenance_due.notify_one();
         }
         let client = Arc::downgrade(&inner);
-        inner.background.spawn(move || upkeep::run(Weak::clone(&client)));
+        inner.background.spawn(move || maintenance::run(Weak::clone(&client)));
         Ok(inner)
     }
 
@@ -218,7 +218,7 @@ impl RedlockBuilder {
         let Located::Cluster { seeds, dialer, prefix } = self.locate(target, 0)? else {
             return Ok(None);
         };
-        let slots = Slots::new(seeds, dialer, prefix, &self.clock, self.node_timeout);
+        let slots = HashSlots::new(seeds, dialer, prefix, &self.clock, self.node_timeout);
         Ok(Some(SlotGroups::new(slots, opener.clone())))
     }
 

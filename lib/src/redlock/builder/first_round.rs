@@ -36,8 +36,8 @@ impl Inner {
 
     /// Aligns the token clock after a first round without replies. Fails if there are none again.
     ///
-    /// This must come before each request with a number. One from a wrong clock would shorten a minimum hold, or block
-    /// the name.
+    /// This must come before each request with a sequence number. One from a wrong clock would shorten a minimum hold,
+    /// or block the name.
     pub(in crate::redlock) async fn learn_time(&self) -> Result<(), Error> {
         if self.knows_time() {
             return Ok(());

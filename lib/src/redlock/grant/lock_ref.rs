@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::shared_validity::Validity;
 use crate::clock::Moment;
 use crate::config::Namespace;
-use crate::core::holding::receipt::Acquisition;
+use crate::core::holding::receipt::ReceiptPart;
 use crate::core::holding::release::Bounds;
 use crate::core::names::{InvalidName, OwnerId, Resource};
 use crate::core::op::Hold;
-use crate::core::shared::{Access, Slots};
+use crate::core::shared::{Access, PermitNumbers};
 use crate::core::stored::minimum::whole_millis;
 use crate::core::token::FencingToken;
 
@@ -23,15 +23,15 @@ pub struct LockRef {
     pub(crate) named: bool,
     pub(crate) owner: OwnerId,
     /// The owner's entry, if it shares the lock.
-    pub(crate) share: Option<Arc<Slots>>,
+    pub(crate) share: Option<Arc<PermitNumbers>>,
     /// The minimum hold that an extension and a release respect.
     pub(crate) min_hold: Duration,
     pub(crate) validity: Option<Validity>,
     /// The end of the validity, as a caller without the grant states it. Only extensions read it.
     pub(crate) stated_end: Option<Moment>,
     /// The acquisition, as such a caller states it. Only reclaims read it.
-    pub(crate) stated: Option<Arc<Acquisition>>,
-    /// The number of the step that the request follows, if the caller has named one.
+    pub(crate) stated: Option<Arc<ReceiptPart>>,
+    /// The sequence number of the step that the request follows, if the caller has named one.
     pub(crate) follows: Option<u64>,
     /// The grant's token, if it is known.
     pub(crate) token: Option<FencingToken>,
@@ -45,7 +45,7 @@ pub struct LockRef {
 #[derive(Clone)]
 pub(crate) struct Part {
     pub(crate) held: LockRef,
-    /// The number of the call that acquired it; zero without a grant.
+    /// The sequence number of the round that acquired it; zero without a grant.
     pub(crate) number: u64,
     /// Whether it stays when the others are released.
     pub(crate) stays: bool,
@@ -56,7 +56,7 @@ impl Part {
         Self { held, number: 0, stays: false }
     }
 
-    /// A lock that a call with this number has acquired.
+    /// A lock that a round with this sequence number has acquired.
     pub(crate) const fn granted(held: LockRef, number: u64) -> Self {
         Self { held, number, stays: false }
     }
@@ -89,7 +89,7 @@ impl LockRef {
     /// The same owner's entry of this lock, if it is shared.
     pub(crate) fn entry(&self, access: Access) -> Self {
         Self {
-            share: Some(Arc::new(Slots::any(access))),
+            share: Some(Arc::new(PermitNumbers::any(access))),
             min_hold: self.min_hold,
             ..Self::by_key(self.resource.clone(), self.owner.clone())
         }
@@ -122,7 +122,7 @@ impl LockRef {
         self.with_parts(parts)
     }
 
-    /// The owner's permit of a lock that was acquired with this number of
+    /// The owner's permit of a lock that was acquired with this sequence number of
     /// [permits](crate::AcquireOptions::permits). On nodes of format 2, it takes one more round trip to find it.
     #[must_use]
     pub fn permits(self, permits: u32) -> Self {
@@ -172,7 +172,7 @@ impl LockRef {
         Ok(Self { resource, named: false, ..self })
     }
 
-    /// The numbers of a release at `now`, when the token clock reads `present`.
+    /// The sequence numbers of a release at `now`, when the token clock reads `present`.
     pub(crate) fn bounds(&self, now: Moment, present: u64) -> Bounds {
         match (&self.validity, self.follows) {
             (None, None) => Bounds::by_owner(present),
@@ -183,12 +183,12 @@ impl LockRef {
             (Some(validity), _) if self.min_hold.is_zero() => {
                 Bounds::of_grant(validity.number(), present)
             }
-            // The nodes compute the rest of the minimum from the number.
+            // The nodes compute the rest of the minimum from the sequence number.
             (Some(validity), _) => Bounds::of_grant(validity.number().max(present), present),
         }
     }
 
-    /// Records that an extension with this number is about to be sent. Nodes may execute it without a
+    /// Records that an extension with this sequence number is about to be sent. Nodes may execute it without a
     /// response.
     pub(crate) fn record_extension(&self, number: u64) {
         if let Some(validity) = &self.validity {
@@ -196,7 +196,7 @@ impl LockRef {
         }
     }
 
-    /// Ends the validity, since a release up to this number is about to be sent. Returns `false` if the lock was
+    /// Ends the validity, since a release up to this sequence number is about to be sent. Returns `false` if the lock was
     /// passed on to another section of this process, which has the same owner id.
     pub(crate) fn end(&self, up_to: u64) -> bool {
         let validity = self.validity.as_ref();

@@ -23,7 +23,7 @@ pub(crate) struct Validity {
 
 struct Shared {
     until: AtomicU64,
-    /// The highest number with which nodes may have stored the lock: that of the call that acquired it, of
+    /// The highest sequence number with which nodes may have stored the lock: that of the round that acquired it, of
     /// the last extension that was sent, or of the release.
     number: AtomicU64,
     /// The section that has the lock.
@@ -70,7 +70,7 @@ impl Validity {
         let _ = self.shared.until.fetch_update(Ordering::AcqRel, Ordering::Acquire, longer);
     }
 
-    /// Ends the validity, since a release up to this number is about to be sent. Returns `false` if the lock was
+    /// Ends the validity, since a release up to this sequence number is about to be sent. Returns `false` if the lock was
     /// passed on to another section, which keeps it.
     pub(crate) fn end(&self, up_to: u64) -> bool {
         if self.was_passed_on() {
@@ -81,7 +81,7 @@ impl Validity {
         true
     }
 
-    /// The highest number with which nodes may have stored the lock.
+    /// The highest sequence number with which nodes may have stored the lock.
     pub(crate) fn number(&self) -> u64 {
         self.shared.number.load(Ordering::Acquire)
     }

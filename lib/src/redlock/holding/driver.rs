@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::clock::Moment;
 use crate::core::holding::machine::{Client, Confirmation, Effect, Late, Machine, Request, Wait};
-use crate::core::holding::receipt::Acquisition;
+use crate::core::holding::receipt::ReceiptPart;
 use crate::core::op::Hold;
 use crate::core::quorum::replies::Replies;
 use crate::core::shared::Access;
@@ -123,7 +123,7 @@ impl<M: Machine + Send + 'static> Operation<M> {
                 Effect::Send { node, op } => inner.cleanup.send(node, op, RETRY_FOR, None),
                 Effect::Repeat { node, op } => inner.cleanup.send_again(node, op, RETRY_FOR),
                 Effect::SendToAll(op) => inner.cleanup.send_to_all(&op),
-                Effect::Bury(op) => inner.cleanup.bury(&op),
+                Effect::StoreTombstone(op) => inner.cleanup.store_tombstone(&op),
                 Effect::CheckAt(due) => inner.check_at(due, Arc::<Self>::downgrade(self)),
                 Effect::ReleaseReader(up_to) => {
                     inner.release_in_background(&held.entry(Access::Read).following(Some(up_to)));
@@ -163,18 +163,18 @@ impl<M: Machine + Send + 'static> Unanswered for Operation<M> {
 }
 
 fn held_lock(held: &LockRef, lock: Confirmation) -> HeldLock {
-    let Confirmation { share, since, number, valid_until, nodes, has_all_slots } = lock;
+    let Confirmation { share, acquired_at, number, valid_until, nodes, has_all_permits } = lock;
     HeldLock {
         key: held.resource.clone(),
         owner: held.owner.clone(),
         share,
         min_hold: held.min_hold,
-        since,
+        acquired_at,
         number,
         valid_until,
         validity: held.validity.clone(),
         confirmed: nodes,
-        has_all_slots,
+        has_all_permits,
         token: None,
     }
 }
@@ -214,7 +214,7 @@ impl Client for Caller<'_> {
         self.inner.maintenance.awaits_rebuild()
     }
 
-    fn reclaimable(&self) -> Option<(Arc<Acquisition>, Duration)> {
+    fn reclaimable(&self) -> Option<(Arc<ReceiptPart>, Duration)> {
         let acquisition = self.held.acquisition().filter(|_| self.inner.maintenance.has_format_4());
         Some((acquisition?, self.inner.max_lease()))
     }

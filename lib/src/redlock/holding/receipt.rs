@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::core::holding::receipt::{Acquisition, Receipt};
+use crate::core::holding::receipt::{Receipt, ReceiptPart};
 use crate::core::token::{FencingToken, TOKENS_PER_GRANT};
 use crate::redlock::grant::lock_ref::Part;
 use crate::redlock::{Grant, LockRef};
@@ -43,17 +43,17 @@ impl LockRef {
         self.with_parts(parts)
     }
 
-    /// The token and the slots, by the grant or by the caller.
-    pub(super) fn acquisition(&self) -> Option<Arc<Acquisition>> {
+    /// The token and the permits, by the grant or by the caller.
+    pub(super) fn acquisition(&self) -> Option<Arc<ReceiptPart>> {
         if self.validity.is_none() {
             // The writer of an upgrade is named like that of a whole lock.
             let is_shared =
-                |it: &Acquisition| it.slots.as_ref().is_some_and(|it| !it.is_exclusive());
+                |it: &ReceiptPart| it.permits.as_ref().is_some_and(|it| !it.is_exclusive());
             return self.stated.clone().filter(|it| is_shared(it) == self.share.is_some());
         }
-        let (token, slots) = (self.token?.as_u64(), self.share.clone());
+        let (token, permits) = (self.token?.as_u64(), self.share.clone());
         // The nodes don't know the tokens of sections that got the lock from another one.
-        let passed = if slots.is_none() { token % u64::from(TOKENS_PER_GRANT) } else { 0 };
-        Some(Arc::new(Acquisition { token: FencingToken::new(token - passed), slots }))
+        let passed = if permits.is_none() { token % u64::from(TOKENS_PER_GRANT) } else { 0 };
+        Some(Arc::new(ReceiptPart { token: FencingToken::new(token - passed), permits }))
     }
 }

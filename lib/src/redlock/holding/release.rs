@@ -224,7 +224,7 @@ impl Inner {
         {
             release.nodes_time = time.as_micros();
         }
-        self.freed_slots.record(held.hold());
+        self.freed_permits.record(held.hold());
         self.copies.cancel(held.hold(), held.follows);
         let mut after_release: AfterRelease = Box::new(|| ());
         if let Some(queue) = self.waiting.queue(&held.resource).filter(|_| release.publish) {
@@ -267,22 +267,22 @@ impl Inner {
                 pass.record_outage(FailedAttempt::unanswered(now), PATIENCE_IN_LINE);
             }
         }
-        let report = |outcome, since: Option<u64>| {
-            let held = since.map(|since| age.unwrap_or_else(|| self.age(since)));
+        let report = |outcome, acquired_at: Option<u64>| {
+            let held = acquired_at.map(|acquired_at| age.unwrap_or_else(|| self.age(acquired_at)));
             let took = now.saturating_since(started);
             self.event(&Event::Released { outcome: Some(outcome), held, took });
             held
         };
         match outcome {
-            Outcome::Released { since, rest, has_met_shares, was_forgotten } => {
-                let held_for = report(HoldOutcome::Done, since);
+            Outcome::Released { acquired_at, rest, has_met_shares, was_forgotten } => {
+                let held_for = report(HoldOutcome::Done, acquired_at);
                 let min_hold_lost = was_forgotten && age.unwrap_or_default() < min_hold;
                 if min_hold_lost {
                     self.event(&Event::MinHoldLost);
                 }
                 Ok(Ended { held_for, rest: rest.map(Step::one), has_met_shares, min_hold_lost })
             }
-            Outcome::Failed { why, since, replies } => {
+            Outcome::Failed { why, acquired_at, replies } => {
                 let error = Error::unavailable(quorum::report(&self.nodes, replies.votes()));
                 let confirm = || self.confirm_release(&operation.held, bounds);
                 if why == HoldOutcome::Unavailable
@@ -290,10 +290,10 @@ impl Inner {
                     && self.is_cut_off(&error)
                     && Box::pin(self.repeat(confirm)).await.is_ok()
                 {
-                    report(HoldOutcome::Done, since);
+                    report(HoldOutcome::Done, acquired_at);
                     return Ok(Ended { held_for: age, ..Ended::default() });
                 }
-                report(why, since);
+                report(why, acquired_at);
                 Err(self.hold_error("release", why, &replies))
             }
             Outcome::Outdated(step) => Err(Error::StepOutdated { step: Step::one(step) }),

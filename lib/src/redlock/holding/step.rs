@@ -44,7 +44,7 @@ impl LockRef {
         }
     }
 
-    /// Gives the lock and all of its parts the number of this step.
+    /// Gives the lock and all of its parts the sequence number of this step.
     pub(crate) fn following(self, follows: Option<u64>) -> Self {
         if follows.is_none() {
             return self;
@@ -73,7 +73,7 @@ impl Inner {
         (Sighting::of(&replies, hold.owner, step), replies)
     }
 
-    /// The step for a number that nodes have shown. Only one of them may know it, so a quorum records it first.
+    /// The step for a sequence number that nodes have shown. Only one of them may know it, so a quorum records it first.
     pub(crate) async fn record_step(&self, key: &Resource, number: u64) -> Result<Step, Error> {
         let (mut replies, mut driver) =
             (Replies::new(self.nodes.len(), self.clock.now()), self.driver());

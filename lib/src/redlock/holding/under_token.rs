@@ -1,7 +1,7 @@
 //! Refers to one grant of a lock by its name, its owner and its token.
 //!
 //! The nodes don't report tokens, but they report when the owner acquired the lock. A token is at least that
-//! number, rounded down to a multiple of 64. So a number beyond the token's range belongs to a later grant.
+//! sequence number, rounded down to a multiple of 64. So a number beyond the token's range belongs to a later grant.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl LockRef {
         self.named && self.token.is_some() && self.parts.is_empty()
     }
 
-    /// Like the release of an expired grant, this leaves a lock that is acquired after this number.
+    /// Like the release of an expired grant, this leaves a lock that is acquired after this sequence number.
     pub(super) fn up_to(self, number: u64) -> Self {
         let part = |part: &Part| Part { held: part.held.clone().up_to(number), ..*part };
         let parts = self.parts.iter().map(part).collect();
@@ -76,7 +76,7 @@ impl Redlock {
         drop(Unsent(self, Some((held.clone(), self.number_for(held)))));
     }
 
-    /// The number of a release under a token that begins now.
+    /// The sequence number of a release under a token that begins now.
     fn number_for(&self, held: &LockRef) -> u64 {
         self.inner.number().max(held.token.unwrap_or_default().last_of_grant().as_u64())
     }
@@ -106,7 +106,7 @@ impl Redlock {
         token: FencingToken,
         is_release: bool,
     ) -> Result<(), Error> {
-        // A permit of format 2 is taken some time after its token, so its number shows nothing.
+        // A permit of format 2 is taken some time after its token, so its sequence number shows nothing.
         if !held.parts.is_empty() {
             return Ok(());
         }
@@ -116,9 +116,9 @@ impl Redlock {
         let report = quorum::report(&group.nodes, votes().map(Some));
         match LockState::of(votes()) {
             LockState::Unknown => Err(Error::unavailable(report)),
-            LockState::Held { owner, since, remaining }
+            LockState::Held { owner, since: acquired_at, remaining }
                 if *owner == *held.owner.as_str()
-                    && since > Some(token.last_of_grant().as_u64()) =>
+                    && acquired_at > Some(token.last_of_grant().as_u64()) =>
             {
                 Err(if is_release {
                     Error::NotHeld { report }

@@ -126,7 +126,7 @@ impl Redlock {
             reading = group.read_keys(reading.keys).await?;
             if reading.targets(&endings).iter().all(Vec::is_empty) {
                 if occupants.holders.len() > 1 {
-                    // The releases have one number, so a waiter that the first one has woken may ignore the last.
+                    // The releases have one sequence number, so a waiter that the first one has woken may ignore the last.
                     let nobody = LockRef::by_key(key, StoredOwner::Nobody.id());
                     let wake = nobody.hold().release(number + 1, true, false);
                     group.driver().send(&group.nodes, &wake);
@@ -180,9 +180,9 @@ impl Inner {
         self.event(&Event::ForceReleasing { acquisition });
         let record = revocation::key(key, StoredOwner::Nobody.id().as_str());
         let record = LockRef::by_key(record, OwnerId::unchecked(revocation::FORCED));
-        let (since, life) =
+        let (acquired_at, life) =
             (acquisition.map_or(number, |it| it.0), revocation::life(Duration::ZERO));
-        self.ask_for(&record.hold().copy(number, since, life, false), &Vote::Granted).await;
+        self.ask_for(&record.hold().copy(number, acquired_at, life, false), &Vote::Granted).await;
     }
 }
 
@@ -199,7 +199,7 @@ impl Reading {
     fn occupants(&self, group: &Inner) -> Result<Occupants, Error> {
         let (nodes, now) = (group.nodes.len(), group.number());
         let mut holders: Vec<_> = self.locks().flat_map(|seen| owners(&seen, nodes)).collect();
-        holders.sort_by_key(Owner::since);
+        holders.sort_by_key(Owner::acquired_at);
         let rest: Vec<_> = self.locks().flat_map(|seen| leftovers(&seen, nodes)).collect();
         let kind = match owners(&of_lock(&self.answers, 0), nodes).first() {
             Some(first) => first.copies[0].kind,

@@ -138,9 +138,10 @@ async fn lasting(node: &dyn Node, keys: Arc<[Resource]>) -> Result<Vec<ListedLoc
     let second = reader(node).survey(&keys).await?;
     let now = reader(node).mark(Change::READ).await?.time.as_micros();
     let listed = |(key, (first, second)): (&Resource, (&Seen, &Seen))| {
-        let earlier: HashSet<_> = first.holders.iter().map(|it| (&*it.owner, it.since())).collect();
+        let earlier: HashSet<_> =
+            first.holders.iter().map(|it| (&*it.owner, it.acquired_at())).collect();
         let mut owners = owners(&[second], 1);
-        owners.retain(|owner| earlier.contains(&(owner.id, owner.since())));
+        owners.retain(|owner| earlier.contains(&(owner.id, owner.acquired_at())));
         Some(ListedLock {
             name: key.clone(),
             kind: owners.first()?.copies[0].kind,

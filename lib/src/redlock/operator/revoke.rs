@@ -41,8 +41,8 @@ pub struct Revocation {
 struct Target<'a> {
     owner: &'a str,
     kind: ListedKind,
-    /// The lowest and the highest `since` of the acquisition.
-    since: u64,
+    /// The lowest and the highest `acquired_at` of the acquisition.
+    acquired_at: u64,
     number: u64,
     /// The rest of its lease, by the last reading.
     remaining: Duration,
@@ -164,10 +164,10 @@ impl<'a> Reading<'a> {
     ) -> Result<Vec<ListedHolder>, Error> {
         let (group, now) = (self.group, self.group.number());
         let mut targets: Vec<_> = owners.iter().map(|owner| Target::of(owner, is_named)).collect();
-        for Target { since, .. } in &targets {
+        for Target { acquired_at, .. } in &targets {
             group.event(&Event::Revoking {
-                acquisition: Acquisition(*since),
-                held: group.age(*since),
+                acquisition: Acquisition(*acquired_at),
+                held: group.age(*acquired_at),
             });
         }
         for some in targets.chunks_mut(AT_ONCE) {
@@ -225,7 +225,7 @@ impl<'a> Target<'a> {
         Self {
             owner: owner.id,
             kind,
-            since: owner.numbers().min().unwrap_or_default(),
+            acquired_at: owner.numbers().min().unwrap_or_default(),
             number: owner.numbers().max().unwrap_or_default(),
             remaining: owner.remaining().unwrap_or_default(),
             // A finished job extends nothing.
@@ -255,6 +255,11 @@ impl<'a> Target<'a> {
     /// The operation that stores the revocation.
     fn op(&self, lock: &Resource) -> Op {
         let key = revocation::key(lock, self.owner);
-        Op::Revoke { key, number: self.number, since: self.since, life: life(self.remaining) }
+        Op::Revoke {
+            key,
+            number: self.number,
+            acquired_at: self.acquired_at,
+            life: life(self.remaining),
+        }
     }
 }

@@ -133,7 +133,9 @@ impl Redlock {
         };
         let upgraded = holders.extract_if(.., |holder| holder.permits.is_empty()).next();
         let holder = match LockState::of(votes()) {
-            LockState::Held { since: Some(since), .. } if Blocker::of(since) == Blocker::Shares => {
+            LockState::Held { since: Some(acquired_at), .. }
+                if Blocker::of(acquired_at) == Blocker::Shares =>
+            {
                 upgraded
             }
             _ if has_placeholders => upgraded.or_else(|| group.beside_placeholders(&seen)),
@@ -173,11 +175,11 @@ impl Inner {
         permits: Vec<u32>,
         revoked: &HashSet<String>,
     ) -> Option<Holder> {
-        let LockState::Held { owner, since, remaining } = state else { return None };
+        let LockState::Held { owner, since: acquired_at, remaining } = state else { return None };
         Some(Holder {
             // Other clients may use `#` in secrets.
-            note: since.and_then(|_| note(&owner)).map(str::to_owned),
-            held_for: since.map(|since| self.age(since)),
+            note: acquired_at.and_then(|_| note(&owner)).map(str::to_owned),
+            held_for: acquired_at.map(|acquired_at| self.age(acquired_at)),
             remaining,
             finished: StoredOwner::is_finished(&owner),
             is_revoked: revoked.contains(&*owner),
@@ -210,16 +212,17 @@ impl Inner {
     }
 
     async fn holders_of_shared(&self, key: &Resource, revoked: &HashSet<String>) -> Vec<Holder> {
-        let holder = |ShareHolder { owner, slots, since, remaining }| {
-            let state = LockState::Held { owner, since: Some(since), remaining: Some(remaining) };
-            self.holder(state, slots.numbers.into_iter().map(u32::from).collect(), revoked)
+        let holder = |ShareHolder { owner, permits, acquired_at, remaining }| {
+            let state =
+                LockState::Held { owner, since: Some(acquired_at), remaining: Some(remaining) };
+            self.holder(state, permits.numbers.into_iter().map(u32::from).collect(), revoked)
         };
         self.share_holders(key).await.into_iter().filter_map(holder).collect()
     }
 
-    /// The highest number of marks of writers on any node. The lock must be a shared one.
+    /// The highest number of reservations of writers on any node. The lock must be a shared one.
     pub(crate) async fn writers_waiting(&self, key: &Resource) -> u32 {
-        let replies = self.ask(&Op::CountMarks { lock: key.clone() }).await;
+        let replies = self.ask(&Op::CountReservations { lock: key.clone() }).await;
         let length =
             |reply: Reply| if let Vote::Queue { length } = reply.vote { length } else { 0 };
         replies.into_iter().map(length).max().unwrap_or_default()

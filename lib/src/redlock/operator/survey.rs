@@ -54,12 +54,13 @@ pub struct ListedHolder {
 impl ListedHolder {
     /// `now` is the token clock.
     pub(crate) fn of(owner: &Owner<'_>, now: u64) -> Self {
-        let since = owner.since().filter(|_| !owner.copies[0].is_placeholder());
+        let acquired_at = owner.acquired_at().filter(|_| !owner.copies[0].is_placeholder());
         Self {
-            acquisition: since.map(Acquisition),
+            acquisition: acquired_at.map(Acquisition),
             // Other clients may use `#` in secrets.
-            note: since.and_then(|_| note(owner.id)).map(str::to_owned),
-            held_for: since.map(|since| Duration::from_micros(now.saturating_sub(since))),
+            note: acquired_at.and_then(|_| note(owner.id)).map(str::to_owned),
+            held_for: acquired_at
+                .map(|acquired_at| Duration::from_micros(now.saturating_sub(acquired_at))),
             remaining: owner.remaining(),
             is_revoked: owner.is_revoked(),
         }

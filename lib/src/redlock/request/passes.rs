@@ -43,7 +43,7 @@ impl Request {
         pass
     }
 
-    /// Waits until the waiter may renew its ticket or its mark. `None` if it has something else to do first.
+    /// Waits until the waiter may renew its ticket or its reservation. `None` if it has something else to do first.
     pub(in crate::redlock) async fn pass_to_remind(&self) -> Option<Pass> {
         let place = match self.inner.reminders.enter(Rank::Ordinary, None) {
             Ok(pass) => return Some(pass),
@@ -63,7 +63,7 @@ impl Request {
         .await
     }
 
-    /// Sends the renewal of a ticket or a mark to all nodes. Its pass ends with the replies of a quorum.
+    /// Sends the renewal of a ticket or a reservation to all nodes. Its pass ends with the replies of a quorum.
     pub(in crate::redlock) fn remind(&self, op: &Op, pass: Pass) {
         let inner = &self.inner;
         let sent = inner.clock.now();

@@ -1,4 +1,4 @@
-//! The parts of a request that deal with other requests: its priority, its slots, and collisions.
+//! The parts of a request that deal with other requests: its priority, its permits, and collisions.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::Ordering;
@@ -48,19 +48,20 @@ impl Request {
         adopts: bool,
     ) -> Option<Take> {
         let (access, is_downgrade) = (self.options.access?, self.is_downgrade());
-        // Requests of the same owner should get the same slots. After a collision, others are better.
+        // Requests of the same owner should get the same permits. After a collision, others are better.
         let random = if is_downgrade || self.attempts() == 0 {
             BuildHasherDefault::<DefaultHasher>::default().hash_one(&self.owner)
         } else {
             self.inner.entropy.bits()
         };
-        let freed =
-            (self.attempts() == 0 && !is_downgrade).then(|| self.inner.freed_slots.take(&self.key));
-        let start = freed.flatten().filter(|slot| access.range().contains(slot));
-        let (start, priority) = (start.unwrap_or_else(|| access.slot(random)), self.priority(turn));
+        let freed = (self.attempts() == 0 && !is_downgrade)
+            .then(|| self.inner.freed_permits.take(&self.key));
+        let start = freed.flatten().filter(|permit| access.range().contains(permit));
+        let (start, priority) =
+            (start.unwrap_or_else(|| access.permit(random)), self.priority(turn));
         let counts_old_permits = self.counts_old_permits.load(Ordering::Relaxed);
         let is_low = access == Access::Read
-            && (is_downgrade || !self.had_other_slots.load(Ordering::Relaxed));
+            && (is_downgrade || !self.had_other_permits.load(Ordering::Relaxed));
         let low_start = is_low.then_some((start - 1) % MOST_OLD_PERMITS + 1);
         // An upgrade ends nothing, so it needs no step.
         let is_upgrade = access == Access::Upgrade;
@@ -79,9 +80,9 @@ impl Request {
         })
     }
 
-    /// The number and the token of a round that begins `now`. The token is higher than `above`.
+    /// The sequence number and the token of a round that begins `now`. The token is higher than `above`.
     ///
-    /// The number is never below the token. So the quorum that orders the tokens of a lock orders its numbers, too.
+    /// The sequence number is never below the token. So the quorum that orders the tokens of a lock orders its numbers, too.
     pub(in crate::redlock) fn propose(
         &self,
         take: Option<&Take>,
@@ -94,7 +95,7 @@ impl Request {
             take.is_none() && self.attempts() == 0 || self.options.conversion.is_some();
         let mut clock = self.inner.tokens.lock();
         let present = clock.number(now);
-        // No two rounds of a request have the same number.
+        // No two rounds of a request have the same sequence number.
         let last = Some(self.last_number.load(Ordering::Relaxed)).filter(|last| *last >= present);
         let above = above.max(last.map(FencingToken::new));
         let token =
@@ -118,7 +119,7 @@ impl Request {
 
     /// Notes what a round that failed has shown of readers and permits.
     pub(in crate::redlock) fn learn(&self, replies: &Replies, reason: Failure) {
-        self.had_other_slots.fetch_or(replies.has_other_slots(), Ordering::Relaxed);
+        self.had_other_permits.fetch_or(replies.has_other_permits(), Ordering::Relaxed);
         if self.is_downgrade() && !replies.votes().any(|it| it.is_none_or(Vote::may_be_taken)) {
             self.conversions.fetch_sub(1, Ordering::Relaxed);
         }
@@ -127,12 +128,16 @@ impl Request {
                 (Vote::Exists, Some(_), _) => {
                     self.counts_old_permits.store(true, Ordering::Relaxed);
                 }
-                (Vote::Held { since: Some(since), .. }, access, Failure::Contended { .. }) => {
-                    let blocker = Blocker::of(*since);
+                (
+                    Vote::Held { since: Some(acquired_at), .. },
+                    access,
+                    Failure::Contended { .. },
+                ) => {
+                    let blocker = Blocker::of(*acquired_at);
                     let of_writer = (blocker == Blocker::Shares).then_some(0);
-                    if let Some(limit) = access
-                        .map_or(of_writer, |it| it.limit_for_others(blocker == Blocker::HigherSlot))
-                    {
+                    if let Some(limit) = access.map_or(of_writer, |it| {
+                        it.limit_for_others(blocker == Blocker::HigherPermit)
+                    }) {
                         let _ = self.limit_for_others.set(limit);
                     }
                 }

@@ -17,7 +17,7 @@ use crate::core::waiting::wait_queue;
 use crate::core::waiting::wait_queue::{Position, Profile};
 use crate::entropy::roll;
 use crate::node::{Node, Subscription};
-use crate::redlock::attempt::round::{Kind, Round, next_sequence_number};
+use crate::redlock::attempt::round::{Kind, Round, next_event_index};
 use crate::redlock::attempt::ticket::{Ticket, requests_ahead};
 use crate::redlock::attempt::{Acquired, First};
 use crate::redlock::gate::{Gate, InLine, Pass};
@@ -106,7 +106,7 @@ impl WaitQueue {
                     let kind =
                         if is_alone { Kind::WithoutRival { above } } else { Kind::First { above } };
                     let start = waiter.request.enter().map(|pass| (waiter.send(kind), pass));
-                    let report = Report { queue: Arc::downgrade(self), position, waiter };
+                    let report = AttemptReporter { queue: Arc::downgrade(self), position, waiter };
                     self.sent.lock().push(Attempt { start, above, report });
                     self.changed.notify_one();
                 }
@@ -133,7 +133,7 @@ impl WaitQueue {
         let options = &request.options;
         let profile = Profile {
             demand: request.demand(),
-            joined: next_sequence_number(),
+            joined: next_event_index(),
             has_ticket: ticket.is_some(),
             lease: options.lease_time(),
             longest_delay: options.delay + options.jitter,
@@ -178,8 +178,8 @@ impl WaitQueue {
             let queue = Arc::downgrade(self);
             let on_release = move |release| {
                 if let Some(queue) = Weak::upgrade(&queue) {
-                    let sequence = next_sequence_number();
-                    queue.handle(Event::Published { node, release, sequence });
+                    let event_index = next_event_index();
+                    queue.handle(Event::Published { node, release, event_index });
                 }
             };
             source.subscribe(&self.key, Arc::new(on_release))
@@ -203,14 +203,14 @@ impl WaitQueue {
         }
     }
 
-    /// Prepares for this `release` with the number `up_to`, which is about to be sent. Returns whether the nodes must
-    /// publish it, and a function to call once it was sent.
+    /// Prepares for this `release` with the sequence number `up_to`, which is about to be sent. Returns whether the
+    /// nodes must publish it, and a function to call once it was sent.
     pub(in crate::redlock) fn before_release(
         self: Arc<Self>,
         up_to: u64,
         release: Op,
     ) -> (bool, AfterRelease) {
-        let event = Event::Releasing { number: up_to, release, sequence: next_sequence_number() };
+        let event = Event::Releasing { number: up_to, release, event_index: next_event_index() };
         let mut state = self.state.lock();
         let (actions, is_alone) = (state.handle(event, self.clock.now()), state.is_alone());
         drop(state);
@@ -253,11 +253,11 @@ pub(super) struct Attempt {
     /// The first round if it was sent, or else the place at the gate.
     start: Result<(Box<Round>, Pass), InLine>,
     above: Option<FencingToken>,
-    report: Report,
+    report: AttemptReporter,
 }
 
 /// Reports the end of an attempt to its queue, also if the attempt is dropped.
-struct Report {
+struct AttemptReporter {
     /// Empty once the end was reported.
     queue: Weak<WaitQueue>,
     position: Position,
@@ -302,7 +302,7 @@ impl Attempt {
     }
 }
 
-impl Report {
+impl AttemptReporter {
     /// Waits for the attempt's turn. `None` if the waiter has left, or must leave now.
     async fn await_pass(&self, place: InLine) -> Option<Pass> {
         let request = &self.waiter.request;
@@ -321,7 +321,7 @@ impl Report {
     }
 }
 
-impl Drop for Report {
+impl Drop for AttemptReporter {
     fn drop(&mut self) {
         if let Some(queue) = self.queue.upgrade() {
             let progress = self.waiter.request.progress.lock().clone();

@@ -3,7 +3,7 @@
 use crate::support::prelude::*;
 
 #[tokio::test(start_paused = true)]
-async fn a_late_extension_does_not_keep_the_next_call_from_its_undo() {
+async fn a_late_extension_does_not_keep_the_next_round_from_its_undo() {
     let (world, client, _) = pair_of_format(3, 3).await;
     let (stalled, links) = world.client_with_links(7).await;
     let (name, grant) = (Resource::new("r").unwrap(), client.acquire("r", once()).await.unwrap());

@@ -309,7 +309,7 @@ async fn a_stated_validity_restores_no_released_lock() {
     assert_eq!(world.holders("r")[1..], [None, None]);
 }
 
-/// Either a copy or a refill keeps the lock.
+/// A copy in the background or within the extension keeps the lock.
 #[tokio::test(start_paused = true)]
 async fn a_holder_outlives_the_failures_of_two_of_three_nodes_in_turn() {
     for options in [once(), once().shared(), once().permits(1)] {

@@ -87,9 +87,9 @@ async fn a_release_that_a_slow_node_has_not_answered_gets_a_tombstone() {
     links[2].requests(Flow::Delay(SECOND));
     // On a busy machine, the other nodes may be late, too.
     drop(far.release(&grant).await);
-    let is_buried =
+    let has_tombstone =
         async || cluster[0].keys().iter().any(|key| key.contains("everlock~tombstone:"));
-    assert!(eventually(SLOW_STEP, is_buried).await);
+    assert!(eventually(SLOW_STEP, has_tombstone).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -90,7 +90,7 @@ async fn a_job_is_not_skipped_if_the_votes_are_split() {
         for (node, link) in links.iter().enumerate() {
             link.always(Mishap::RequestDelayed(ms(if node == own { 1 } else { 10 })));
         }
-        // Votes tell owners apart by the time of their calls.
+        // Votes tell owners apart by the time of their rounds.
         sleep(ms(1) * u32::try_from(own).unwrap()).await;
         client.lock("r", job(HOUR)).await.is_ok()
     });

@@ -331,7 +331,7 @@ async fn a_release_is_not_denied_if_the_node_with_a_later_step_falls_silent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_is_not_denied_if_an_emptied_node_has_the_call_of_a_failed_repetition() {
+async fn a_release_is_not_denied_if_an_emptied_node_has_the_value_of_a_failed_repetition() {
     let (world, ..) = pair_of_format(3, 3).await;
     let (other, of_other) = world.client_with_links(5).await;
     let (grant, releaser, links) = on_one_node_after_a_loss(&world).await;
@@ -389,12 +389,12 @@ async fn a_refused_request_does_not_keep_an_acquire_that_has_come_after_its_rele
     sleep(ms(150)).await;
     assert_eq!(world.left(), 1);
     let taken = rival.acquire("taken", once()).await.unwrap();
-    // Without the first node, the request needs the one with the late call.
+    // Without the first node, the request needs the one with the late round.
     let (again, of_again) = world.client_with_links(4).await;
     of_again[0].always(CUT);
     assert_contended(&again.acquire_all(["r", "taken"], as_owner()).await);
     rival.release(&taken).await.unwrap();
-    // The undo of the late call is repeated, and still finds it.
+    // The undo of the late round is repeated, and still finds it.
     sleep(SECOND).await;
     assert_eq!(world.left(), 0);
 }

@@ -222,7 +222,7 @@ async fn a_release_has_a_result_if_the_only_deletion_is_reported_with_the_decidi
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_does_not_keep_the_call_of_a_repetition_that_fails() {
+async fn a_copy_does_not_keep_the_value_of_a_repetition_that_fails() {
     let (world, ..) = pair_of_format(3, 3).await;
     let ((client, links), (other, of_other)) =
         (world.client_with_links(3).await, world.client_with_links(4).await);

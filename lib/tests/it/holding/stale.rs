@@ -189,7 +189,7 @@ async fn an_extension_does_not_rely_on_a_stale_entry_with_a_higher_total() {
         for (_, link) in &clients {
             link.always(AWAY);
         }
-        // The last node keeps this entry, with the first slot of two.
+        // The last node keeps this entry, with the first permit of two.
         first.release(&both[earlier]).await.unwrap();
         let only = once().owner(both[earlier].owner().clone()).permits(1).lease(2 * SECOND);
         let grant = first.acquire("r", only).await.unwrap();
@@ -223,12 +223,12 @@ async fn a_rebuilt_node_counts_no_round_that_a_lost_cutoff_may_cover() {
         };
         let vote = world.memory[0].apply(&extend).vote;
         assert_eq!(matches!(vote, Vote::Extended { .. }), counts, "{vote:?}");
-        let (call, token) = (Call::new(number, 1), FencingToken::new(now + u64::from(counts)));
+        let (round_id, token) = (Call::new(number, 1), FencingToken::new(now + u64::from(counts)));
         let acquire = Command::Acquire {
             resource,
             owner,
             lease: MINUTE,
-            call,
+            call: round_id,
             token,
             plain: false,
             turn: None,
@@ -285,7 +285,7 @@ async fn a_holder_replaces_the_placeholders_that_rebuilds_have_made_of_a_stale_k
 async fn a_stale_entry_loses_only_what_is_in_the_way() {
     let (cluster, client) = real(3).await;
     for (name, rival, holder) in [
-        ("slots", once().permits(3).take(3), once().permits(3).take(2)),
+        ("permits", once().permits(3).take(3), once().permits(3).take(2)),
         ("beyond", once().permits(3).take(3), once().permits(2)),
         ("total", once().permits(2).take(2), once().upgradable()),
     ] {
@@ -294,7 +294,7 @@ async fn a_stale_entry_loses_only_what_is_in_the_way() {
         assert!(is_on(&cluster, &grant, &[0]).await, "{name}");
         let held: u32 = grant.permits().iter().sum();
         let expected = match name {
-            "slots" => format!("3 {}", 6 - held),
+            "permits" => format!("3 {}", 6 - held),
             "beyond" => format!("3 {}", 3 - held),
             _ => "10001 1,2".into(),
         };

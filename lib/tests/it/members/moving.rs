@@ -205,7 +205,7 @@ async fn a_lock_with_a_tombstone_stays_released_although_an_old_node_has_it() {
         if name == "extended" {
             client.extend(&grant, MINUTE).await.unwrap();
         }
-        // A call that the last node has not granted is undone there, and then copied.
+        // A round that the last node has not granted is undone there, and then copied.
         assert!(client.drained(SLOW_STEP).await);
         assert!(eventually(SLOW_STEP, async || old[2].get(name).is_some()).await);
         released.push(grant);
@@ -296,8 +296,8 @@ async fn an_acquire_that_is_undone_during_the_copy_does_not_move() {
     let moving = moving.on_progress(move |step| match step {
         MoveStep::Retired => {
             let number = SystemClock.wall().as_micros().to_string();
-            let call = format!("{number}:0000000000000001 owner");
-            old.command(&["SET", "late", &call, "PX", "3600000"]);
+            let value = format!("{number}:0000000000000001 owner");
+            old.command(&["SET", "late", &value, "PX", "3600000"]);
             old.command(&["ZADD", "everlock~tokens", &number, "late"]);
         }
         _ => drop(old.command(&["DEL", "late"])),

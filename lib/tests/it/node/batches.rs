@@ -75,7 +75,7 @@ impl Commands {
         let owner = OwnerId::new(self.pick(&["one", "two words", "a\0b", "*"])).unwrap();
         let (number, token) = (self.number(now), self.token(now));
         let request = self.pick(&[0, 1, 2, 3, u64::MAX]);
-        let call = Call::new(number, request);
+        let round_id = Call::new(number, request);
         let lease = (self.ticks(40) + PAST_TICK).min(MAX_LEASE);
         let turn = Turn { request, ticket: self.token(now), accepted: self.below(2) == 0 };
         let publish = self.below(2) == 0;
@@ -85,7 +85,7 @@ impl Commands {
                 resource,
                 owner,
                 lease,
-                call,
+                call: round_id,
                 token,
                 plain: kind < 10 && self.below(2) == 0,
                 turn: (kind >= 10).then_some(turn),
@@ -119,14 +119,14 @@ impl Commands {
         let Some(again) = sent.get(of).cloned() else {
             return Command::Ping;
         };
-        let Command::Acquire { resource, owner, call, .. } = again.clone() else {
+        let Command::Acquire { resource, owner, call: round_id, .. } = again.clone() else {
             return again;
         };
         match self.below(8) {
             0 => again,
             1 => extend(resource, owner, self.number(now), NewLease::AtLeast(PAST_TICK)),
             2 => release(resource, owner, self.number(now), publish),
-            _ => Command::Undo { resource, owner, call, publish },
+            _ => Command::Undo { resource, owner, call: round_id, publish },
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::support::prelude::*;
 
-/// Two rounds of the upkeep. After them, the highest time of a marker that no client has raised is over.
+/// Two rounds of the maintenance. After them, the highest time of a marker that no client has raised is over.
 const WATCHED: Duration = Duration::from_secs(10);
 
 fn connections(server: &RedisServer) -> u64 {

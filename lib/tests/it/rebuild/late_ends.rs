@@ -225,7 +225,7 @@ async fn a_late_copy_does_not_follow_the_release_of_what_a_rebuild_has_stored() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_copy_does_not_bring_back_a_lock_from_a_node_that_had_an_earlier_call_of_its_owner()
+async fn a_late_copy_does_not_bring_back_a_lock_from_a_node_that_had_an_earlier_value_of_its_owner()
 {
     for options in [as_owner(), as_owner().shared()] {
         let (world, other, _) = pair_of_format(3, 3).await;

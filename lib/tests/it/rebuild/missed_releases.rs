@@ -33,7 +33,7 @@ async fn on_all_servers(cluster: &RedisCluster, name: &str) {
 }
 
 /// Waits until the server has this many tombstones that last longer than those of extended locks.
-async fn buried(server: &RedisServer, count: usize) {
+async fn until_tombstones(server: &RedisServer, count: usize) {
     let lasts = |key: &&String| key.contains("everlock~tombstone:") && server.ttl_ms(key) > 30_000;
     let are_there = async || server.keys().iter().filter(lasts).count() >= count;
     assert!(eventually(SLOW_STEP, are_there).await, "{:?}", server.keys());
@@ -65,7 +65,7 @@ async fn fifty_released_locks_are_gone_after_a_rebuild_and_stay_free_with_a_dead
         far.client.release(&grant).await.unwrap();
     };
     join_all(names.iter().zip(kinds().into_iter().cycle()).map(turn)).await;
-    buried(&cluster[1], names.len()).await;
+    until_tombstones(&cluster[1], names.len()).await;
     lose_data(&cluster, 0, &near).await;
     nothing_left(&cluster).await;
     cluster.kill(1);
@@ -80,7 +80,7 @@ async fn the_next_holder_gets_no_placeholder_and_frees_the_name() {
     on_all_servers(&cluster, "r").await;
     far.client.release(&first).await.unwrap();
     let next = far.client.acquire("r", once().lease(MAX_LEASE).retries(20)).await.unwrap();
-    buried(&cluster[1], 1).await;
+    until_tombstones(&cluster[1], 1).await;
     lose_data(&cluster, 0, &near).await;
     assert_eq!(cluster.count("r", next.owner().as_str()), 2, "{:?}", cluster.get("r"));
     assert!(eventually(SLOW_STEP, async || far.client.extend(&next, MINUTE).await.is_ok()).await);
@@ -99,7 +99,7 @@ async fn a_client_does_not_copy_its_lock_after_another_one_has_released_it() {
         let named = if name == "writer" { named } else { named.permits(1) };
         // One node has deleted it, and the silent one may have.
         releaser.client.release(named).await.unwrap();
-        buried(&cluster[2], 1).await;
+        until_tombstones(&cluster[2], 1).await;
         // Without a second vote against it, the lock may still be held.
         cluster.kill(1);
         holder.link.door(Door::Open).await;
@@ -119,7 +119,7 @@ async fn a_cancelled_minimum_hold_stays_cancelled_for_all_of_its_time() {
     assert!(near.drained(SLOW_STEP).await);
     let far = CutOff::of(&cluster, 2).await;
     far.client.release((&Resource::new("job").unwrap(), &owner)).await.unwrap();
-    buried(&cluster[1], 1).await;
+    until_tombstones(&cluster[1], 1).await;
     let keys = cluster[1].keys();
     let mut tombstones = keys.iter().filter(|key| key.contains("everlock~tombstone:"));
     assert!(tombstones.any(|key| cluster[1].ttl_ms(key) > 29 * 24 * 3_600_000), "{keys:?}");

@@ -49,7 +49,7 @@ async fn a_waiting_writer_stops_readers_and_holds_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_mark_of_a_writer_that_died_expires() {
+async fn the_reservation_of_a_writer_that_died_expires() {
     let (world, one, _) = pair_of_format(3, 3).await;
     let (other, links) = world.client_with_links(2).await;
     let _reader = one.acquire("r", once().shared()).await.unwrap();

@@ -71,9 +71,9 @@ pub(crate) enum Wrong {
 /// The commands that were sent for one owner of a lock.
 #[derive(Default)]
 struct Numbers {
-    /// The number of each call, and its token.
-    calls: Vec<(u64, FencingToken)>,
-    /// Calls and extensions up to this number were released, when, and by which client.
+    /// The number of each round, and its token.
+    rounds: Vec<(u64, FencingToken)>,
+    /// Rounds and extensions up to this number were released, when, and by which client.
     released: u64,
     released_at: u64,
     released_by: usize,
@@ -81,7 +81,7 @@ struct Numbers {
     extended: BTreeMap<usize, u64>,
     /// No lock up to this number may stay. A release also ends earlier extensions by its client.
     ends: u64,
-    /// The calls with lower numbers that other clients, whose clocks are behind, sent after that release.
+    /// The rounds with lower numbers that other clients, whose clocks are behind, sent after that release.
     later: BTreeSet<u64>,
 }
 
@@ -140,23 +140,23 @@ impl Notes {
         let mut numbers = self.numbers.lock().unwrap();
         let sent = numbers.entry(of.clone()).or_default();
         match command {
-            Command::Acquire { call, token, .. } => {
-                if call.number() <= sent.released && client != sent.released_by {
+            Command::Acquire { call: round_id, token, .. } => {
+                if round_id.number() <= sent.released && client != sent.released_by {
                     // Another client of this owner, whose clock is ahead, releases at the same time.
                     self.ended(&of, *token, sent.released_at);
-                    sent.later.insert(call.number());
+                    sent.later.insert(round_id.number());
                 }
-                sent.calls.push((call.number(), *token));
+                sent.rounds.push((round_id.number(), *token));
             }
             Command::Release { up_to, .. } => {
-                // It ends all grants of the owner for calls up to its number, also future ones.
+                // It ends all grants of the owner for rounds up to its number, also future ones.
                 if *up_to > sent.released {
                     (sent.released, sent.released_at) = (*up_to, self.now());
                     sent.released_by = client;
                 }
                 let extended = sent.extended.get(&client).copied();
                 sent.ends = sent.ends.max(*up_to).max(extended.unwrap_or(0));
-                let ended = sent.calls.iter().filter(|(number, _)| number <= up_to);
+                let ended = sent.rounds.iter().filter(|(number, _)| number <= up_to);
                 if let Some(token) = ended.map(|(_, token)| *token).max() {
                     self.ended(&of, token, self.now());
                 }

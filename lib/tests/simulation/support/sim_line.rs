@@ -36,7 +36,7 @@ struct Asking {
 }
 
 struct Attempt {
-    call: Call,
+    round_id: Call,
     token: FencingToken,
     sent: u64,
     /// The nodes that gave it the lock.
@@ -103,7 +103,7 @@ impl Lines {
         let mut state = self.state.lock().unwrap();
         let moment = state.next();
         match command {
-            Command::Acquire { resource, call, token, turn: Some(turn), .. } => {
+            Command::Acquire { resource, call: round_id, token, turn: Some(turn), .. } => {
                 let asking = state.waiters.entry(turn.request).or_insert_with(|| Asking {
                     waiter: Waiter {
                         client,
@@ -118,9 +118,9 @@ impl Lines {
                     queued: BTreeMap::new(),
                     attempts: Vec::new(),
                 });
-                if asking.attempts.iter().all(|of| of.call != *call) {
+                if asking.attempts.iter().all(|of| of.round_id != *round_id) {
                     asking.attempts.push(Attempt {
-                        call: *call,
+                        round_id: *round_id,
                         token: *token,
                         sent: moment,
                         granted: BTreeSet::new(),
@@ -166,8 +166,8 @@ impl Lines {
             asking.leaves(node, moment);
             return;
         }
-        if let (Command::Acquire { call, .. }, Vote::Granted) = (command, &reply.vote)
-            && let Some(attempt) = asking.attempts.iter_mut().find(|of| of.call == *call)
+        if let (Command::Acquire { call: round_id, .. }, Vote::Granted) = (command, &reply.vote)
+            && let Some(attempt) = asking.attempts.iter_mut().find(|of| of.round_id == *round_id)
         {
             attempt.granted.insert(node);
             if !held {

@@ -176,13 +176,13 @@ impl SimNode {
 
     /// Whether another request of this owner has the lock here.
     fn is_repeated(&self, command: &Command) -> bool {
-        let (Command::Acquire { call, .. }, Some((resource, owner))) =
+        let (Command::Acquire { call: round_id, .. }, Some((resource, owner))) =
             (command, lock_and_owner(command))
         else {
             return false;
         };
         self.held(&resource).is_some_and(|(holder, entry)| {
-            let own = matches!(entry, Entry::Call(of) if of.request() == call.request());
+            let own = matches!(entry, Entry::Call(of) if of.request() == round_id.request());
             holder == owner && !own
         })
     }

@@ -8,10 +8,10 @@ use everlock_testkit::nodes::conformance::release;
 /// A rule of the protocol that a schedule can break.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
 pub(crate) enum Rule {
-    /// A call that is given up is undone.
+    /// A round that is given up is undone.
     Undo,
-    /// An undo deletes a lock only if no other call has changed it.
-    UndoOfOneCall,
+    /// An undo deletes a lock only if no other round has changed it.
+    UndoOfOneRound,
     /// A release that finds no lock raises the highest token.
     ReleaseRaisesFloor,
     /// A node refuses a copy of a lock that was released since.
@@ -66,7 +66,7 @@ impl Rule {
         match self {
             Self::Undo | Self::ReleaseRaisesFloor | Self::RepairBelowFloor => &[Wrong::LeftBehind],
             Self::Fencing => &[Wrong::Tokens],
-            Self::UndoOfOneCall
+            Self::UndoOfOneRound
             | Self::Guard
             | Self::ClockGuard
             | Self::DriftMargin
@@ -87,7 +87,7 @@ pub(crate) fn execute(memory: &MemoryNode, without: Option<Rule>, command: &Comm
     match (rule, command, lock_and_owner(command)) {
         (Rule::Undo, Command::Undo { .. }, _) => nothing_but(Vote::Undone { deleted: false }),
         (Rule::Copies, Command::Repair { .. }, _) => nothing_but(Vote::Granted),
-        (Rule::UndoOfOneCall, Command::Undo { publish, .. }, Some((resource, owner))) => {
+        (Rule::UndoOfOneRound, Command::Undo { publish, .. }, Some((resource, owner))) => {
             let entry = memory.read(|data, now| data.entry(&resource, now));
             memory.apply(&release(resource, owner, entry.map_or(0, Entry::number), *publish))
         }

@@ -1,6 +1,6 @@
 //! Readers that upgrade and writers that downgrade, and readers and permits that must get and keep their locks.
 //!
-//! For the checker, all readers are one owner of the resource that a writer has alone. Each also has its slot as a
+//! For the checker, all readers are one owner of the resource that a writer has alone. Each also has its permit as a
 //! resource.
 
 use super::prelude::*;
@@ -8,7 +8,7 @@ use super::prelude::*;
 /// The only lock of which an owner has several entries.
 pub(crate) const CONVERTED: &str = "converted";
 const RESOURCE: usize = 20;
-const FIRST_SLOT: usize = 1_000;
+const FIRST_PERMIT: usize = 1_000;
 const READERS: &str = "readers";
 /// More than there are clients, also with entries that are left behind.
 const PERMITS: u32 = 20;
@@ -92,7 +92,7 @@ impl Client {
 fn holds(grant: &Grant) -> Vec<(usize, &str)> {
     let owner = grant.owner().as_str();
     match grant.permit() {
-        Some(slot) => vec![(RESOURCE, READERS), (FIRST_SLOT + slot as usize, owner)],
+        Some(permit) => vec![(RESOURCE, READERS), (FIRST_PERMIT + permit as usize, owner)],
         None => vec![(RESOURCE, owner)],
     }
 }

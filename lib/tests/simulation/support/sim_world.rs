@@ -150,7 +150,7 @@ impl World {
     ///
     /// - locks of a client that died;
     /// - locks that a node has again, because it was rolled back or its clock jumped;
-    /// - locks with more than one call, or with an extension, if they were not released later. No undo
+    /// - locks with more than one round, or with an extension, if they were not released later. No undo
     ///   deletes them;
     /// - copies that [`SimNode::may_keep`] allows.
     fn left_of_released(&self) {
@@ -170,9 +170,8 @@ impl World {
                     continue;
                 };
                 let of = (resource, owner);
-                // A rebuild tags its copy of a call.
-                let is_held =
-                    !matches!(entry, Entry::Call(call) if call.request() >> 40 != 0xc0_91ed);
+                // A rebuild tags its copy of an unpinned value.
+                let is_held = !matches!(entry, Entry::Call(round_id) if round_id.request() >> 40 != 0xc0_91ed);
                 let stays = is_held && (!self.notes.is_over(&of, entry) || node.may_keep(&of));
                 let owner = of.1.as_str();
                 if !kept.contains(&(index, owner)) && !owners.may_be_left(owner) && !stays {

@@ -20,7 +20,7 @@ const UNDO: &str = include_str!("../../../src/node/redis/scripts/undo.lua");
 /// A rule that servers can break, to show that the simulation notices it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
 pub(crate) enum Rule {
-    /// A call that is given up is undone.
+    /// A round that is given up is undone.
     Undo,
     /// `CLIENT KILL` closes a connection. The server does not execute requests that it has not read yet.
     Kill,

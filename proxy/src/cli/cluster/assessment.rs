@@ -53,7 +53,7 @@ pub(super) struct Move {
 
 /// The groups in a Redis Cluster.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Slots {
+pub(super) struct HashSlots {
     pub(super) groups: usize,
     pub(super) group_size: usize,
     /// The number of primaries whose failure each group survives.
@@ -64,7 +64,7 @@ pub(super) struct Slots {
 #[derive(Clone, Default)]
 pub(super) struct Deployment {
     pub(super) servers: Vec<Server>,
-    pub(super) slots: Option<Slots>,
+    pub(super) slots: Option<HashSlots>,
     pub(super) is_initialised: bool,
     /// Whether a node of format 2 keeps all from being rebuilt.
     pub(super) has_old_format: bool,
@@ -205,7 +205,7 @@ impl Deployment {
         tolerated
     }
 
-    fn redis_cluster(&self, slots: &Slots, said: &mut Assessment) -> usize {
+    fn redis_cluster(&self, slots: &HashSlots, said: &mut Assessment) -> usize {
         let (pause, tolerated) = (shown(self.pause()), slots.tolerated);
         let primaries = counted(self.servers.len(), "primary", "primaries");
         let groups = counted(slots.groups, "group", "groups");
@@ -324,7 +324,7 @@ mod tests {
     fn a_redis_cluster_survives_a_failure_only_with_spread_groups_and_partial_coverage() {
         let assess = |requires_full_coverage, tolerated| {
             let server = Server { replicas: Some(1), requires_full_coverage, ..Server::default() };
-            let slots = Slots { groups: 8, group_size: 3, tolerated, moves: Vec::new() };
+            let slots = HashSlots { groups: 8, group_size: 3, tolerated, moves: Vec::new() };
             text(&Deployment { slots: Some(slots), ..deployment(3, &server) })
         };
         let said = assess(Some(false), 1);

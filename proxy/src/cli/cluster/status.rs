@@ -9,7 +9,7 @@ use everlock::cluster::{Cluster, NodeStatus, Overview, Placement, is_ready};
 use everlock::protocol::DEFAULT_MAX_LEASE;
 use everlock::{Pause, majority};
 
-use super::assessment::{Deployment, Move, Server, Slots};
+use super::assessment::{Deployment, HashSlots, Move, Server};
 use super::known_locks::KnownLocks;
 use super::row::Row;
 use crate::cli::output::{JsonArg, Result, is_json};
@@ -248,7 +248,7 @@ fn primaries(placement: &Placement) -> Vec<Server> {
     servers.collect()
 }
 
-fn slots(placement: &Placement) -> Slots {
+fn slots(placement: &Placement) -> HashSlots {
     let group_size = placement.groups.first().map_or(1, Vec::len);
     let tolerated = placement.groups.iter().map(|group| {
         let primaries: BTreeSet<_> = group.iter().map(|node| &node.primary).collect();
@@ -268,7 +268,7 @@ fn slots(placement: &Placement) -> Slots {
         from: it.from.clone(),
         to: it.to.clone(),
     });
-    Slots {
+    HashSlots {
         groups: placement.groups.len(),
         group_size,
         tolerated: tolerated.min().unwrap_or(0),

@@ -18,7 +18,7 @@ fn calls(server: &RedisServer) -> u64 {
     info.lines().filter(|line| !line.starts_with("cmdstat_auth")).filter_map(count).sum()
 }
 
-/// Waits until the server gets at most 60 commands a minute, for two rounds of the upkeep.
+/// Waits until the server gets at most 60 commands a minute, for two rounds of the maintenance.
 async fn until_idle(server: &RedisServer) {
     const SECONDS: usize = 10;
     let (started, mut counts) = (Instant::now(), vec![calls(server)]);

@@ -100,13 +100,13 @@ fn encode(item: &Item, into: &mut Vec<u8>) {
 fn commands() -> [Command; 12] {
     let resource = || Resource::new("r").expect("a short name");
     let owner = || OwnerId::new("o").expect("a short name");
-    let (lease, call, token) = (Duration::from_secs(10), Call::new(NUMBER, 7), TOKEN);
+    let (lease, round_id, token) = (Duration::from_secs(10), Call::new(NUMBER, 7), TOKEN);
     let turn = Turn { request: 7, ticket: TOKEN, accepted: false };
     let acquire = |plain| Command::Acquire {
         resource: resource(),
         owner: owner(),
         lease,
-        call,
+        call: round_id,
         token,
         plain,
         turn: None,
@@ -118,7 +118,7 @@ fn commands() -> [Command; 12] {
             resource: resource(),
             owner: owner(),
             lease,
-            call,
+            call: round_id,
             token,
             plain: false,
             turn: Some(turn),
@@ -132,7 +132,7 @@ fn commands() -> [Command; 12] {
             lease,
         },
         release(resource(), owner(), NUMBER, true),
-        Command::Undo { resource: resource(), owner: owner(), call, publish: true },
+        Command::Undo { resource: resource(), owner: owner(), call: round_id, publish: true },
         Command::RenewTicket { resource: resource(), turn },
         Command::LeaveQueue { resource: resource(), turn },
         Command::Queue { resource: resource() },
@@ -211,7 +211,7 @@ fn check(command: &Command, answer: &Item, reply: &Reply) {
             assert!(grants && counts, "{}", what());
         }
         Vote::Extended { .. } => {
-            // The short path answers with the owner's held value.
+            // The short path answers with the owner's pinned value.
             let is_short = matches!((command, replies), (Command::Extend { owner, .. }, [value])
                 if value.text().is_some_and(|it| it.get(16..17) == Some("+") && it.get(34..) == Some(owner.as_str())));
             let counts = (word == Some("extended") || is_short) && lets_vote(time, marker, false);

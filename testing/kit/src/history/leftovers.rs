@@ -79,7 +79,7 @@ fn acquires(of: &str, events: &[&Event]) -> impl Iterator<Item = Acquire> {
 }
 
 /// Whether this owner has sent an acquire after a request without `step` that got no response, and one of their leases
-/// lasts until this `end`. A late extension makes the call of that acquire held, and so does the copy of an unread grant.
+/// lasts until this `end`. A late extension pins the value of that acquire, and so does the copy of an unread grant.
 fn is_reused(of: &str, (end, was_granted): (u64, bool), events: &[&Event]) -> bool {
     let extensions = events.iter().filter_map(|event| match event {
         Event::UnansweredExtension { owner, at, lease, .. } if owner == of => Some((*at, *lease)),

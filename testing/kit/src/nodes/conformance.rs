@@ -2,7 +2,7 @@
 //!
 //! Each rule is a function. The macro [`node_conformance!`](crate::node_conformance) creates a test for each
 //! rule. A rule uses the node through its trait. It uses a [`Subject`] to restart the node, to delete its
-//! data and to advance its clock. Numbers of calls, tokens and tickets are given as steps: microseconds after
+//! data and to advance its clock. Numbers of rounds, tokens and tickets are given as steps: microseconds after
 //! the node's time at the start of the rule.
 
 #![allow(missing_docs, reason = "the name of each rule describes it")]
@@ -342,7 +342,7 @@ macro_rules! node_conformance {
             acquire::plain_commands_do_not_change_a_held_lock
             acquire::an_expired_lock_is_free
             acquire::a_repeated_acquire_keeps_the_longer_lease
-            acquire::an_undo_deletes_only_the_lock_of_its_call
+            acquire::an_undo_deletes_only_the_lock_of_its_round
             acquire::an_undo_keeps_a_lock_of_two_requests
             acquire::a_later_attempt_of_a_request_replaces_the_earlier_one
             tokens::a_token_must_be_higher_than_all_earlier_ones

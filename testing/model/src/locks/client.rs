@@ -10,16 +10,16 @@ use super::{Config, NODES, QUORUM};
 use crate::node::{Acquired, Entry, Extended, Released};
 
 impl Link {
-    fn acquire(&mut self, rules: &Rules, call: Number, script: bool) {
-        let marker = Command::ReadMarker(call);
+    fn acquire(&mut self, rules: &Rules, round_id: Number, script: bool) {
+        let marker = Command::ReadMarker(round_id);
         if !rules.marker_last {
             self.sent.push(marker);
         }
         if script {
-            self.sent.push(Command::Acquire(call));
+            self.sent.push(Command::Acquire(round_id));
         } else {
-            self.sent.push(Command::SetIfAbsent(call));
-            self.sent.push(Command::RaiseIfGreater(call));
+            self.sent.push(Command::SetIfAbsent(round_id));
+            self.sent.push(Command::RaiseIfGreater(round_id));
         }
         if rules.marker_last {
             self.sent.push(marker);
@@ -74,11 +74,11 @@ impl State {
         let one = &mut self.clients[client];
         one.phase = Phase::Trying;
         one.begun += 1;
-        if one.call == 0 || config.rules.new_calls {
-            one.call = number;
+        if one.round_id == 0 || config.rules.new_round_ids {
+            one.round_id = number;
         }
         for node in &mut self.nodes {
-            node.links[client].acquire(&config.rules, one.call, script);
+            node.links[client].acquire(&config.rules, one.round_id, script);
         }
     }
 
@@ -92,7 +92,7 @@ impl State {
                 answer => answer != Answer::Refused,
             };
             if undoes {
-                link.sent.push(Command::Undo(one.call));
+                link.sent.push(Command::Undo(one.round_id));
             }
         }
     }
@@ -103,7 +103,7 @@ impl State {
         for node in &mut self.nodes {
             let link = &mut node.links[client];
             link.counted = u8::from(link.answer == Answer::Taken);
-            let is_own = |command: &Command| command.acquires() == Some(one.call);
+            let is_own = |command: &Command| command.acquires() == Some(one.round_id);
             let lost = link.answer == Answer::None && !link.sent.iter().any(is_own);
             let uncounted = link.answer == Answer::Uncounted;
             link.answer = if lost && rules.undo_lost || uncounted && rules.undo_uncounted {
@@ -117,7 +117,7 @@ impl State {
     pub(super) fn take_back(&mut self, node: usize, client: usize) {
         let link = &mut self.nodes[node].links[client];
         link.answer = Answer::None;
-        link.sent.push(Command::Undo(self.clients[client].call));
+        link.sent.push(Command::Undo(self.clients[client].round_id));
     }
 
     pub(super) fn extend(&mut self, config: &Config, client: usize) {
@@ -153,7 +153,7 @@ impl State {
         };
         for kin in config.kin(client) {
             let one = &mut self.clients[kin];
-            let is_meant = ended.is_none_or(|last| one.call <= last);
+            let is_meant = ended.is_none_or(|last| one.round_id <= last);
             if one.phase == Phase::Holding && is_meant {
                 one.phase = match one.extension {
                     _ if kin != client => Phase::Released,
@@ -209,7 +209,7 @@ impl State {
     fn extend_full(&mut self, config: &Config, node: usize, client: usize, command: Command) {
         let before = self.nodes[node].lock.map(|lock| lock.entry);
         let raises = config.rules.full_node_raises;
-        if let (false, Some(Entry::Call(_))) = (raises, before) {
+        if let (false, Some(Entry::Unpinned(_))) = (raises, before) {
             return;
         }
         let reply = self.run(config, node, client, command);
@@ -223,9 +223,9 @@ impl State {
         let one = (client, &self.clients[client]);
         let had = self.nodes[node].lock;
         let reply = self.nodes[node].run(config, one, command);
-        let had_call = had.is_some_and(|lock| matches!(lock.entry, Entry::Call(_)));
-        if had_call && matches!(reply, Reply::Released(Released::Deleted)) {
-            self.note_missed_release(config, node, Limit::ReleasedCall);
+        let was_unpinned = had.is_some_and(|lock| matches!(lock.entry, Entry::Unpinned(_)));
+        if was_unpinned && matches!(reply, Reply::Released(Released::Deleted)) {
+            self.note_missed_release(config, node, Limit::ReleasedUnpinned);
         }
         reply
     }
@@ -288,7 +288,7 @@ impl State {
         link.heard = Heard::default();
         // A marker that was read first does not show a later loss of data.
         let base = node.floor_bases[config.owners[client]];
-        let fenced = greater && votes && (one.call > base || !config.rules.marker_last);
+        let fenced = greater && votes && (one.round_id > base || !config.rules.marker_last);
         link.answer = match one.phase {
             Phase::Trying if !taken => Answer::Refused,
             Phase::Trying if fenced || votes && !config.rules.fences_where_taken => Answer::Taken,
@@ -320,7 +320,7 @@ impl State {
         }
         link.backlog.sort_unstable();
         let is_late = matches!(one.phase, Phase::Holding | Phase::Released);
-        let is_own = |command: &Command| command.acquires() == Some(one.call);
+        let is_own = |command: &Command| command.acquires() == Some(one.round_id);
         if is_late && old.iter().any(is_own) && config.rules.undo_lost {
             link.answer = Answer::Unwanted;
         }

@@ -28,8 +28,12 @@ impl Config {
         }
         let shown = |node: &Node| node.links[client].confirmation;
         let has_gap = state.nodes.iter().any(|node| shown(node) == Confirmation::Absent);
-        if has_gap && !one.extended && !one.refilled && self.may_have_quorum(state, shown) {
-            actions.push(Action::Refill { client });
+        if has_gap
+            && !one.extended
+            && !one.retried_with_copies
+            && self.may_have_quorum(state, shown)
+        {
+            actions.push(Action::CopyRetry { client });
         }
     }
 
@@ -44,9 +48,9 @@ impl Config {
 
 impl State {
     pub(super) fn inspect(&mut self, config: &Config, client: usize) {
-        let call = self.clients[client].call;
+        let round_id = self.clients[client].round_id;
         self.clients[client].copy =
-            if config.first_copies { call } else { self.next_number(config, client) };
+            if config.first_copies { round_id } else { self.next_number(config, client) };
         // If other nodes may reply anything, the replies of these make no difference.
         if self.nodes.len() == NODES {
             for node in &mut self.nodes {
@@ -67,9 +71,9 @@ impl State {
         }
     }
 
-    pub(super) fn refill(&mut self, config: &Config, client: usize) {
+    pub(super) fn copy_retry(&mut self, config: &Config, client: usize) {
         let one = &mut self.clients[client];
-        one.refilled = true;
+        one.retried_with_copies = true;
         let (_, extension) = validities(client);
         for node in &mut self.nodes {
             let link = &mut node.links[client];
@@ -82,7 +86,7 @@ impl State {
         self.extend(config, client);
     }
 
-    /// Call this before a client takes a number.
+    /// Call this before a client takes a sequence number.
     pub(super) fn note_crossed_release(&mut self, config: &Config, client: usize) {
         let stores = |command: &Command| {
             command.acquires().is_some() || matches!(command, Command::Repair(_))

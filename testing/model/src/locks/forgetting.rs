@@ -39,7 +39,7 @@ impl State {
             *one = Client {
                 begun: one.begun,
                 releasing: one.releasing,
-                call: if config.rules.new_calls { 0 } else { one.call },
+                round_id: if config.rules.new_round_ids { 0 } else { one.round_id },
                 ..Client::default()
             };
         }
@@ -67,14 +67,14 @@ impl State {
     }
 }
 
-/// The lowest number that may still be compared with an owner's floor. Numbers that come later are
+/// The lowest sequence number that may still be compared with an owner's floor. Numbers that come later are
 /// higher than all floors.
 fn lowest_number(config: &Config, clients: &[Client], node: &Node, owner: usize) -> Number {
     let of_client = |client: usize| {
         let link = &node.links[client];
         let commands = link.lost.iter().flatten().chain(&link.sent);
         let one = &clients[client];
-        let repairs = [one.extension, if config.first_copies { one.call } else { one.copy }];
+        let repairs = [one.extension, if config.first_copies { one.round_id } else { one.copy }];
         let repairs = repairs.into_iter().filter(|number| *number > 0);
         let sent = commands.filter_map(|command| match command {
             Command::Repair(number) => Some(*number),

@@ -37,14 +37,14 @@ pub(super) fn of(config: &Config) -> Vec<Property<Config>> {
     if config.copies {
         properties.push(Property::sometimes("a holder's copy is stored", |_, state: &State| {
             let holder = &state.clients[0];
-            let is_copy = |lock: Lock| lock.entry == Entry::Held(holder.copy);
+            let is_copy = |lock: Lock| lock.entry == Entry::Pinned(holder.copy);
             holder.is_valid() && state.nodes.iter().filter_map(|node| node.lock).any(is_copy)
         }));
     }
     if config.copies && config.extends[0] {
         properties.push(Property::sometimes("a copy confirms an extension", |_, state: &State| {
             let holder = &state.clients[0];
-            holder.refilled && any_link(state, |link| link.counted == 2)
+            holder.retried_with_copies && any_link(state, |link| link.counted == 2)
         }));
     }
     if config.lost_data {

@@ -4,7 +4,8 @@ use super::Config;
 use super::rules::Rules;
 use super::state::{Answer, Client, Command, Confirmation, Node, Number, validities};
 use crate::node::{
-    Acquired, Call, Entry, Extended, Extension, Floor, Key, Lock, Marker, Released, Repaired, Time,
+    Acquired, Entry, Extended, Extension, Floor, Key, Lock, Marker, Released, Repaired, RoundId,
+    Time,
 };
 
 /// The time of the nodes does not change: the end of a lease is a separate step.
@@ -36,9 +37,9 @@ const fn marker(floor_base: Number) -> Marker {
 }
 
 /// Each client makes one request.
-const fn call(client: usize, number: Number) -> Call {
+const fn round_id(client: usize, number: Number) -> RoundId {
     let request = client as u64;
-    Call { number, request }
+    RoundId { number, request }
 }
 
 impl Node {
@@ -59,7 +60,7 @@ impl Node {
         let mut crossed = false;
         let reply = match command {
             Command::SetIfAbsent(number) => {
-                let taken = key.set_if_absent(NOW, call(client, number), owner, LEASE);
+                let taken = key.set_if_absent(NOW, round_id(client, number), owner, LEASE);
                 if taken && one.follows(Some(number)) {
                     outlasts = attempt;
                 }
@@ -67,13 +68,13 @@ impl Node {
             }
             Command::RaiseIfGreater(number) => Reply::Raised(key.floor.raise_if_greater(number)),
             Command::Acquire(number) => {
-                let (call, terms) = (call(client, number), (number, LEASE));
-                let acquired = key.acquire(NOW, &marker, call, owner, terms, None);
+                let (round_id, terms) = (round_id(client, number), (number, LEASE));
+                let acquired = key.acquire(NOW, &marker, round_id, owner, terms, None);
                 let taken = matches!(acquired, Acquired::Taken { .. });
                 if taken && one.follows(Some(number)) {
                     outlasts = attempt;
                 }
-                if !rules.change_retry(before, &mut key.lock, call) {
+                if !rules.change_retry(before, &mut key.lock, round_id) {
                     self.may_stay |= taken && before.is_some();
                     rules.change_entry(before, &mut key.lock, number, rules.repeated_holds);
                 }
@@ -82,7 +83,7 @@ impl Node {
             Command::ReadMarker(_) => Reply::Votes(self.guard.is_none()),
             Command::Undo(number) => {
                 if rules.exact_undo {
-                    key.undo(NOW, call(client, number), owner);
+                    key.undo(NOW, round_id(client, number), owner);
                 } else {
                     key.lock.take_if(|lock| lock.owner == owner);
                 }
@@ -99,7 +100,7 @@ impl Node {
                         outlasts = extension;
                     }
                     let link = &self.links[client];
-                    let undo = Command::Undo(one.call);
+                    let undo = Command::Undo(one.round_id);
                     self.may_stay |= before.entry.number() > number
                         || link.answer == Answer::Unwanted
                         || link.sent.contains(&undo)
@@ -162,8 +163,8 @@ impl Rules {
         if !self.release_raises_floor {
             key.floor = floor;
         }
-        let was_held = before.is_some_and(|lock| matches!(lock.entry, Entry::Held(_)));
-        if was_held && !self.release_ends_held {
+        let was_pinned = before.is_some_and(|lock| matches!(lock.entry, Entry::Pinned(_)));
+        if was_pinned && !self.release_ends_pinned {
             key.lock = before;
         }
         released
@@ -186,22 +187,27 @@ impl Rules {
 
     /// Changes the entry if a rule about retries is off. Returns whether another attempt of the same
     /// request had taken the lock.
-    fn change_retry(&self, before: Option<Lock>, lock: &mut Option<Lock>, call: Call) -> bool {
-        let Some(Entry::Call(other)) = before.map(|lock| lock.entry) else {
+    fn change_retry(
+        &self,
+        before: Option<Lock>,
+        lock: &mut Option<Lock>,
+        round_id: RoundId,
+    ) -> bool {
+        let Some(Entry::Unpinned(other)) = before.map(|lock| lock.entry) else {
             return false;
         };
-        let retries = other.request == call.request;
+        let retries = other.request == round_id.request;
         if let (true, Some(lock)) = (retries, lock) {
             if !self.retry_replaces {
-                lock.entry = Entry::Held(call.number);
+                lock.entry = Entry::Pinned(round_id.number);
             } else if !self.latest_attempt_stays {
-                lock.entry = Entry::Call(call);
+                lock.entry = Entry::Unpinned(round_id);
             }
         }
         retries
     }
 
-    /// Changes the entry if a rule about held locks is off.
+    /// Changes the entry if a rule about pinned values is off.
     fn change_entry(
         &self,
         before: Option<Lock>,
@@ -217,10 +223,10 @@ impl Rules {
         }
         if !holds {
             lock.entry = before.entry;
-        } else if !self.held_has_number {
-            lock.entry = Entry::Held(0);
-        } else if !self.held_number_rises {
-            lock.entry = Entry::Held(number);
+        } else if !self.pinned_has_number {
+            lock.entry = Entry::Pinned(0);
+        } else if !self.pinned_number_rises {
+            lock.entry = Entry::Pinned(number);
         }
     }
 }

@@ -5,13 +5,13 @@ use super::rules::Rules;
 use crate::Name;
 use crate::node::Lock;
 
-/// A number of the token clock. Here, each owner has a separate token clock.
+/// A sequence number of the token clock. Here, each owner has a separate token clock.
 pub(super) type Number = u64;
 
 /// A command on its way to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Command {
-    /// `SET K "<call> <owner>" NX PX <lease>`.
+    /// `SET K "<round id> <owner>" NX PX <lease>`.
     SetIfAbsent(Number),
     /// `ZADD everlock~tokens GT CH <token> K`.
     RaiseIfGreater(Number),
@@ -19,9 +19,9 @@ pub(super) enum Command {
     Acquire(Number),
     /// `GET everlock~marker`, in the same write.
     ReadMarker(Number),
-    /// Undoes a call.
+    /// Undoes a round.
     Undo(Number),
-    /// Releases the owner's lock up to this number.
+    /// Releases the owner's lock up to this sequence number.
     Release(Number),
     /// Extends the owner's lock.
     Extend(Number),
@@ -34,13 +34,13 @@ pub(super) enum Command {
 }
 
 impl Command {
-    /// The call, if the command is part of a write that acquires.
+    /// The round, if the command is part of a write that acquires.
     pub(super) const fn acquires(self) -> Option<Number> {
         match self {
-            Self::SetIfAbsent(call)
-            | Self::RaiseIfGreater(call)
-            | Self::Acquire(call)
-            | Self::ReadMarker(call) => Some(call),
+            Self::SetIfAbsent(round_id)
+            | Self::RaiseIfGreater(round_id)
+            | Self::Acquire(round_id)
+            | Self::ReadMarker(round_id) => Some(round_id),
             _ => None,
         }
     }
@@ -176,15 +176,15 @@ pub(super) struct Client {
     pub(super) phase: Phase,
     /// The number of attempts so far.
     pub(super) begun: u8,
-    /// The number of the current attempt's call.
-    pub(super) call: Number,
-    /// The number of its extension, or zero.
+    /// The sequence number of the current attempt's round.
+    pub(super) round_id: Number,
+    /// The sequence number of its extension, or zero.
     pub(super) extension: Number,
     /// Whether a quorum confirmed the extension.
     pub(super) extended: bool,
     /// Whether it has repeated the extension.
-    pub(super) refilled: bool,
-    /// The number of its inspection and the copies that follow it, or zero.
+    pub(super) retried_with_copies: bool,
+    /// The sequence number of its inspection and the copies that follow it, or zero.
     pub(super) copy: Number,
     /// Whether it has sent these copies.
     pub(super) copied: bool,
@@ -195,9 +195,9 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Whether the client still reads replies to this call.
-    pub(super) fn follows(&self, call: Option<Number>) -> bool {
-        !matches!(self.phase, Phase::Idle | Phase::Done) && call == Some(self.call)
+    /// Whether the client still reads replies to this round.
+    pub(super) fn follows(&self, round_id: Option<Number>) -> bool {
+        !matches!(self.phase, Phase::Idle | Phase::Done) && round_id == Some(self.round_id)
     }
 
     /// Whether the client still reads replies to its extension.
@@ -207,12 +207,15 @@ impl Client {
             && self.over < 2
     }
 
-    /// The last number under which the client took or extended its lock.
+    /// The last sequence number under which the client took or extended its lock.
     pub(super) fn last_number(&self, rules: &Rules) -> Number {
         let extension = self.extended || rules.extension_counts_when_sent;
         let copy = self.copied && rules.copy_counts_when_sent;
         let numbers = [(self.extension, extension), (self.copy, copy)];
-        numbers.iter().filter(|(_, counts)| *counts).fold(self.call, |last, one| last.max(one.0))
+        numbers
+            .iter()
+            .filter(|(_, counts)| *counts)
+            .fold(self.round_id, |last, one| last.max(one.0))
     }
 
     /// Whether the client still holds the lock after its validity.
@@ -231,7 +234,7 @@ pub struct State {
     /// The explored nodes.
     pub(super) nodes: Vec<Node>,
     pub(super) clients: [Client; CLIENTS],
-    /// The last number of each owner's token clock.
+    /// The last sequence number of each owner's token clock.
     pub(super) clocks: [Number; CLIENTS],
     pub(super) lost_connections: u8,
     pub(super) lost_data: bool,
@@ -269,12 +272,12 @@ pub enum Action {
     Extend { client: usize },
     /// A quorum confirmed the extension.
     Extended { client: usize },
-    /// A holder takes a new number, and asks all nodes for the lock's owner.
+    /// A holder takes a new sequence number, and asks all nodes for the lock's owner.
     Inspect { client: usize },
-    /// A holder sends copies with that number to the nodes that have not confirmed its lock.
+    /// A holder sends copies with that sequence number to the nodes that have not confirmed its lock.
     Copy { client: usize },
     /// A holder sends copies after an extension that is not confirmed, and repeats the extension.
-    Refill { client: usize },
+    CopyRetry { client: usize },
     /// A client's validity ends.
     EndValidity { client: usize },
     /// A client releases its owner's lock, which another process may have acquired.

@@ -20,14 +20,14 @@ impl Client {
         if self.granted == 0 { 1 } else { 2 }
     }
 
-    /// Whether two calls belong to one request. A new request begins after each release.
+    /// Whether two rounds belong to one request. A new request begins after each release.
     fn is_one_request(&self, earlier: Number, later: Number) -> bool {
         !numbers(self.releases).any(|release| (earlier..later).contains(&release))
     }
 
     pub(super) fn begin(&mut self) {
-        self.call = self.next_number();
-        self.calls |= 1 << self.call;
+        self.round_id = self.next_number();
+        self.round_ids |= 1 << self.round_id;
         self.round = Some(Round::default());
     }
 
@@ -37,7 +37,7 @@ impl Client {
     }
 
     pub(super) fn stop(&mut self) {
-        *self = Self { call: 0, round: None, granted: 0, valid: 0, ..*self };
+        *self = Self { round_id: 0, round: None, granted: 0, valid: 0, ..*self };
     }
 
     pub(super) fn release(&mut self) {
@@ -49,8 +49,8 @@ impl Client {
 impl Config {
     pub(super) fn client_actions(&self, state: &State, owner: usize, actions: &mut Vec<Action>) {
         let one = &state.clients[owner];
-        let may_begin = one.calls.count_ones() < self.attempts[owner].into();
-        if one.call == 0 {
+        let may_begin = one.round_ids.count_ones() < self.attempts[owner].into();
+        if one.round_id == 0 {
             actions.extend(may_begin.then_some(Action::Begin { owner }));
         } else if one.granted == 0 {
             actions.push(Action::GiveUp { owner });
@@ -89,15 +89,15 @@ impl Config {
     ) {
         let one = &state.clients[owner];
         // An undo goes to an address, so it may reach the successor of a server that granted the lock.
-        if key.number != one.call || one.granted != 0 && one.granted & 1 << server == 0 {
+        if key.number != one.round_id || one.granted != 0 && one.granted & 1 << server == 0 {
             add(Command::Undo(key.number));
         }
         numbers(one.releases).map(Command::Release).for_each(&mut add);
-        // No rebuild reads an old server, and a held entry would only keep its key longer.
+        // No rebuild reads an old server, and a pinned entry would only keep its key longer.
         if self.old_servers(state) & 1 << server != 0 {
             return;
         }
-        numbers(one.calls).map(Command::Acquire).for_each(&mut add);
+        numbers(one.round_ids).map(Command::Acquire).for_each(&mut add);
         if self.repairs && owner == 0 && one.granted != 0 {
             add(Command::Repair(one.clock));
         }
@@ -106,15 +106,19 @@ impl Config {
         }
     }
 
-    /// The keys that the owners' requests may have left on any server. A rebuilder treats a held entry like a
-    /// call, unless it began with an earlier one.
+    /// The keys that the owners' requests may have left on any server. A rebuilder treats a pinned entry like an
+    /// unpinned one, unless it began with an earlier one.
     pub(super) fn strays(state: &State) -> Vec<Stray> {
         let mut strays = Vec::new();
         for (owner, one) in state.clients.iter().enumerate() {
-            let Some(since) = numbers(one.calls).next() else { continue };
-            strays.extend(numbers(one.calls).map(|number| Stray { owner, number, since: number }));
-            let later = numbers(one.calls).skip(1).chain(numbers(1 << one.extension));
-            strays.extend(later.map(|number| Stray { owner, number, since }));
+            let Some(acquired_at) = numbers(one.round_ids).next() else { continue };
+            strays.extend(numbers(one.round_ids).map(|number| Stray {
+                owner,
+                number,
+                acquired_at: number,
+            }));
+            let later = numbers(one.round_ids).skip(1).chain(numbers(1 << one.extension));
+            strays.extend(later.map(|number| Stray { owner, number, acquired_at }));
         }
         strays
     }
@@ -124,19 +128,21 @@ impl Config {
         let Some(key) = stored else { return };
         match command {
             _ if !key.is_of(owner) => {}
-            Command::Acquire(call)
-                if !key.held && key.number <= call && one.is_one_request(key.number, call) =>
+            Command::Acquire(round_id)
+                if !key.pinned
+                    && key.number <= round_id
+                    && one.is_one_request(key.number, round_id) =>
             {
-                (key.number, key.since) = (call, call);
+                (key.number, key.acquired_at) = (round_id, round_id);
             }
             Command::Acquire(number) | Command::Extend(number) => key.hold(number),
             Command::Repair(number) => {
                 key.hold(number);
-                if !self.rules.repair_keeps_since {
-                    key.since = number;
+                if !self.rules.repair_keeps_acquired_at {
+                    key.acquired_at = number;
                 }
             }
-            Command::Undo(call) if !key.held && key.number == call => *stored = None,
+            Command::Undo(round_id) if !key.pinned && key.number == round_id => *stored = None,
             Command::Release(number) if key.number <= number => *stored = None,
             Command::Undo(_) | Command::Release(_) => {}
         }
@@ -146,9 +152,9 @@ impl Config {
     pub(super) fn vote(&self, state: &mut State, owner: usize, server: usize) -> Option<()> {
         let one = state.clients[owner];
         // An acquire stores this key. For an extension, it is a stray key.
-        let mut key = Key::call(owner, one.call);
+        let mut key = Key::unpinned(owner, one.round_id);
         let command = if one.granted == 0 {
-            Command::Acquire(one.call)
+            Command::Acquire(one.round_id)
         } else if self.slow_clock {
             key.number = 0;
             Command::Extend(0)

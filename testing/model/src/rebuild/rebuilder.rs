@@ -5,9 +5,9 @@ use super::rules::Rules;
 use super::state::{Action, Heir, Key, Number, Pass, Rebuilder, Set, State, Stray, members};
 
 impl Key {
-    /// The latest `since` of an entry that may be the same acquisition as this one.
-    fn latest_since(self, rules: &Rules) -> Number {
-        if rules.up_to_highest { self.number } else { self.since }
+    /// The latest `acquired_at` of an entry that may be the same acquisition as this one.
+    fn latest_acquired_at(self, rules: &Rules) -> Number {
+        if rules.up_to_highest { self.number } else { self.acquired_at }
     }
 }
 
@@ -18,16 +18,20 @@ impl Rebuilder {
 
     /// Whether a key of the owner began no later than this. A later attempt is another acquisition.
     fn continues(&self, rules: &Rules, owner: Option<u8>, latest: Number) -> bool {
-        let began = |key: Key| if rules.compare_since { key.since } else { key.number };
+        let began = |key: Key| if rules.compare_acquired_at { key.acquired_at } else { key.number };
         self.keys_of(owner).any(|key| began(key) <= latest)
     }
 
     /// The value for one candidate.
     fn copy_of(&self, rules: &Rules, owner: Option<u8>) -> Option<Key> {
         let copy = |key: Key| Key {
-            held: key.held || rules.held_copies,
+            pinned: key.pinned || rules.pinned_copies,
             heir: None,
-            number: if rules.at_least_since { key.number.max(key.since) } else { key.number },
+            number: if rules.at_least_acquired_at {
+                key.number.max(key.acquired_at)
+            } else {
+                key.number
+            },
             ..key
         };
         let merge = |one: Key, other: Key| {
@@ -37,15 +41,15 @@ impl Rebuilder {
             } else {
                 one.outlasts & other.outlasts
             };
-            Key { since: one.since.min(other.since), outlasts, ..entry }
+            Key { acquired_at: one.acquired_at.min(other.acquired_at), outlasts, ..entry }
         };
         self.keys_of(owner).map(copy).reduce(merge)
     }
 
-    /// Makes these owners the candidates, with their numbers in the current witness.
+    /// Makes these owners the candidates, with their sequence numbers in the current witness.
     fn set_candidates(&mut self, rules: &Rules, owners: &[Option<u8>]) {
         let copies = owners.iter().filter_map(|owner| self.copy_of(rules, *owner));
-        self.candidates = copies.map(|copy| (copy.owner, copy.latest_since(rules))).collect();
+        self.candidates = copies.map(|copy| (copy.owner, copy.latest_acquired_at(rules))).collect();
     }
 
     /// The value for all candidates.
@@ -60,7 +64,8 @@ impl Rebuilder {
             let others = copies.clone().filter(|key| !key.is_of(0));
             let waits_for = others.fold(0, |all, key| all | key.outlasts);
             let heir = copies.clone().find(|key| key.is_of(0));
-            copy.heir = heir.map(|Key { number, since, .. }| Heir { number, since, waits_for });
+            copy.heir =
+                heir.map(|Key { number, acquired_at, .. }| Heir { number, acquired_at, waits_for });
         }
         Some(copy)
     }
@@ -184,7 +189,7 @@ impl Config {
             self.is_candidate(one, *owner) && one.continues(rules, *owner, *latest)
         };
         if key.owner.is_some() {
-            return remains(&(key.owner, key.latest_since(rules))).then_some(key);
+            return remains(&(key.owner, key.latest_acquired_at(rules))).then_some(key);
         }
         let owners: Vec<_> =
             one.candidates.iter().copied().filter(remains).map(|it| it.0).collect();

@@ -7,9 +7,9 @@ rules! {
     overwrite,
     /// A copy has the longest lease of its sources.
     longest_lease,
-    /// A copy is held, so that no undo deletes it.
-    held_copies,
-    /// It has the highest number of the owner's entries.
+    /// A copy is pinned, so that no undo deletes it.
+    pinned_copies,
+    /// It has the highest sequence number of the owner's entries.
     highest_number,
     /// Several candidates get a placeholder, not the value of one of them.
     placeholder,
@@ -25,14 +25,14 @@ rules! {
     second_witness,
     /// Each write is followed by another witness.
     witness_after_write,
-    /// A copy stays while an entry of its owner began early enough, whichever number that entry has now.
-    compare_since,
-    /// Early enough is up to the highest number in the earlier witness, not only up to its earliest `since`.
+    /// A copy stays while an entry of its owner began early enough, whichever sequence number that entry has now.
+    compare_acquired_at,
+    /// Early enough is up to the highest sequence number in the earlier witness, not only up to its earliest `acquired_at`.
     up_to_highest,
-    /// That number is at least the `since` of each entry. A slow clock may have written a lower one.
-    at_least_since,
-    /// A repair of the owner's key does not change the call that it began with.
-    repair_keeps_since,
+    /// That sequence number is at least the `acquired_at` of each entry. A slow clock may have written a lower one.
+    at_least_acquired_at,
+    /// A repair of the owner's key does not change the round that it began with.
+    repair_keeps_acquired_at,
     /// A rebuilder writes only while the server does not vote.
     write_before_voting,
     /// A rebuilder writes only while its claim is the last one.

@@ -2,9 +2,9 @@
 
 use super::OWNERS;
 
-/// A number of an owner's token clock, from 1 to 7.
+/// A sequence number of an owner's token clock, from 1 to 7.
 pub(super) type Number = u8;
-/// A set of servers or numbers, a bit each.
+/// A set of servers or sequence numbers, a bit each.
 pub(super) type Set = u8;
 /// A set of validities, two bits for each owner: its attempt's and its extension's.
 pub(super) type Validities = u8;
@@ -19,10 +19,10 @@ pub(super) struct Key {
     /// `None` for a placeholder.
     pub(super) owner: Option<u8>,
     pub(super) number: Number,
-    /// Whether the entry is held, not a call.
-    pub(super) held: bool,
-    /// The call that the entry began with.
-    pub(super) since: Number,
+    /// Whether the entry is pinned.
+    pub(super) pinned: bool,
+    /// The round that the entry began with.
+    pub(super) acquired_at: Number,
     /// The validities that the lease outlasts.
     pub(super) outlasts: Validities,
     /// Whether a rebuilder stored it after it had left all peers. Only the promises read this.
@@ -34,7 +34,7 @@ pub(super) struct Key {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Heir {
     pub(super) number: Number,
-    pub(super) since: Number,
+    pub(super) acquired_at: Number,
     /// The validities that the leases of the other candidates outlast.
     pub(super) waits_for: Validities,
 }
@@ -43,16 +43,16 @@ impl Key {
     pub(super) const PLACEHOLDER: Self = Self {
         owner: None,
         number: 0,
-        held: true,
-        since: 0,
+        pinned: true,
+        acquired_at: 0,
         outlasts: 0,
         orphan: false,
         heir: None,
     };
 
-    pub(super) fn call(owner: usize, number: Number) -> Self {
+    pub(super) fn unpinned(owner: usize, number: Number) -> Self {
         let owner = u8::try_from(owner).ok();
-        Self { owner, number, held: false, since: number, ..Self::PLACEHOLDER }
+        Self { owner, number, pinned: false, acquired_at: number, ..Self::PLACEHOLDER }
     }
 
     pub(super) fn is_of(self, owner: usize) -> bool {
@@ -61,8 +61,8 @@ impl Key {
 
     /// The key of a placeholder's heir.
     pub(super) fn inherited(self) -> Option<Self> {
-        let Heir { number, since, .. } = self.heir?;
-        Some(Self { owner: Some(0), number, since, heir: None, ..self })
+        let Heir { number, acquired_at, .. } = self.heir?;
+        Some(Self { owner: Some(0), number, acquired_at, heir: None, ..self })
     }
 
     pub(super) fn forget_all_but(&mut self, running: Validities) {
@@ -73,7 +73,7 @@ impl Key {
     }
 
     pub(super) fn hold(&mut self, number: Number) {
-        self.held = true;
+        self.pinned = true;
         self.number = self.number.max(number);
     }
 }
@@ -98,15 +98,15 @@ pub(super) struct Round {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Client {
-    /// The last number of its token clock.
+    /// The last sequence number of its token clock.
     pub(super) clock: Number,
-    /// The numbers of all its calls.
-    pub(super) calls: Set,
-    /// The call of its attempt or its lock, or zero.
-    pub(super) call: Number,
-    /// The number of its extension, or zero.
+    /// The sequence numbers of all its rounds.
+    pub(super) round_ids: Set,
+    /// The round of its attempt or its lock, or zero.
+    pub(super) round_id: Number,
+    /// The sequence number of its extension, or zero.
     pub(super) extension: Number,
-    /// The numbers of its releases.
+    /// The sequence numbers of its releases.
     pub(super) releases: Set,
     pub(super) round: Option<Round>,
     /// The servers that granted its lock. Empty if it has none.
@@ -138,7 +138,7 @@ pub(super) struct Rebuilder {
     pub(super) read: Set,
     /// The keys of these peers.
     pub(super) witness: Vec<Key>,
-    /// The candidates that were in every witness, each with the latest `since` that keeps it one.
+    /// The candidates that were in every witness, each with the latest `acquired_at` that keeps it one.
     pub(super) candidates: Vec<(Option<u8>, Number)>,
 }
 
@@ -174,18 +174,18 @@ impl State {
     }
 }
 
-/// A command of an owner, with its number.
+/// A command of an owner, with its sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Command {
     /// `acquire.lua`. A plain `SET` does the same or nothing.
     Acquire(Number),
-    /// Undoes a call.
+    /// Undoes a round.
     Undo(Number),
     /// Extends the owner's lock.
     Extend(Number),
     /// Stores a copy of the owner's lock.
     Repair(Number),
-    /// Releases the owner's lock up to this number.
+    /// Releases the owner's lock up to this sequence number.
     Release(Number),
 }
 
@@ -194,13 +194,13 @@ pub enum Command {
 pub struct Stray {
     pub(super) owner: usize,
     pub(super) number: Number,
-    pub(super) since: Number,
+    pub(super) acquired_at: Number,
 }
 
 impl Stray {
     pub(super) fn key(self) -> Key {
-        let Self { owner, number, since } = self;
-        Key { held: since != number, since, ..Key::call(owner, number) }
+        let Self { owner, number, acquired_at } = self;
+        Key { pinned: acquired_at != number, acquired_at, ..Key::unpinned(owner, number) }
     }
 }
 

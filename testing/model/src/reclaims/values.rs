@@ -1,6 +1,6 @@
 //! The model of the values that a reclaim replaces, on a node that waits.
 //!
-//! Three acquisitions have followed each other, each with one or both of two slots; a whole lock has both. Those that
+//! Three acquisitions have followed each other, each with one or both of two permits; a whole lock has both. Those that
 //! no later one conflicts with are still held. Reclaims and releases of all three arrive in any order, and a rival
 //! makes attempts.
 
@@ -21,14 +21,14 @@ const RIVAL: usize = ACQUISITIONS;
 rules! {
     /// A reclaim replaces the values of earlier acquisitions.
     replaces_earlier,
-    /// It replaces the values of calls, whatever their numbers.
-    replaces_calls,
-    /// It does not replace the held values of later acquisitions.
+    /// It replaces unpinned values, whatever their sequence numbers.
+    replaces_unpinned,
+    /// It does not replace the pinned values of later acquisitions.
     keeps_later,
     /// It replaces only values that conflict with it.
     only_conflicts,
-    /// If the owner's value is of an earlier acquisition, it gets the later `since`.
-    raises_since,
+    /// If the owner's value is of an earlier acquisition, it gets the later `acquired_at`.
+    raises_acquired_at,
     /// A release leaves a tombstone, which refuses the reclaims of its acquisition.
     honours_release,
     /// That tombstone does not refuse the owner's later acquisitions, whose tokens are higher.
@@ -45,14 +45,14 @@ pub struct Config {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Value {
     owner: usize,
-    /// One bit for each slot.
-    slots: u8,
-    since: usize,
+    /// One bit for each permit.
+    permits: u8,
+    acquired_at: usize,
 }
 
 impl Value {
     const fn excludes(self, other: Self) -> bool {
-        self.owner == other.owner || self.slots & other.slots != 0
+        self.owner == other.owner || self.permits & other.permits != 0
     }
 }
 
@@ -75,7 +75,7 @@ pub enum Action {
     Reclaim(usize),
     /// The release of this acquisition arrives.
     Release(usize),
-    /// The rival takes these slots, although the node does not vote.
+    /// The rival takes these permits, although the node does not vote.
     Attempt(u8),
 }
 
@@ -89,45 +89,46 @@ impl State {
 
     fn release(&mut self, index: usize) {
         let owner = self.acquisitions[index].owner;
-        self.stored.retain(|it| it.owner != owner || it.since > index);
+        self.stored.retain(|it| it.owner != owner || it.acquired_at > index);
         (self.is_released[index], self.is_reclaimed[index]) = (true, false);
     }
 
     /// The acquisitions whose releases have arrived.
     fn tombstones(&self) -> impl Iterator<Item = Value> {
-        self.acquisitions.into_iter().filter(|it| self.is_released[it.since])
+        self.acquisitions.into_iter().filter(|it| self.is_released[it.acquired_at])
     }
 }
 
 impl Config {
     fn reclaim(self, state: &mut State, index: usize) {
         let (rules, asked) = (self.rules, state.acquisitions[index]);
-        let is_same = |it: &Value| (it.owner, it.slots) == (asked.owner, asked.slots);
+        let is_same = |it: &Value| (it.owner, it.permits) == (asked.owner, asked.permits);
         let yields = |it: &Value| match it.owner {
-            RIVAL => rules.replaces_calls,
-            _ if it.since < asked.since => rules.replaces_earlier,
+            RIVAL => rules.replaces_unpinned,
+            _ if it.acquired_at < asked.acquired_at => rules.replaces_earlier,
             _ => !rules.keeps_later,
         };
         let is_in_the_way = |it: &Value| it.excludes(asked) || !rules.only_conflicts && yields(it);
         let (gone, mut kept): (BTreeSet<_>, BTreeSet<_>) =
             state.stored.iter().copied().partition(is_in_the_way);
         let covers = |it: Value| {
-            it.owner == asked.owner && (it.since >= asked.since || !rules.compares_token)
+            it.owner == asked.owner
+                && (it.acquired_at >= asked.acquired_at || !rules.compares_token)
         };
         let is_released = rules.honours_release && state.tombstones().any(covers);
         if is_released || !gone.iter().all(|it| is_same(it) || yields(it)) {
             state.was_refused |= state.is_held(index);
             return;
         }
-        let own = gone.iter().find(|it| is_same(it)).map_or(asked.since, |it| it.since);
+        let own = gone.iter().find(|it| is_same(it)).map_or(asked.acquired_at, |it| it.acquired_at);
         kept.insert(Value {
-            since: if rules.raises_since { own.max(asked.since) } else { own },
+            acquired_at: if rules.raises_acquired_at { own.max(asked.acquired_at) } else { own },
             ..asked
         });
         state.was_replaced |= (0..ACQUISITIONS).any(|other| {
-            let Value { owner, slots, .. } = state.acquisitions[other];
+            let Value { owner, permits, .. } = state.acquisitions[other];
             state.is_reclaimed[other]
-                && !kept.iter().any(|it| (it.owner, it.slots) == (owner, slots))
+                && !kept.iter().any(|it| (it.owner, it.permits) == (owner, permits))
         });
         (state.is_reclaimed[index], state.stored) = (state.is_held(index), kept);
     }
@@ -139,9 +140,10 @@ impl Model for Config {
 
     fn init_states(&self) -> Vec<State> {
         // Each acquisition has one of the earlier owners or a new one.
-        let of = |since| {
-            (0..=since)
-                .flat_map(move |owner| (1..=3).map(move |slots| Value { owner, slots, since }))
+        let of = |acquired_at| {
+            (0..=acquired_at).flat_map(move |owner| {
+                (1..=3).map(move |permits| Value { owner, permits, acquired_at })
+            })
         };
         let pairs = of(0).flat_map(|first| of(1).map(move |second| (first, second)));
         let all = pairs.flat_map(|(first, second)| of(2).map(move |third| [first, second, third]));
@@ -166,10 +168,10 @@ impl Model for Config {
         match action {
             Action::Reclaim(index) => self.reclaim(&mut state, index),
             Action::Release(index) => state.release(index),
-            Action::Attempt(slots) => {
-                let call = Value { owner: RIVAL, slots, since: ACQUISITIONS };
-                if !state.stored.iter().any(|it| it.excludes(call)) {
-                    state.stored.insert(call);
+            Action::Attempt(permits) => {
+                let unpinned = Value { owner: RIVAL, permits, acquired_at: ACQUISITIONS };
+                if !state.stored.iter().any(|it| it.excludes(unpinned)) {
+                    state.stored.insert(unpinned);
                 }
             }
         }

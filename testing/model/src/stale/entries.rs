@@ -1,7 +1,7 @@
 //! The model of a reader or a permit that deletes a part of a rival's entry on one node.
 //!
-//! The rival has sent two requests, each with a slot and a total. The first was granted, and the second reached only
-//! this node, where the entry has both slots and the lower total. The holder's entry conflicts with nothing on a
+//! The rival has sent two requests, each with a permit and a total. The first was granted, and the second reached only
+//! this node, where the entry has both permits and the lower total. The holder's entry conflicts with nothing on a
 //! quorum, which shares a node with that of the rival's grant. Or the rival is granted its request only later, on other
 //! nodes, and then extends it with this node's vote.
 
@@ -14,9 +14,9 @@ const MOST: u8 = 3;
 rules! {
     /// The cutoff counts only on nodes where no entry conflicts with the holder's.
     checks_conflicts,
-    /// The rival keeps the slots that don't conflict with the holder's entry.
-    keeps_slots,
-    /// If the holder's slot is beyond the rival's total, that is raised to it, and no further.
+    /// The rival keeps the permits that don't conflict with the holder's entry.
+    keeps_permits,
+    /// If the holder's permit is beyond the rival's total, that is raised to it, and no further.
     raises_total,
     /// An extension counts only nodes whose total is not above the granted one.
     compares_totals,
@@ -31,7 +31,7 @@ pub struct Config {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Request {
-    slot: u8,
+    permit: u8,
     total: u8,
 }
 
@@ -41,15 +41,16 @@ pub struct State {
     holder: Request,
     granted: Request,
     /// The rival's entry on the node.
-    slots: Vec<u8>,
+    permits: Vec<u8>,
     total: u8,
     was_cleared: bool,
     is_granted_later: bool,
 }
 
 impl Request {
-    fn conflicts_with(self, slots: &[u8], total: u8) -> bool {
-        slots.iter().any(|slot| *slot == self.slot || *slot > self.total) || self.slot > total
+    fn conflicts_with(self, permits: &[u8], total: u8) -> bool {
+        permits.iter().any(|permit| *permit == self.permit || *permit > self.total)
+            || self.permit > total
     }
 }
 
@@ -59,13 +60,15 @@ impl Model for Config {
     type Action = ();
 
     fn init_states(&self) -> Vec<State> {
-        let all =
-            || (1..=MOST).flat_map(|total| (1..=total).map(move |slot| Request { slot, total }));
+        let all = || {
+            (1..=MOST).flat_map(|total| (1..=total).map(move |permit| Request { permit, total }))
+        };
         let states = |holder, granted: Request, other: Request| {
             [false, true].map(|is_granted_later| {
                 let first = if is_granted_later { other } else { granted };
-                let (slots, total) = (vec![first.slot, other.slot], first.total.min(other.total));
-                State { holder, granted, slots, total, was_cleared: false, is_granted_later }
+                let (permits, total) =
+                    (vec![first.permit, other.permit], first.total.min(other.total));
+                State { holder, granted, permits, total, was_cleared: false, is_granted_later }
             })
         };
         let pairs = all().flat_map(|holder| all().map(move |granted| (holder, granted)));
@@ -75,7 +78,7 @@ impl Model for Config {
     fn actions(&self, state: &State, actions: &mut Vec<()>) {
         let State { holder, granted, .. } = state;
         let conflicts =
-            !state.is_granted_later && holder.conflicts_with(&[granted.slot], granted.total);
+            !state.is_granted_later && holder.conflicts_with(&[granted.permit], granted.total);
         if !(state.was_cleared || conflicts && self.rules.checks_conflicts) {
             actions.push(());
         }
@@ -83,12 +86,12 @@ impl Model for Config {
 
     fn next_state(&self, last: &State, (): ()) -> Option<State> {
         let (mut state, holder) = (State { was_cleared: true, ..last.clone() }, last.holder);
-        if holder.conflicts_with(&last.slots, MOST) && !self.rules.keeps_slots {
-            state.slots.clear();
+        if holder.conflicts_with(&last.permits, MOST) && !self.rules.keeps_permits {
+            state.permits.clear();
         }
-        state.slots.retain(|slot| !holder.conflicts_with(&[*slot], MOST));
-        if holder.slot > state.total {
-            state.total = if self.rules.raises_total { holder.slot } else { holder.total };
+        state.permits.retain(|permit| !holder.conflicts_with(&[*permit], MOST));
+        if holder.permit > state.total {
+            state.total = if self.rules.raises_total { holder.permit } else { holder.total };
         }
         Some(state)
     }
@@ -96,13 +99,13 @@ impl Model for Config {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always(KEPT, |config: &Self, state: &State| {
-                let has_slot = state.slots.contains(&state.granted.slot);
+                let has_permit = state.permits.contains(&state.granted.permit);
                 let has_total = state.total <= state.granted.total;
-                let is_extended = has_slot && (has_total || !config.rules.compares_totals);
-                has_slot && has_total || state.is_granted_later && !is_extended
+                let is_extended = has_permit && (has_total || !config.rules.compares_totals);
+                has_permit && has_total || state.is_granted_later && !is_extended
             }),
             Property::always("nothing is left in the holder's way", |_, state: &State| {
-                !(state.was_cleared && state.holder.conflicts_with(&state.slots, state.total))
+                !(state.was_cleared && state.holder.conflicts_with(&state.permits, state.total))
             }),
         ]
     }

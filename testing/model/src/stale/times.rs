@@ -17,7 +17,7 @@ const CLOCK_ERROR: u8 = 1;
 const LONGEST_ROUND: u8 = 2;
 const GREATEST_AGE: u8 = 3;
 const KEEP_TOKENS: u8 = 6;
-/// The last time, and the highest number.
+/// The last time, and the highest sequence number.
 const END: u8 = 12;
 
 rules! {
@@ -27,7 +27,7 @@ rules! {
     refuses_old,
     /// A vote does not count if it arrives long after its round began.
     ends_rounds,
-    /// The numbers that a rebuilt node refuses end soon after its time, also if its floor base is far ahead.
+    /// The sequence numbers that a rebuilt node refuses end soon after its time, also if its floor base is far ahead.
     limits_floor,
     /// That limit allows for the errors of the clocks.
     allows_for_errors,
@@ -44,7 +44,7 @@ pub struct Config {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct State {
     now: u8,
-    /// The number of the rival's round.
+    /// The sequence number of the rival's round.
     number: u8,
     /// When that began, and got the vote of the first node.
     began: Option<u8>,
@@ -64,7 +64,7 @@ pub enum Action {
     Tick,
     /// The rival begins its round.
     Begin,
-    /// A cutoff with this number arrives at the second node.
+    /// A cutoff with this sequence number arrives at the second node.
     CutOff(u8),
     /// The request to delete stale values arrives at the first node.
     Delete,

@@ -54,7 +54,7 @@ impl Config {
         let first = state.messages.iter().position(|it| it.link == link)?;
         let Message { order, has_won, .. } = state.messages.remove(first);
         let (proxy, node) = (link / NODES, link % NODES);
-        // A call that adopts its own copy makes that held.
+        // A round that adopts its own copy pins that.
         let has_value = self.nodes.seen(state.nodes[node]).value(OWNER, order.kind).is_some();
         state.may_be_stray |= has_value
             && state.rebuilds > 0
@@ -123,7 +123,7 @@ impl Config {
 
     pub(super) fn delete_copy(&self, state: &mut State, node: usize) -> Option<()> {
         let copying = state.copying.take()?;
-        let verb = Verb::Release { tombstone: !self.rules.only_releases_bury };
+        let verb = Verb::Release { tombstone: !self.rules.only_releases_leave_tombstones };
         // No later step has counted the copy.
         (state.step == copying.copy.number)
             .then(|| self.execute(state, 1 << node, Order { verb, ..copying.copy }))

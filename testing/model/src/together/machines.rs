@@ -87,7 +87,7 @@ impl Config {
             }
             let (next, aside);
             (run, next, aside) = self.machines.answer(run, replies, read);
-            if let Some(number) = aside.bury.filter(|_| self.rules.buries) {
+            if let Some(number) = aside.tombstone.filter(|_| self.rules.stores_tombstones) {
                 self.execute(state, on, Order { number, verb: Verb::Bury, ..order });
             }
             if let Some(number) = aside.reader.filter(|_| self.rules.release_ends_reader) {

@@ -179,7 +179,7 @@ impl Config {
     pub(super) fn follow(&self, state: &mut State, (proxy, on): (usize, Set), order: Order) -> Set {
         let done = self.execute(state, on, order);
         state.send((proxy, ALL & !on), order, false);
-        if order.verb == RELEASE && on != ALL && self.rules.buries {
+        if order.verb == RELEASE && on != ALL && self.rules.stores_tombstones {
             self.execute(state, on, Order { verb: Verb::Bury, ..order });
         }
         done

@@ -28,7 +28,7 @@ pub enum Request {
     Write,
     /// The same for an upgradable reader.
     Read,
-    /// Asks for the whole lock and for another one, which is busy. So it is refused, and undoes its calls.
+    /// Asks for the whole lock and for another one, which is busy. So it is refused, and undoes its rounds.
     Refused,
     /// Extends what it holds.
     Extend,
@@ -47,11 +47,11 @@ pub enum Request {
 /// The reading of a clock. Each is that of another proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Clock {
-    /// Above all numbers so far, with a gap.
+    /// Above all sequence numbers so far, with a gap.
     Ahead,
-    /// Just below the highest number.
+    /// Just below the highest sequence number.
     Near,
-    /// Below all numbers.
+    /// Below all sequence numbers.
     Behind,
 }
 
@@ -94,7 +94,7 @@ pub enum Action {
 pub(super) struct Message {
     pub(super) link: usize,
     pub(super) order: Order,
-    /// For an acquire or its undo: whether the call has won.
+    /// For an acquire or its undo: whether the round has won.
     pub(super) has_won: bool,
 }
 
@@ -114,7 +114,7 @@ pub struct State {
     pub(super) nodes: [Id; NODES],
     /// By their links, and then in the order in which they were sent.
     pub(super) messages: Vec<Message>,
-    /// The highest number so far.
+    /// The highest sequence number so far.
     pub(super) highest: u8,
     /// The number of the owner's requests so far.
     pub(super) requests: u8,
@@ -136,7 +136,7 @@ pub struct State {
     /// Whether a late extension has changed a value that was taken after it.
     pub(super) has_extended_later: bool,
     pub(super) copying: Option<Copying>,
-    /// The kind and the number of the rival's grant, while it relies on it.
+    /// The kind and the sequence number of the rival's grant, while it relies on it.
     pub(super) rival: Option<(Kind, u8)>,
     pub(super) rival_has_tried: bool,
     pub(super) has_deleted_stale: bool,
@@ -154,9 +154,9 @@ impl State {
         self.owes == 0 && self.messages.is_empty()
     }
 
-    /// Whether P4 does not hold. Two requests without a response may acquire the lock together. One can raise the number
-    /// of another one's value, which a rebuild then copies. A stray value is on a quorum after a rebuild, and
-    /// stays there if another one comes before a client has deleted it.
+    /// Whether P4 does not hold. Two requests without a response may acquire the lock together. One can raise the
+    /// sequence number of another one's value, which a rebuild then copies. A stray value is on a quorum after a
+    /// rebuild, and stays there if another one comes before a client has deleted it.
     pub(super) const fn meets_limit(&self) -> bool {
         self.unanswered > 1
             || self.may_be_stray && self.rebuilds > 1

@@ -77,10 +77,10 @@ fn a_copy_during_a_release_by_another_process_stays() {
 
 /// A limit of P4: see `docs/internals/protocol.md`.
 #[test]
-fn a_copy_after_another_process_released_a_call_stays() {
+fn a_copy_after_another_process_released_an_unpinned_value_stays() {
     breaks(NOTHING_LEFT, |config| {
         other_process(config);
-        config.forbidden = Some(Limit::ReleasedCall);
+        config.forbidden = Some(Limit::ReleasedUnpinned);
     });
 }
 

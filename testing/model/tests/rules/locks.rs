@@ -19,9 +19,9 @@ fn with(change: impl FnOnce(&mut Config)) -> Config {
 }
 
 #[test]
-fn an_undo_with_a_reused_call_deletes_a_later_lock() {
+fn an_undo_with_a_reused_round_id_deletes_a_later_lock() {
     breaks(ONE_HOLDER, |config| {
-        config.rules.new_calls = false;
+        config.rules.new_round_ids = false;
         config.attempts = [2, 1, 0];
     });
 }
@@ -88,19 +88,19 @@ fn an_undo_deletes_an_extended_lock() {
 }
 
 #[test]
-fn a_late_release_deletes_a_held_lock_without_a_number() {
+fn a_late_release_deletes_a_pinned_value_without_a_number() {
     breaks(ONE_HOLDER, |config| {
         one_owner(config);
-        config.rules.held_has_number = false;
+        config.rules.pinned_has_number = false;
         config.extends = [false, true, false];
     });
 }
 
 #[test]
-fn a_late_release_deletes_a_held_lock_whose_number_fell() {
+fn a_late_release_deletes_a_pinned_value_whose_number_fell() {
     breaks(ONE_HOLDER, |config| {
         one_owner(config);
-        config.rules.held_number_rises = false;
+        config.rules.pinned_number_rises = false;
         config.extends = [true, false, false];
     });
 }
@@ -199,9 +199,9 @@ fn a_repair_restores_a_released_lock() {
 }
 
 #[test]
-fn a_release_that_skips_held_locks_leaves_them() {
+fn a_release_that_skips_pinned_values_leaves_them() {
     breaks(NOTHING_LEFT, |config| {
-        config.rules.release_ends_held = false;
+        config.rules.release_ends_pinned = false;
         config.extends = [true, false, false];
     });
 }
@@ -315,12 +315,12 @@ fn a_late_extension_and_release_delete_a_later_lock_on_three_nodes() {
         execute(0, 2),
         execute(2, 2),
     ];
-    let other_may_win = |held_number_rises| {
+    let other_may_win = |pinned_number_rises| {
         let config = with(|config| {
             one_owner(config);
             config.nodes = 3;
             config.extends = [true, false, false];
-            config.rules.held_number_rises = held_number_rises;
+            config.rules.pinned_number_rises = pinned_number_rises;
         });
         may_follow(&config, &follow(&config, &steps), &win(2))
     };

@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic when something is missing")]
 
 mod copies;
+mod copy_retries;
 mod evictions;
 mod generations;
 mod locks;
@@ -16,7 +17,6 @@ mod permits;
 mod promises;
 mod rebuild;
 mod reclaims;
-mod refills;
 mod revocations;
 mod settings;
 mod shares;

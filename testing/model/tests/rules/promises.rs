@@ -6,8 +6,8 @@ use everlock_model::configs::{
 use everlock_model::named::{LONG, Named, SHORT, keep_promises, named, walked};
 use everlock_model::shares::Kind::{self, Permit, Writer};
 use everlock_model::{
-    evictions, generations, locks, minimum, moving, pauses, permits, rebuild, reclaims, refills,
-    revocations, settings, share_tokens, shares, stale, strays, tickets, tokens,
+    copy_retries, evictions, generations, locks, minimum, moving, pauses, permits, rebuild,
+    reclaims, revocations, settings, share_tokens, shares, stale, strays, tickets, tokens,
 };
 
 #[test]
@@ -101,8 +101,10 @@ fn of_fixed_servers() -> Vec<Named> {
             config.lost_data = true;
         }),
         named::<revocations::Config>("revocations", SHORT, |_| {}),
-        named::<refills::Config>("refills", SHORT, |config| config.states_validity = true),
-        named::<refills::Config>("refills-without-validity", SHORT, |_| ()),
+        named::<copy_retries::Config>("copy-retries", SHORT, |config| {
+            config.states_validity = true
+        }),
+        named::<copy_retries::Config>("copy-retries-without-validity", SHORT, |_| ()),
         named::<settings::lost::Config>("lost-settings", SHORT, |_| ()),
         named::<pauses::Config>("pauses", SHORT, |_| ()),
         named::<stale::Config>("stale-keys", SHORT, |_| ()),
@@ -143,8 +145,8 @@ fn of_shared_locks() -> Vec<Named> {
             (config.rebuilds, config.downgrades) = (true, true);
         }),
         named::<share_tokens::Config>("share-tokens", SHORT, |_| {}),
-        named::<share_tokens::Config>("share-tokens-one-slot", SHORT, |config| {
-            (config.same_slot, config.stays_shared) = (true, true);
+        named::<share_tokens::Config>("share-tokens-one-permit", SHORT, |config| {
+            (config.same_permit, config.stays_shared) = (true, true);
         }),
     ]
 }

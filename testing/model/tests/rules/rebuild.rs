@@ -120,7 +120,7 @@ fn a_lock_that_is_released_while_it_replaces_a_placeholder_stays() {
 #[test]
 fn an_extension_looks_like_a_later_attempt() {
     breaks(ONE_HOLDER, |config| {
-        config.rules.compare_since = false;
+        config.rules.compare_acquired_at = false;
         config.extends = true;
     });
 }
@@ -136,7 +136,7 @@ fn a_failed_attempt_makes_the_successful_one_look_like_a_later_one() {
 #[test]
 fn a_copy_from_a_slow_clock_looks_later_than_itself() {
     breaks(ONE_HOLDER, |config| {
-        config.rules.at_least_since = false;
+        config.rules.at_least_acquired_at = false;
         config.extends = true;
         config.slow_clock = true;
     });
@@ -145,7 +145,7 @@ fn a_copy_from_a_slow_clock_looks_later_than_itself() {
 #[test]
 fn a_repair_looks_like_a_later_attempt() {
     breaks(ONE_HOLDER, |config| {
-        config.rules.repair_keeps_since = false;
+        config.rules.repair_keeps_acquired_at = false;
         config.extends = true;
         config.repairs = true;
     });
@@ -183,7 +183,7 @@ fn a_command_counts_although_a_copy_replaced_its_key() {
 
 #[test]
 fn the_undo_of_a_successful_attempt_deletes_a_copy() {
-    breaks(ONE_HOLDER, |config| config.rules.held_copies = false);
+    breaks(ONE_HOLDER, |config| config.rules.pinned_copies = false);
 }
 
 /// The walks on five nodes would be no evidence if they could not find a fault.

@@ -91,7 +91,7 @@ fn a_lost_release_keeps_the_holder_out() {
 
 #[test]
 fn the_attempt_of_a_rival_keeps_the_holder_out() {
-    breaks(SUCCEEDS, |rules| rules.replaces_calls = false);
+    breaks(SUCCEEDS, |rules| rules.replaces_unpinned = false);
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_permit_replaces_the_earlier_holder_of_another_one() {
 
 #[test]
 fn a_holder_is_taken_for_its_own_earlier_acquisition() {
-    breaks(STAYS, |rules| rules.raises_since = false);
+    breaks(STAYS, |rules| rules.raises_acquired_at = false);
 }
 
 #[test]

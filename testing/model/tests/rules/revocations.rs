@@ -36,5 +36,5 @@ fn a_node_without_the_lock_refuses_nothing() {
 
 #[test]
 fn a_revocation_must_name_the_acquisition() {
-    breaks(SPARES, |rules| rules.compares_since = false);
+    breaks(SPARES, |rules| rules.compares_acquired_at = false);
 }

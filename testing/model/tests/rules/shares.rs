@@ -19,12 +19,12 @@ fn tokens_break(promise: &'static str, change: impl FnOnce(&mut share_tokens::Co
 }
 
 #[test]
-fn votes_must_be_for_the_same_slot() {
-    breaks(LIMITED, [Permit(2); 3], |config| config.rules.counts_by_slot = false);
+fn votes_must_be_for_the_same_permit() {
+    breaks(LIMITED, [Permit(2); 3], |config| config.rules.counts_by_permit = false);
 }
 
 #[test]
-fn no_slot_may_be_beyond_the_total_of_another_holder() {
+fn no_permit_may_be_beyond_the_total_of_another_holder() {
     breaks(LIMITED, [Permit(1), Permit(2), Absent], |config| config.rules.compares_totals = false);
 }
 
@@ -84,9 +84,9 @@ fn forgotten_tokens_must_be_refused() {
 }
 
 #[test]
-fn the_first_round_must_keep_the_slot() {
+fn the_first_round_must_keep_the_permit() {
     tokens_break(IN_ORDER, |config| {
         config.stays_shared = true;
-        (config.same_slot, config.rules.keeps_first_round) = (true, false);
+        (config.same_permit, config.rules.keeps_first_round) = (true, false);
     });
 }

@@ -91,13 +91,13 @@ fn a_grant_deletes_the_key_of_a_later_attempt() {
 }
 
 #[test]
-fn an_entry_that_a_rebuild_has_copied_takes_the_slot_of_its_holder() {
+fn an_entry_that_a_rebuild_has_copied_takes_the_permit_of_its_holder() {
     breaks_an_entry(|rules| rules.checks_conflicts = false);
 }
 
 #[test]
-fn a_rival_loses_its_granted_slot_with_a_stray_one() {
-    breaks_an_entry(|rules| rules.keeps_slots = false);
+fn a_rival_loses_its_granted_permit_with_a_stray_one() {
+    breaks_an_entry(|rules| rules.keeps_permits = false);
 }
 
 #[test]

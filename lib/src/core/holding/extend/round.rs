@@ -13,10 +13,10 @@ use crate::core::vote::Vote;
 /// The outcome, once missing replies can't change it.
 pub(super) fn verdict(replies: &Replies) -> Option<HoldOutcome> {
     let outcome = Counts::of(replies.counted()).extend()?;
-    // The missing replies may show which slots are stray.
+    // The missing replies may show which permits are stray.
     let is_open = replies.pending() > 0
-        && replies.has_other_slots()
-        && !(outcome == HoldOutcome::Done && replies.rules_out_other_slots());
+        && replies.has_other_permits()
+        && !(outcome == HoldOutcome::Done && replies.rules_out_other_permits());
     unless_not_a_lock(outcome, replies).filter(|_| !is_open)
 }
 
@@ -28,16 +28,18 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// The remaining lease and the `since` of the extensions that count. If none does, those with other slots.
+    /// The remaining lease and the `acquired_at` of the extensions that count. If none does, those with other permits.
     pub(super) fn extensions(&self) -> impl Iterator<Item = (Duration, Option<u64>)> {
         let has_none = Counts::of(self.replies.counted()).done == 0;
         let votes = self.replies.votes().zip(self.replies.counted());
         votes.filter_map(move |(vote, counted)| match (vote?, counted?) {
-            (Vote::Extended { remaining, since }, Vote::Extended { .. }) => {
-                Some((*remaining, *since))
+            (Vote::Extended { remaining, since: acquired_at }, Vote::Extended { .. }) => {
+                Some((*remaining, *acquired_at))
             }
-            (Vote::Extended { remaining, since }, Vote::Unfenced { .. }) if has_none => {
-                Some((*remaining, *since))
+            (Vote::Extended { remaining, since: acquired_at }, Vote::Unfenced { .. })
+                if has_none =>
+            {
+                Some((*remaining, *acquired_at))
             }
             _ => None,
         })
@@ -56,15 +58,15 @@ impl Round {
         Some(longest.map_or(asked, NewLease::AtLeast))
     }
 
-    /// The highest number of the round and of the values that it has extended.
+    /// The highest sequence number of the round and of the values that it has extended.
     pub(super) fn highest_number(&self) -> u64 {
         let votes = self.replies.votes().enumerate();
         let extended = votes.filter(|(_, vote)| matches!(vote, Some(Vote::Extended { .. })));
         extended.filter_map(|(node, _)| self.replies.number_of(node)).fold(self.number, u64::max)
     }
 
-    /// The lease for another round, if this one has succeeded with a lower number than the lock has. It may have counted
-    /// a value of an earlier acquisition, whose release is still under way.
+    /// The lease for another round, if this one has succeeded with a lower sequence number than the lock has. It may
+    /// have counted a value of an earlier acquisition, whose release is still under way.
     pub(super) fn if_behind(&self, asked: NewLease) -> Option<NewLease> {
         let is_behind = self.outcome == HoldOutcome::Done && self.highest_number() > self.number;
         is_behind.then(|| self.repeated(asked))
@@ -80,7 +82,7 @@ impl Round {
 
     /// On how many nodes it has extended an acquisition after this step.
     pub(super) fn began_after(&self, step: u64) -> usize {
-        self.extensions().filter(|(_, since)| began_after(*since, step)).count()
+        self.extensions().filter(|(_, acquired_at)| began_after(*acquired_at, step)).count()
     }
 
     /// The lock, for copies. `None` if no node has it, or if another Redlock library wrote its key.
@@ -91,12 +93,12 @@ impl Round {
     ) -> Option<(Confirmation, Confirmed)> {
         let confirmed = Confirmed::by(&self.replies);
         let lock = Confirmation {
-            share: self.replies.agreed_slots().or(hold.share).cloned(),
-            since: self.extensions().filter_map(|(_, since)| since).min()?,
+            share: self.replies.agreed_permits().or(hold.share).cloned(),
+            acquired_at: self.extensions().filter_map(|(_, acquired_at)| acquired_at).min()?,
             number: self.number,
             valid_until,
             nodes: confirmed.nodes,
-            has_all_slots: confirmed.has_all_slots,
+            has_all_permits: confirmed.has_all_permits,
         };
         Some((lock, confirmed))
     }

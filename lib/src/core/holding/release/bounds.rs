@@ -1,20 +1,20 @@
-//! Decides up to which number a release deletes its owner's values.
+//! Decides up to which sequence number a release deletes its owner's values.
 //!
 //! Invariant: a release never goes beyond the step or the grant that it names. One by the owner id alone goes only as
-//! far as its own clock and the numbers that nodes have shown it.
+//! far as its own clock and the sequence numbers that nodes have shown it.
 
-/// The number of a step may be this many microseconds ahead of the clock. A higher one is used only if a node has it,
-/// since callers could make it up.
+/// The sequence number of a step may be this many microseconds ahead of the clock. A higher one is used only if a node
+/// has it, since callers could make it up.
 const MOST_AHEAD: u64 = 100_000;
 
-/// The numbers of one release.
+/// The sequence numbers of one release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bounds {
-    /// The number of its first round.
+    /// The sequence number of its first round.
     pub(crate) first: u64,
-    /// Its number if nobody reads the replies.
+    /// Its sequence number if nobody reads the replies.
     pub(crate) at_once: u64,
-    /// The highest number of a later round.
+    /// The highest sequence number of a later round.
     last: u64,
 }
 
@@ -30,19 +30,19 @@ impl Bounds {
         Self { first, at_once: first, last: step }
     }
 
-    /// For a grant with this number whose validity has ended. The owner may have acquired the lock again since.
+    /// For a grant with this sequence number whose validity has ended. The owner may have acquired the lock again since.
     pub(crate) const fn of_expired_grant(number: u64) -> Self {
         Self { first: number, at_once: number, last: number }
     }
 
-    /// For a valid grant with this number. Another process may have extended it by name. The exact number comes
+    /// For a valid grant with this sequence number. Another process may have extended it by name. The exact number comes
     /// first, since nodes need not record that one.
     pub(crate) fn of_grant(number: u64, present: u64) -> Self {
         let last = number.max(present);
         Self { first: number, at_once: last, last }
     }
 
-    /// The number of the round after one with `up_to`, if a node has kept a `newer` value.
+    /// The sequence number of the round after one with `up_to`, if a node has kept a `newer` value.
     pub(crate) fn next(self, up_to: u64, newer: Option<u64>) -> Option<u64> {
         let newer = newer.filter(|newer| *newer > up_to && *newer <= self.last)?;
         Some(newer.max(self.at_once))

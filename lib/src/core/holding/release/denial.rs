@@ -18,10 +18,10 @@ pub(crate) fn slow_after(node_timeout: Duration) -> Duration {
 }
 
 /// Whether a node with this slow reply may have had the lock when its release was sent, and the next holder has deleted
-/// it. That is ruled out if the node has a lock from well before the `present` number.
+/// it. That is ruled out if the node has a lock from well before the `present` sequence number.
 pub(crate) fn may_have_had_it(vote: &Vote, present: u64) -> bool {
     match vote.blocker() {
-        Some(Blocker::Holder(since)) => since.saturating_add(MOST_APART) > present,
+        Some(Blocker::Holder(acquired_at)) => acquired_at.saturating_add(MOST_APART) > present,
         Some(_) => true,
         None => *vote == Vote::Absent,
     }
@@ -49,7 +49,7 @@ pub(crate) fn on_voters(
     pings: &Replies,
 ) -> Option<HoldOutcome> {
     let (mut counts, mut is_any_silent) = (Counts::default(), false);
-    // A node whose rebuild has seen the number of the release may have answered that before it voted again.
+    // A node whose rebuild has seen the sequence number of the release may have answered that before it voted again.
     let is_rebuilt = |node| {
         up_to != UNKNOWN && pings.number_of(node).is_some_and(|floor_base| floor_base >= up_to)
     };
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn only_an_older_holder_shows_that_a_slow_node_lacked_the_lock() {
-        let held = |since| Vote::Held { remaining: None, since: Some(since) };
+        let held = |acquired_at| Vote::Held { remaining: None, since: Some(acquired_at) };
         assert!(may_have_had_it(&Vote::Absent, 9_000_000));
         assert!(may_have_had_it(&held(8_500_000), 9_000_000));
         assert!(!may_have_had_it(&held(7_000_000), 9_000_000));

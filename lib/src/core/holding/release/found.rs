@@ -11,8 +11,8 @@ struct OnNode {
     has_deleted: bool,
     /// Its reply was so slow that it [may have had the lock](super::denial::may_have_had_it).
     was_slow: bool,
-    /// The number of a value that a late reply has shown. It is the highest possible one for entries in place of a whole
-    /// lock, which no round deletes.
+    /// The sequence number of a value that a late reply has shown. It is the highest possible one for entries in place
+    /// of a whole lock, which no round deletes.
     kept: u64,
 }
 
@@ -73,9 +73,9 @@ impl Found {
 }
 
 /// When each of the deleted values was first taken.
-pub(super) fn deleted_since(replies: &Replies) -> impl Iterator<Item = Option<u64>> {
+pub(super) fn deleted_acquired_at(replies: &Replies) -> impl Iterator<Item = Option<u64>> {
     replies.votes().filter_map(|vote| match vote {
-        Some(Vote::Released { since }) => Some(*since),
+        Some(Vote::Released { since: acquired_at }) => Some(*acquired_at),
         _ => None,
     })
 }

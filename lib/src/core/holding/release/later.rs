@@ -1,4 +1,4 @@
-//! Judges a release that names a step, if nodes have kept values with higher numbers.
+//! Judges a release that names a step, if nodes have kept values with higher sequence numbers.
 //!
 //! Only the caller knows whether it has acquired the lock again. So the release never goes on by itself.
 

@@ -23,7 +23,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// The same without the number of the value that it has found.
+    /// The same without the sequence number of the value that it has found.
     #[must_use]
     pub fn without_number(mut self) -> Self {
         self.details.number = None;
@@ -57,11 +57,11 @@ pub enum Next {
     Unavailable,
 }
 
-/// What a release sends besides its rounds, up to these numbers.
+/// What a release sends besides its rounds, up to these sequence numbers.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Aside {
     /// A tombstone.
-    pub bury: Option<u8>,
+    pub tombstone: Option<u8>,
     /// The release of the read lock before an upgrade.
     pub reader: Option<u8>,
 }
@@ -93,7 +93,7 @@ impl Proxy {
             nodes: 3,
             lock: name(),
             owner,
-            share: kind.slots(0),
+            share: kind.permits(0),
             step,
             valid_until: None,
             number,
@@ -168,8 +168,8 @@ fn aside(run: &mut Scripted<Release>) -> Aside {
     }
     for effect in effects {
         match effect {
-            Effect::Bury(Op::Release { up_to, .. } | Op::ReleaseShare { up_to, .. }) => {
-                aside.bury = Some(small(up_to));
+            Effect::StoreTombstone(Op::Release { up_to, .. } | Op::ReleaseShare { up_to, .. }) => {
+                aside.tombstone = Some(small(up_to));
             }
             Effect::ReleaseReader(up_to) => aside.reader = Some(small(up_to)),
             _ => {}

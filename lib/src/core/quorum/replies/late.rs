@@ -4,19 +4,19 @@
 
 use std::sync::Arc;
 
-use super::{DOUBTED, Details, Replies, for_slots};
+use super::{DOUBTED, Details, Replies, for_permits};
 use crate::core::members::generation::Generations;
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::vote::Vote;
 
-/// The slots and generations that the quorum has shown.
+/// The permits and generations that the quorum has shown.
 #[derive(Clone)]
 pub(crate) struct Confirmed {
     /// Those of the first 64 nodes that belong to it, a bit each.
     pub(crate) nodes: u64,
-    slots: Option<Arc<Slots>>,
-    /// Whether the owner was granted no other slots.
-    pub(crate) has_all_slots: bool,
+    permits: Option<Arc<PermitNumbers>>,
+    /// Whether the owner was granted no other permits.
+    pub(crate) has_all_permits: bool,
     /// Those that one of its nodes knows. A new generation is announced to all nodes that vote.
     generations: Option<Arc<Generations>>,
 }
@@ -29,8 +29,8 @@ impl Confirmed {
         let counted = counted.filter(|(_, vote)| vote.is_some_and(Vote::is_confirmation));
         Self {
             nodes: counted.map(|(node, _)| 1 << node).sum(),
-            slots: replies.agreed.clone(),
-            has_all_slots: replies.agreed.is_some() && replies.rules_out_other_slots(),
+            permits: replies.agreed.clone(),
+            has_all_permits: replies.agreed.is_some() && replies.rules_out_other_permits(),
             generations: generations.map(|(_, known)| Arc::clone(known)),
         }
     }
@@ -41,12 +41,12 @@ impl Confirmed {
         if vote.is_confirmation() && self.generations.as_ref().is_some_and(outdates) {
             return &DOUBTED;
         }
-        for_slots(vote, details.slots.as_deref(), self.slots.as_deref())
+        for_permits(vote, details.permits.as_deref(), self.permits.as_deref())
     }
 
-    /// Whether a node has shown slots that were not granted.
-    pub(crate) fn has_strays(&self, own: Option<&Slots>) -> bool {
-        self.has_all_slots
-            && self.slots.as_ref().zip(own).is_some_and(|(all, own)| !all.contains(own))
+    /// Whether a node has shown permits that were not granted.
+    pub(crate) fn has_strays(&self, own: Option<&PermitNumbers>) -> bool {
+        self.has_all_permits
+            && self.permits.as_ref().zip(own).is_some_and(|(all, own)| !all.contains(own))
     }
 }

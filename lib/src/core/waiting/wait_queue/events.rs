@@ -49,7 +49,7 @@ impl Demand {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Profile {
     pub(crate) demand: Demand,
-    /// When it joined, as a sequence number.
+    /// When it joined, as an event index.
     pub(crate) joined: u64,
     /// Whether the nodes know its place among the waiters of all processes.
     pub(crate) has_ticket: bool,
@@ -69,7 +69,7 @@ pub(crate) enum Deadline {
 }
 
 /// Something that has happened. `ahead` is the number of requests with earlier tickets on the nodes, `roll` a random
-/// number in `0.0..1.0`, and `sequence` the next sequence number.
+/// number in `0.0..1.0`, and `event_index` the next event index.
 pub(crate) enum Event<W, L> {
     /// A request begins to wait.
     Joined { position: Position, waiter: W, profile: Profile, progress: Progress, ahead: u32 },
@@ -92,11 +92,11 @@ pub(crate) enum Event<W, L> {
     /// A section has passed its lock on to the waiter that [`next_section`](super::WaitQueue::next_section) named.
     PassedOn { position: Position, lock: L, roll: f64 },
     /// This process is about to send a release with this `number`. The actions are for the time after that.
-    Releasing { number: u64, release: Op, sequence: u64 },
+    Releasing { number: u64, release: Op, event_index: u64 },
     /// This process has sent a release, and the first waiter should try at this time.
     Released { try_at: Moment },
     /// A node has published a release, or `None` if a subscription to it has begun.
-    Published { node: usize, release: Option<u64>, sequence: u64 },
+    Published { node: usize, release: Option<u64>, event_index: u64 },
     /// A node has published a release of this process to this many subscribers, including this process.
     PublishedTo { subscribers: u32 },
 }

@@ -22,7 +22,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         self.withheld.is_some() && self.fairness.is_alone()
     }
 
-    /// The waiter to which a section may pass its lock on, and the sequence number since which that one has waited
+    /// The waiter to which a section may pass its lock on, and the event index since which that one has waited
     /// without a release.
     pub(crate) fn next_section(&self, now: Moment) -> Option<(Position, &W, u64)> {
         let (position, waiter) = self.waiters.waiting().next()?;
@@ -36,11 +36,11 @@ impl<W: Clone, L> WaitQueue<W, L> {
         &mut self,
         number: u64,
         release: Op,
-        sequence: u64,
+        event_index: u64,
         now: Moment,
         out: &mut Actions<W, L>,
     ) {
-        let mut try_at = self.record_release(sequence, now);
+        let mut try_at = self.record_release(event_index, now);
         let first = self.waiters.first().and_then(|first| self.waiters.get(first));
         let first = first.map(|waiter| waiter.profile);
         let demand = first.map_or(Demand::Exclusive, |first| first.demand);
@@ -73,8 +73,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
     }
 
     /// Records a release. Returns when the first waiter should try.
-    pub(super) fn record_release(&mut self, sequence: u64, now: Moment) -> Moment {
-        self.last_release = self.last_release.max(sequence);
+    pub(super) fn record_release(&mut self, event_index: u64, now: Moment) -> Moment {
+        self.last_release = self.last_release.max(event_index);
         self.ahead = self.ahead.saturating_sub(1);
         self.pause = self.pause_after_release();
         if self.ahead > 1 { now + self.pause } else { now }

@@ -49,13 +49,13 @@ struct Driver {
     queue: WaitQueue<u64, u64>,
     /// The progress of the waiters that are trying.
     trying: BTreeMap<u64, Progress>,
-    sequence: u64,
+    event_index: u64,
 }
 
 #[track_caller]
 pub(super) fn check(rows: &[Row]) {
     let queue = WaitQueue::new(2, Moment::default());
-    let mut driver = Driver { queue, trying: BTreeMap::new(), sequence: 0 };
+    let mut driver = Driver { queue, trying: BTreeMap::new(), event_index: 0 };
     for (index, &(millis, input, expected)) in rows.iter().enumerate() {
         let now = Moment::from_origin(Duration::from_millis(millis));
         let actions = driver.event(input, now).map(|event| driver.queue.handle(event, now));
@@ -66,8 +66,8 @@ pub(super) fn check(rows: &[Row]) {
 
 impl Driver {
     fn event(&mut self, input: Input, now: Moment) -> Option<Event<u64, u64>> {
-        self.sequence += 1;
-        let (sequence, roll) = (self.sequence, 0.0);
+        self.event_index += 1;
+        let (event_index, roll) = (self.event_index, 0.0);
         Some(match input {
             Input::Join(id, demand) => self.joined(id, demand, None, now),
             Input::JoinWithTicket(id, ahead) => {
@@ -94,10 +94,10 @@ impl Driver {
             }
             Input::Release(number) => {
                 let release = Op::Inspect { lock: Resource::new("r").unwrap() };
-                Event::Releasing { number, release, sequence }
+                Event::Releasing { number, release, event_index }
             }
             Input::Publish(node, number) => {
-                Event::Published { node, release: Some(number), sequence }
+                Event::Published { node, release: Some(number), event_index }
             }
         })
     }
@@ -108,7 +108,7 @@ impl Driver {
             votes: None,
             at: now,
             since: now,
-            proposed: self.sequence,
+            proposed: self.event_index,
             roll: 0.0,
         }
     }
@@ -119,7 +119,7 @@ impl Driver {
         let (schedule, last_failure) = (Schedule::new(plan, now), self.failure(HELD, now));
         let profile = Profile {
             demand,
-            joined: self.sequence,
+            joined: self.event_index,
             has_ticket: ahead.is_some(),
             lease: Duration::from_secs(10),
             longest_delay: DELAY,

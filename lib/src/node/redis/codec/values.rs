@@ -12,7 +12,7 @@ use crate::core::vote::Vote;
 pub(crate) fn held(left: &Value, value: &Value) -> Option<Vote> {
     // Other Redlock clients may set no expiry, which is -1.
     let remaining = number(left).map(Duration::from_millis);
-    Some(Vote::Held { remaining, since: since(&lock(value)?) })
+    Some(Vote::Held { remaining, since: acquired_at(&lock(value)?) })
 }
 
 pub(crate) fn queued(position: &Value, length: &Value) -> Option<Vote> {
@@ -20,7 +20,7 @@ pub(crate) fn queued(position: &Value, length: &Value) -> Option<Vote> {
 }
 
 /// When a lock with this value was first taken; `None` if another client wrote it.
-pub(crate) fn since(value: &str) -> Option<u64> {
+pub(crate) fn acquired_at(value: &str) -> Option<u64> {
     Entry::parse(value).map(|(entry, _)| entry.since())
 }
 

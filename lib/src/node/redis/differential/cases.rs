@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::main_lock;
 use crate::core::names::OwnerId;
 use crate::core::op::{ANY_TIME, AcquireMode, Hold, NewLease, Op, Turn};
-use crate::core::shared::{Access, Slots, Take, UPGRADABLE_SLOT};
+use crate::core::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
 use crate::core::stored::entry::Call;
 use crate::core::stored::revocation;
 use crate::core::token::FencingToken;
@@ -24,7 +24,7 @@ const fn number(position: u64) -> u64 {
     START - 1_024 * (100 - position)
 }
 
-/// An owner of the whole lock, or of one slot. Its methods take the position of their [`number`].
+/// An owner of the whole lock, or of one permit. Its methods take the position of their [`number`].
 #[derive(Clone, Copy)]
 struct Client {
     owner: &'static str,
@@ -35,13 +35,13 @@ struct Client {
 impl Client {
     const WHOLE: Self = Self { owner: "o", share: None, lease: SECOND };
 
-    /// A higher slot has a longer lease.
-    fn permit(owner: &'static str, slot: u16) -> Self {
-        Self { owner, share: Some((PERMIT, slot)), lease: SECOND * slot.into() }
+    /// A higher permit has a longer lease.
+    fn permit(owner: &'static str, permit: u16) -> Self {
+        Self { owner, share: Some((PERMIT, permit)), lease: SECOND * permit.into() }
     }
 
     fn with(access: Access) -> Self {
-        Self { share: Some((access, UPGRADABLE_SLOT)), ..Self::WHOLE }
+        Self { share: Some((access, UPGRADABLE_PERMIT)), ..Self::WHOLE }
     }
 
     fn id(self) -> OwnerId {
@@ -49,11 +49,14 @@ impl Client {
     }
 
     fn op(self, choose: impl FnOnce(Hold<'_>) -> Op) -> Op {
-        let slots = self.share.map(|(access, slot)| {
-            Arc::new(Slots { numbers: vec![slot; access.count().into()], total: access.total() })
+        let permits = self.share.map(|(access, permit)| {
+            Arc::new(PermitNumbers {
+                numbers: vec![permit; access.count().into()],
+                total: access.total(),
+            })
         });
         let (lock, owner) = (&main_lock(), &self.id());
-        choose(Hold { lock, owner, share: slots.as_ref(), min_hold: Duration::ZERO })
+        choose(Hold { lock, owner, share: permits.as_ref(), min_hold: Duration::ZERO })
     }
 
     fn acquire(self, at: u64) -> Op {
@@ -62,10 +65,10 @@ impl Client {
 
     fn request(self, at: u64, token: u64, is_downgrade: bool) -> Op {
         let (lock, owner, lease) = (main_lock(), self.id(), self.lease);
-        let (call, token) = (Call::of_client(number(at), at), FencingToken::new(token));
+        let (round_id, token) = (Call::of_client(number(at), at), FencingToken::new(token));
         let Some((access, start)) = self.share else {
             let (min_hold, mode) = (Duration::ZERO, AcquireMode::Script);
-            return Op::Acquire { lock, owner, lease, min_hold, call, token, mode, turn: None };
+            return Op::Acquire { lock, owner, lease, min_hold, round_id, token, mode, turn: None };
         };
         let take = Arc::new(Take {
             access,
@@ -78,7 +81,7 @@ impl Client {
             follows: None,
             counts_old_permits: false,
         });
-        Op::AcquireShare { lock, owner, take, lease, call, token, turn: None }
+        Op::AcquireShare { lock, owner, take, lease, round_id, token, turn: None }
     }
 
     fn extend(self, at: u64) -> Op {
@@ -89,13 +92,13 @@ impl Client {
         self.op(|hold| hold.release(number(at), true, true))
     }
 
-    fn copy(self, at: u64, since: u64) -> Op {
-        self.op(|hold| hold.copy(number(at), number(since), self.lease, false))
+    fn copy(self, at: u64, acquired_at: u64) -> Op {
+        self.op(|hold| hold.copy(number(at), number(acquired_at), self.lease, false))
     }
 
     fn revoke(self, at: u64) -> Op {
         let key = revocation::key(&main_lock(), self.owner);
-        Op::Revoke { key, number: number(at), since: number(at), life: 8 * SECOND }
+        Op::Revoke { key, number: number(at), acquired_at: number(at), life: 8 * SECOND }
     }
 }
 
@@ -139,7 +142,7 @@ fn whole_locks() -> Vec<Vec<Op>> {
 
 fn shared_locks() -> Vec<Vec<Op>> {
     let [a, b, c] =
-        [("o", 1), ("o 2", 2), ("owner#4", 3)].map(|(of, slot)| Client::permit(of, slot));
+        [("o", 1), ("o 2", 2), ("owner#4", 3)].map(|(of, permit)| Client::permit(of, permit));
     let (reader, writer) = (Client::with(Access::UpgradableRead), Client::with(Access::Upgrade));
     let turn = Turn { request: 1, ticket: FencingToken::new(number(2)), accepted: false };
     let (lock, fewer) = (main_lock(), Some((Access::Permits { count: 1, total: 2 }, 1)));
@@ -147,7 +150,7 @@ fn shared_locks() -> Vec<Vec<Op>> {
     let earlier = a.op(|hold| hold.extend(number(4), number(1), NewLease::AtLeast(SECOND)));
     let undo = b.op(|hold| hold.undo(Call::of_client(number(2), 2), true));
     let mut cases = vec![
-        vec![a.acquire(1), Op::SetMark { lock, turn, limit: 0 }, b.acquire(3)],
+        vec![a.acquire(1), Op::SetReservation { lock, turn, limit: 0 }, b.acquire(3)],
         vec![a.acquire(1), Client { share: fewer, ..a }.copy(2, 1)],
         vec![
             cut_off,
@@ -172,7 +175,7 @@ fn shared_locks() -> Vec<Vec<Op>> {
 pub(super) fn all() -> Vec<Case> {
     let at_once = |ops: Vec<Op>| ops.into_iter().map(|op| (0, op)).collect();
     let [a, b, c] =
-        [("o", 1), ("o 2", 1), ("owner#4", 5)].map(|(of, slot)| Client::permit(of, slot));
+        [("o", 1), ("o 2", 1), ("owner#4", 5)].map(|(of, permit)| Client::permit(of, permit));
     // The entry of `a` expires beside that of `c`.
     let expired = |last| vec![(0, a.acquire(1)), (0, a.extend(2)), (0, c.acquire(3)), (2, last)];
     let cases = [revocations(), whole_locks(), shared_locks()].concat().into_iter().map(at_once);

@@ -1,7 +1,7 @@
 //! Describes the data of a node in memory in the words that `dump.lua` has for those of a server.
 
 use crate::core::node_state::contents::{Contents, Record};
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::time::WallTime;
 use crate::node::redis::ops::shares::field;
 
@@ -16,11 +16,11 @@ pub(super) fn lines(contents: &Contents, prefix: &str) -> Vec<String> {
         let (name, head, expiry) = (key.lock.as_str(), key.entry.head(), millis(key.expires));
         lines.push(format!("key {name}: {head}{} until {expiry}", key.owner));
     }
-    for (share, slots) in &contents.shares {
-        let (lock, field) = (share.lock.as_str(), field(&share.owner, slots.is_exclusive()));
+    for (share, permits) in &contents.shares {
+        let (lock, field) = (share.lock.as_str(), field(&share.owner, permits.is_exclusive()));
         let (head, expiry, numbers) =
-            (share.entry.head(), millis(share.expires), Slots::text(&slots.numbers));
-        lines.push(format!("entry {lock} {field}: {head}{expiry} {} {numbers}", slots.total));
+            (share.entry.head(), millis(share.expires), PermitNumbers::text(&permits.numbers));
+        lines.push(format!("entry {lock} {field}: {head}{expiry} {} {numbers}", permits.total));
     }
     for (lock, record, number) in &contents.records {
         let (name, released) = (lock.as_str(), "token everlock~released:");
@@ -38,7 +38,7 @@ pub(super) fn lines(contents: &Contents, prefix: &str) -> Vec<String> {
         let (request, ticket) = (waiter.request, waiter.ticket);
         lines.push(if let Some(limit) = waiter.limit {
             let (key, expiry) = (waiter.lock.companion("~marks"), millis(waiter.expires));
-            format!("mark {key} {ticket} {limit} {request:016x}: until {expiry}")
+            format!("reservation {key} {ticket} {limit} {request:016x}: until {expiry}")
         } else {
             let (key, expiry) = (waiter.lock.queue_key(), waiter.expires.as_micros());
             format!("ticket {key} {request:016x}: {ticket} until {expiry}")

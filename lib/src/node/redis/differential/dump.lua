@@ -26,8 +26,8 @@ local function lasts_until(key, expiry) return now_ms + call('PTTL', prefix .. k
 
 -- The entries of a shared lock and its recent tokens. See holders.lua.
 local function add_entries(lock)
-  local hash, slots_key = companion(lock, '~holders'), companion(lock, '~slots')
-  local fields, index = call('HGETALL', prefix .. hash), scores(slots_key)
+  local hash, permits_key = companion(lock, '~holders'), companion(lock, '~slots')
+  local fields, index = call('HGETALL', prefix .. hash), scores(permits_key)
   local usual, last = index.usual and index.usual - 40000, 0
   local is_uniform = usual and index[tostring(usual)] == 0
   local function take(member)
@@ -36,27 +36,27 @@ local function add_entries(lock)
     return score
   end
   for i = 1, #fields, 2 do
-    local field, head, expiry, total, slots = fields[i], match(fields[i + 1], '^(%S+ )(%d+) (%d+) (.*)')
+    local field, head, expiry, total, permits = fields[i], match(fields[i + 1], '^(%S+ )(%d+) (%d+) (.*)')
     if field == 'newest' then
-      head, expiry, total, slots, field = match(fields[i + 1], '^(%S+ )(.............)%d+ (%d+) (%d+)(s.*)')
+      head, expiry, total, permits, field = match(fields[i + 1], '^(%S+ )(.............)%d+ (%d+) (%d+)(s.*)')
     else
       check(take(expiry .. field) == expiry + 0, 'the index lacks an expiry', lock)
       check((take(field) or (usual or 0) + 20000) == total + 20000, 'the index has another total', lock)
-      for slot in string.gmatch(slots, '%d+') do check(take(slot .. field) == slot + 0, 'the index lacks a slot', lock) end
+      for permit in string.gmatch(permits, '%d+') do check(take(permit .. field) == permit + 0, 'the index lacks a permit', lock) end
     end
     if head and is_uniform then
-      check(total + 0 == usual and (match(slots, '%d+$') or 0) + 0 <= usual, 'an entry is not usual', lock)
+      check(total + 0 == usual and (match(permits, '%d+$') or 0) + 0 <= usual, 'an entry is not usual', lock)
     end
     if head and expiry + 0 >= now_ms then
-      add('entry %s %s: %s%s %s %s', lock, field, head, expiry, total, slots)
+      add('entry %s %s: %s%s %s %s', lock, field, head, expiry, total, permits)
       last = math.max(last, expiry)
     end
   end
-  check(last == 0 or lasts_until(hash, last) and lasts_until(slots_key, last), 'its entries end too soon', lock)
+  check(last == 0 or lasts_until(hash, last) and lasts_until(permits_key, last), 'its entries end too soon', lock)
   take('usual')
   if is_uniform then take(tostring(usual)) end
   -- An entry that was evicted from the hash stays in the index until it has expired.
-  for member, score in pairs(scores(slots_key)) do
+  for member, score in pairs(scores(permits_key)) do
     if index[member] and score > 60000 and score < now_ms then
       take(member)
       take(match(member, '^%d+(.*)'))
@@ -79,12 +79,12 @@ local function add_queue(key)
   check(not next(expiries), 'a ticket has an expiry and no place', key)
 end
 
-local function add_marks(key)
-  local marks, latest = scores(key), 0
-  for _, expiry in pairs(marks) do latest = math.max(latest, expiry) end
-  for mark, expiry in pairs(marks) do
-    if expiry >= now_ms then add('mark %s %s: until %d', key, mark, expiry) end
-    check(expiry >= latest - 3000, 'a mark had expired when a later one was set', key)
+local function add_reservations(key)
+  local reservations, latest = scores(key), 0
+  for _, expiry in pairs(reservations) do latest = math.max(latest, expiry) end
+  for reservation, expiry in pairs(reservations) do
+    if expiry >= now_ms then add('reservation %s %s: until %d', key, reservation, expiry) end
+    check(expiry >= latest - 3000, 'a reservation had expired when a later one was set', key)
   end
 end
 
@@ -109,7 +109,7 @@ for _, whole in ipairs(call('KEYS', '*')) do
     elseif kind == 'beats' then
       check(call('EXISTS', (string.gsub(whole, '~beats', '~queue'))) == 1, 'it has no queue', key)
     elseif kind == 'marks' then
-      add_marks(key)
+      add_reservations(key)
     elseif kind ~= 'holders' and kind ~= 'slots' then
       local value = call('GET', whole)
       add('key %s: %s until %d', key, value, now_ms + left)

@@ -49,14 +49,14 @@ impl OldData {
         let run = ServerRun::new(&self.marker.marker.run_id);
         for Fence { lock, floor, token, owner, lease, recorded } in self.fences.iter().cloned() {
             // An attempt that is undone leaves only its token.
-            let (min_hold, call) = (Duration::ZERO, Call::new(token, 0));
+            let (min_hold, round_id) = (Duration::ZERO, Call::new(token, 0));
             let highest = FencingToken::new(floor.max(recorded.unwrap_or_default()));
             let attempt = Op::Acquire {
                 lock: lock.clone(),
                 owner: owner.clone(),
                 lease: HEADROOM,
                 min_hold,
-                call,
+                round_id,
                 token: highest,
                 mode: AcquireMode::Plain,
                 turn: None,
@@ -65,13 +65,13 @@ impl OldData {
             state.execute(
                 now,
                 &run,
-                &Op::Undo { lock: lock.clone(), owner: owner.clone(), call, publish: false },
+                &Op::Undo { lock: lock.clone(), owner: owner.clone(), round_id, publish: false },
             );
             if let Some(lease) = lease {
                 state.execute(
                     now,
                     &run,
-                    &Op::Copy { lock, owner, number: token, since: token, lease, min_hold },
+                    &Op::Copy { lock, owner, number: token, acquired_at: token, lease, min_hold },
                 );
             }
         }

@@ -15,7 +15,7 @@ use redis::Value;
 
 use super::contents::{self, millis};
 use super::server::{Channels, Server};
-use super::steps::{FILLERS, Step, Steps};
+use super::steps::{FILLERS, Steps, TestStep};
 use super::{format1, main_lock, same};
 use crate::clock::{Clock, Moment, WallTime};
 use crate::core::members::marker::stored::StoredMarker;
@@ -42,14 +42,14 @@ const REMOVE_EXPIRED_TICKETS: &str = "
       redis.call('ZREM', KEYS[1], request)
       redis.call('ZREM', KEYS[2], request)
     end";
-/// Their slots go, too: the server could not find them any more, and would count them as taken.
+/// Their permits go, too: the server could not find them any more, and would count them as taken.
 const EVICT_EXPIRED_ENTRIES: &str = "
     for _, member in ipairs(redis.call('ZRANGEBYSCORE', KEYS[2], 60000, '(' .. ARGV[1])) do
       local field = string.match(member, '^%d+(.*)')
-      local expiry, slots = string.match(redis.call('HGET', KEYS[1], field) or '', '^%S+ (%d+) %d+ (.*)')
+      local expiry, permits = string.match(redis.call('HGET', KEYS[1], field) or '', '^%S+ (%d+) %d+ (.*)')
       if expiry and expiry .. field == member and redis.call('HLEN', KEYS[1]) > 1 then
         redis.call('HDEL', KEYS[1], field)
-        for slot in string.gmatch(slots, '%d+') do redis.call('ZREM', KEYS[2], slot .. field) end
+        for permit in string.gmatch(permits, '%d+') do redis.call('ZREM', KEYS[2], permit .. field) end
       end
     end";
 
@@ -69,7 +69,7 @@ impl Clock for StoppedClock {
 /// A step after which the nodes differ.
 #[derive(Debug)]
 pub(super) struct Difference {
-    step: Step,
+    step: TestStep,
     now: WallTime,
     /// The data after the step before, which both had.
     before: Vec<String>,
@@ -112,7 +112,7 @@ pub(super) struct Pair<'a> {
     contents: Contents,
     /// The data at the last comparison.
     lines: Vec<String>,
-    history: Vec<Step>,
+    history: Vec<TestStep>,
 }
 
 impl<'a> Pair<'a> {
@@ -142,7 +142,7 @@ impl<'a> Pair<'a> {
         }
     }
 
-    pub(super) fn into_history(self) -> Vec<Step> {
+    pub(super) fn into_history(self) -> Vec<TestStep> {
         self.history
     }
 
@@ -151,7 +151,7 @@ impl<'a> Pair<'a> {
         while let Some(now) = self.steps.tick(&self.contents) {
             *self.clock.0.lock() = now;
             self.server.stop_clock_at(now);
-            self.history.push(Step::Time(now));
+            self.history.push(TestStep::Time(now));
             self.contents = self.memory.read(NodeState::contents);
             for step in self.steps.next(&self.contents) {
                 self.history.push(step.clone());
@@ -205,35 +205,35 @@ impl<'a> Pair<'a> {
     }
 
     /// Takes a step on both nodes, and compares their replies.
-    async fn take(&mut self, step: Step) -> Result<(), String> {
+    async fn take(&mut self, step: TestStep) -> Result<(), String> {
         let (now, lock) = (self.now(), main_lock());
         match step {
-            Step::Time(_) => {}
-            Step::Op(op) => return self.execute(&op).await,
-            Step::Together(ops) => return self.execute_together(&ops).await,
-            Step::Request(request) => return self.recover(request).await,
-            Step::WriteMarker { marker, is_current, latest } => {
+            TestStep::Time(_) => {}
+            TestStep::Op(op) => return self.execute(&op).await,
+            TestStep::Together(ops) => return self.execute_together(&ops).await,
+            TestStep::Request(request) => return self.recover(request).await,
+            TestStep::WriteMarker { marker, is_current, latest } => {
                 return self.write_marker(*marker, is_current, latest).await;
             }
-            Step::DeleteMarker => {
+            TestStep::DeleteMarker => {
                 self.edit_memory(|state| state.set_marker(None));
                 let marker = self.server.connection.keys.marker().to_owned();
                 self.server.prepare(redis::pipe().del(marker)).await;
             }
-            Step::Trim => {
+            TestStep::Trim => {
                 self.remove_expired_tickets().await;
                 self.edit_memory(|state| state.trim_like_a_server(now));
                 let left =
                     self.call_on_full_server(&commands::trim(&self.server.connection.keys)).await;
                 return same(&Value::Int(0), &left);
             }
-            Step::EvictExpiredEntries => {
+            TestStep::EvictExpiredEntries => {
                 self.server
                     .edit(&lock, &["~holders", "~slots"], EVICT_EXPIRED_ENTRIES, millis(now))
                     .await;
             }
-            Step::FillQueue(count) => self.fill_queue(&lock, count).await,
-            Step::UpgradeFormat1(old) => {
+            TestStep::FillQueue(count) => self.fill_queue(&lock, count).await,
+            TestStep::UpgradeFormat1(old) => {
                 self.edit_memory(|state| old.load(state, now));
                 return format1::upgrade(self.server, &old).await;
             }
@@ -386,20 +386,20 @@ fn essence(op: &Op, (reply, details): (Reply, Details)) -> impl PartialEq + std:
         | Vote::Extended { remaining, .. } => round_down(remaining),
         _ => {}
     }
-    // The hash of the holders is far below the numbers of calls.
-    if let Vote::Held { since: Some(since), .. } = &mut vote
-        && matches!(Blocker::of(*since), Blocker::Holder(..1_000_000_000_000_000))
+    // The hash of the holders is far below the sequence numbers of rounds.
+    if let Vote::Held { since: Some(acquired_at), .. } = &mut vote
+        && matches!(Blocker::of(*acquired_at), Blocker::Holder(..1_000_000_000_000_000))
     {
-        *since = Blocker::digest(0).since();
+        *acquired_at = Blocker::digest(0).acquired_at();
     }
     // The vote of a guarded node in memory does not show whether it has extended the entry.
     let is_hidden = matches!((op, &vote), (Op::ExtendShare { .. }, Vote::Guarded { .. }));
     let has_found = matches!(vote, Vote::Extended { .. } | Vote::Holder { .. });
-    // A server gives the number before an extension, and a node in memory the one after it.
+    // A server gives the sequence number before an extension, and a node in memory the one after it.
     let number =
         details.number.filter(|_| has_found).map(|it| it.max(op.confirms().unwrap_or_default()));
     let subscribers = subscribers.filter(|_| matches!(vote, Vote::Released { .. }));
-    (vote, accepted, subscribers, details.slots.filter(|_| !is_hidden), number)
+    (vote, accepted, subscribers, details.permits.filter(|_| !is_hidden), number)
 }
 
 fn essence_of_response(mut response: Response) -> String {

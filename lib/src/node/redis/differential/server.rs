@@ -201,9 +201,9 @@ impl Server {
         let highest_time = marker.map_or(time, |stored| stored.marker.highest_time);
         let reading =
             Some(Reading { time, marker, run, highest_time }).filter(|_| op.needs_marker());
-        let (slots, number) =
-            (shares::slots(op, answers), replies::number_of(op, answers, reading.as_ref()));
-        let details = Details { generations: None, slots: slots.map(Arc::new), number };
+        let (permits, number) =
+            (shares::permits(op, answers), replies::number_of(op, answers, reading.as_ref()));
+        let details = Details { generations: None, permits: permits.map(Arc::new), number };
         (replies::reply(op, answers, reading.as_ref()), details)
     }
 

@@ -43,7 +43,7 @@ pub(super) const FILLERS: u64 = 1_000;
 const OWNERS: [&str; 4] = ["o", "o 2", "s:*\u{e4}", "owner#4"];
 
 #[derive(Clone, Debug)]
-pub(super) enum Step {
+pub(super) enum TestStep {
     /// Only shows the time in the history.
     Time(#[expect(dead_code, reason = "it is printed")] WallTime),
     Op(Op),
@@ -66,7 +66,7 @@ pub(super) enum Step {
     UpgradeFormat1(Box<OldData>),
 }
 
-impl Step {
+impl TestStep {
     pub(super) fn name(&self) -> String {
         match self {
             Self::Op(op) => format!("{:?}", OpDiscriminants::from(op)),
@@ -97,7 +97,7 @@ enum Theme {
     Exclusive,
     Queues,
     Permits,
-    /// Permits with several totals, several slots for one owner, and marks.
+    /// Permits with several totals, several permits for one owner, and reservations.
     Totals,
     /// Holders that come and go as they do in most applications, which the scripts have a shorter way for.
     Usual,
@@ -126,7 +126,7 @@ impl Theme {
                     (O::Extend, 3),
                     (O::Copy, 2),
                     (O::Release, 2),
-                    (O::Bury, 1),
+                    (O::StoreTombstone, 1),
                     (O::Finish, 2),
                     (O::Undo, 1),
                     (O::Revoke, 1),
@@ -143,8 +143,8 @@ impl Theme {
                     (O::RenewTicket, 2),
                     (O::LeaveQueue, 2),
                     (O::Release, 1),
-                    (O::SetMark, 2),
-                    (O::RemoveMark, 1),
+                    (O::SetReservation, 2),
+                    (O::RemoveReservation, 1),
                 ],
                 &[R::Survey],
                 &[],
@@ -167,7 +167,7 @@ impl Theme {
                     (O::ExtendShare, 1),
                     (O::CopyShare, 3),
                     (O::ReleaseShare, 2),
-                    (O::SetMark, 1),
+                    (O::SetReservation, 1),
                     (O::DeleteStale, 1),
                 ],
                 &[],
@@ -376,12 +376,12 @@ impl Steps {
     }
 
     /// The steps of the present tick. At most one of them begins or reads a lease.
-    pub(super) fn next(&self, data: &Contents) -> Vec<Step> {
+    pub(super) fn next(&self, data: &Contents) -> Vec<TestStep> {
         if self.ticks == 1 {
             return self.first();
         }
         if let Some((_, op)) = self.fixed() {
-            return vec![Step::Op(op.clone())];
+            return vec![TestStep::Op(op.clone())];
         }
         let mut steps = Vec::new();
         match &data.marker {
@@ -396,18 +396,18 @@ impl Steps {
             _ => {}
         }
         match self.pick(&self.kinds[usize::from(self.dice.one_in(7))]) {
-            Kind::Op(kind) => steps.extend(self.op(kind, data).map(Step::Op)),
+            Kind::Op(kind) => steps.extend(self.op(kind, data).map(TestStep::Op)),
             Kind::Request(kind) => steps.extend(self.request(kind, data)),
             Kind::Marker => steps.push(self.change_of_marker(data)),
-            Kind::Trim => steps.push(Step::Trim),
-            Kind::Evict => steps.push(Step::EvictExpiredEntries),
+            Kind::Trim => steps.push(TestStep::Trim),
+            Kind::Evict => steps.push(TestStep::EvictExpiredEntries),
             Kind::Together => steps.extend(self.together(data)),
-            Kind::OldPermit => steps.push(Step::Op(self.old_permit(data))),
+            Kind::OldPermit => steps.push(TestStep::Op(self.old_permit(data))),
         }
         steps
     }
 
-    fn first(&self) -> Vec<Step> {
+    fn first(&self) -> Vec<TestStep> {
         if self.format == 1 {
             let fence = |lock| {
                 let (token, floor) = (self.fresh(), self.fresh());
@@ -416,14 +416,14 @@ impl Steps {
                 Fence { lock, floor, token, owner: self.owner(), lease, recorded }
             };
             let (marker, fences) = (self.marker(), self.locks().map(fence).into());
-            return vec![Step::UpgradeFormat1(Box::new(OldData {
+            return vec![TestStep::UpgradeFormat1(Box::new(OldData {
                 marker,
                 fences,
                 is_full: self.dice.one_in(2),
             }))];
         }
         let fills = self.theme == Theme::Queues && self.dice.one_in(12);
-        let fill = fills.then(|| Step::FillQueue(MAX_QUEUE as u64 - self.dice.below(2)));
+        let fill = fills.then(|| TestStep::FillQueue(MAX_QUEUE as u64 - self.dice.below(2)));
         [self.write(self.marker())].into_iter().chain(fill).collect()
     }
 
@@ -495,21 +495,21 @@ impl Steps {
         StoredMarker { marker, recovery: (self.format == 3).then_some(recovery) }
     }
 
-    fn write(&self, marker: StoredMarker) -> Step {
-        Step::WriteMarker {
+    fn write(&self, marker: StoredMarker) -> TestStep {
+        TestStep::WriteMarker {
             marker: Box::new(marker),
             is_current: true,
             latest: self.now.plus(HEADROOM),
         }
     }
 
-    fn change_of_marker(&self, data: &Contents) -> Step {
+    fn change_of_marker(&self, data: &Contents) -> TestStep {
         if self.dice.one_in(5) {
-            return Step::DeleteMarker;
+            return TestStep::DeleteMarker;
         }
         let mut marker = Box::new(self.marker());
         marker.marker.floor_base = FencingToken::new(self.number(data, None));
         let latest = WallTime::from_micros(self.near(self.now.as_micros()));
-        Step::WriteMarker { marker, is_current: !self.dice.one_in(5), latest }
+        TestStep::WriteMarker { marker, is_current: !self.dice.one_in(5), latest }
     }
 }

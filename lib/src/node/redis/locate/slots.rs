@@ -34,7 +34,7 @@ use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::url::Address;
 
 /// A client's access to one Redis Cluster.
-pub(crate) struct Slots {
+pub(crate) struct HashSlots {
     id: NodeId,
     prefix: String,
     topology: Topology,
@@ -51,7 +51,7 @@ pub(crate) struct PrimaryFacts {
     pub(crate) requires_full_coverage: Option<bool>,
 }
 
-impl Slots {
+impl HashSlots {
     /// Does not connect yet.
     pub(crate) fn new(
         seeds: Vec<Address>,
@@ -118,7 +118,7 @@ impl Slots {
     }
 
     fn endpoint(self: &Arc<Self>, tag: Tag) -> Endpoint {
-        let slot = Slot { slots: Arc::clone(self), number: tag.slot() };
+        let slot = HashSlot { slots: Arc::clone(self), number: tag.slot() };
         let own = slot.clone();
         let connect = move || {
             let slot = own.clone();
@@ -155,12 +155,12 @@ async fn requires_full_coverage(connection: &mut Connection) -> Option<bool> {
 
 /// One node.
 #[derive(Clone)]
-struct Slot {
-    slots: Arc<Slots>,
+struct HashSlot {
+    slots: Arc<HashSlots>,
     number: u16,
 }
 
-impl Slot {
+impl HashSlot {
     async fn primary(&self) -> Result<Arc<Primary>, Fault> {
         if !self.slots.look_up().await? {
             let problem =
@@ -172,7 +172,7 @@ impl Slot {
     }
 }
 
-impl Route for Slot {
+impl Route for HashSlot {
     fn connect(&self) -> BoxFuture<'static, Result<Connection, Fault>> {
         let slot = self.clone();
         let connected = async move {

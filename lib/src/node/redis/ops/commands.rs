@@ -22,8 +22,8 @@ use crate::core::token::FencingToken;
 use crate::node::redis::codec::arguments::{Extension, Joined, release_sign};
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::scripts::{
-    ACQUIRE, BURY, EXTEND, FINISH, LEAVE_QUEUE, MARK, RELEASE, REPAIR, TRIM, UNDO, begin, script,
-    variant,
+    ACQUIRE, EXTEND, FINISH, LEAVE_QUEUE, MARK, RELEASE, REPAIR, STORE_TOMBSTONE, TRIM, UNDO,
+    begin, script, variant,
 };
 
 const PING_LIFE: Duration = Duration::from_secs(1);
@@ -46,9 +46,9 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
         Op::Acquire { mode: AcquireMode::Plain, .. } => {
             acquire_plainly(write, keys, iter::once(op));
         }
-        Op::Acquire { lock, owner, lease, min_hold, call, token, mode, turn } => {
+        Op::Acquire { lock, owner, lease, min_hold, round_id, token, mode, turn } => {
             let (value, lease) =
-                (Entry::Call(*call).value(owner), millis_ceil(*min_hold.max(lease)));
+                (Entry::Call(*round_id).value(owner), millis_ceil(*min_hold.max(lease)));
             acquire(write, keys, lock, (value, lease, *token), *mode, turn.as_ref());
         }
         Op::RenewTicket { lock, turn } => {
@@ -62,19 +62,20 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
             );
         }
         Op::Extend { .. } => extend(write, keys, iter::once(op), max_lease),
-        Op::Copy { lock, owner, number, since, lease, min_hold } => {
-            let value = Entry::Held { number: *number, since: *since }.value(owner);
-            copy(write, keys, lock, &value, rest(*min_hold, *since, *number).max(*lease));
+        Op::Copy { lock, owner, number, acquired_at, lease, min_hold } => {
+            let value = Entry::Held { number: *number, since: *acquired_at }.value(owner);
+            copy(write, keys, lock, &value, rest(*min_hold, *acquired_at, *number).max(*lease));
         }
-        Op::Revoke { key, number, since, life } => {
-            let value = Entry::Held { number: *number, since: *since }.head() + revocation::OWNER;
+        Op::Revoke { key, number, acquired_at, life } => {
+            let value =
+                Entry::Held { number: *number, since: *acquired_at }.head() + revocation::OWNER;
             copy(write, keys, key, &value, *life);
         }
         Op::Release { .. } | Op::RecordStep { .. } => release(write, keys, iter::once(op), known),
-        Op::Bury { key, up_to } => {
+        Op::StoreTombstone { key, up_to } => {
             let value = Tombstone::entry(*up_to).head();
             let life = millis_ceil(max_lease.max(tombstone::LIFE));
-            script(write, &BURY, &[keys.of(key.as_str())]).arg(value).arg(life);
+            script(write, &STORE_TOMBSTONE, &[keys.of(key.as_str())]).arg(value).arg(life);
         }
         Op::Finish { lock, owner, up_to, publish, min_hold } => {
             let finish = script(
@@ -85,9 +86,9 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
             let finish = finish.arg(format!("{up_to:016}")).arg(owner.as_str());
             finish.arg(millis_ceil(*min_hold)).arg(publish.then(|| keys.channel(lock)));
         }
-        Op::Undo { lock, owner, call, publish } => {
+        Op::Undo { lock, owner, round_id, publish } => {
             let undo = script(write, variant(&UNDO, keys.is_sharded), &[keys.of(lock.as_str())]);
-            undo.arg(Entry::Call(*call).value(owner)).arg(publish.then(|| keys.channel(lock)));
+            undo.arg(Entry::Call(*round_id).value(owner)).arg(publish.then(|| keys.channel(lock)));
         }
         Op::LeaveQueue { lock, turn } => {
             let [queue, expiry] = queue_keys(keys, lock);
@@ -130,8 +131,8 @@ pub(crate) fn acquire_plainly<'a>(
     let mut raise = for_locks("ZADD", acquires.len());
     raise.arg(keys.tokens()).arg("GT").arg("CH");
     for acquire in acquires {
-        if let Op::Acquire { lock, owner, lease, min_hold, call, token, .. } = acquire {
-            let (key, head) = (keys.argument(lock), Entry::Call(*call).head_bytes());
+        if let Op::Acquire { lock, owner, lease, min_hold, round_id, token, .. } = acquire {
+            let (key, head) = (keys.argument(lock), Entry::Call(*round_id).head_bytes());
             let set = begin(write, "SET").arg(&key).arg(Joined([&head, owner.as_str().as_bytes()]));
             set.arg("NX").arg("PX").arg(millis_ceil(*min_hold.max(lease)));
             raise.arg(token.as_u64()).arg(key);

@@ -11,7 +11,7 @@ use super::{commands, shares};
 use crate::core::names::Resource;
 use crate::core::rebuild::StoredLock;
 use crate::core::rebuild::shares::{Ended, StoredShare};
-use crate::core::shared::Slots;
+use crate::core::shared::PermitNumbers;
 use crate::core::stored::entry::Entry;
 use crate::core::time::millis_ceil;
 use crate::core::token::FencingToken;
@@ -127,9 +127,11 @@ impl Connection {
             let call = shares::call(&mut write, &COPY_SHARES, (&self.keys, name)).arg("store");
             call.arg(claim).arg(&lock.value[..]).arg(millis_ceil(lock.lease));
             call.arg(u8::from(lock.shares.is_some()));
-            for StoredShare { owner, entry, slots, lease } in lock.shares.iter().flatten() {
-                call.arg(shares::field(owner, slots.is_exclusive())).arg(entry.head());
-                call.arg(millis_ceil(*lease)).arg(slots.total).arg(Slots::text(&slots.numbers));
+            for StoredShare { owner, entry, permits, lease } in lock.shares.iter().flatten() {
+                call.arg(shares::field(owner, permits.is_exclusive())).arg(entry.head());
+                call.arg(millis_ceil(*lease))
+                    .arg(permits.total)
+                    .arg(PermitNumbers::text(&permits.numbers));
             }
         }
         if !self.write_shares(&write).await? {
@@ -161,7 +163,7 @@ impl Connection {
             let call = shares::call(&mut write, &COPY_SHARES, (&self.keys, name));
             call.arg("delete").arg(claim);
             for ((owner, is_exclusive), numbers) in ids {
-                call.arg(shares::field(owner, *is_exclusive)).arg(Slots::text(numbers));
+                call.arg(shares::field(owner, *is_exclusive)).arg(PermitNumbers::text(numbers));
             }
         }
         self.write_shares(&write).await.map(Response::Done)
@@ -203,8 +205,8 @@ fn stored_share(pair: &[String], now: u64) -> Option<StoredShare> {
     let (total, numbers) = rest.split_once(' ')?;
     // An entry lasts through the millisecond of its expiry.
     let lease = Duration::from_millis((expiry.parse::<u64>().ok()? + 1).saturating_sub(now));
-    let slots = Slots::parse(numbers, total.parse().ok()?)?;
-    Some(StoredShare { owner: field.get(1..)?.into(), entry, slots, lease })
+    let permits = PermitNumbers::parse(numbers, total.parse().ok()?)?;
+    Some(StoredShare { owner: field.get(1..)?.into(), entry, permits, lease })
 }
 
 pub(crate) fn unreadable() -> Fault {

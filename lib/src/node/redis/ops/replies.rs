@@ -19,7 +19,7 @@ use crate::core::time::WallTime;
 use crate::core::time::millis_ceil;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind, Reply, Vote};
-use crate::node::redis::codec::values::{bytes, held, lock, number, queued, since, text};
+use crate::node::redis::codec::values::{acquired_at, bytes, held, lock, number, queued, text};
 
 /// The reply to a command. `reading` is `None` if no answer of the write can count.
 pub(crate) fn reply(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Reply {
@@ -97,7 +97,7 @@ pub(crate) fn for_each_lock<'a>(
     }
 }
 
-/// The number of the value that an extension or an inspection has found.
+/// The sequence number of the value that an extension or an inspection has found.
 pub(crate) fn number_of(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<u64> {
     if matches!(op, Op::Ping) {
         return Some(reading?.marker?.marker.floor_base.as_u64());
@@ -167,13 +167,13 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
         }
         (Op::Extend { owner, lease: NewLease::AtLeast(lease), .. }, None, [value]) => {
             let own = Entry::parse(text(value)?).filter(|(_, holder)| *holder == owner.as_str());
-            let (Entry::Held { since, .. }, _) = own? else { return None };
+            let (Entry::Held { since: acquired_at, .. }, _) = own? else { return None };
             let remaining = Duration::from_millis(millis_ceil(*lease));
-            counted(Vote::Extended { remaining, since: Some(since) })?
+            counted(Vote::Extended { remaining, since: Some(acquired_at) })?
         }
         (Op::Extend { .. }, Some("extended"), [left, value]) => {
             let remaining = Duration::from_millis(number(left)?);
-            counted(Vote::Extended { remaining, since: since(&lock(value)?) })?
+            counted(Vote::Extended { remaining, since: acquired_at(&lock(value)?) })?
         }
         (Op::Extend { .. }, Some("held"), [left, value]) => counted(held(left, value)?)?,
         (Op::Extend { .. }, Some("absent"), []) => counted(Vote::Absent)?,
@@ -183,17 +183,17 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
         }
         (Op::Release { .. } | Op::Finish { .. }, Some("released"), [value, published]) => {
             subscribers = number(published);
-            Vote::Released { since: since(&lock(value)?) }
+            Vote::Released { since: acquired_at(&lock(value)?) }
         }
         (Op::Release { .. } | Op::Finish { .. } | Op::Extend { .. }, Some("newer"), [value]) => {
             Vote::Newer { number: Entry::parse(&lock(value)?)?.0.number() }
         }
         (Op::Release { .. } | Op::Finish { .. } | Op::RecordStep { .. }, Some("held"), [left, value]) => held(left, value)?,
         (Op::Release { .. } | Op::Finish { .. } | Op::RecordStep { .. }, Some("absent"), [])
-        | (Op::Copy { .. } | Op::Revoke { .. } | Op::Bury { .. }, None, [Value::Int(0)])
+        | (Op::Copy { .. } | Op::Revoke { .. } | Op::StoreTombstone { .. }, None, [Value::Int(0)])
         // The key may expire between the two commands.
         | (Op::Inspect { .. }, None, [Value::Nil, _] | [_, Value::Int(-2)]) => Vote::Absent,
-        (Op::Copy { .. } | Op::Revoke { .. } | Op::Bury { .. }, None, [Value::Int(1)]) => Vote::Granted,
+        (Op::Copy { .. } | Op::Revoke { .. } | Op::StoreTombstone { .. }, None, [Value::Int(1)]) => Vote::Granted,
         (Op::Copy { .. } | Op::Revoke { .. }, None, [Value::Int(-1)]) => Vote::Exists,
         (Op::Undo { .. }, None, [deleted]) => {
             Vote::Undone { deleted: number::<u64>(deleted)? == 1 }
@@ -203,7 +203,7 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
             Vote::Holder {
                 owner: Entry::parse(&value).map_or(&*value, |(_, owner)| owner).into(),
                 remaining: number(left).map(Duration::from_millis),
-                since: since(&value),
+                since: acquired_at(&value),
             }
         }
         (Op::LeaveQueue { .. }, None, [wakes]) => {

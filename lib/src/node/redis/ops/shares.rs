@@ -10,7 +10,7 @@ use super::KnownState;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::node_state::Reading;
 use crate::core::op::{Op, Turn};
-use crate::core::shared::{Access, MOST_OLD_PERMITS, Slots, Take, is_recorded};
+use crate::core::shared::{Access, MOST_OLD_PERMITS, PermitNumbers, Take, is_recorded};
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::time::millis_ceil;
 use crate::core::token::FencingToken;
@@ -81,15 +81,18 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
         release.arg(field(owner.as_str(), is_upgrade)).arg(up_to);
         release.arg(Some(sign).filter(|sign| *sign != "+"));
     };
-    let stale =
-        |write, operation: &str, owner: &OwnerId, (number, since), slots: Option<&Slots>| {
-            let stale = call(write, &STALE, (keys, lock)).arg(operation);
-            stale.arg(field(owner.as_str(), slots.is_some_and(Slots::is_exclusive)));
-            stale.arg(Entry::Held { number, since }.head());
-            stale.arg(slots.map(|slots| (slots.total, Slots::text(&slots.numbers))));
-        };
+    let stale = |write,
+                 operation: &str,
+                 owner: &OwnerId,
+                 (number, acquired_at),
+                 permits: Option<&PermitNumbers>| {
+        let stale = call(write, &STALE, (keys, lock)).arg(operation);
+        stale.arg(field(owner.as_str(), permits.is_some_and(PermitNumbers::is_exclusive)));
+        stale.arg(Entry::Held { number, since: acquired_at }.head());
+        stale.arg(permits.map(|permits| (permits.total, PermitNumbers::text(&permits.numbers))));
+    };
     match op {
-        Op::AcquireShare { owner, take, lease, call: of, token, turn, .. } => {
+        Op::AcquireShare { owner, take, lease, round_id: of, token, turn, .. } => {
             let share = share(write, (keys, lock), take, turn.is_some());
             share.arg(field(owner.as_str(), take.access == Access::Upgrade));
             share.arg(Entry::Call(*of).head()).arg(millis_ceil(*lease)).arg(token.as_u64());
@@ -112,45 +115,48 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
                 max_lease,
             });
         }
-        Op::Reclaim { owner, slots, number, since, lease, .. } => {
-            let (reclaim, slots) = (call(write, &RECLAIM, (keys, lock)), slots.as_deref());
-            reclaim.arg(field(owner.as_str(), slots.is_some_and(Slots::is_exclusive)));
-            reclaim.arg(Entry::Held { number: *number, since: *since }.head());
+        Op::Reclaim { owner, permits, number, acquired_at, lease, .. } => {
+            let (reclaim, permits) = (call(write, &RECLAIM, (keys, lock)), permits.as_deref());
+            reclaim.arg(field(owner.as_str(), permits.is_some_and(PermitNumbers::is_exclusive)));
+            reclaim.arg(Entry::Held { number: *number, since: *acquired_at }.head());
             reclaim.arg(millis_ceil(*lease));
-            reclaim.arg(slots.map(|slots| (slots.total, Slots::text(&slots.numbers))));
+            reclaim
+                .arg(permits.map(|permits| (permits.total, PermitNumbers::text(&permits.numbers))));
         }
-        Op::CopyShare { owner, slots, trims, number, since, lease, .. } => {
-            let head = Entry::Held { number: *number, since: *since }.head();
-            let copy = holder(write, "copy", owner, slots.is_exclusive()).arg(head);
-            copy.arg(millis_ceil(*lease)).arg(slots.total).arg(Slots::text(&slots.numbers));
+        Op::CopyShare { owner, permits, trims, number, acquired_at, lease, .. } => {
+            let head = Entry::Held { number: *number, since: *acquired_at }.head();
+            let copy = holder(write, "copy", owner, permits.is_exclusive()).arg(head);
+            copy.arg(millis_ceil(*lease))
+                .arg(permits.total)
+                .arg(PermitNumbers::text(&permits.numbers));
             copy.arg(trims.then_some("only"));
         }
         Op::ReleaseShare { owner, is_upgrade, up_to, publish, tombstone, .. } => {
             let sign = release_sign(*publish, *tombstone);
             release(write, owner, *is_upgrade, format!("{up_to:016}"), sign);
         }
-        Op::UndoShare { owner, is_upgrade, call, publish, .. } => {
+        Op::UndoShare { owner, is_upgrade, round_id, publish, .. } => {
             let sign = release_sign(*publish, false);
-            release(write, owner, *is_upgrade, Entry::Call(*call).head(), sign);
+            release(write, owner, *is_upgrade, Entry::Call(*round_id).head(), sign);
         }
         Op::InspectShare { owner, is_upgrade, .. } => _ = holder(write, "find", owner, *is_upgrade),
-        Op::CutOff { owner, slots, cutoff, .. } => {
-            stale(write, "cut-off", owner, (*cutoff, *cutoff), slots.as_deref());
+        Op::CutOff { owner, permits, cutoff, .. } => {
+            stale(write, "cut-off", owner, (*cutoff, *cutoff), permits.as_deref());
         }
         Op::CutOffOwner { owner, cutoff, .. } => {
             stale(write, "lacking", owner, (*cutoff, *cutoff), None);
         }
-        Op::DeleteStale { owner, slots, cutoff, since, .. } => {
-            stale(write, "delete", owner, (*cutoff, *since), slots.as_deref());
+        Op::DeleteStale { owner, permits, cutoff, acquired_at, .. } => {
+            stale(write, "delete", owner, (*cutoff, *acquired_at), permits.as_deref());
         }
-        Op::DeleteOvertaken { owner, token, since, .. } => {
-            stale(write, "overtake", owner, (token.as_u64(), *since), None);
+        Op::DeleteOvertaken { owner, token, acquired_at, .. } => {
+            stale(write, "overtake", owner, (token.as_u64(), *acquired_at), None);
         }
-        Op::SetMark { turn, limit, .. } => {
-            waiter(write, keys, lock).arg("set").arg(mark(*turn, *limit));
+        Op::SetReservation { turn, limit, .. } => {
+            waiter(write, keys, lock).arg("set").arg(reservation(*turn, *limit));
         }
-        Op::RemoveMark { turn, limit, .. } => {
-            waiter(write, keys, lock).arg("remove").arg(mark(*turn, *limit));
+        Op::RemoveReservation { turn, limit, .. } => {
+            waiter(write, keys, lock).arg("remove").arg(reservation(*turn, *limit));
         }
         _ => _ = waiter(write, keys, lock).arg("count"),
     }
@@ -172,17 +178,18 @@ fn share<'a>(
 }
 
 /// Whether `join.lua` may take a request that has no ticket. It reads no cutoff, so the token must not be ahead.
-fn is_usual(take: &Take, call: Call, token: FencingToken) -> bool {
+fn is_usual(take: &Take, round_id: Call, token: FencingToken) -> bool {
     matches!(take.access, Access::Read | Access::Permits { count: 1, .. })
         && take.taken.is_none()
-        && token.as_u64() <= call.number()
+        && token.as_u64() <= round_id.number()
         && !(take.is_downgrade || take.adopts || take.counts_old_permits || is_recorded(token))
         && !token.as_u64().is_multiple_of(TIDIES)
 }
 
 fn terms(take: &Take) -> String {
     let (count, (lowest, highest)) = (take.access.count(), take.access.range().into_inner());
-    let taken = take.taken.as_ref().map(|it| format!("={}", Slots::text(it))).unwrap_or_default();
+    let taken =
+        take.taken.as_ref().map(|it| format!("={}", PermitNumbers::text(it))).unwrap_or_default();
     let follows = take.follows.map(|step| format!("@{step:016}")).unwrap_or_default();
     let adopts = if take.adopts { "!" } else { "" };
     format!("{count} {lowest} {highest} {}{adopts}{follows}{taken}", u8::from(take.is_downgrade))
@@ -193,7 +200,7 @@ fn waiter<'a>(write: &'a mut Pipeline, keys: &Keys, lock: &Resource) -> &'a mut 
     script(write, variant(&WAITER, keys.is_sharded), &all)
 }
 
-fn mark(turn: Turn, limit: u16) -> String {
+fn reservation(turn: Turn, limit: u16) -> String {
     format!("{} {limit} {:016x}", turn.ticket.as_u64(), turn.request)
 }
 
@@ -204,17 +211,17 @@ fn answer(values: &[Value]) -> Option<(&str, &[Value])> {
     Some((text(word)?, fields))
 }
 
-/// The slots in the answer to an acquire or an extension.
-pub(crate) fn slots(op: &Op, values: &[Value]) -> Option<Slots> {
-    if let Op::Reclaim { slots, .. } = op {
-        return slots.as_deref().cloned();
+/// The permits in the answer to an acquire or an extension.
+pub(crate) fn permits(op: &Op, values: &[Value]) -> Option<PermitNumbers> {
+    if let Op::Reclaim { permits, .. } = op {
+        return permits.as_deref().cloned();
     }
     if !matches!(op, Op::AcquireShare { .. } | Op::ExtendShare { .. }) {
         return None;
     }
-    if let (Op::AcquireShare { take, .. }, [slot @ Value::BulkString(_)]) = (op, values) {
-        return Some(Slots {
-            numbers: vec![text(slot)?.parse().ok()?],
+    if let (Op::AcquireShare { take, .. }, [permit @ Value::BulkString(_)]) = (op, values) {
+        return Some(PermitNumbers {
+            numbers: vec![text(permit)?.parse().ok()?],
             total: take.access.total(),
         });
     }
@@ -223,15 +230,18 @@ pub(crate) fn slots(op: &Op, values: &[Value]) -> Option<Slots> {
     else {
         return None;
     };
-    Slots::parse(text(numbers)?, number(total)?)
+    PermitNumbers::parse(text(numbers)?, number(total)?)
 }
 
 /// The vote on a reclaim.
 fn reclaimed(values: &[Value], reading: &Reading<'_>) -> Option<Vote> {
     Some(reading.of_reclaim(match answer(values)? {
         ("reclaimed", [left, head]) => {
-            let since = Some(Entry::parse(text(head)?)?.0.since());
-            Some(Vote::Extended { remaining: Duration::from_millis(number(left)?), since })
+            let acquired_at = Some(Entry::parse(text(head)?)?.0.since());
+            Some(Vote::Extended {
+                remaining: Duration::from_millis(number(left)?),
+                since: acquired_at,
+            })
         }
         ("held", [left, value]) => Some(held(left, value)?),
         ("absent", []) => Some(Vote::Absent),
@@ -245,8 +255,8 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
     let entry = |head: &Value| Some(Entry::parse(text(head)?)?.0);
     // The usual answers are one text: a list costs the node as much as two commands.
     match (op, values) {
-        (Op::AcquireShare { token, .. }, [slot @ Value::BulkString(_)]) => {
-            text(slot)?.parse::<u16>().ok()?;
+        (Op::AcquireShare { token, .. }, [permit @ Value::BulkString(_)]) => {
+            text(permit)?.parse::<u16>().ok()?;
             return Some(Reply::without_clock(reading?.taken(*token, true, None)));
         }
         (Op::ReleaseShare { .. }, [own @ Value::BulkString(_)]) => {
@@ -266,7 +276,7 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
         accepted = turn.zip(reading).is_some_and(|(turn, it)| it.accepts(turn.ticket, is_highest));
     }
     if matches!(word, "granted" | "unfenced" | "extended") && op.can_grant() {
-        slots(op, values)?;
+        permits(op, values)?;
     }
     let vote = match (op, word, fields) {
         (Op::AcquireShare { token, .. }, "granted", [_, _]) => reading?.taken(*token, true, None),
@@ -278,8 +288,8 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
         }
         (_, "queued", [position, length]) => queued(position, length)?,
         (_, "held", [left, value]) => held(left, value)?,
-        (_, "refused", [left, since]) => {
-            Vote::Held { remaining: millis(left), since: Some(number(since)?) }
+        (_, "refused", [left, acquired_at]) => {
+            Vote::Held { remaining: millis(left), since: Some(number(acquired_at)?) }
         }
         (Op::AcquireShare { .. }, "newer", [highest]) => {
             Vote::Newer { number: text(highest)?.parse().ok()? }
@@ -308,8 +318,12 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
             [deleted],
         ) => Vote::Undone { deleted: number::<u64>(deleted)? == 1 },
         (Op::InspectShare { owner, .. }, "found", [left, head]) => {
-            let since = Some(entry(head)?.since());
-            Vote::Holder { owner: owner.as_str().into(), remaining: millis(left), since }
+            let acquired_at = Some(entry(head)?.since());
+            Vote::Holder {
+                owner: owner.as_str().into(),
+                remaining: millis(left),
+                since: acquired_at,
+            }
         }
         (_, "marks", [length]) => Vote::Queue { length: number(length)? },
         (_, "left", [wakes]) => Vote::LeftQueue { wakes: number::<u64>(wakes)? == 1 },

@@ -26,34 +26,34 @@ end
 --include revoked.lua
 --include cutoff.lua
 --include request.lua
-local held = redis.pcall('GET', KEYS[1])
-if type(held) == 'table' then return {'not-a-lock', accepted} end
+local stored = redis.pcall('GET', KEYS[1])
+if type(stored) == 'table' then return {'not-a-lock', accepted} end
 local value, lease = ARGV[1], ARGV[2]
-local present = held and owner_in(held) == owner_in(value) and entry(held)
+local present = stored and owner_in(stored) == owner_in(value) and entry(stored)
 local is_own, asked = present, present and entry(value)
-if is_own and is_revoked(KEYS[2], KEYS[1], present.owner, present.since) then
+if is_own and is_revoked(KEYS[2], KEYS[1], present.owner, present.acquired_at) then
   return {'held', call('PTTL', KEYS[1]), REFUSAL, accepted}
 end
 -- An earlier round of this request has the lock, and is being undone. It does not let the request overtake
 -- the waiters ahead of it.
-local repeated, is_held = is_own and is_of_request(present, asked), false
+local repeated, is_pinned = is_own and is_of_request(present, asked), false
 if is_own and not (repeated and ahead > 0) then
   if not repeated or present.number > asked.number then
     if ARGV[4] ~= '1' then return {'newer', present.number, accepted} end
     -- The lock now belongs to both requests, and no undo may delete it.
-    value, is_held = held_at(present, asked.number), true
+    value, is_pinned = pinned_at(present, asked.number), true
   end
   lease = math.max(lease, call('PTTL', KEYS[1]))
 elseif ahead > 0 then
   return {'queued', ahead, length, accepted}
-elseif held then
-  return {'held', call('PTTL', KEYS[1]), held, accepted}
+elseif stored then
+  return {'held', call('PTTL', KEYS[1]), stored, accepted}
 end
 
 local fenced, floor = raise(KEYS[2], KEYS[3], now, KEYS[1], ARGV[3])
 -- A vote without a token does not count. If the lock was released meanwhile, an undo must still delete it.
-if fenced == 1 or not is_held then call('SET', KEYS[1], value, 'PX', lease) end
--- The highest token is not below the cutoff. So only a token above its round's number can pass that.
+if fenced == 1 or not is_pinned then call('SET', KEYS[1], value, 'PX', lease) end
+-- The highest token is not below the cutoff. So only a token above its round's sequence number can pass that.
 local number = number_in(ARGV[1])
 if fenced == 1 and ARGV[3] + 0 > number + 0 then
   -- The key does not show its token, so a grant with a lower one must not take it for overtaken.

@@ -2,8 +2,8 @@
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   ARGV[1]  the operation
 -- read     Replies  the time in milliseconds, and the fields and values of the hash
 -- store    ARGV[2]  the id of the claim   ARGV[3]  the value of the lock's key   ARGV[4]  its lease in milliseconds
---          ARGV[5]  1 if the entries are replaced   ARGV[6…]  for each, its field, head, lease, total and slots
--- delete   ARGV[2]  the id of the claim   ARGV[3…]  for each entry, its field and the slots that may stay
+--          ARGV[5]  1 if the entries are replaced   ARGV[6…]  for each, its field, head, lease, total and permits
+-- delete   ARGV[2]  the id of the claim   ARGV[3…]  for each entry, its field and the permits that may stay
 --          Replies  1 (done) | 0 (the node votes, or another client has taken over)
 
 --include entry.lua
@@ -18,8 +18,8 @@ end
 local votes_from, claim = string.match(call('GET', KEYS[5]) or '', '^[34] %d+ %d+ %d+ (%d+) (%d+)')
 if claim ~= ARGV[2] or clock[1] * 1000000 + clock[2] >= tonumber(votes_from) then return 0 end
 if ARGV[1] == 'delete' then
-  --include keep_slots.lua
-  for i = 3, has_entries and #ARGV or 0, 2 do keep_slots(ARGV[i], read(ARGV[i]), ARGV[i + 1]) end
+  --include keep_permits.lua
+  for i = 3, has_entries and #ARGV or 0, 2 do keep_permits(ARGV[i], read(ARGV[i]), ARGV[i + 1]) end
   if state == 'shared' then settle(last_expiry(), 0) end
   return 1
 end

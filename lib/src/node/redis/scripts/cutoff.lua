@@ -1,6 +1,6 @@
 -- The check for cutoffs (see core/stored/stale.rs).
 
--- Whether a round with this number comes too late to count. `tokens` is the key of the highest tokens.
+-- Whether a round with this sequence number comes too late to count. `tokens` is the key of the highest tokens.
 local function is_cut_off(tokens, key, number)
   local cutoff = redis.call('ZSCORE', tokens, 'CUTOFF' .. key)
   return cutoff and tonumber(cutoff) >= tonumber(number)

@@ -1,7 +1,7 @@
 -- Extends the leases of different locks, each for its owner. An expired lock is not taken again.
 -- KEYS[1]  the highest token of each lock   KEYS[2…]  the locks
 -- ARGV  for each lock, the key of its revocation. Then, for each lock: the owner; the token clock, 16 digits; the
---       highest since to extend, 16 digits; the least remaining lease after the extension, in milliseconds. Unless that
+--       highest `acquired_at` to extend, 16 digits; the least remaining lease after the extension, in milliseconds. Unless that
 --       is all: the maximum lease, and 1 to add that time to the remaining lease
 -- Replies  value (extended to that time) | extended ttl value | newer value | held ttl value | absent; for several
 --          locks, a list of these. If all take the short path, their values are one text.
@@ -11,18 +11,18 @@ local tokens_key, count, answers, raised, last = KEYS[1], #KEYS - 1, {false}, {f
 local max_lease = ARGV[5 * count + 1]
 --include cutoff.lua
 
--- The short path for a renewal: the owner's value is held already, and both its number and its lease rise.
+-- The short path for a renewal: the owner's value is pinned already, and both its sequence number and its lease rise.
 if not max_lease and try('EXISTS', unpack(ARGV, 1, count)) == 0 then
   for i = 1, count do
     local key, holder_id, asked_at, began_by, lease = KEYS[i + 1], unpack(ARGV, count + 4 * i - 3, count + 4 * i)
-    local held = try('GET', key)
-    local began = held and not held.err and sub(held, SINCE_FIELD)
-    local rest = began and began <= began_by and sub(held, KIND_AT)
-    if rest and rest == '+' .. began .. ' ' .. holder_id and sub(held, NUMBER_FIELD) <= asked_at
+    local stored = try('GET', key)
+    local began = stored and not stored.err and sub(stored, ACQUIRED_AT_FIELD)
+    local rest = began and began <= began_by and sub(stored, KIND_AT)
+    if rest and rest == '+' .. began .. ' ' .. holder_id and sub(stored, NUMBER_FIELD) <= asked_at
       and call('PTTL', key) <= lease + 0 and not is_cut_off(tokens_key, key, asked_at)
       -- A full server refuses this write.
       and try('SET', key, asked_at .. rest, 'PX', lease).ok then
-      answers[i], raised[last + 1], raised[last + 2], last = held, asked_at, key, last + 2
+      answers[i], raised[last + 1], raised[last + 2], last = stored, asked_at, key, last + 2
     end
   end
   if last > 0 then call('ZADD', tokens_key, 'GT', unpack(raised)) end
@@ -33,25 +33,25 @@ end
 --include entry.lua
 --include released.lua
 local function extend(lock_key, holder_id, asked_at, began_by, lease)
-  local held = try('GET', lock_key)
-  if not held then return {'absent'} end
+  local stored = try('GET', lock_key)
+  if not stored then return {'absent'} end
   -- The key's value is not a lock: returns the error. The other locks are still extended.
-  if held.err then return held end
-  local left, lock = call('PTTL', lock_key), entry(held)
+  if stored.err then return stored end
+  local left, lock = call('PTTL', lock_key), entry(stored)
   local function is_released(own) return released_up_to(tokens_key, lock_key, 'w' .. holder_id) >= own.number end
   -- A placeholder becomes the lock of its heir.
-  if lock and lock.since == PLACEHOLDER then
+  if lock and lock.acquired_at == PLACEHOLDER then
     local value = heir_of(lock, lock_key)
     local heir = value and entry(value)
-    if heir and heir.owner == holder_id and not is_released(heir) then held, lock = value, heir end
+    if heir and heir.owner == holder_id and not is_released(heir) then stored, lock = value, heir end
   end
   -- The value of another Redlock client is only the owner.
-  if (lock and lock.owner or held) ~= holder_id then return {'held', left, held} end
+  if (lock and lock.owner or stored) ~= holder_id then return {'held', left, stored} end
   if lock then
-    -- The call has come after its owner's release. Its undo must still delete it.
+    -- The round has come after its owner's release. Its undo must still delete it.
     if lock.request and is_released(lock) then return {'absent'} end
-    if lock.since > began_by then return {'newer', held} end
-    if is_revoked(tokens_key, lock_key, holder_id, lock.since) then return {'held', left, REFUSAL} end
+    if lock.acquired_at > began_by then return {'newer', stored} end
+    if is_revoked(tokens_key, lock_key, holder_id, lock.acquired_at) then return {'held', left, REFUSAL} end
     -- This answer does not count, like that of a placeholder.
     if is_cut_off(tokens_key, lock_key, asked_at) then return {'held', 0, asked_at .. '+' .. PLACEHOLDER .. ' '} end
   end
@@ -60,10 +60,10 @@ local function extend(lock_key, holder_id, asked_at, began_by, lease)
   left = math.max(left, math.min(lease + (ARGV[5 * count + 2] == '1' and left or 0), max_lease or lease))
   -- A full server only lets scripts write that have written before.
   call('PEXPIRE', lock_key, left)
-  if lock then call('SET', lock_key, held_at(lock, asked_at), 'PX', left) end
-  -- A later acquire must get a higher number. A rebuild finds locks by their names in this set.
+  if lock then call('SET', lock_key, pinned_at(lock, asked_at), 'PX', left) end
+  -- A later acquire must get a higher sequence number. A rebuild finds locks by their names in this set.
   call('ZADD', tokens_key, 'GT', asked_at, lock_key)
-  return {'extended', left, held}
+  return {'extended', left, stored}
 end
 
 for i = 1, count do

@@ -1,9 +1,9 @@
 -- Extends, copies or finds one entry of a shared lock.
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   ARGV[1]  the operation   ARGV[2]  the field
--- extend   ARGV[3…7]  the number, the highest since and the lease, as for extend.lua
---          Replies  extended ttl head total slots | newer head | held ttl value | refused ttl 0 | absent
--- copy     ARGV[3…6]  the head, the lease in milliseconds, the total and the slots
---          ARGV[7]  present if the entry has no other slots, unless its number is higher
+-- extend   ARGV[3…7]  the sequence number, the highest `acquired_at` and the lease, as for extend.lua
+--          Replies  extended ttl head total permits | newer head | held ttl value | refused ttl 0 | absent
+-- copy     ARGV[3…6]  the head, the lease in milliseconds, the total and the permits
+--          ARGV[7]  present if the entry has no other permits, unless its number is higher
 --          Replies  granted | exists | absent
 -- find     Replies  found ttl head | absent
 
@@ -26,12 +26,12 @@ if state == 'shared' then remove_expired() end
 if operation == 'extend' then
   if is_blocked then return {'held', call('PTTL', LOCK), value} end
   if not own then return {'absent'} end
-  if own.since > ARGV[4] then return {'newer', own.head} end
+  if own.acquired_at > ARGV[4] then return {'newer', own.head} end
   local left = own.expiry - now_ms
-  if is_revoked(TOKENS, LOCK, sub(field, 2), own.since) then return {'held', call('PTTL', LOCK), REFUSAL} end
+  if is_revoked(TOKENS, LOCK, sub(field, 2), own.acquired_at) then return {'held', call('PTTL', LOCK), REFUSAL} end
   if is_cut_off(TOKENS, LOCK, ARGV[3]) then return {'refused', 0, 0} end
   -- A rebuild has copied both entries. Either may be the one that is held.
-  if conflicts(field, own.total, own.slots, own) then return {'refused', left, 0} end
+  if conflicts(field, own.total, own.permits, own) then return {'refused', left, 0} end
   -- A full server only lets scripts write that have written before.
   call('ZREM', INDEX, '')
   local before = last_expiry()
@@ -42,38 +42,38 @@ if operation == 'extend' then
     remove('s' .. sub(field, 2), reader)
   end
   left = math.max(left, math.min(ARGV[5] + (ARGV[7] == '1' and left or 0), ARGV[6] or ARGV[5]))
-  write(field, held_at(own, ARGV[3]), now_ms + left, own.total, own.slots, own)
+  write(field, pinned_at(own, ARGV[3]), now_ms + left, own.total, own.permits, own)
   settle(math.max(now_ms + left, before), before)
-  -- A later acquire must get a higher number. A rebuild finds locks by their names in this set.
+  -- A later acquire must get a higher sequence number. A rebuild finds locks by their names in this set.
   call('ZADD', TOKENS, 'GT', ARGV[3], LOCK)
-  return {'extended', left, own.head, own.total, own.slots}
+  return {'extended', left, own.head, own.total, own.permits}
 end
 
-local head, expiry, total, slots = ARGV[3], now_ms + ARGV[4], ARGV[5] + 0, ARGV[6]
+local head, expiry, total, permits = ARGV[3], now_ms + ARGV[4], ARGV[5] + 0, ARGV[6]
 local number = number_in(head)
 if call('EXISTS', KEYS[5]) == 0 or released_up_to(TOKENS, LOCK, field) >= number then return {'absent'} end
-if own and ARGV[7] and state == 'shared' and own.slots ~= slots and own.number <= number then
-  --include keep_slots.lua
-  -- The other slots go also if the copy is refused: they may be in the way of the entry that is in its way.
-  own = keep_slots(field, own, slots)
+if own and ARGV[7] and state == 'shared' and own.permits ~= permits and own.number <= number then
+  --include keep_permits.lua
+  -- The other permits go also if the copy is refused: they may be in the way of the entry that is in its way.
+  own = keep_permits(field, own, permits)
   if last_expiry() > 0 then settle(last_expiry(), 0) end
 end
 if own then
-  -- The owner keeps the slots of both entries, since either may count.
+  -- The owner keeps the permits of both entries, since either may count.
   local all, seen = {}, {}
-  for _, slot in ipairs(numbers_of(slots .. ',' .. own.slots)) do
-    if not seen[slot] then all[#all + 1], seen[slot] = slot, true end
+  for _, permit in ipairs(numbers_of(permits .. ',' .. own.permits)) do
+    if not seen[permit] then all[#all + 1], seen[permit] = permit, true end
   end
   table.sort(all)
   -- The node may have missed the release of a revoked acquisition. The owner's next one is not revoked.
-  local has_ended = own.number < since_in(head) and is_revoked(TOKENS, LOCK, sub(field, 2), own.since)
-  if not has_ended then head = held_at(own, number) end
+  local has_ended = own.number < acquired_at_in(head) and is_revoked(TOKENS, LOCK, sub(field, 2), own.acquired_at)
+  if not has_ended then head = pinned_at(own, number) end
   expiry = math.max(expiry, own.expiry)
-  total, slots = math.min(total, own.total), table.concat(all, ',')
+  total, permits = math.min(total, own.total), table.concat(all, ',')
 end
-if is_blocked or state == 'shared' and conflicts(field, total, slots, own) then return {'exists'} end
+if is_blocked or state == 'shared' and conflicts(field, total, permits, own) then return {'exists'} end
 if state == 'free' then begin() end
-write(field, head, expiry, total, slots, own)
+write(field, head, expiry, total, permits, own)
 settle(last_expiry(), 0)
 call('ZADD', TOKENS, 'GT', 1, LOCK)
 return {'granted'}

@@ -1,17 +1,17 @@
 -- Functions for the entries of a shared lock (see core/shared.rs). Scripts that include them have these first keys:
 -- KEYS[1]  the lock
 -- KEYS[2]  a hash of its entries. A field is `s`, or `x` for an upgrade, and the owner. Its value is the head of
---          an entry (core/stored/entry.rs), the expiry in milliseconds, the total, and the slots.
+--          an entry (core/stored/entry.rs), the expiry in milliseconds, the total, and the permits.
 --          A holder that comes and goes while the others stay needs no change of KEYS[3]. For this, the release of the
 --          last entry leaves the field `newest`, with the last expiry of the others in 13 digits. join.lua stores a
---          later entry there, and nowhere else: its head, its expiry, those digits, ` total slot`, and its field. Its
---          release leaves the digits and ` total slot`, which shows that this slot is free for this total. Each other
+--          later entry there, and nowhere else: its head, its expiry, those digits, ` total permit`, and its field. Its
+--          release leaves the digits and ` total permit`, which shows that this permit is free for this total. Each other
 --          change of the entries first deletes the field (newest.lua).
 -- KEYS[3]  a sorted set for searches:
 --            score                    member
 --            minus a recent token     `t` and the token; or BASE
---            0                        the usual total, while all entries have it and no slot is beyond it
---            a slot                   the slot and the field
+--            0                        the usual total, while all entries have it and no permit is beyond it
+--            a permit                   the permit and the field
 --            TOTALS + a total         the field; an entry without this member has the usual total
 --            USUAL + the usual total  `usual`
 --            an expiry                the expiry and the field
@@ -31,9 +31,9 @@ local now_ms = clock[1] * 1000 + math.floor(clock[2] / 1000)
 -- A number as text. Redis would convert it more slowly.
 local function digits(number) return string.format('%d', number) end
 
-local function numbers_of(slots)
+local function numbers_of(permits)
   local numbers = {}
-  for number in string.gmatch(slots, '%d+') do numbers[#numbers + 1] = tonumber(number) end
+  for number in string.gmatch(permits, '%d+') do numbers[#numbers + 1] = tonumber(number) end
   return numbers
 end
 
@@ -42,14 +42,14 @@ local function read(field)
   local value = call('HGET', HOLDERS, field)
   local holder = value and entry(value)
   if not holder then return nil end
-  local expiry, total, slots = string.match(holder.owner, '^(%d+) (%d+) (.*)')
-  -- The index was evicted, so a rival may get these slots. The owner must not go on extending them.
+  local expiry, total, permits = string.match(holder.owner, '^(%d+) (%d+) (.*)')
+  -- The index was evicted, so a rival may get these permits. The owner must not go on extending them.
   if not call('ZRANK', INDEX, expiry .. field) then
     call('HDEL', HOLDERS, field)
     return nil
   end
   holder.head, holder.owner = sub(value, HEAD_FIELD), ''
-  holder.expiry, holder.total, holder.slots = tonumber(expiry), tonumber(total), slots
+  holder.expiry, holder.total, holder.permits = tonumber(expiry), tonumber(total), permits
   return holder
 end
 
@@ -57,15 +57,15 @@ local function remove(field, holder)
   if not holder then return end
   call('HDEL', HOLDERS, field)
   call('ZREM', INDEX, digits(holder.expiry) .. field, field)
-  for slot in string.gmatch(holder.slots, '%d+') do call('ZREM', INDEX, slot .. field) end
+  for permit in string.gmatch(holder.permits, '%d+') do call('ZREM', INDEX, permit .. field) end
 end
 
--- Whether all entries have this total, and neither they nor these slots are beyond it.
-local function is_uniform(total, slots)
-  return call('ZRANK', INDEX, digits(total)) and (string.match(slots, '%d+$') or 0) + 0 <= total
+-- Whether all entries have this total, and neither they nor these permits are beyond it.
+local function is_uniform(total, permits)
+  return call('ZRANK', INDEX, digits(total)) and (string.match(permits, '%d+$') or 0) + 0 <= total
 end
 
--- Makes this the usual total if all entries have it, and no slot is beyond it. Then join.lua admits new holders.
+-- Makes this the usual total if all entries have it, and no permit is beyond it. Then join.lua admits new holders.
 local function unify(total)
   if call('ZRANK', INDEX, digits(total)) then return end
   local score, usual = digits(TOTALS + total), tonumber(call('ZSCORE', INDEX, 'usual'))
@@ -86,15 +86,15 @@ local function lowest_total(field, own)
   return have_usual > (own and not call('ZRANK', INDEX, field) and 1 or 0) and usual or lowest
 end
 
--- Stores an entry. If it replaces `own`, it has all of its slots.
-local function write(field, head, expiry, total, slots, own)
+-- Stores an entry. If it replaces `own`, it has all of its permits.
+local function write(field, head, expiry, total, permits, own)
   expiry = digits(expiry)
-  call('HSET', HOLDERS, field, string.format('%s%s %d %s', head, expiry, total, slots))
+  call('HSET', HOLDERS, field, string.format('%s%s %d %s', head, expiry, total, permits))
   if own then call('ZREM', INDEX, digits(own.expiry) .. field) end
   call('ZADD', INDEX, expiry, expiry .. field)
-  if own and own.total == total and own.slots == slots then return end
-  for slot in string.gmatch(slots, '%d+') do call('ZADD', INDEX, slot, slot .. field) end
-  if is_uniform(total, slots) then return end
+  if own and own.total == total and own.permits == permits then return end
+  for permit in string.gmatch(permits, '%d+') do call('ZADD', INDEX, permit, permit .. field) end
+  if is_uniform(total, permits) then return end
   call('ZADD', INDEX, digits(TOTALS + total), field)
   local usual = call('ZSCORE', INDEX, 'usual')
   if usual then call('ZREM', INDEX, digits(usual - USUAL)) end
@@ -113,7 +113,7 @@ local function state_of_key()
   local value = redis.pcall('GET', LOCK)
   if not value then return 'free' end
   if value == 'SHARED_VALUE' then
-    -- The hash was evicted. No release could find its slots in the index, so they would stay taken.
+    -- The hash was evicted. No release could find its permits in the index, so they would stay taken.
     if call('EXISTS', HOLDERS) == 0 then
       call('DEL', LOCK, INDEX)
       return 'free'
@@ -123,7 +123,7 @@ local function state_of_key()
   end
   if type(value) == 'table' then return 'not-a-lock', value end
   local lock = entry(value)
-  if not lock or lock.since ~= PLACEHOLDER then return 'exclusive', value end
+  if not lock or lock.acquired_at ~= PLACEHOLDER then return 'exclusive', value end
   index_newest()
   if heir_of(lock, LOCK) == 'SHARED_VALUE' then return 'shared', 'SHARED_VALUE' end
   return 'placeholder', value
@@ -165,22 +165,22 @@ end
 
 -- Whether an entry conflicts with any other. `own` is the entry that it replaces. An upgrade passes its owner's
 -- entry as a reader.
-local function conflicts(field, total, slots, own)
+local function conflicts(field, total, permits, own)
   if total == 0 then
     local owners = (own and 1 or 0) + (call('HGET', HOLDERS, 's' .. sub(field, 2)) and 1 or 0)
     return call('ZCOUNT', INDEX, EXPIRIES, '+inf') > owners
   end
   local highest = 0
-  for slot in string.gmatch(slots, '%d+') do
-    for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, slot, slot)) do
-      if member ~= slot .. field then return true end
+  for permit in string.gmatch(permits, '%d+') do
+    for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, permit, permit)) do
+      if member ~= permit .. field then return true end
     end
-    highest = slot
+    highest = permit
   end
-  if is_uniform(total, slots) then return false end
+  if is_uniform(total, permits) then return false end
   local beyond = 0
-  for _, slot in ipairs(numbers_of(own and own.slots or '')) do
-    if slot > total then beyond = beyond + 1 end
+  for _, permit in ipairs(numbers_of(own and own.permits or '')) do
+    if permit > total then beyond = beyond + 1 end
   end
   return call('ZCOUNT', INDEX, digits(total + 1), '19999') > beyond or lowest_total(field, own) < highest + 0
 end

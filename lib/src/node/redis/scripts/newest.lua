@@ -4,9 +4,9 @@
 do
   -- This write comes first, since a full server allows it, and then all others.
   call('HDEL', KEYS[2], 'newest')
-  local head, expiry, its_total, its_slot, its_field = string.match(newest, '^(%S+ )(.............)%d+ (%d+) (%d+)(s.*)')
+  local head, expiry, its_total, its_permit, its_field = string.match(newest, '^(%S+ )(.............)%d+ (%d+) (%d+)(s.*)')
   if head then
-    call('HSET', KEYS[2], its_field, head .. expiry .. ' ' .. its_total .. ' ' .. its_slot)
-    call('ZADD', KEYS[3], expiry, expiry .. its_field, its_slot, its_slot .. its_field)
+    call('HSET', KEYS[2], its_field, head .. expiry .. ' ' .. its_total .. ' ' .. its_permit)
+    call('ZADD', KEYS[3], expiry, expiry .. its_field, its_permit, its_permit .. its_field)
   end
 end

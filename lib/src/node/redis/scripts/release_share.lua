@@ -1,6 +1,6 @@
 -- Releases or undoes one entry of a shared lock. This runs for every reader, so it has no functions.
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker, if the node may wait
--- ARGV[1]  the field   ARGV[2]  the number of a release, or the head of the entry to undo
+-- ARGV[1]  the field   ARGV[2]  the sequence number of a release, or the head of the entry to undo
 -- ARGV[3]  the sign of the release, unless that is `+` (see release.lua)
 -- Replies  entry (released, and no client is subscribed) | released entry subscribers | newer entry |
 --          held ttl value | absent | undone 1 | undone 0
@@ -15,8 +15,8 @@ if not is_shared and type(value) == 'table' then return value end
 local has_entries = is_shared or value and match(value, '^%d+%+0000000000000000 ')
 local newest, is_undo = has_entries and call('HGET', KEYS[2], 'newest'), #number > NUMBER_LENGTH
 
--- The key lasts as long as the last entry. So that one has not expired, and its release needs no clock. The number of
--- the release is not after the present time. If the other entries have ended since, the key expires at once.
+-- The key lasts as long as the last entry. So that one has not expired, and its release needs no clock. The sequence
+-- number of the release is not after the present time. If the other entries have ended since, the key expires at once.
 if newest then
   local rest, last, holder = match(newest, '^((%d+) %d+ %d+)(.*)', 48)
   -- A full server refuses this write.
@@ -40,14 +40,14 @@ if is_undo then
 end
 
 if own then
-  local expiry, slots = match(own, '^(%d+) %d+ (.*)', OWNER_AT)
+  local expiry, permits = match(own, '^(%d+) %d+ (.*)', OWNER_AT)
   local is_newer, last = sub(own, NUMBER_FIELD) > number, nil
   if not is_newer then
     call('HDEL', KEYS[2], field)
-    -- The second member is that of a single slot.
-    call('ZREM', index, expiry .. field, slots .. field, field)
-    if #slots > 2 and string.find(slots, ',', 1, true) then
-      for slot in string.gmatch(slots, '%d+') do call('ZREM', index, slot .. field) end
+    -- The second member is that of a single permit.
+    call('ZREM', index, expiry .. field, permits .. field, field)
+    if #permits > 2 and string.find(permits, ',', 1, true) then
+      for permit in string.gmatch(permits, '%d+') do call('ZREM', index, permit .. field) end
     end
     last = is_shared and (match(call('ZRANGE', index, '-1', '-1')[1] or '', '^%d+') or '0')
   end
@@ -67,11 +67,11 @@ if own then
   if own and is_newer then return {'newer', own} end
   if is_undo and not own then return {'undone', 0} end
 end
--- As in release.lua. 58 is the colon of a call.
-local is_call = own and string.byte(own, KIND_AT) == 58 and (is_undo or sub(own, KIND_AND_TAG) ~= ':COPY_TAG')
-if not is_call or sub(own, NUMBER_FIELD) ~= number then redis.pcall('ZADD', KEYS[4], 'GT', number, lock) end
-if (is_paused or not is_call) and (not ARGV[3] or ARGV[3] == '-') then
-  local tokens, key, holder, since, life = KEYS[4], lock, field, number, TOMBSTONE_LIFE
+-- As in release.lua. 58 is the colon of an unpinned value.
+local is_original_round = own and string.byte(own, KIND_AT) == 58 and (is_undo or sub(own, KIND_AND_TAG) ~= ':COPY_TAG')
+if not is_original_round or sub(own, NUMBER_FIELD) ~= number then redis.pcall('ZADD', KEYS[4], 'GT', number, lock) end
+if (is_paused or not is_original_round) and (not ARGV[3] or ARGV[3] == '-') then
+  local tokens, key, holder, acquired_at, life = KEYS[4], lock, field, number, TOMBSTONE_LIFE
   --include tombstone.lua
 end
 if not own and value and not is_shared then return {'held', call('PTTL', lock), value} end

@@ -1,7 +1,7 @@
 -- Reads a tombstone (see core/rebuild/tombstone.rs).
 
--- The number up to which a holder has released a lock, in 16 digits, or an empty text. `tokens` is the key of the highest
--- tokens. `holder` is the field of an entry, or `w` and the owner.
+-- The sequence number up to which a holder has released a lock, in 16 digits, or an empty text. `tokens` is the key of
+-- the highest tokens. `holder` is the field of an entry, or `w` and the owner.
 local function released_up_to(tokens, key, holder)
   local prefix = string.sub(tokens, 1, -#'everlock~tokens' - 1)
   local name = string.sub(key, #prefix + 1)

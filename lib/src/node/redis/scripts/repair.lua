@@ -1,6 +1,6 @@
 -- Stores a copy of a lock that its holder has on other nodes. Does nothing if it was released since.
 -- KEYS[1]  the lock   KEYS[2]  the highest token of each lock   KEYS[3]  the marker
--- ARGV[1]  the lock's value, a held entry   ARGV[2]  the lease in milliseconds
+-- ARGV[1]  the lock's value, a pinned entry   ARGV[2]  the lease in milliseconds
 -- Replies  1 (the owner has the lock) | 0 (released) | -1 (the key has another value)
 
 --include entry.lua
@@ -17,8 +17,8 @@ if present then
   present = entry(present)
   if not present or present.owner ~= copy.owner then return -1 end
   -- The node may have missed the release of a revoked acquisition. The owner's next one is not revoked.
-  local has_ended = present.number < copy.since and is_revoked(KEYS[2], KEYS[1], copy.owner, present.since)
-  if not has_ended then value = held_at(present, copy.number) end
+  local has_ended = present.number < copy.acquired_at and is_revoked(KEYS[2], KEYS[1], copy.owner, present.acquired_at)
+  if not has_ended then value = pinned_at(present, copy.number) end
   lease = math.max(lease, redis.call('PTTL', KEYS[1]))
 end
 -- A rebuild finds locks by their names in this set.
@@ -28,6 +28,6 @@ redis.call('SET', KEYS[1], value, 'PX', lease)
 local is_new = not present or present.number < copy.number
 if is_new and (copy.owner == 'revoked' or copy.owner == 'forced') and string.find(KEYS[1], 'REVOCATION%x+$') then
   local what = copy.owner == 'forced' and ' is released by force' or ' is revoked'
-  pcall(redis.log, redis.LOG_WARNING, 'everlock: the acquisition ' .. copy.since .. what)
+  pcall(redis.log, redis.LOG_WARNING, 'everlock: the acquisition ' .. copy.acquired_at .. what)
 end
 return 1

@@ -1,16 +1,16 @@
 -- Acquires an entry of a shared lock: for a reader, for permits, or for an upgrade.
--- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   KEYS[6]  the marks of waiters (see waiter.lua)
+-- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   KEYS[6]  the reservations of waiters (see waiter.lua)
 -- KEYS[7]  the number of permits in format 2   KEYS[8], KEYS[9]  the queue and the expiry of each ticket, if needed
 -- KEYS[10…]  the permits of format 2, if they are to be counted
 -- ARGV[1]  the field   ARGV[2]  the head of its entry   ARGV[3]  the lease in milliseconds   ARGV[4]  the token
--- ARGV[5…8]  the total, the first slot to try, the priority, and the first of the low slots to try before, if any
+-- ARGV[5…8]  the total, the first permit to try, the priority, and the first of the low permits to try before, if any
 --          (see `Take` in core/shared.rs)
--- ARGV[9]  unless join.lua may take the request: the number of slots, the lowest and the highest one, 1 for a
+-- ARGV[9]  unless join.lua may take the request: the number of permits, the lowest and the highest one, 1 for a
 --          downgrade, `!` to adopt the entry of another request of the owner,
---          `@` with the step that a conversion follows, and `=` with the slots of an earlier round, if any
+--          `@` with the step that a conversion follows, and `=` with the permits of an earlier round, if any
 -- ARGV[10…12]  see tickets.lua
--- Replies  slot (granted by join.lua); or granted total slots | unfenced total slots floor | held ttl value |
---          refused ttl since | old-permits | newer number | absent | not-a-lock | queued position length |
+-- Replies  permit (granted by join.lua); or granted total permits | unfenced total permits floor | held ttl value |
+--          refused ttl acquired_at | old-permits | newer number | absent | not-a-lock | queued position length |
 --          queue-full length, and last, whether a new ticket is higher than all before it
 
 --include join.lua
@@ -23,7 +23,7 @@
 --include tickets.lua
 local field, head, token = ARGV[1], ARGV[2], ARGV[4]
 local total, start, priority, low = ARGV[5] + 0, ARGV[6] + 0, ARGV[7], tonumber(ARGV[8]) or 0
-local count, lowest, highest, downgrade, taken = 1, 1, math.min(total, UPGRADABLE_SLOT - 1), '0', nil
+local count, lowest, highest, downgrade, taken = 1, 1, math.min(total, UPGRADABLE_PERMIT - 1), '0', nil
 if ARGV[9] then
   count, lowest, highest, downgrade = string.match(ARGV[9], '^(%d+) (%d+) (%d+) (%d)')
   count, lowest, highest, taken = count + 0, lowest + 0, highest + 0, string.match(ARGV[9], '=(.*)')
@@ -36,18 +36,18 @@ if ARGV[10] then
   if not ahead then return {'queue-full', length, 0} end
 end
 
--- Nodes with the same holders give the same `since`, so that the client can tell them from colliding attempts.
-local function refusal(since)
+-- Nodes with the same holders give the same `acquired_at`, so that the client can tell them from colliding attempts.
+local function refusal(acquired_at)
   local first = tonumber(call('ZRANGEBYSCORE', INDEX, EXPIRIES, '+inf', 'WITHSCORES', 'LIMIT', 0, 1)[2])
-  if not since and first then
+  if not acquired_at and first then
     local holders = table.concat(call('ZRANGEBYSCORE', INDEX, 1, TOTALS, 'LIMIT', 0, 1000), ' ')
-    since = BEYOND_TOTAL + 1 + tonumber(sub(redis.sha1hex(holders), 1, 7), 16)
+    acquired_at = BEYOND_TOTAL + 1 + tonumber(sub(redis.sha1hex(holders), 1, 7), 16)
   end
-  return {'refused', (first or now_ms) - now_ms, since or BEYOND_TOTAL, accepted}
+  return {'refused', (first or now_ms) - now_ms, acquired_at or BEYOND_TOTAL, accepted}
 end
 
--- The slots for a new entry, or nil and the reply.
-local function free_slots(is_shared)
+-- The permits for a new entry, or nil and the reply.
+local function free_permits(is_shared)
   local has_more = call('EXISTS', KEYS[6], KEYS[7]) > 0
   local old_total, old, highest_old = has_more and redis.pcall('GET', KEYS[7]), {}, 0
   if old_total and not KEYS[10] then return nil, {'old-permits', accepted} end
@@ -68,26 +68,26 @@ local function free_slots(is_shared)
   if highest_old > total or is_mixed and call('ZCOUNT', INDEX, digits(total + 1), '19999') > 0 then
     return nil, refusal(BEYOND_TOTAL)
   end
-  local limit, mark_limit, mark_expiry = highest, math.huge, nil
+  local limit, reservation_limit, reservation_expiry = highest, math.huge, nil
   if old_total then limit = math.min(limit, type(old_total) == 'string' and tonumber(owner_in(old_total)) or 0) end
   if is_mixed then limit = math.min(limit, lowest_total(field)) end
-  local marks = has_more and call('ZRANGEBYSCORE', KEYS[6], digits(now_ms), '+inf', 'WITHSCORES') or {}
-  for i = 1, #marks, 2 do
-    local number, most = string.match(marks[i], '^(%d+) (%d+)')
-    if number + 0 < priority + 0 and most + 0 < mark_limit then mark_limit, mark_expiry = most + 0, marks[i + 1] end
+  local reservations = has_more and call('ZRANGEBYSCORE', KEYS[6], digits(now_ms), '+inf', 'WITHSCORES') or {}
+  for i = 1, #reservations, 2 do
+    local number, most = string.match(reservations[i], '^(%d+) (%d+)')
+    if number + 0 < priority + 0 and most + 0 < reservation_limit then reservation_limit, reservation_expiry = most + 0, reservations[i + 1] end
   end
-  limit = math.min(limit, mark_limit)
+  limit = math.min(limit, reservation_limit)
 
   local found, wanted = {}, taken and numbers_of(taken)
   if wanted then count = #wanted end
-  -- Collects free slots by bisection.
+  -- Collects free permits by bisection.
   local function search(from, to)
     if from > to or #found == count then return end
     local used = is_shared and call('ZCOUNT', INDEX, digits(from), digits(to)) or 0
     if used == 0 then
-      for slot = from, to do
+      for permit = from, to do
         if #found == count then return end
-        if not old[slot] then found[#found + 1] = slot end
+        if not old[permit] then found[#found + 1] = permit end
       end
     elseif used <= to - from then
       local middle = math.floor((from + to) / 2)
@@ -96,7 +96,7 @@ local function free_slots(is_shared)
     end
   end
   if wanted then
-    for _, slot in ipairs(wanted) do search(math.max(slot, lowest), math.min(slot, limit)) end
+    for _, permit in ipairs(wanted) do search(math.max(permit, lowest), math.min(permit, limit)) end
   else
     local function search_around(first, last)
       search(first, math.min(first, last))
@@ -111,7 +111,7 @@ local function free_slots(is_shared)
     table.sort(found)
     return table.concat(found, ',')
   end
-  return nil, mark_expiry and {'refused', mark_expiry - now_ms, BEHIND_WAITER, accepted} or refusal()
+  return nil, reservation_expiry and {'refused', reservation_expiry - now_ms, BEHIND_WAITER, accepted} or refusal()
 end
 
 local state, value = state_of_key()
@@ -127,22 +127,22 @@ if downgrade == '1' then
   has_key, writer = lock and lock.owner == sub(field, 2), has_entries and read('x' .. sub(field, 2))
   if not (has_key or writer or own) then return {'absent', accepted} end
   if step and (has_key and lock or writer or {number = step}).number > step then return {'absent', accepted} end
-  -- The key of a call that has come after its release is undone, and must not become an entry.
+  -- The key of a round that has come after its release is undone, and must not become an entry.
   local is_late = has_key and lock.request and released_up_to(TOKENS, LOCK, 'w' .. lock.owner) >= lock.number
   if is_late then return {'absent', accepted} end
-  -- The owner may have acquired the lock again. Otherwise the client's next round has a higher number.
+  -- The owner may have acquired the lock again. Otherwise the client's next round has a higher sequence number.
   local latest = has_key and lock.number or writer and writer.number
   if writer and own and own.number > latest then latest = own.number end
   if latest and latest > number_in(head) then return {'newer', latest, accepted} end
 elseif total == 0 and not own then
-  if not (has_entries and call('ZSCORE', INDEX, 'UPGRADABLE_SLOTs' .. sub(field, 2))) then return {'absent', accepted} end
+  if not (has_entries and call('ZSCORE', INDEX, 'UPGRADABLE_PERMITs' .. sub(field, 2))) then return {'absent', accepted} end
   local reader = step and read('s' .. sub(field, 2))
-  if reader and reader.since > step then return {'absent', accepted} end
+  if reader and reader.acquired_at > step then return {'absent', accepted} end
 end
 -- A revoked owner can neither repeat its request, nor upgrade or downgrade.
 if own or downgrade == '1' or total == 0 then
   local owner = sub(field, 2)
-  local function refuses(holder) return holder and is_revoked(TOKENS, LOCK, owner, holder.since) end
+  local function refuses(holder) return holder and is_revoked(TOKENS, LOCK, owner, holder.acquired_at) end
   if refuses(has_key and entry(value)) or has_entries and (refuses(read('s' .. owner)) or refuses(read('x' .. owner))) then
     return {'held', call('PTTL', LOCK), REFUSAL, accepted}
   end
@@ -159,7 +159,7 @@ local released = released_up_to(TOKENS, LOCK, field)
 if released >= number_in(head) then return {'newer', released, accepted} end
 
 local expiry = now_ms + ARGV[3]
-local slots
+local permits
 if has_key or writer then
   -- The response may be lost, and the owner may repeat the request for as long as it was the writer.
   expiry = math.max(expiry, now_ms + call('PTTL', LOCK))
@@ -168,20 +168,20 @@ if has_key or writer then
     remove(field, own)
   end
   -- An undo would leave a gap for another writer.
-  head, slots = number_in(head) .. '+' .. number_in(head) .. ' ', digits(low > 0 and low or start)
+  head, permits = number_in(head) .. '+' .. number_in(head) .. ' ', digits(low > 0 and low or start)
 elseif own then
-  local numbers = numbers_of(own.slots)
-  total, slots, expiry = math.min(total, own.total), own.slots, math.max(expiry, own.expiry)
+  local numbers = numbers_of(own.permits)
+  total, permits, expiry = math.min(total, own.total), own.permits, math.max(expiry, own.expiry)
   local fits = #numbers >= count and (numbers[1] or lowest) >= lowest and (numbers[#numbers] or 0) <= highest
-  if not fits or conflicts(field, total, slots, own) then return refusal() end
+  if not fits or conflicts(field, total, permits, own) then return refusal() end
   if not repeated or own.number > asked.number then
     if not string.find(ARGV[9] or '', '!', 1, true) then return {'newer', own.number, accepted} end
-    head = held_at(own, asked.number)
+    head = pinned_at(own, asked.number)
   end
 else
   local reply
-  slots, reply = free_slots(state == 'shared')
-  if not slots then return reply end
+  permits, reply = free_permits(state == 'shared')
+  if not permits then return reply end
   -- The owner releases an upgrade to end its reader, so the upgrade must not expire first.
   local reader = total == 0 and read('s' .. sub(field, 2))
   if reader then expiry = math.max(expiry, reader.expiry) end
@@ -199,7 +199,7 @@ if counts == 0 and taken and (own or has_key or writer) then
 end
 if counts == 1 and is_cut_off(TOKENS, LOCK, number_in(ARGV[2])) then counts, floor = 0, token + 0 end
 unify(total)
-write(field, head, expiry, total, slots, not (has_key or writer) and own)
+write(field, head, expiry, total, permits, not (has_key or writer) and own)
 if counts == 1 and is_recorded then
   call('ZADD', INDEX, '-' .. token, 't' .. token)
   -- Now and then, tokens that are two seconds old are forgotten. No lower one is accepted after that.
@@ -211,5 +211,5 @@ if counts == 1 and is_recorded then
   end
 end
 settle(math.max(expiry, before), before)
-if counts == 1 then return {'granted', total, slots, accepted} end
-return {'unfenced', total, slots, floor, accepted}
+if counts == 1 then return {'granted', total, permits, accepted} end
+return {'unfenced', total, permits, floor, accepted}

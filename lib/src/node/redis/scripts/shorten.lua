@@ -14,16 +14,16 @@ if state == 'shared' then
   remove_expired()
   local reader = read('s' .. owner)
   if not reader or reader.expiry <= now_ms + most then return 1 end
-  if not is_revoked(TOKENS, LOCK, owner, reader.since) then return 0 end
+  if not is_revoked(TOKENS, LOCK, owner, reader.acquired_at) then return 0 end
   -- A full server only lets scripts write that have written before.
   call('ZREM', INDEX, '')
-  write('s' .. owner, reader.head, now_ms + most, reader.total, reader.slots, reader)
+  write('s' .. owner, reader.head, now_ms + most, reader.total, reader.permits, reader)
   settle(last_expiry(), 0)
   return 1
 end
 
 local lock = value and entry(value)
 if not lock or lock.owner ~= owner then return 1 end
-if not is_revoked(TOKENS, LOCK, owner, lock.since) then return 0 end
+if not is_revoked(TOKENS, LOCK, owner, lock.acquired_at) then return 0 end
 if call('PTTL', LOCK) > most then call('PEXPIRE', LOCK, ARGV[2]) end
 return 1

@@ -1,7 +1,7 @@
 -- Sets a cutoff, or deletes the stale values that are in a holder's way (see core/stored/stale.rs).
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker   ARGV[1]  the operation   ARGV[2]  the holder's field
--- ARGV[3]  the head of a held entry, whose number is the cutoff
--- ARGV[4], ARGV[5]  the total and the slots, unless the holder has the whole lock
+-- ARGV[3]  the head of a pinned entry, whose sequence number is the cutoff
+-- ARGV[4], ARGV[5]  the total and the permits, unless the holder has the whole lock
 -- cut-off  Replies  cut-off | absent (the node lacks the holder's lock, or does not take this cutoff)
 -- lacking  The same, but sets the cutoff only if the field's owner has nothing of the lock.
 -- overtake The number is the token of a grant. Deletes only the key of an attempt with no higher token.
@@ -11,8 +11,8 @@
 --include entry.lua
 --include released.lua
 --include holders.lua
---include keep_slots.lua
-local field, head, total, slots = ARGV[2], ARGV[3], tonumber(ARGV[4]), ARGV[5]
+--include keep_permits.lua
+local field, head, total, permits = ARGV[2], ARGV[3], tonumber(ARGV[4]), ARGV[5]
 local owner, cutoff = sub(field, 2), number_in(head)
 local state, value = state_of_key()
 if state == 'not-a-lock' then return value end
@@ -24,14 +24,14 @@ local is_timely = age and age >= -MOST_AHEAD * 1000 and age <= GREATEST_AGE * 10
 if state == 'shared' or state == 'placeholder' then remove_expired() end
 
 local is_wanted, highest = {}, 0
-for _, slot in ipairs(numbers_of(slots or '')) do is_wanted[slot], highest = true, slot end
+for _, permit in ipairs(numbers_of(permits or '')) do is_wanted[permit], highest = true, permit end
 
 local function has_entry()
   local own = state == 'shared' and read(field)
   if not own then return false end
-  local lacking = #numbers_of(slots)
-  for _, slot in ipairs(numbers_of(own.slots)) do lacking = lacking - (is_wanted[slot] and 1 or 0) end
-  return lacking == 0 and not conflicts(field, total, slots, own)
+  local lacking = #numbers_of(permits)
+  for _, permit in ipairs(numbers_of(own.permits)) do lacking = lacking - (is_wanted[permit] and 1 or 0) end
+  return lacking == 0 and not conflicts(field, total, permits, own)
 end
 
 local function lacks_owner()
@@ -51,7 +51,7 @@ end
 if not (is_timely and lock) then return {'undone', 0} end
 if ARGV[1] == 'overtake' then
   local ahead = call('ZSCORE', TOKENS, 'TOKEN_AHEAD' .. LOCK) or 0
-  -- The node does not know the token of a call that a rebuild has copied.
+  -- The node does not know the token of a value that a rebuild has copied.
   if not lock.request or sub(lock.request, 1, 6) == 'COPY_TAG' or tonumber(ahead) > tonumber(cutoff) then return {'undone', 0} end
 end
 local shares_lock = total and total > 0
@@ -73,19 +73,19 @@ local function trim(other)
     has_writer = true
     return
   end
-  local numbers, kept = numbers_of(holder.slots), {}
-  for _, slot in ipairs(numbers) do
-    if total and slot <= total and not is_wanted[slot] then kept[#kept + 1] = slot end
+  local numbers, kept = numbers_of(holder.permits), {}
+  for _, permit in ipairs(numbers) do
+    if total and permit <= total and not is_wanted[permit] then kept[#kept + 1] = permit end
   end
   if kept[1] and #kept == #numbers and holder.total >= highest then return end
   holder.total, changed = math.max(holder.total, highest), 1
-  keep_slots(other, holder, table.concat(kept, ','))
+  keep_permits(other, holder, table.concat(kept, ','))
 end
 local function trim_all(from, to)
   for _, member in ipairs(call('ZRANGEBYSCORE', INDEX, from, to)) do trim(string.match(member, '^%d+(.*)')) end
 end
-if shares_lock and is_uniform(total, slots) then
-  for slot in string.gmatch(slots, '%d+') do trim_all(slot, slot) end
+if shares_lock and is_uniform(total, permits) then
+  for permit in string.gmatch(permits, '%d+') do trim_all(permit, permit) end
 else
   trim_all(EXPIRIES, '+inf')
 end
@@ -97,7 +97,7 @@ elseif lock.number <= cutoff and total then
   changed = 1
 elseif lock.number <= cutoff and last_expiry() == 0 then
   -- The placeholder may stand for the holder, so that gets it. Like a copy, this must not follow a release.
-  if released_up_to(TOKENS, LOCK, 'w' .. owner) < since_in(head) then
+  if released_up_to(TOKENS, LOCK, 'w' .. owner) < acquired_at_in(head) then
     call('DEL', HOLDERS, INDEX)
     call('SET', LOCK, head .. owner, 'KEEPTTL')
     changed = 1

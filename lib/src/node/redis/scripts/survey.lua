@@ -15,12 +15,12 @@ end
 
 -- This runs for every lock, so it avoids patterns. The value of another client has no revocation.
 local function add(lock, key, value, left, total)
-  local since, last = since_in(value), #lock
-  local revoked = is_revoked(KEYS[1], key, owner_in(value), since)
+  local acquired_at, last = acquired_at_in(value), #lock
+  local revoked = is_revoked(KEYS[1], key, owner_in(value), acquired_at)
   lock[last + 1], lock[last + 2], lock[last + 3], lock[last + 4] = value, left, revoked and 1 or 0, total
 end
 
--- Adds the entries of a shared lock (see holders.lua), and counts the marks of its waiters.
+-- Adds the entries of a shared lock (see holders.lua), and counts the reservations of its waiters.
 local function add_entries(lock, key)
   local clock = call('TIME')
   local now = clock[1] * 1000 + math.floor(clock[2] / 1000)

@@ -1,6 +1,7 @@
--- Sets, removes or counts the marks of waiters. A mark keeps later readers and permits from slots above its limit.
--- KEYS[1]  the lock   KEYS[2]  the marks by their expiry in milliseconds
--- ARGV[1]  set, remove or count   ARGV[2]  the mark: its priority, its limit and its request
+-- Sets, removes or counts the reservations of waiters. A reservation keeps later requests from permits above
+-- its limit.
+-- KEYS[1]  the lock   KEYS[2]  the reservations by their expiry in milliseconds
+-- ARGV[1]  set, remove or count   ARGV[2]  the reservation: its priority, its limit and its request
 -- Replies  marks and the number of those with a limit of zero | left and whether other waiters are woken
 
 local call = redis.call
@@ -21,7 +22,7 @@ if ARGV[1] == 'set' then
   if expired > 0 then call('ZREMRANGEBYRANK', KEYS[2], 0, expired - 1) end
 end
 local writers = 0
-for _, mark in ipairs(call('ZRANGEBYSCORE', KEYS[2], now, '+inf')) do
-  if string.find(mark, '^%d+ 0 ') then writers = writers + 1 end
+for _, reservation in ipairs(call('ZRANGEBYSCORE', KEYS[2], now, '+inf')) do
+  if string.find(reservation, '^%d+ 0 ') then writers = writers + 1 end
 end
 return {'marks', writers}

@@ -189,12 +189,12 @@ mod tests {
 
     fn request(word: &str) -> QueuedOp {
         let (lock, owner) = (Resource::new(&word[1..]).unwrap(), OwnerId::new("me").unwrap());
-        let (call, token) = (Call::new(1, 1), FencingToken::new(1));
+        let (round_id, token) = (Call::new(1, 1), FencingToken::new(1));
         let (lease, mode, turn) = (Duration::from_secs(1), AcquireMode::Plain, None);
         let op = match &word[..1] {
             "+" => {
                 let min_hold = Duration::ZERO;
-                Op::Acquire { lock, owner, lease, min_hold, call, token, mode, turn }
+                Op::Acquire { lock, owner, lease, min_hold, round_id, token, mode, turn }
             }
             "-" => Op::Release { lock, owner, up_to: 1, publish: true, tombstone: false },
             "=" => {
@@ -203,7 +203,7 @@ mod tests {
             ">" => {
                 Op::Extend { lock, owner, number: 1, began_by: 1, lease: NewLease::LongerBy(lease) }
             }
-            _ => Op::Undo { lock, owner, call, publish: true },
+            _ => Op::Undo { lock, owner, round_id, publish: true },
         };
         let sender = ReplyReceiver::new().sender(0);
         QueuedOp { op, not_after: Moment::default(), sender, is_repeated: false }

@@ -141,7 +141,7 @@ impl Session<'_> {
         let takes_lock = request.op.needs_own_cluster();
         let is_undo = matches!(request.op, Op::Undo { .. } | Op::UndoShare { .. });
         match &self.task.status.borrow().admission {
-            // The move would copy the call. A release must fail, since the lock may be copied already.
+            // The move would copy the value. A release must fail, since the lock may be copied already.
             Some(Admission::Refused(problem)) if is_undo && is_retired(problem) => None,
             Some(Admission::Refused(problem)) => Some(refused(problem)),
             Some(Admission::Admitted(cluster))

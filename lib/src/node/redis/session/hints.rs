@@ -1,4 +1,4 @@
-//! The facts about the server that the upkeep and other users of a node pass to its session.
+//! The facts about the server that the maintenance and other users of a node pass to its session.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub(crate) struct Hints {
     pub(crate) checked: Option<Checked>,
 }
 
-/// Tells the session of a request that fails, or that the upkeep gives up.
+/// Tells the session of a request that fails, or that the maintenance gives up.
 struct Request<'a> {
     hints: &'a Mutex<Hints>,
     is_answered: bool,
@@ -39,8 +39,8 @@ impl Drop for Request<'_> {
 }
 
 impl Connection {
-    /// Like [`Connection::mark`], for the upkeep: with this client's latest baseline.
-    pub(crate) async fn mark_for_upkeep(
+    /// Like [`Connection::mark`], for the maintenance: with this client's latest baseline.
+    pub(crate) async fn mark_for_maintenance(
         &mut self,
         mut change: Change,
         hints: &Mutex<Hints>,

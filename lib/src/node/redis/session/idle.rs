@@ -1,6 +1,6 @@
 //! Keeps the commands of an idle client few.
 //!
-//! The client's upkeep reads each marker every few seconds. An idle session sends nothing but looks at those
+//! The client's maintenance reads each marker every few seconds. An idle session sends nothing but looks at those
 //! answers, and the new baselines of the clock stay in memory for a minute.
 //!
 //! Invariant: an idle session leaves out only work that no answer depends on, or that it does before its next vote.
@@ -76,12 +76,12 @@ impl Unwritten {
     }
 }
 
-/// The state that a session shares with the upkeep.
+/// The state that a session shares with the maintenance.
 #[derive(Default)]
 pub(crate) struct Shared {
     pub(crate) is_idle: bool,
     pub(crate) unwritten: Option<Unwritten>,
-    /// The last answer to the upkeep, and when that asked for it.
+    /// The last answer to the maintenance, and when that asked for it.
     pub(crate) last: Option<(Marked, Moment)>,
     /// Whether a request has failed since the session last looked.
     pub(crate) has_failed: bool,

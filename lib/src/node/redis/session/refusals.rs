@@ -69,11 +69,11 @@ impl Refusals {
         let is_refused = *vote == Vote::Exists;
         (self.free, self.last_at) = (if is_refused { 0 } else { self.free.saturating_add(1) }, now);
         if let Some(answers) = answers.split_off(..commands::count(&op)).filter(|_| is_refused)
-            && let Vote::Holder { owner, remaining, since } =
+            && let Vote::Holder { owner, remaining, since: acquired_at } =
                 replies::reply(&op, answers, None).vote
             && *owner != *own.as_str()
         {
-            *vote = Vote::Held { remaining, since };
+            *vote = Vote::Held { remaining, since: acquired_at };
         }
     }
 }

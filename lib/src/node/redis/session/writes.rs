@@ -106,7 +106,7 @@ fn details(op: &Op, answers: &[Value], reading: Option<&Reading<'_>>) -> Details
     let generations = reading.and_then(|it| it.marker?.generations());
     Details {
         generations: generations.filter(|_| op.needs_marker()).cloned(),
-        slots: shares::slots(op, answers).map(Arc::new),
+        permits: shares::permits(op, answers).map(Arc::new),
         number: replies::number_of(op, answers, reading),
     }
 }

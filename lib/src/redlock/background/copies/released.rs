@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::HeldLock;
 use crate::core::holding::release::wait_for_release;
 use crate::core::op::Op;
-use crate::core::rebuild::tombstone::{Holder, Tombstone};
+use crate::core::rebuild::tombstone::{HolderId, Tombstone};
 use crate::core::stored::entry::Entry;
 use crate::node::RecoveryClient;
 use crate::redlock::Inner;
@@ -29,12 +29,14 @@ impl Inner {
         if !self.takes_copies(node) {
             return false;
         }
-        let holder = Holder::of(lock.owner.as_str(), lock.share.as_deref());
+        let holder = HolderId::of(lock.owner.as_str(), lock.share.as_deref());
         let timeout = self.settings.node_timeout;
         let client = RecoveryClient { node: &*self.nodes[node], timeout, run_id: None };
         let found = client.read(&Arc::from([holder.key(&lock.key)])).await.unwrap_or_default();
         let mut tombstones = found.iter().flatten().filter_map(|it| Tombstone::read(&it.value));
-        if !tombstones.any(|it| it.covers(Entry::Held { number: lock.number, since: lock.since })) {
+        if !tombstones
+            .any(|it| it.covers(Entry::Held { number: lock.number, since: lock.acquired_at }))
+        {
             return false;
         }
         self.copies.table.lock().inspected(lock, Some(false), Duration::ZERO, self.clock.now());

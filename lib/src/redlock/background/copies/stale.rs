@@ -32,7 +32,7 @@ impl Inner {
             // A release that is under way would be denied if it found its values gone before it counts as slow.
             let slow = slow_after(self.settings.node_timeout).min(LONGEST_WAIT);
             let rest = if slow > FIRST_PAUSE {
-                slow.saturating_sub(self.age(lock.since).max(FIRST_PAUSE))
+                slow.saturating_sub(self.age(lock.acquired_at).max(FIRST_PAUSE))
             } else {
                 Duration::ZERO
             };
@@ -44,8 +44,9 @@ impl Inner {
         }
     }
 
-    /// Makes the next numbers higher than the cutoffs that a request may meet. The token clock is behind the nodes by
-    /// up to a round trip, so a distant client would otherwise be cut off again. The last round began at `started`.
+    /// Makes the next sequence numbers higher than the cutoffs that a request may meet. The token clock is behind the
+    /// nodes by up to a round trip, so a distant client would otherwise be cut off again. The last round began at
+    /// `started`.
     pub(in crate::redlock) fn pass_cutoffs(&self, median: WallTime, started: Moment) {
         self.align(started, median);
         let now = self.clock.now();
@@ -56,8 +57,8 @@ impl Inner {
     /// Deletes the keys of attempts whose tokens are not above that of the grant.
     fn delete_overtaken(&self, lock: &HeldLock, blocked: &[usize]) {
         let Some(token) = lock.token else { return };
-        let (owner, since) = (lock.owner.clone(), lock.since);
-        let delete = Op::DeleteOvertaken { lock: lock.key.clone(), owner, token, since };
+        let (owner, acquired_at) = (lock.owner.clone(), lock.acquired_at);
+        let delete = Op::DeleteOvertaken { lock: lock.key.clone(), owner, token, acquired_at };
         let driver = self.driver();
         for node in blocked {
             driver.send_to(&*self.nodes[*node], *node, delete.clone());
@@ -70,16 +71,19 @@ impl Inner {
         let Some(time) = self.tokens.lock().nodes_time(started) else { return };
         let number = cutoff_at(time, lock.share.is_some());
         self.tokens.lock().pass(started, number);
-        let slots = lock.share.clone();
-        if slots.as_ref().is_some_and(|slots| slots.numbers.is_empty() && !slots.is_exclusive()) {
-            // Without its slots, the nodes can't show that nothing conflicts with an entry.
+        let permits = lock.share.clone();
+        if permits
+            .as_ref()
+            .is_some_and(|permits| permits.numbers.is_empty() && !permits.is_exclusive())
+        {
+            // Without its permits, the nodes can't show that nothing conflicts with an entry.
             return;
         }
         let (key, owner) = (lock.key.clone(), lock.owner.clone());
         let cut_off = Op::CutOff {
             lock: key.clone(),
             owner: owner.clone(),
-            slots: slots.clone(),
+            permits: permits.clone(),
             cutoff: number,
         };
         let (mut driver, mut replies) = (self.driver(), Replies::new(self.nodes.len(), started));
@@ -90,7 +94,13 @@ impl Inner {
         if outcome != Some(HoldOutcome::Done) || !replies.has_format_3() || lease.is_zero() {
             return;
         }
-        let delete = Op::DeleteStale { lock: key, owner, slots, cutoff: number, since: lock.since };
+        let delete = Op::DeleteStale {
+            lock: key,
+            owner,
+            permits,
+            cutoff: number,
+            acquired_at: lock.acquired_at,
+        };
         // The owner may have released the lock meanwhile, also with another grant.
         let lacking = self.copies.table.lock().lacking(lock);
         let blocked = blocked.iter().filter(|node| lacking.contains(node));
@@ -104,7 +114,7 @@ impl Inner {
         node: usize,
         (delete, cutoff): (&Op, u64),
     ) {
-        // A placeholder becomes a copy with this number, which must be checked like the others.
+        // A placeholder becomes a copy with this sequence number, which must be checked like the others.
         self.copies.table.lock().sending(lock, node, cutoff, self.clock.now());
         let driver = self.driver();
         driver.send_to(&*self.nodes[node], 0, delete.clone());

@@ -36,7 +36,7 @@ struct Entry {
     blocked: BTreeSet<usize>,
     /// The copies that were not checked yet.
     sent: Option<Sent>,
-    /// The last node that has refused a copy for its number.
+    /// The last node that has refused a copy for its sequence number.
     refused_by: Option<usize>,
     pause: Duration,
     phase: Phase,
@@ -48,7 +48,7 @@ pub(super) struct Sent {
     pub(super) nodes: BTreeSet<usize>,
     /// The nodes that have confirmed them.
     pub(super) stored: BTreeSet<usize>,
-    /// The highest of their numbers.
+    /// The highest of their sequence numbers.
     pub(super) number: u64,
     /// How often the check was repeated, since too few nodes answered.
     pub(super) repeats: u32,
@@ -65,7 +65,7 @@ enum Phase {
 }
 
 /// The next step for a lock. Both begin with an inspection.
-pub(super) enum Step {
+pub(super) enum CopyAction {
     Copy {
         lock: HeldLock,
         /// The node that may have the lock's tombstone.
@@ -81,7 +81,7 @@ pub(super) enum Step {
 fn id(hold: Hold<'_>) -> Resource {
     match hold.share {
         None => hold.lock.clone(),
-        Some(slots) => hold.lock.of_holder(&(hold.owner.as_str().into(), slots.is_exclusive())),
+        Some(permits) => hold.lock.of_holder(&(hold.owner.as_str().into(), permits.is_exclusive())),
     }
 }
 
@@ -100,7 +100,7 @@ impl Table {
         self.locks.get_mut(&id(hold)).filter(|entry| entry.lock.owner == *hold.owner)
     }
 
-    /// The number of the owner's lock, if it is in the table.
+    /// The sequence number of the owner's lock, if it is in the table.
     pub(super) fn number(&mut self, hold: Hold<'_>) -> Option<u64> {
         self.entry(hold).map(|entry| entry.lock.number)
     }
@@ -188,7 +188,7 @@ impl Table {
     }
 
     /// Takes the next step that is due. `are_up` says which nodes can be reached.
-    pub(super) fn next_step(&mut self, are_up: &[bool], now: Moment) -> Option<Step> {
+    pub(super) fn next_step(&mut self, are_up: &[bool], now: Moment) -> Option<CopyAction> {
         loop {
             let (_, key) = self.due.first().filter(|(at, _)| *at <= now)?.clone();
             self.set_phase(&key, Phase::Inspecting);
@@ -200,13 +200,13 @@ impl Table {
                 let refused_by = entry.refused_by.take();
                 let blocked = entry.blocked.intersection(&entry.lacking).copied();
                 let blocked = blocked.filter(|node| are_up[*node]).collect();
-                return Some(Step::Copy { lock, refused_by, blocked });
+                return Some(CopyAction::Copy { lock, refused_by, blocked });
             } else if let Some(sent) = entry.sent.take_if(|sent| sent.check_at <= now) {
                 let again =
                     Sent { check_at: now + SECOND_CHECK, was_checked: true, ..sent.clone() };
                 entry.sent = (!sent.was_checked).then_some(again);
                 self.rest(&key);
-                return Some(Step::Check(lock, sent));
+                return Some(CopyAction::Check(lock, sent));
             } else {
                 self.rest(&key);
             }
@@ -291,7 +291,9 @@ impl Table {
     /// Whether this client has had the lock as another owner since. Replies may arrive that late.
     pub(super) fn is_outdated(&self, lock: &HeldLock) -> bool {
         self.locks.get(&id(lock.hold())).is_some_and(|Entry { lock: known, .. }| {
-            known.owner != lock.owner && known.since > lock.since && known.number > lock.number
+            known.owner != lock.owner
+                && known.acquired_at > lock.acquired_at
+                && known.number > lock.number
         })
     }
 

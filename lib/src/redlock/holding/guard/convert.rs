@@ -102,7 +102,7 @@ impl Guard {
         let (hold, inner) = (&self.hold, &self.hold.redlock.inner);
         let writer = hold.term().ok_or(Error::Lost)?;
         hold.begin_conversion(&writer)?;
-        // The number of the lock may be ahead of the clock, which numbers the releases after a failure.
+        // The sequence number of the lock may be ahead of the clock, which numbers the releases after a failure.
         inner.tokens.lock().pass(inner.clock.now(), writer.grant.validity.number());
         let valid_until = writer.grant.valid_until();
         // Readers may get the lock as soon as the request is sent.

@@ -11,7 +11,7 @@ use crate::config::AcquireOptions;
 use crate::core::validity::{LossReason, RENEW_AT};
 use crate::error::Error;
 use crate::redlock::{Grant, Redlock};
-use crate::renewing::{Renewal, Renewed, Turn};
+use crate::renewing::{Renewal, RenewalAction, Renewed};
 
 /// Guards are renewed at multiples of this time, so that their renewals share writes and script calls.
 const GRID: Duration = Duration::from_millis(100);
@@ -65,8 +65,10 @@ impl Renewals {
             }
         };
         let next = match self.renewal.turn(clock.now()) {
-            Turn::Renew => self.renewal.after(self.renewal.renew(clock, renew).await, clock.now()),
-            Turn::Rest(next) => next,
+            RenewalAction::Renew => {
+                self.renewal.after(self.renewal.renew(clock, renew).await, clock.now())
+            }
+            RenewalAction::Rest(next) => next,
         };
         match next {
             Ok(time) => Ok(time),
@@ -79,11 +81,11 @@ impl Renewals {
     /// When the lock is lost without another renewal, or why it is lost by `now`.
     pub(super) fn end(&self, grant: &Grant, now: Moment) -> Result<Moment, LossReason> {
         match self.renewal.turn(now) {
-            Turn::Renew => Ok(self.renewal.valid_until()),
-            Turn::Rest(Err(LossReason::Expired)) if now < grant.valid_until() => {
+            RenewalAction::Renew => Ok(self.renewal.valid_until()),
+            RenewalAction::Rest(Err(LossReason::Expired)) if now < grant.valid_until() => {
                 Ok(grant.valid_until())
             }
-            Turn::Rest(end) => end,
+            RenewalAction::Rest(end) => end,
         }
     }
 

@@ -49,7 +49,7 @@ impl<'a> RevocationCheck<'a> {
             let group = &**redlock.group(&held.resource);
             let driver =
                 Driver::with_late(group.clock.now() + group.settings.node_timeout, on_late);
-            // With a higher number, the lock would outlast a release that names its step.
+            // With a higher sequence number, the lock would outlast a release that names its step.
             let number = held.validity.as_ref().map_or(0, Validity::number);
             driver.send(
                 &group.nodes,

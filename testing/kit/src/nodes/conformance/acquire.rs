@@ -35,7 +35,7 @@ pub async fn plain_commands_do_not_change_a_held_lock(make: Make<'_>) {
     assert_eq!(bench.set("b", 2, 2).await, Vote::Exists);
     assert_eq!(bench.set("a", 3, 3).await, Vote::Exists);
     assert_eq!(held(&bench.acquire("b", 4, 4).await).1, Some(bench.number(1)));
-    assert!(bench.undo("a", 1, 1).await, "only the first call acquired it");
+    assert!(bench.undo("a", 1, 1).await, "only the first round acquired it");
 }
 
 pub async fn an_expired_lock_is_free(make: Make<'_>) {
@@ -65,7 +65,7 @@ pub async fn a_repeated_acquire_keeps_the_longer_lease(make: Make<'_>) {
     assert_eq!(late, Vote::Unfenced { floor }, "another request has this token");
 }
 
-pub async fn an_undo_deletes_only_the_lock_of_its_call(make: Make<'_>) {
+pub async fn an_undo_deletes_only_the_lock_of_its_round(make: Make<'_>) {
     let bench = Bench::open(make).await;
     bench.set("a", 1, 5).await;
     for (by, request, step) in [("a", 2, 5), ("a", 1, 4), ("a", 1, 6), ("b", 1, 5)] {

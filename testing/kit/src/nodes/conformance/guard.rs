@@ -11,7 +11,7 @@ use super::{
 
 const BRIEF: Duration = Duration::from_millis(50);
 
-/// Checks that the node is guarded. Returns the remaining time, and whether the call holds the lock there.
+/// Checks that the node is guarded. Returns the remaining time, and whether the round holds the lock there.
 #[track_caller]
 fn guarded(vote: &Vote) -> (Option<Duration>, bool) {
     match vote {

@@ -53,9 +53,9 @@ pub async fn releases_are_published_on_request(make: Make<'_>) {
         bench.ask(release).await
     };
     let undo = async |request, step, publish| {
-        let call = Call::new(bench.number(step), request);
+        let round_id = Call::new(bench.number(step), request);
         let resource = bench.resource.clone();
-        let undo = Command::Undo { resource, owner: owner("a"), call, publish };
+        let undo = Command::Undo { resource, owner: owner("a"), call: round_id, publish };
         bench.ask(undo).await
     };
     bench.set("a", 1, 1).await;

@@ -28,7 +28,7 @@ for at = 4, #KEYS, 2 do
     fences, locks = fences + 1, locks + (is_held and 1 or 0)
     if writes then
       redis.call('ZADD', KEYS[3], 'GT', floor, key)
-      -- The entry is held, so no undo deletes it. See core/stored/entry.rs.
+      -- The entry is pinned, so no undo deletes it. See core/stored/entry.rs.
       if is_held then redis.call('SET', key, token .. '+' .. token .. ' ' .. owner, 'KEEPTTL') end
       -- This comes last, since a script that fails keeps its earlier writes.
       redis.call('DEL', KEYS[at])

@@ -1,4 +1,4 @@
-//! Draws an operation of each kind, and the numbers, leases and slots for it.
+//! Draws an operation of each kind, and the sequence numbers, leases and permits for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use super::{MAX_LEASE, OWNERS, Steps, Theme, main_lock};
 use crate::core::members::marker::stored::StoredMarker;
 use crate::core::members::settings::TOKEN_LEAD;
 use crate::core::names::{OwnerId, Resource};
-use crate::core::node_state::contents::{Contents, Held, Record};
+use crate::core::node_state::contents::{Contents, Record, StoredValue};
 use crate::core::op::{ANY_TIME, AcquireMode, NewLease, Op, OpDiscriminants, Turn};
-use crate::core::rebuild::tombstone::Holder;
-use crate::core::shared::{Access, Slots, Take, UPGRADABLE_SLOT};
+use crate::core::rebuild::tombstone::HolderId;
+use crate::core::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
 use crate::core::stored::entry::{Call, Entry};
 use crate::core::stored::heir::Heir;
 use crate::core::stored::revocation;
@@ -24,22 +24,22 @@ pub(super) struct Subject {
     pub(super) lock: Resource,
     pub(super) owner: OwnerId,
     pub(super) entry: Option<Entry>,
-    slots: Option<Slots>,
+    permits: Option<PermitNumbers>,
 }
 
 /// The owner id in a stored value. That may be the heir of a placeholder, or a job that has finished.
-pub(super) fn owner_in(held: &Held) -> Option<(OwnerId, Entry)> {
+pub(super) fn owner_in(held: &StoredValue) -> Option<(OwnerId, Entry)> {
     let entry = Heir::of(&held.owner).map_or(held.entry, |heir| heir.entry);
     let is_its =
         |owner: &&str| *held.owner == **owner || held.owner.ends_with(&format!(" {owner}"));
     Some((OwnerId::new(OWNERS.into_iter().find(is_its)?).unwrap(), entry))
 }
 
-/// Whether a rebuild has stored two entries with the same slot.
-fn has_a_slot_twice(data: &Contents) -> bool {
+/// Whether a rebuild has stored two entries with the same permit.
+fn has_a_permit_twice(data: &Contents) -> bool {
     let mut seen = std::collections::BTreeSet::new();
-    let is_new = |(held, slots): &(Held, Slots)| {
-        slots.numbers.iter().all(|it| seen.insert((held.lock.clone(), *it)))
+    let is_new = |(held, permits): &(StoredValue, PermitNumbers)| {
+        permits.numbers.iter().all(|it| seen.insert((held.lock.clone(), *it)))
     };
     !data.shares.iter().all(is_new)
 }
@@ -55,22 +55,23 @@ impl Steps {
         let rarity = if self.theme == Theme::Together { 2 } else { 15 };
         let lock = self.locks()[usize::from(self.dice.one_in(rarity))].clone();
         let keys = data.keys.iter().filter(|_| !has_entry).map(|it| (it, None));
-        let shares = data.shares.iter().filter(|_| has_entry).map(|(it, slots)| (it, Some(slots)));
+        let shares =
+            data.shares.iter().filter(|_| has_entry).map(|(it, permits)| (it, Some(permits)));
         let holders = keys.chain(shares).filter(|(it, _)| it.lock == lock);
         let holder = if self.favours_the_newest() {
             holders.max_by_key(|(it, _)| it.expires)
         } else {
             self.any(holders)
         };
-        match holder.and_then(|(held, slots)| Some((owner_in(held)?, slots.cloned()))) {
-            Some(((owner, entry), slots)) if !self.dice.one_in(5) => {
-                Subject { lock, owner, entry: Some(entry), slots }
+        match holder.and_then(|(held, permits)| Some((owner_in(held)?, permits.cloned()))) {
+            Some(((owner, entry), permits)) if !self.dice.one_in(5) => {
+                Subject { lock, owner, entry: Some(entry), permits }
             }
-            _ => Subject { lock, owner: self.owner(), entry: None, slots: None },
+            _ => Subject { lock, owner: self.owner(), entry: None, permits: None },
         }
     }
 
-    /// A new number, or one that is close to those of this entry or to any other that the node has.
+    /// A new sequence number, or one that is close to those of this entry or to any other that the node has.
     pub(super) fn number(&self, data: &Contents, entry: Option<Entry>) -> u64 {
         let entries = data.keys.iter().chain(data.shares.iter().map(|(it, _)| it));
         let entries = entries.flat_map(|it| [it.entry.number(), it.entry.since()]);
@@ -88,7 +89,7 @@ impl Steps {
         known.filter(is_plausible).map_or_else(|| self.fresh(), |it| self.near(it))
     }
 
-    /// Mostly the number of its round. Others are at the limits of what the node accepts or keeps.
+    /// Mostly the sequence number of its round. Others are at the limits of what the node accepts or keeps.
     fn token(&self, data: &Contents, number: u64) -> u64 {
         let marker = data.marker.as_ref();
         let records = data.records.iter().map(|(_, _, number)| *number);
@@ -137,22 +138,25 @@ impl Steps {
     }
 
     /// Mostly another round of the request that has this entry.
-    fn call(&self, data: &Contents, entry: Option<Entry>) -> Call {
+    fn round_id(&self, data: &Contents, entry: Option<Entry>) -> Call {
         let own = Call::of_client(0, 1);
         let request = match entry {
-            Some(Entry::Call(call)) if call.is_copy() && !self.dice.one_in(3) => own.request(),
-            Some(Entry::Call(call)) if !self.dice.one_in(3) => call.request(),
+            Some(Entry::Call(round_id)) if round_id.is_copy() && !self.dice.one_in(3) => {
+                own.request()
+            }
+            Some(Entry::Call(round_id)) if !self.dice.one_in(3) => round_id.request(),
             _ => self.pick(&[0, 1, u64::MAX, own.request(), own.copied().request()]),
         };
         Call::new(self.number(data, entry), request)
     }
 
-    /// Mostly that of a present ticket or mark, with the limit of the mark.
-    fn turn(&self, data: &Contents, is_mark: bool) -> (Turn, u16) {
-        let waiters = data.waiters.iter().rev().take(6).filter(|it| it.limit.is_some() == is_mark);
+    /// Mostly that of a present ticket or reservation, with the limit of the reservation.
+    fn turn(&self, data: &Contents, is_reservation: bool) -> (Turn, u16) {
+        let waiters =
+            data.waiters.iter().rev().take(6).filter(|it| it.limit.is_some() == is_reservation);
         let (accepted, ticket) = (self.dice.one_in(2), self.number(data, None));
         let (request, ticket, limit) = match self.any(waiters).filter(|_| self.dice.one_in(2)) {
-            Some(it) if is_mark || self.dice.one_in(2) => {
+            Some(it) if is_reservation || self.dice.one_in(2) => {
                 (it.request, it.ticket.as_u64(), it.limit)
             }
             Some(it) => (it.request, ticket, None),
@@ -199,13 +203,13 @@ impl Steps {
         }
     }
 
-    /// Slots that a request with this access may get.
+    /// Permits that a request with this access may get.
     fn numbers(&self, access: Access) -> Vec<u16> {
         let mut numbers = Vec::new();
         while numbers.len() < access.count().into() {
             numbers.push(match access {
                 Access::Read => self.pick(&[1, 2, 3, 99, 100, 101]),
-                _ => access.slot(self.dice.below(60)),
+                _ => access.permit(self.dice.below(60)),
             });
             numbers.sort_unstable();
             numbers.dedup();
@@ -213,22 +217,25 @@ impl Steps {
         numbers
     }
 
-    pub(super) fn slots(&self) -> Slots {
+    pub(super) fn permits(&self) -> PermitNumbers {
         let access = self.access();
-        Slots { numbers: self.numbers(access), total: access.total() }
+        PermitNumbers { numbers: self.numbers(access), total: access.total() }
     }
 
-    /// Often the subject's own slots, or the first of them.
-    fn slots_of(&self, subject: &Subject) -> Arc<Slots> {
-        let mut slots =
-            subject.slots.clone().filter(|_| !self.dice.one_in(3)).unwrap_or_else(|| self.slots());
+    /// Often the subject's own permits, or the first of them.
+    fn permits_of(&self, subject: &Subject) -> Arc<PermitNumbers> {
+        let mut permits = subject
+            .permits
+            .clone()
+            .filter(|_| !self.dice.one_in(3))
+            .unwrap_or_else(|| self.permits());
         if self.dice.one_in(3) {
-            slots.numbers.truncate(1);
+            permits.numbers.truncate(1);
         }
-        Arc::new(slots)
+        Arc::new(permits)
     }
 
-    /// Mostly a number that the node takes as a cutoff, and else one at the limits of that.
+    /// Mostly a sequence number that the node takes as a cutoff, and else one at the limits of that.
     fn cutoff(&self, data: &Contents, entry: Option<Entry>) -> u64 {
         let lead = data.marker.as_ref().map_or(TOKEN_LEAD, StoredMarker::token_lead);
         let now = self.now.plus(lead.saturating_sub(TOKEN_LEAD)).as_micros();
@@ -245,14 +252,15 @@ impl Steps {
         let number = Some(self.pick(&[1, 1, 2, 3, 4])).filter(|_| !self.dice.one_in(3));
         let owner = number
             .map_or_else(|| OwnerId::new(self.total().to_string()).unwrap(), |_| self.owner());
-        let (lock, call) = (main_lock().old_permit(number).unwrap(), Call::new(self.fresh(), 0));
-        let (lease, token) = (self.lease(data), FencingToken::new(call.number()));
+        let (lock, round_id) =
+            (main_lock().old_permit(number).unwrap(), Call::new(self.fresh(), 0));
+        let (lease, token) = (self.lease(data), FencingToken::new(round_id.number()));
         Op::Acquire {
             lock,
             owner,
             lease,
             min_hold: Duration::ZERO,
-            call,
+            round_id,
             token,
             mode: AcquireMode::Plain,
             turn: None,
@@ -267,13 +275,13 @@ impl Steps {
                 |owner: &OwnerId| data.shares.iter().any(|(it, _)| *it.owner == *owner.as_str());
             let owner =
                 (0..3).map(|_| self.owner()).find(|it| !has_entry(it)).unwrap_or(subject.owner);
-            subject = Subject { lock: subject.lock, owner, entry: None, slots: None };
+            subject = Subject { lock: subject.lock, owner, entry: None, permits: None };
         }
-        let is_writer =
-            subject.entry.is_some() && subject.slots.as_ref().is_none_or(Slots::is_exclusive);
+        let is_writer = subject.entry.is_some()
+            && subject.permits.as_ref().is_none_or(PermitNumbers::is_exclusive);
         let is_downgrade = converts && self.dice.one_in(if is_writer { 2 } else { 8 });
         let may_upgrade =
-            subject.slots.as_ref().is_some_and(|it| it.numbers.contains(&UPGRADABLE_SLOT));
+            subject.permits.as_ref().is_some_and(|it| it.numbers.contains(&UPGRADABLE_PERMIT));
         let access = match () {
             () if is_downgrade => self.pick(&[Access::Read, Access::UpgradableRead]),
             () if may_upgrade && self.dice.one_in(2) => Access::Upgrade,
@@ -285,18 +293,18 @@ impl Steps {
             Theme::Usual => 40,
             _ => 7,
         };
-        let marks = data.waiters.iter().rev().take(6).map(|it| it.ticket.as_u64());
+        let reservations = data.waiters.iter().rev().take(6).map(|it| it.ticket.as_u64());
         let take = Take {
             access,
             start: if access == Access::Read {
                 self.pick(&[101, 102, 10_000])
             } else {
-                access.slot(self.dice.below(60))
+                access.permit(self.dice.below(60))
             },
             low_start: (access == Access::Read).then(|| self.pick(&[1, 2, 99, 100, 100])),
             taken: self.dice.one_in(rarity).then(|| self.numbers(access)),
             priority: self
-                .any(marks)
+                .any(reservations)
                 .filter(|_| self.dice.one_in(3))
                 .map_or_else(|| self.fresh(), |it| self.near(it)),
             is_downgrade,
@@ -305,23 +313,23 @@ impl Steps {
                 .then(|| self.number(data, subject.entry)),
             counts_old_permits: self.theme == Theme::OldPermits && !self.dice.one_in(5),
         };
-        let call = self.call(data, subject.entry);
-        let token = self.token_of_share(data, call, take.taken.is_some());
+        let round_id = self.round_id(data, subject.entry);
+        let token = self.token_of_share(data, round_id, take.taken.is_some());
         let (Subject { lock, owner, .. }, lease) = (subject, self.lease(data));
         Op::AcquireShare {
             lock,
             owner,
             take: Arc::new(take),
             lease,
-            call,
+            round_id,
             token,
             turn: self.turn_if_any(data),
         }
     }
 
-    /// Rounds for taken slots have odd tokens, which the node records. At a multiple of 61, it forgets old ones.
-    fn token_of_share(&self, data: &Contents, call: Call, is_odd: bool) -> FencingToken {
-        let token = self.token(data, call.number());
+    /// Rounds for taken permits have odd tokens, which the node records. At a multiple of 61, it forgets old ones.
+    fn token_of_share(&self, data: &Contents, round_id: Call, is_odd: bool) -> FencingToken {
+        let token = self.token(data, round_id.number());
         let is_kept =
             |(_, record, _): &&(_, Record, _)| matches!(record, Record::Base | Record::Recent);
         FencingToken::new(match (is_odd, self.dice.below(6)) {
@@ -346,33 +354,35 @@ impl Steps {
             _ => false,
         };
         let subject = self.subject(data, has_entry);
-        let is_upgrade =
-            subject.slots.as_ref().map_or_else(|| self.dice.one_in(8), Slots::is_exclusive);
+        let is_upgrade = subject
+            .permits
+            .as_ref()
+            .map_or_else(|| self.dice.one_in(8), PermitNumbers::is_exclusive);
         let (lock, owner, entry) = (subject.lock.clone(), subject.owner.clone(), subject.entry);
         let number = self.number(data, entry);
-        let since = entry
+        let acquired_at = entry
             .filter(|_| !self.dice.one_in(4))
             .map_or(number - self.pick(&[0, 500, 2_000]), Entry::since);
         let (publish, tombstone) = (!self.dice.one_in(4), self.dice.one_in(2));
         let min_hold = if self.dice.one_in(4) { self.lease(data) } else { Duration::ZERO };
-        let exact_call = || match entry {
-            Some(Entry::Call(call)) if !self.dice.one_in(3) => call,
-            _ => self.call(data, entry),
+        let exact_round_id = || match entry {
+            Some(Entry::Call(round_id)) if !self.dice.one_in(3) => round_id,
+            _ => self.round_id(data, entry),
         };
-        let began_by = || if self.dice.one_in(3) { self.near(since) } else { ANY_TIME };
+        let began_by = || if self.dice.one_in(3) { self.near(acquired_at) } else { ANY_TIME };
         let rival = || if self.dice.one_in(4) { owner.clone() } else { self.owner() };
         Some(match kind {
             // A client takes the maximum lease from the marker.
-            O::Extend | O::ExtendShare | O::Bury if data.marker.is_none() => return None,
+            O::Extend | O::ExtendShare | O::StoreTombstone if data.marker.is_none() => return None,
             // In the last millisecond of a lease, a server has no time left for the finished entry.
             O::Finish if data.keys.iter().any(|it| millis(it.expires) == millis(self.now)) => {
                 return None;
             }
-            // A server counts such a slot twice, so it may refuse a request although a slot is free.
-            O::AcquireShare if has_a_slot_twice(data) => return None,
+            // A server counts such a permit twice, so it may refuse a request although a permit is free.
+            O::AcquireShare if has_a_permit_twice(data) => return None,
             O::Acquire => {
-                let (call, turn) = (self.call(data, entry), self.turn_if_any(data));
-                let token = FencingToken::new(self.token(data, call.number()));
+                let (round_id, turn) = (self.round_id(data, entry), self.turn_if_any(data));
+                let token = FencingToken::new(self.token(data, round_id.number()));
                 let mode = if turn.is_none() && self.dice.one_in(5) {
                     AcquireMode::Plain
                 } else {
@@ -383,7 +393,7 @@ impl Steps {
                     owner,
                     lease: self.lease(data),
                     min_hold,
-                    call,
+                    round_id,
                     token,
                     mode,
                     turn,
@@ -397,49 +407,51 @@ impl Steps {
                 lease: self.new_lease(data),
             },
             O::Reclaim => {
-                let slots = (has_entry != self.dice.one_in(4)).then(|| self.slots_of(&subject));
+                let permits = (has_entry != self.dice.one_in(4)).then(|| self.permits_of(&subject));
                 let floor = data
                     .marker
                     .as_ref()
                     .map(|it| it.marker.floor_base.as_u64())
                     .filter(|it| *it > 0);
-                let since = match (self.dice.below(12), floor) {
+                let acquired_at = match (self.dice.below(12), floor) {
                     (0, Some(floor)) => self.near(floor),
-                    (..6, _) => self.near(since),
+                    (..6, _) => self.near(acquired_at),
                     _ => number,
                 };
                 let owner = if self.dice.one_in(2) { self.owner() } else { owner };
                 Op::Reclaim {
                     lock,
                     owner,
-                    slots,
-                    number: number.max(since),
-                    since,
+                    permits,
+                    number: number.max(acquired_at),
+                    acquired_at,
                     lease: self.lease(data),
                 }
             }
-            O::Copy => Op::Copy { lock, owner, number, since, lease: self.lease(data), min_hold },
+            O::Copy => {
+                Op::Copy { lock, owner, number, acquired_at, lease: self.lease(data), min_hold }
+            }
             O::Release => {
                 let lead = data.marker.as_ref().map_or(TOKEN_LEAD, StoredMarker::token_lead);
                 let edge = self.now.plus(self.pick(&[TOKEN_LEAD, lead])).as_micros();
                 let up_to = if self.dice.one_in(20) { self.near(edge) } else { number };
                 Op::Release { lock, owner, up_to, publish, tombstone }
             }
-            O::Bury => {
+            O::StoreTombstone => {
                 let edge = self.now.plus(TOKEN_LEAD).as_micros();
                 let up_to = self.pick(&[number, number, number, edge, edge + 1]);
-                Op::Bury { key: Holder::of_lock(owner.as_str()).key(&lock), up_to }
+                Op::StoreTombstone { key: HolderId::of_lock(owner.as_str()).key(&lock), up_to }
             }
             O::Finish => {
                 Op::Finish { lock, owner, up_to: number, publish, min_hold: self.lease(data) }
             }
-            O::Undo => Op::Undo { lock, owner, call: exact_call(), publish },
+            O::Undo => Op::Undo { lock, owner, round_id: exact_round_id(), publish },
             O::Inspect => Op::Inspect { lock },
             O::RecordStep => Op::RecordStep { lock, number },
             O::Revoke => Op::Revoke {
                 key: revocation::key(&lock, owner.as_str()),
                 number,
-                since,
+                acquired_at,
                 life: self.lease(data),
             },
             O::AcquireShare => self.acquire_share(data),
@@ -452,53 +464,64 @@ impl Steps {
                 lease: self.new_lease(data),
             },
             O::CopyShare => {
-                let (slots, trims) = (self.slots_of(&subject), self.dice.one_in(2));
+                let (permits, trims) = (self.permits_of(&subject), self.dice.one_in(2));
                 let owner = if self.dice.one_in(4) { self.owner() } else { owner };
-                Op::CopyShare { lock, owner, slots, trims, number, since, lease: self.lease(data) }
+                Op::CopyShare {
+                    lock,
+                    owner,
+                    permits,
+                    trims,
+                    number,
+                    acquired_at,
+                    lease: self.lease(data),
+                }
             }
             O::ReleaseShare => {
                 Op::ReleaseShare { lock, owner, is_upgrade, up_to: number, publish, tombstone }
             }
-            O::UndoShare => Op::UndoShare { lock, owner, is_upgrade, call: exact_call(), publish },
+            O::UndoShare => {
+                Op::UndoShare { lock, owner, is_upgrade, round_id: exact_round_id(), publish }
+            }
             O::InspectShare => Op::InspectShare { lock, owner, is_upgrade },
             O::CutOff => {
-                let slots = (has_entry != self.dice.one_in(10)).then(|| self.slots_of(&subject));
-                Op::CutOff { lock, owner, slots, cutoff: self.cutoff(data, entry) }
+                let permits =
+                    (has_entry != self.dice.one_in(10)).then(|| self.permits_of(&subject));
+                Op::CutOff { lock, owner, permits, cutoff: self.cutoff(data, entry) }
             }
             O::CutOffOwner => {
                 let owner = if self.dice.one_in(2) { owner } else { self.owner() };
                 Op::CutOffOwner { lock, owner, cutoff: self.cutoff(data, entry) }
             }
             O::DeleteStale => {
-                let slots = (has_entry != self.dice.one_in(4)).then(|| self.slots_of(&subject));
-                let slots =
-                    slots.map(|its| if self.dice.one_in(2) { its } else { Arc::new(self.slots()) });
+                let permits = (has_entry != self.dice.one_in(4)).then(|| self.permits_of(&subject));
+                let permits = permits
+                    .map(|its| if self.dice.one_in(2) { its } else { Arc::new(self.permits()) });
                 Op::DeleteStale {
                     lock,
                     owner: rival(),
-                    slots,
+                    permits,
                     cutoff: self.cutoff(data, entry),
-                    since,
+                    acquired_at,
                 }
             }
             O::DeleteOvertaken => Op::DeleteOvertaken {
                 lock,
                 owner: rival(),
                 token: FencingToken::new(self.cutoff(data, entry)),
-                since,
+                acquired_at,
             },
             O::RenewTicket => Op::RenewTicket { lock, turn: self.turn(data, false).0 },
             O::LeaveQueue => Op::LeaveQueue { lock, turn: self.turn(data, false).0 },
             O::CountQueue => Op::CountQueue { lock },
-            O::SetMark | O::RemoveMark => {
+            O::SetReservation | O::RemoveReservation => {
                 let (turn, limit) = self.turn(data, true);
-                if kind == O::SetMark {
-                    Op::SetMark { lock, turn, limit }
+                if kind == O::SetReservation {
+                    Op::SetReservation { lock, turn, limit }
                 } else {
-                    Op::RemoveMark { lock, turn, limit }
+                    Op::RemoveReservation { lock, turn, limit }
                 }
             }
-            O::CountMarks => Op::CountMarks { lock },
+            O::CountReservations => Op::CountReservations { lock },
             O::Ping => Op::Ping,
         })
     }

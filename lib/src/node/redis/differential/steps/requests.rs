@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use strum::VariantArray as _;
 
-use super::{MAX_LEASE, Step, Steps, main_lock};
+use super::{MAX_LEASE, Steps, TestStep, main_lock};
 use crate::core::members::marker::change::{CLAIM_LIFE, Change, ChangeDiscriminants};
 use crate::core::members::marker::stored::{Claim, Phase};
 use crate::core::members::marker::{DataLoss, MarkerCommand};
@@ -25,7 +25,7 @@ const CLAIM: u64 = 7;
 
 impl Steps {
     /// The request, with the markers that it needs before and after it.
-    pub(super) fn request(&self, kind: RequestDiscriminants, data: &Contents) -> Vec<Step> {
+    pub(super) fn request(&self, kind: RequestDiscriminants, data: &Contents) -> Vec<TestStep> {
         use RequestDiscriminants as R;
         let claim = if self.dice.one_in(15) { CLAIM + 1 } else { CLAIM };
         let request = match kind {
@@ -65,14 +65,14 @@ impl Steps {
             R::LookUp | R::Confirm => return Vec::new(),
         };
         if !matches!(kind, R::Store | R::DeleteShares) {
-            return vec![Step::Request(request)];
+            return vec![TestStep::Request(request)];
         }
         let after = (!self.dice.one_in(10)).then(|| self.write(self.marker()));
-        [self.begin_rebuild(), Step::Request(request)].into_iter().chain(after).collect()
+        [self.begin_rebuild(), TestStep::Request(request)].into_iter().chain(after).collect()
     }
 
     /// Writes a marker with a claim. The node may be about to vote, or may have just begun to.
-    fn begin_rebuild(&self) -> Step {
+    fn begin_rebuild(&self) -> TestStep {
         let mut marker = self.marker();
         if let Some(recovery) = &mut marker.recovery {
             let soon = WallTime::from_micros(self.near(self.now.as_micros()));
@@ -83,18 +83,18 @@ impl Steps {
         self.write(marker)
     }
 
-    fn held_entry(&self, data: &Contents) -> Entry {
+    fn pinned_entry(&self, data: &Contents) -> Entry {
         let number = self.number(data, None);
         Entry::Held { number, since: number - self.pick(&[0, 300]) }
     }
 
     /// An exclusive lock, a shared one, a placeholder with or without an heir, or nothing.
     fn stored_lock(&self, data: &Contents) -> Option<StoredLock> {
-        let (entry, owner, lease) = (self.held_entry(data), self.owner(), self.lease(data));
+        let (entry, owner, lease) = (self.pinned_entry(data), self.owner(), self.lease(data));
         let share = |_| StoredShare {
             owner: self.owner().as_str().into(),
-            entry: self.held_entry(data),
-            slots: self.slots(),
+            entry: self.pinned_entry(data),
+            permits: self.permits(),
             lease: self.lease(data),
         };
         let mut shares: Vec<_> = (0..self.dice.below(4)).map(share).collect();
@@ -105,7 +105,8 @@ impl Steps {
             data.records.iter().any(|(_, it, _)| matches!(it, Record::Base | Record::Recent));
         let shares = Some(shares).filter(|_| has_recent || !self.dice.one_in(3));
         let head =
-            Entry::Held { number: entry.number(), since: Blocker::Placeholder.since() }.head();
+            Entry::Held { number: entry.number(), since: Blocker::Placeholder.acquired_at() }
+                .head();
         let time = self.pick(&[lease / 2, lease, lease + Duration::from_millis(1)]);
         let of_readers = shared_value();
         let (its_entry, its_owner) = Entry::parse(&of_readers).unwrap();
@@ -126,21 +127,21 @@ impl Steps {
     }
 
     fn ended(&self, data: &Contents) -> Vec<(Resource, Vec<Ended>)> {
-        let present = data.shares.iter().filter(|_| self.dice.one_in(2)).map(|(it, slots)| {
-            let kept = slots.numbers.iter().copied().filter(|_| self.dice.one_in(2));
-            ((Arc::clone(&it.owner), slots.is_exclusive()), kept.collect())
+        let present = data.shares.iter().filter(|_| self.dice.one_in(2)).map(|(it, permits)| {
+            let kept = permits.numbers.iter().copied().filter(|_| self.dice.one_in(2));
+            ((Arc::clone(&it.owner), permits.is_exclusive()), kept.collect())
         });
         let any = self.dice.one_in(2).then(|| ((self.owner().as_str().into(), false), Vec::new()));
         vec![(main_lock(), present.chain(any).collect())]
     }
 
     /// The changes of the marker from a loss of data to the next vote, up to any of them, and then any other one.
-    fn changes(&self) -> Vec<Step> {
+    fn changes(&self) -> Vec<TestStep> {
         use ChangeDiscriminants as C;
         let recovery = [C::Renew, C::Number, C::Announce, C::Wait, C::Claim, C::Progress];
         let first = recovery.into_iter().take(self.pick(&[0, 0, 0, 1, 2, 4, 5, 6]));
         let kinds = first.chain([self.pick(C::VARIANTS)]);
-        kinds.map(|kind| Step::Request(Request::Mark(self.change(kind)))).collect()
+        kinds.map(|kind| TestStep::Request(Request::Mark(self.change(kind)))).collect()
     }
 
     fn change(&self, kind: ChangeDiscriminants) -> Change {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::ops::owner_in;
-use super::{MAX_LEASE, Step, Steps};
+use super::{MAX_LEASE, Steps, TestStep};
 use crate::core::names::Resource;
 use crate::core::node_state::contents::Contents;
 use crate::core::op::{AcquireMode, NewLease, Op};
@@ -12,18 +12,18 @@ use crate::core::token::FencingToken;
 
 impl Steps {
     /// The shared call. Mostly, a lock that is free is acquired instead.
-    pub(super) fn together(&self, data: &Contents) -> Option<Step> {
+    pub(super) fn together(&self, data: &Contents) -> Option<TestStep> {
         // A client takes the maximum lease from the marker.
         data.marker.as_ref()?;
         let is_free = |lock: &Resource| !data.keys.iter().any(|it| it.lock == *lock);
         if let Some(lock) = self.locks().into_iter().find(is_free).filter(|_| !self.dice.one_in(8))
         {
-            return Some(Step::Op(self.usual_acquire(lock)));
+            return Some(TestStep::Op(self.usual_acquire(lock)));
         }
         let releases = self.dice.one_in(3);
         let mut ops = self.locks().map(|lock| self.for_holder(data, lock, releases));
         ops.rotate_left(self.dice.index(2));
-        Some(Step::Together(ops.into()))
+        Some(TestStep::Together(ops.into()))
     }
 
     fn usual_lease(&self) -> Duration {
@@ -32,9 +32,9 @@ impl Steps {
 
     fn usual_acquire(&self, lock: Resource) -> Op {
         let (owner, lease, number) = (self.owner(), self.usual_lease(), self.fresh());
-        let (call, token) = (Call::of_client(number, 1), FencingToken::new(number));
+        let (round_id, token) = (Call::of_client(number, 1), FencingToken::new(number));
         let (min_hold, mode) = (Duration::ZERO, AcquireMode::Plain);
-        Op::Acquire { lock, owner, lease, min_hold, call, token, mode, turn: None }
+        Op::Acquire { lock, owner, lease, min_hold, round_id, token, mode, turn: None }
     }
 
     fn for_holder(&self, data: &Contents, lock: Resource, releases: bool) -> Op {
@@ -53,8 +53,8 @@ impl Steps {
             let (publish, tombstone) = (!self.dice.one_in(3), self.dice.one_in(2));
             return Op::Release { lock, owner, up_to: number, publish, tombstone };
         }
-        let since = entry.map(Entry::since).filter(|_| self.dice.one_in(4));
-        let began_by = since.map_or(number, |since| self.near(since));
+        let acquired_at = entry.map(Entry::since).filter(|_| self.dice.one_in(4));
+        let began_by = acquired_at.map_or(number, |acquired_at| self.near(acquired_at));
         let lease = if self.dice.one_in(4) { self.lease(data) } else { self.usual_lease() };
         Op::Extend { lock, owner, number, began_by, lease: NewLease::AtLeast(lease.min(MAX_LEASE)) }
     }

@@ -17,7 +17,7 @@ const PAUSES_MS: [u64; 6] = [1, 2, 4, 8, 16, 32];
 
 /// The further tries of one extension, after its first round has failed.
 #[derive(Clone, Debug)]
-pub(crate) struct Refill {
+pub(crate) struct CopyRetry {
     /// Whether each node has timed out in the first round.
     silent: Vec<bool>,
     /// No round ends early after this time.
@@ -25,7 +25,7 @@ pub(crate) struct Refill {
     tries: usize,
 }
 
-impl Refill {
+impl CopyRetry {
     pub(crate) fn after(first: &Replies, now: Moment, node_timeout: Duration) -> Self {
         let silent = first.votes().map(|vote| vote.is_some_and(Vote::is_timeout)).collect();
         Self { silent, until: now + node_timeout / 4, tries: 0 }
@@ -53,7 +53,7 @@ impl Refill {
 
 /// The nodes that have replied without the lock; `None` unless they make a quorum with those that have it.
 pub(crate) fn to_fill(replies: &Replies) -> Option<Vec<usize>> {
-    // A rival's attempt may be undone by now. `Unfenced` stands for an entry with other slots.
+    // A rival's attempt may be undone by now. `Unfenced` stands for an entry with other permits.
     let lacks =
         |vote: &Vote| matches!(vote, Vote::Absent | Vote::Held { .. } | Vote::Unfenced { .. });
     let nodes = replies.counted().enumerate().filter(|(_, vote)| vote.is_some_and(lacks));

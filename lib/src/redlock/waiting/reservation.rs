@@ -1,9 +1,9 @@
-//! A waiter's mark on the nodes, which keeps later readers and permits from starving it.
+//! A waiter's reservation on the nodes, which keeps later readers and permits from starving it.
 //!
 //! It holds nothing, and no promise of safety depends on it. It expires like a ticket unless it is renewed.
-//! Over HTTP, a wait has several requests. They share one mark through their [`QueuePlace`].
+//! Over HTTP, a wait has several requests. They share one reservation through their [`QueuePlace`].
 //!
-//! Invariant: marks restrict only requests with a higher priority number, which is also the order of the waiters in a
+//! Invariant: reservations restrict only requests with a higher priority number, which is also the order of the waiters in a
 //! process. So no two waiters wait for each other.
 
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use crate::redlock::background::cleanup::RETRY_FOR;
 use crate::redlock::request::Request;
 
 /// When it is dropped, it is removed from all nodes, unless another request continues the wait.
-pub(super) struct Mark {
+pub(super) struct Reservation {
     request: Arc<Request>,
     limit: u16,
     turn: Turn,
     pub(super) due: Moment,
 }
 
-impl Mark {
-    /// The mark of a waiter, if its attempts have shown that it needs one.
+impl Reservation {
+    /// The reservation of a waiter, if its attempts have shown that it needs one.
     pub(super) fn of(request: &Arc<Request>, priority: u64) -> Option<Self> {
         let limit = *request.limit_for_others.get()?;
         let own = Turn { request: request.id, ticket: FencingToken::new(priority), accepted: true };
@@ -38,35 +38,36 @@ impl Mark {
         })
     }
 
-    /// Sets or renews the mark if that is due.
+    /// Sets or renews the reservation if that is due.
     pub(super) async fn keep(&mut self) {
         let (request, turn, limit) = (&self.request, self.turn, self.limit);
         if self.due <= request.inner.clock.now() {
             if let Some(pass) = request.pass_to_remind().await {
-                request.remind(&Op::SetMark { lock: request.key.clone(), turn, limit }, pass);
+                request
+                    .remind(&Op::SetReservation { lock: request.key.clone(), turn, limit }, pass);
             }
             self.due = request.inner.clock.now() + RENEW_EVERY;
         }
     }
 }
 
-impl Drop for Mark {
+impl Drop for Reservation {
     fn drop(&mut self) {
         remove(&self.request, self.turn, self.limit);
     }
 }
 
-/// The mark that the waiter's last request may have left. It ends with this request, also if that sets none.
-pub(in crate::redlock) struct EarlierMark<'a>(&'a Request, Turn);
+/// The reservation that the waiter's last request may have left. It ends with this request, also if that sets none.
+pub(in crate::redlock) struct EarlierReservation<'a>(&'a Request, Turn);
 
-impl<'a> EarlierMark<'a> {
+impl<'a> EarlierReservation<'a> {
     pub(in crate::redlock) fn of(request: &'a Request) -> Option<Self> {
         let turn = request.options.place.as_ref()?.turn()?;
         request.inner.knows_format_3().then(|| Self(request, turn))
     }
 }
 
-impl Drop for EarlierMark<'_> {
+impl Drop for EarlierReservation<'_> {
     fn drop(&mut self) {
         if let Some(limit) = self.0.options.access.map_or(Some(0), |it| it.limit_for_others(true)) {
             remove(self.0, self.1, limit);
@@ -75,8 +76,8 @@ impl Drop for EarlierMark<'_> {
 }
 
 fn remove(request: &Request, turn: Turn, limit: u16) {
-    if !request.leaves_mark.load(Ordering::Relaxed) {
-        let leave = Op::RemoveMark { lock: request.key.clone(), turn, limit };
+    if !request.leaves_reservation.load(Ordering::Relaxed) {
+        let leave = Op::RemoveReservation { lock: request.key.clone(), turn, limit };
         for node in 0..request.inner.nodes.len() {
             request.inner.cleanup.send(node, leave.clone(), RETRY_FOR, None);
         }

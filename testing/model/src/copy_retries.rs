@@ -1,6 +1,6 @@
 //! The model of an extension by name that fills free nodes, since too few of the nodes with the lock answer.
 //!
-//! The holder has one slot of a lock on two of three nodes; a plain lock is a lock with one slot. It extends the
+//! The holder has one permit of a lock on two of three nodes; a plain lock is a lock with one permit. It extends the
 //! lock through a proxy that knows nothing else of it. Requests and responses may take any time, and any node may
 //! be silent. [`super::locks`] explores such copies beside releases.
 
@@ -8,11 +8,11 @@ use stateright::{Model, Property};
 
 /// The name of the promise in the output.
 pub const NO_GAP: &str =
-    "P1: a holder never relies on a slot that a rival could take since its grant";
+    "P1: a holder never relies on a permit that a rival could take since its grant";
 
 const NODES: usize = 3;
 const QUORUM: usize = 2;
-/// The holder's slot, and one that a failed attempt of the holder has left. Sets of slots have a bit for each.
+/// The holder's permit, and one that a failed attempt of the holder has left. Sets of permits have a bit for each.
 const GRANTED: u8 = 1;
 const STRAY: u8 = 2;
 
@@ -21,9 +21,9 @@ rules! {
     needs_validity,
     /// A holder that has said so ignores a response after the end of that validity.
     in_time,
-    /// They get all slots that a quorum may have.
-    possible_slots,
-    /// A quorum must show its slots or be free. A node that is blocked does not show its slots.
+    /// They get all permits that a quorum may have.
+    possible_permits,
+    /// A quorum must show its permits or be free. A node that is blocked does not show its permits.
     quorum_shows,
 }
 
@@ -39,15 +39,15 @@ pub struct Config {
 /// A node's answer to the first round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Answer {
-    /// The owner's slots; none if the node is free.
-    Slots(u8),
+    /// The owner's permits; none if the node is free.
+    PermitNumbers(u8),
     Blocked,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Request {
     First([Option<Answer>; NODES]),
-    /// Copies of these slots are under way, and the second round follows them.
+    /// Copies of these permits are under way, and the second round follows them.
     Second(u8),
     /// These nodes, a bit each, have confirmed the extension.
     Confirmed(u8),
@@ -56,7 +56,7 @@ enum Request {
 /// A state of the model.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct State {
-    slots: [u8; NODES],
+    permits: [u8; NODES],
     /// The nodes whose leases outlast the holder's validity, a bit each. Empty once it has ended.
     counted: u8,
     request: Option<Request>,
@@ -73,8 +73,8 @@ pub enum Action {
     Answer(usize),
     /// A node refuses the first round, since it has a placeholder or an entry that conflicts.
     Block(usize),
-    /// The proxy begins the second round with these slots.
-    Refill(u8),
+    /// The proxy begins the second round with these permits.
+    CopyRetry(u8),
     /// A copy arrives at a node.
     Store(usize),
     /// All nodes but this one confirm the present round.
@@ -88,21 +88,25 @@ pub enum Action {
 }
 
 impl Config {
-    fn may_refill(self, answers: [Option<Answer>; NODES], slots: u8) -> bool {
-        let slots_of = |answer: &Option<Answer>| match answer {
-            Some(Answer::Slots(slots)) => Some(*slots),
+    fn may_copy_and_retry(self, answers: [Option<Answer>; NODES], permits: u8) -> bool {
+        let permits_of = |answer: &Option<Answer>| match answer {
+            Some(Answer::PermitNumbers(permits)) => Some(*permits),
             _ => None,
         };
-        let shown: Vec<_> = answers.iter().filter_map(slots_of).collect();
-        let is_possible = |slot: &u8| {
-            let lacking = shown.iter().filter(|own| *own & slot == 0).count();
+        let shown: Vec<_> = answers.iter().filter_map(permits_of).collect();
+        let is_possible = |permit: &u8| {
+            let lacking = shown.iter().filter(|own| *own & permit == 0).count();
             lacking < shown.len() && NODES - lacking >= QUORUM
         };
         let possible: u8 = [GRANTED, STRAY].into_iter().filter(is_possible).sum();
         let answered = answers.iter().flatten().count();
         (self.states_validity || !self.rules.needs_validity)
             && (if self.rules.quorum_shows { shown.len() } else { answered }) >= QUORUM
-            && if self.rules.possible_slots { slots == possible } else { shown.contains(&slots) }
+            && if self.rules.possible_permits {
+                permits == possible
+            } else {
+                shown.contains(&permits)
+            }
     }
 }
 
@@ -111,10 +115,10 @@ impl Model for Config {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        // A rebuild merges the slots of its peers.
+        // A rebuild merges the permits of its peers.
         let all = [[GRANTED, 0], [GRANTED, GRANTED], [GRANTED, STRAY], [GRANTED | STRAY, STRAY]];
         let state = |[second, third]: [u8; 2]| State {
-            slots: [GRANTED, second, third],
+            permits: [GRANTED, second, third],
             counted: 0b011,
             request: None,
             was_filled: false,
@@ -149,7 +153,9 @@ impl Model for Config {
         match state.request {
             Some(Request::First(answers)) => {
                 let all = 1..=GRANTED | STRAY;
-                actions.extend(all.filter(|it| self.may_refill(answers, *it)).map(Action::Refill));
+                actions.extend(
+                    all.filter(|it| self.may_copy_and_retry(answers, *it)).map(Action::CopyRetry),
+                );
                 actions.extend((0..NODES).map(Action::Confirm));
             }
             Some(Request::Second(_)) => actions.extend((0..NODES).map(Action::Confirm)),
@@ -163,21 +169,21 @@ impl Model for Config {
         match (action, &mut state.request) {
             (Action::Send, request) => *request = Some(Request::First([None; NODES])),
             (Action::Answer(node), Some(Request::First(answers))) => {
-                answers[node] = Some(Answer::Slots(state.slots[node]));
+                answers[node] = Some(Answer::PermitNumbers(state.permits[node]));
             }
             (Action::Block(node), Some(Request::First(answers))) => {
                 answers[node] = Some(Answer::Blocked);
             }
-            (Action::Refill(slots), request) => *request = Some(Request::Second(slots)),
-            (Action::Store(node), Some(Request::Second(slots))) => {
-                state.was_filled |= state.slots[node] == 0;
-                state.slots[node] |= *slots;
+            (Action::CopyRetry(permits), request) => *request = Some(Request::Second(permits)),
+            (Action::Store(node), Some(Request::Second(permits))) => {
+                state.was_filled |= state.permits[node] == 0;
+                state.permits[node] |= *permits;
             }
             (Action::Confirm(silent), request) => {
-                let [one, other] = [1, 2].map(|next| state.slots[(silent + next) % NODES]);
+                let [one, other] = [1, 2].map(|next| state.permits[(silent + next) % NODES]);
                 // The first round is modelled only for nodes that agree: it is no subject of these rules.
                 let agree = match request {
-                    Some(Request::Second(slots)) => one & other & *slots == *slots,
+                    Some(Request::Second(permits)) => one & other & *permits == *permits,
                     _ => one == other && one != 0,
                 };
                 *request = Some(agree.then_some(Request::Confirmed(0b111 & !(1 << silent)))?);
@@ -190,10 +196,10 @@ impl Model for Config {
                 state.request = None;
             }
             (Action::EndValidity, _) => state.counted = 0,
-            (Action::Expire(node), _) => state.slots[node] = 0,
+            (Action::Expire(node), _) => state.permits[node] = 0,
             _ => return None,
         }
-        state.had_gap |= state.slots.iter().filter(|it| **it & GRANTED == 0).count() >= QUORUM;
+        state.had_gap |= state.permits.iter().filter(|it| **it & GRANTED == 0).count() >= QUORUM;
         (state != *last).then_some(state)
     }
 

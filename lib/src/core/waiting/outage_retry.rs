@@ -86,7 +86,7 @@ impl Obstacle {
 
 /// The state of one request.
 #[derive(Debug)]
-pub(crate) enum Persistence {
+pub(crate) enum OutageRetry {
     SingleTry {
         /// The end of the patience that the user has set.
         patient_until: Moment,
@@ -101,7 +101,7 @@ pub(crate) enum Persistence {
     },
 }
 
-impl Persistence {
+impl OutageRetry {
     /// For a single try. It waits for a new connection from `reconnects_from` on, if that is given.
     pub(crate) fn of_single_try(patient_until: Moment, reconnects_from: Option<Moment>) -> Self {
         let reconnects_until = reconnects_from.map(|at| at + RECONNECT_WITHIN).unwrap_or_default();
@@ -152,14 +152,14 @@ mod tests {
     }
 
     /// When a request with a wait of 100 s gives up, if an obstacle stays from this second on.
-    fn gives_up(request: &mut Persistence, obstacle: Obstacle, since: u64) -> Moment {
+    fn gives_up(request: &mut OutageRetry, obstacle: Obstacle, since: u64) -> Moment {
         let next = |now: &Moment| request.next(obstacle, (at(since), at(100)), *now, 0.5);
         std::iter::successors(Some(at(since)), next).last().unwrap()
     }
 
     #[test]
     fn a_wait_outlasts_one_pause_of_each_outage() {
-        let wait = &mut Persistence::Wait {
+        let wait = &mut OutageRetry::Wait {
             outlasts_pause: true,
             outlasts_full_queue: false,
             paused_until: at(0),
@@ -177,7 +177,7 @@ mod tests {
             (7, Obstacle::Disconnected, 7),
             (7, Obstacle::FullQueue, 0),
         ] {
-            let single = &mut Persistence::of_single_try(at(patience), Some(at(0)));
+            let single = &mut OutageRetry::of_single_try(at(patience), Some(at(0)));
             assert_eq!(gives_up(single, obstacle, 0), at(end), "{obstacle:?}");
         }
     }

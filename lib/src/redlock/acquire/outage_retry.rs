@@ -1,25 +1,27 @@
-//! Continues a request that has got no decision, for as long as `core/waiting/persistence.rs` says.
+//! Continues a request that has got no decision, for as long as `core/waiting/outage_retry.rs` says.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::clock::Moment;
-use crate::core::waiting::persistence::{Obstacle, Outlasts, Persistence};
+use crate::core::waiting::outage_retry::{Obstacle, OutageRetry, Outlasts};
 use crate::entropy::roll;
 use crate::error::Error;
 use crate::redlock::attempt::Acquired;
 use crate::redlock::request::Request;
-use crate::redlock::waiting::EarlierMark;
+use crate::redlock::waiting::EarlierReservation;
 
 impl Request {
     /// Follows the retry plan, and goes on if that ends without a decision.
     pub(super) async fn run(self: Arc<Self>) -> Result<Acquired, Error> {
-        let _mark = EarlierMark::of(&self);
-        let persisting = match self.retry().await {
-            Err(error) if self.obstacle(&error).is_some() => Box::pin(self.persist(error)),
+        let _reservation = EarlierReservation::of(&self);
+        let retrying = match self.retry().await {
+            Err(error) if self.obstacle(&error).is_some() => {
+                Box::pin(self.retry_through_outage(error))
+            }
             decided => return decided,
         };
-        persisting.await
+        retrying.await
     }
 
     /// What has caused this error, if the request may go on after it.
@@ -39,19 +41,19 @@ impl Request {
         }
     }
 
-    fn persistence(&self) -> Persistence {
+    fn outage_retry(&self) -> OutageRetry {
         let settings = &self.inner.settings;
         if self.options.is_single_try {
             let patient_until = self.began + settings.given_patience.unwrap_or_default();
             let reconnects = self.options.outlasts == Outlasts::Everything
                 || self.inner.rests.lock().precede(self.began)
                 || self.inner.background.has_outlived_runtime();
-            return Persistence::of_single_try(
+            return OutageRetry::of_single_try(
                 patient_until,
                 reconnects.then(|| self.inner.clock.now()),
             );
         }
-        Persistence::Wait {
+        OutageRetry::Wait {
             // With `?init=`, the default patience covers a pause.
             outlasts_pause: settings.given_patience.is_none() && settings.init.is_none(),
             outlasts_full_queue: self.options.outlasts == Outlasts::Everything,
@@ -59,12 +61,12 @@ impl Request {
         }
     }
 
-    async fn persist(self: &Arc<Self>, mut error: Error) -> Result<Acquired, Error> {
-        let (inner, mut persistence) = (&self.inner, self.persistence());
+    async fn retry_through_outage(self: &Arc<Self>, mut error: Error) -> Result<Acquired, Error> {
+        let (inner, mut outage_retry) = (&self.inner, self.outage_retry());
         while let Some(obstacle) = self.obstacle(&error) {
             let since = self.progress.lock().last_failure.since;
             let (now, roll) = (inner.clock.now(), roll(&*inner.entropy));
-            let Some(next) = persistence.next(obstacle, (since, self.end()), now, roll) else {
+            let Some(next) = outage_retry.next(obstacle, (since, self.end()), now, roll) else {
                 break;
             };
             self.report_waiting();

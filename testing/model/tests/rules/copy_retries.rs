@@ -1,6 +1,6 @@
 //! Extensions by name that fill free nodes.
 
-use everlock_model::refills::{Config, NO_GAP, Rules};
+use everlock_model::copy_retries::{Config, NO_GAP, Rules};
 
 #[track_caller]
 fn breaks(states_validity: bool, change: impl FnOnce(&mut Rules)) {
@@ -20,11 +20,11 @@ fn a_late_response_hides_that_the_lock_had_expired() {
 }
 
 #[test]
-fn the_slot_of_a_failed_attempt_displaces_the_granted_one() {
-    breaks(true, |rules| rules.possible_slots = false);
+fn the_permit_of_a_failed_attempt_displaces_the_granted_one() {
+    breaks(true, |rules| rules.possible_permits = false);
 }
 
 #[test]
-fn a_blocked_node_hides_the_granted_slot() {
+fn a_blocked_node_hides_the_granted_permit() {
     breaks(true, |rules| rules.quorum_shows = false);
 }
