@@ -1,8 +1,19 @@
 //! Decides when a lock may have a *leftover*: a value on a minority of nodes, whose owner has it on no quorum.
 //!
-//! A request that has failed may have raised the value's sequence number beyond that of the release, or pinned an
-//! unpinned value. Or the release was so late that a rebuild has copied the value. The next rebuild would put it on a
-//! quorum, where it looks like a held lock.
+//! With the nodes N1, N2 and N3:
+//!
+//! 1. A holds the lock on all nodes, with the sequence number 100.
+//! 2. An extension with the number 110 reaches only N3, and fails.
+//! 3. A releases its step 100. N1 and N2 delete the value. N3 keeps it and replies `Newer`, since a value with 110 could
+//!    be A's next acquisition.
+//!
+//! The leftover on N3 blocks nobody yet. But if N1 now loses its data, the rebuild must assume that A held the lock on
+//! N1 and N3, and copies the value. A released lock is then on a quorum, and blocks all owners until its lease ends.
+//!
+//! [`is_doubtful`] and [`may_be_raised`] say which replies start a search. `redlock/background/leftovers.rs` then sends
+//! the three operations of a [`SuspectedLeftover`]: `inspect`, `cut_off` and `release`. A needless search is safe, since
+//! no quorum confirms the cutoff while A holds the lock. A missing search can leave a lock blocked, but causes no second
+//! holder.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,13 +38,19 @@ pub(crate) fn may_be_copied(began: Moment, now: Moment) -> bool {
 /// What a client knows of the round that it undoes on one node.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Undone {
-    /// Whether the undo finds it there, unless a rebuild or another request has changed its value.
+    /// Whether the node has the round's value, unless a rebuild or another request has changed it.
     pub(crate) is_expected: bool,
-    /// When it began, if nothing relies on it. Its copies can then be undone, too.
+    /// When the round began, if no holder relies on it. Its copies can then be undone, too.
     pub(crate) given_up: Option<Moment>,
 }
 
 /// The operation that also ends the copies that rebuilds have made of a value, after its release or undo was late.
+///
+/// A's failed round has taken N3, and the undo is delayed. Meanwhile a rebuild copies the value to N1, with another tag in
+/// the round id. So after the late undo, all nodes get an undo for the id with that tag.
+///
+/// That needs a round that was `given_up`. A round that has won on N1 and N2 is undone on a silent N3, too. If N1 was
+/// rebuilt since, its copy is part of A's quorum. Undoing the copy would let B take N1 and N3 while A holds the lock.
 pub(crate) fn for_all_nodes(end: &Op, undone: Undone) -> Option<Op> {
     let mut op = end.clone();
     match &mut op {
@@ -52,15 +69,22 @@ pub(crate) fn for_all_nodes(end: &Op, undone: Undone) -> Option<Op> {
 /// Whether a node's vote on a release or an undo is a reason to look for leftovers.
 pub(crate) fn is_doubtful(vote: &Vote, undone: Undone, is_late: impl FnOnce() -> bool) -> bool {
     match vote {
+        // The node has kept a value of the owner, as N3 in the example above.
         Vote::Newer { .. } => true,
+        // Another request may have pinned the value, or a rebuild may have replaced it.
         Vote::Undone { deleted: false } => undone.is_expected,
+        // A rebuild may have copied the value before this deletion.
         Vote::Released { .. } | Vote::Undone { deleted: true } => is_late(),
         _ => false,
     }
 }
 
-/// Whether a quorum has refused an extension or the end of a job that another node may have executed. The value there
-/// then has a higher sequence number than the tombstone of the release that it has missed.
+/// Whether a quorum has refused an extension, or the release of a job with a minimum hold, that another node may have
+/// executed.
+///
+/// N3 has missed A's release with the sequence number 100. N1 and N2 have its tombstone, so a rebuild would ignore N3's
+/// value. Then an extension with 110 arrives. N1 and N2 refuse it, but N3 raises its value to 110, which the tombstone
+/// no longer covers. A missing reply from N3 counts, too, since N3 may have executed the extension.
 pub(crate) fn may_be_raised<'a>(mut votes: impl Iterator<Item = Option<&'a Vote>> + Clone) -> bool {
     let counts = Counts::of(votes.clone());
     counts.absent + counts.other >= majority(votes.clone().count())
@@ -135,6 +159,10 @@ impl SuspectedLeftover {
     }
 
     /// The operation that asks a node to confirm that the owner has nothing there.
+    ///
+    /// The inspection is no proof: the value on N3 may be from a round of A whose command to N2 is still under way. If N3
+    /// deleted it, A would win with the votes of N2 and N3, and B with N1 and N3. After the cutoff, N1 and N2 don't count
+    /// that round, so it can't win.
     pub(crate) fn cut_off(&self, cutoff: u64) -> Op {
         Op::CutOffOwner { lock: self.lock.clone(), owner: self.owner.clone(), cutoff }
     }

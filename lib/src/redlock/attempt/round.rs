@@ -1,4 +1,11 @@
-//! One round of an attempt to acquire a lock: one request to each node.
+//! One round of an attempt to acquire a lock: one command to each node.
+//!
+//! [`Round::send`] proposes a token and sends the commands. [`Round::count_votes`] waits for the result. Dropping the
+//! round undoes it, unless it has won. `rounds.rs` decides whether another round follows.
+//!
+//! The examples have the nodes N1, N2 and N3, and the owners A, B and C. Suppose that N1 grants A's round, N2 refuses
+//! it, and N3 times out. The round has failed, and A sends the undo to both N1 and N3. N3 may only be stopped, and
+//! execute the acquire when it continues. Without the undo, it would then refuse all other owners for a whole lease.
 //!
 //! Invariant: a round that does not acquire the lock is undone on every node that has taken it, or may still take it.
 //! That includes a round that is dropped while it is under way. A round that was undone acquires no lock.
@@ -204,37 +211,15 @@ impl Round {
         sent
     }
 
-    /// Counts replies until they decide the result, or `stops` is true for them.
+    /// Counts replies until they decide the result, or `stops` is true for them. Returns `None` in the second case.
     async fn count(&mut self, stops: fn(&VoteCount) -> bool) -> Option<Result<Won, Failure>> {
         let (clock, first) = (&*self.undo.request.inner.clock, self.first.as_deref());
         let may_show_holder = self.undo.share.is_none() && self.undo.request.tries_once();
-        // The first nodes may also agree that another owner has the lock.
-        let agrees = |replies: &Replies, is_as_planned| {
-            let mut held = replies.votes().flatten().map(|vote| matches!(vote, Vote::Held { .. }));
-            if may_show_holder && held.clone().any(identity) {
-                held.all(identity)
-            } else {
-                is_as_planned
-            }
-        };
         let verdict = |votes: &mut VoteCount, node: usize, now| {
-            let is_as_planned = match votes.replies().of(node).map(|it| &it.vote) {
-                Some(Vote::Unfenced { .. }) => votes.replies().agreed_permits().is_some(),
-                // The first nodes need no help from one that is down.
-                Some(Vote::Failed(_)) => first.is_some_and(|first| !first[node]),
-                vote => vote == Some(&Vote::Granted),
-            };
-            // A round that asks all nodes at once is faster than the deferred requests of this one.
-            let again = (first.is_some() && !agrees(votes.replies(), is_as_planned))
-                .then_some(Failure::AskAgain { floor: None });
-            let too_low =
-                votes.floor_of_takers().map(|floor| Failure::AskAgain { floor: Some(floor) });
-            let result = votes
-                .result(now)
-                .filter(|it| it.is_ok() || too_low.is_none() && !votes.awaits_takers());
-            // The nodes may accept the ticket even if the round fails.
-            let result = result.or(too_low.or(again).map(Err));
-            let result = result.filter(|_| votes.knows_whether_accepted());
+            let needs_all_nodes = first.is_some_and(|first| {
+                !first_nodes_suffice(votes.replies(), node, first, may_show_holder)
+            });
+            let result = result_so_far(votes, needs_all_nodes, now);
             (result.is_some() || stops(votes)).then_some(result)
         };
         let decided = self.driver.decide(clock, &mut self.votes, verdict).await;
@@ -242,6 +227,19 @@ impl Round {
     }
 
     /// Waits for a minority of nodes that decides the result. If they are late, the round is undone meanwhile.
+    ///
+    /// B holds the lock on N1 and N2, and N2 hangs. A's round is refused by N1 and takes N3, so N2 decides it. But B
+    /// must copy its lock to N3 to renew it. If each rival kept N3 until N2 timed out, B would lose the lock. So A undoes
+    /// its round after the short time of `keep`, and then only listens.
+    ///
+    /// After that undo, the round must not win. Suppose that N1 only has a dead client's key, and N2 is just slow:
+    ///
+    /// 1. N3 grants A's round. N2 grants it, too, but the reply is delayed.
+    /// 2. A undoes the round on N2 and N3.
+    /// 3. C acquires the lock on N2 and N3.
+    /// 4. N2's reply arrives. A has now counted two grants, and would hold the lock beside C.
+    ///
+    /// So a win becomes `AskAgain`. That next round keeps its nodes until the timeout, or A could never win with N2.
     async fn await_stragglers(&mut self, keep: Keep) -> Option<Result<Won, Failure>> {
         let took = self.undo.request.inner.clock.now().saturating_since(self.started);
         let Some(time) = keep.time(took) else { return self.count(|_| false).await };
@@ -276,26 +274,36 @@ impl Round {
             // The lease was too short to wait for the nodes. They may work well for other requests.
             result = Err(Failure::Late);
         }
-        // With a ticket, the request must wait anyway, and each node that refuses in time needs no undo. Without
-        // retries, it must tell a holder from a collision.
+        if matches!(result, Err(Failure::Contended { .. })) {
+            self.await_rest_of_refusal(now).await;
+        }
+        self.end(result);
+        result
+    }
+
+    /// After the round was refused, waits for the missing replies that still matter. They don't change the result.
+    ///
+    /// - A downgrade waits for all nodes. If N1 and N2 refuse it, N3 may still convert the lock, and no undo reverses
+    ///   that. Without N3's reply, the caller must not be told that nothing has changed.
+    /// - A try-lock waits briefly, to tell a holder from a collision. If N1 has a value of B and N2 one of C, only N3
+    ///   shows whether B or C has a quorum. If neither has, the lock may be free in a moment.
+    /// - A request with a ticket waits briefly, since it must wait anyway. A node that refuses in time needs no undo.
+    async fn await_rest_of_refusal(&mut self, now: Moment) {
+        let clock = &*self.undo.request.inner.clock;
         let (has_ticket, tries_once) = (self.ticket.is_some(), self.undo.request.tries_once());
         let is_open = |votes: &VoteCount| {
             votes.replies().pending() > 0
                 && (has_ticket || tries_once && votes.is_refused_by_quorum().is_none())
         };
-        let is_refused = matches!(result, Err(Failure::Contended { .. }));
-        if is_refused && self.undo.request.is_downgrade() {
-            // Only all nodes together show that none has converted the lock.
+        if self.undo.request.is_downgrade() {
             let all = |replies: &Replies| (replies.pending() == 0).then_some(());
             Box::pin(self.driver.outcome(clock, self.votes.replies_mut(), all)).await;
-        } else if is_refused && is_open(&self.votes) {
+        } else if is_open(&self.votes) {
             let took = if has_ticket { Duration::ZERO } else { now.saturating_since(self.started) };
             self.driver.shorten(now + STRAGGLER_TIMEOUT.max(took));
             let all = |votes: &mut VoteCount, _, _| (!is_open(votes)).then_some(());
             self.driver.decide(clock, &mut self.votes, all).await;
         }
-        self.end(result);
-        result
     }
 
     /// Records the result, and undoes the round on nodes that took the lock without granting it.
@@ -386,12 +394,59 @@ impl Round {
     }
 }
 
+/// Whether the nodes that were asked `first` can still decide the round, now that `node` has replied.
+///
+/// A client may ask N1 and N2, its last quorum, and defer the command to N3 by some milliseconds. If N1 then fails or
+/// refuses, the round needs N3. A new round to all nodes is faster than waiting for the deferred command. So this rule
+/// only saves time.
+///
+/// A try-lock for a whole lock `may_show_holder`: if both N1 and N2 report another owner, it needs no new round.
+fn first_nodes_suffice(
+    replies: &Replies,
+    node: usize,
+    first: &[bool],
+    may_show_holder: bool,
+) -> bool {
+    let mut held = replies.votes().flatten().map(|vote| matches!(vote, Vote::Held { .. }));
+    if may_show_holder && held.clone().any(identity) {
+        return held.all(identity);
+    }
+    match replies.of(node).map(|it| &it.vote) {
+        // The node has given permits, which the next round can keep with a higher token.
+        Some(Vote::Unfenced { .. }) => replies.agreed_permits().is_some(),
+        // The first nodes need no help from another node that is down.
+        Some(Vote::Failed(_)) => !first[node],
+        vote => vote == Some(&Vote::Granted),
+    }
+}
+
+/// The result of a round, or `None` if it needs more replies. This adds three rules to the count of the majority:
+///
+/// 1. Readers must not refuse each other. Reader A proposes the token 100, but reader B reaches N1 and N2 first, with
+///    102. Both nodes give A a permit, and reply that its token is too low. So A asks for the same permit again, with a
+///    token above 102. While missing replies may still complete such a quorum, the failure of the count is held back.
+/// 2. An undecided round that `needs_all_nodes` is given up for a new one: see [`first_nodes_suffice`].
+/// 3. A round with a new ticket fails only once it is known whether a quorum has accepted the ticket. Otherwise the
+///    waiter would take a higher ticket, and lose its place in the queue.
+fn result_so_far(
+    votes: &mut VoteCount,
+    needs_all_nodes: bool,
+    now: Moment,
+) -> Option<Result<Won, Failure>> {
+    let too_low = votes.floor_of_takers().map(|floor| Failure::AskAgain { floor: Some(floor) });
+    let counted =
+        votes.result(now).filter(|it| it.is_ok() || too_low.is_none() && !votes.awaits_takers());
+    let ask_all = needs_all_nodes.then_some(Failure::AskAgain { floor: None });
+    counted.or(too_low.or(ask_all).map(Err)).filter(|_| votes.knows_whether_accepted())
+}
+
 impl Drop for Round {
     fn drop(&mut self) {
         let (inner, outcome) = (&self.undo.request.inner, self.outcome);
         let took = inner.clock.now().saturating_since(self.started);
         inner.event(&Event::Attempted { outcome, took });
-        // An earlier undo is not enough: a node that lacked the script may have got the request again since.
+        // The undo of `await_stragglers` is not enough. If a node has answered the acquire with `NOSCRIPT`, the session
+        // sends the acquire again, and the node may execute it after that undo.
         if outcome != AttemptOutcome::Won {
             let pass = self.pass.take().map(|pass| self.detach(pass, took));
             self.send_undo(outcome == AttemptOutcome::Cancelled, pass.as_ref());

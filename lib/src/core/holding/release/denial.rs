@@ -1,4 +1,13 @@
 //! Decides whether a release may answer that the lock was not held.
+//!
+//! Such a *denial* tells the caller that its work may have run without the lock. So a holder that releases within its
+//! validity should not get one. The rules here choose the answer and some delays. None of them prevents a second holder.
+//!
+//! In all examples, A holds the lock on N1 and N2, but not on N3. N1 deletes the value, and both N2 and N3 reply that
+//! they don't have it. That looks like a lock that had expired on a quorum. But N2 may lack the value because
+//!
+//! - the release was slow, and the next holder has deleted the value first: see [`may_have_had_it`];
+//! - N2 has lost its data: see [`on_voters`].
 
 use std::time::Duration;
 
@@ -19,6 +28,13 @@ pub(crate) fn slow_after(node_timeout: Duration) -> Duration {
 
 /// Whether a node with this slow reply may have had the lock when its release was sent, and the next holder has deleted
 /// it. That is ruled out if the node has a lock from well before the `present` sequence number.
+///
+/// 1. A's release frees N1. Its command to N2 is delayed.
+/// 2. B acquires the lock on N1 and N3, deletes A's value on N2 as stale, and copies its own lock there.
+/// 3. A's release reaches N2, which is free or shows B.
+///
+/// So once any node has deleted the lock, a slow N2 counts as if it had, too. But if N2's holder is more than a second
+/// older than the release, that holder did not follow the release, and N2 counts against A.
 pub(crate) fn may_have_had_it(vote: &Vote, present: u64) -> bool {
     match vote.blocker() {
         Some(Blocker::Holder(acquired_at)) => acquired_at.saturating_add(MOST_APART) > present,
@@ -43,13 +59,18 @@ const fn is_of_connection(kind: FaultKind) -> bool {
 /// The outcome of a release whose `replies` say that the lock is not held, without the nodes that don't vote by the
 /// `pings` that followed it. `None` if that is not known yet. `found` says for each node whether it has deleted the lock
 /// by now, and whether its reply leaves that open, such as a late one that has shown a later value.
+///
+/// N2 has restarted empty. Its reply to the release does not show that, so the client pings all nodes. N2 does not vote,
+/// and so counts as unknown instead of absent. With N1's deletion, A may have had a quorum, and the release succeeds.
 pub(crate) fn on_voters(
     (replies, up_to): (&Replies, u64),
     found: impl Iterator<Item = (bool, bool)>,
     pings: &Replies,
 ) -> Option<HoldOutcome> {
     let (mut counts, mut is_any_silent) = (Counts::default(), false);
-    // A node whose rebuild has seen the sequence number of the release may have answered that before it voted again.
+    // N2 may answer the release while it is empty, and finish its rebuild before the ping. It then votes, and its reply
+    // would deny a valid release. A rebuild sets the floor base to the highest sequence number of the peers. So a floor
+    // base of at least `up_to`, the number of the release, shows that the rebuild may have ended after the release.
     let is_rebuilt = |node| {
         up_to != UNKNOWN && pings.number_of(node).is_some_and(|floor_base| floor_base >= up_to)
     };
@@ -58,6 +79,7 @@ pub(crate) fn on_voters(
         replies.votes().zip(found).zip(pings.votes()).zip(voting)
     {
         let has_failed = |vote| matches!(vote, Some(&Vote::Failed(_)));
+        // A rebuild may have stored a placeholder in place of A's value.
         let is_hidden = vote.and_then(Vote::blocker) == Some(Blocker::Placeholder);
         let is_silent =
             has_later || is_hidden || has_failed(vote) || vote.is_none() && has_failed(ping);
@@ -76,7 +98,8 @@ pub(crate) fn on_voters(
         } += 1;
     }
     match counts.release()? {
-        // No node has the lock any more, unless one is silent.
+        // A quorum is unknown. If these nodes have answered and only don't vote, none has the lock any more. The caller
+        // then gains nothing from `Unavailable` and a retry.
         HoldOutcome::Unavailable if !is_any_silent && counts.pending > 0 => None,
         HoldOutcome::Unavailable if !is_any_silent && counts.done > 0 => Some(HoldOutcome::Done),
         HoldOutcome::Unavailable if !is_any_silent => Some(HoldOutcome::NotHeld),

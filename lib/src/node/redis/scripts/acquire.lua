@@ -6,6 +6,17 @@
 -- ARGV[5]  the request that waits, if it does   ARGV[6]  its ticket   ARGV[7]  1 if the ticket is new
 -- Replies  granted | unfenced floor | newer number | held ttl value | not-a-lock | queued position length |
 --          queue-full length; and last, whether a new ticket is higher than all before it
+--
+-- A request's first round usually sends SET NX and ZADD instead. This script also sees who has the key:
+--
+--   the key has                                the script
+--   nothing                                    stores the value, unless waiters are ahead (queued)
+--   another owner                              refuses: held, or queued if waiters are ahead
+--   an earlier round of this request           replaces the value, unless waiters are ahead (queued)
+--   any other value of this owner              replies newer; or, if told to adopt, pins the value
+--
+-- The reply is granted only if the token is also the highest so far, and otherwise unfenced. The client checks whether
+-- the node votes. core/node_state.rs has the same rules. The examples have the nodes N1 to N3, and the owners A to C.
 
 --include tickets.lua
 local call = redis.call
@@ -31,18 +42,25 @@ if type(stored) == 'table' then return {'not-a-lock', accepted} end
 local value, lease = ARGV[1], ARGV[2]
 local present = stored and owner_in(stored) == owner_in(value) and entry(stored)
 local is_own, asked = present, present and entry(value)
+-- A repeated acquire lengthens the lease, so a revoked holder could use it to keep the lock.
 if is_own and is_revoked(KEYS[2], KEYS[1], present.owner, present.acquired_at) then
   return {'held', call('PTTL', KEYS[1]), REFUSAL, accepted}
 end
--- An earlier round of this request has the lock, and is being undone. It does not let the request overtake
--- the waiters ahead of it.
-local repeated, is_pinned = is_own and is_of_request(present, asked), false
-if is_own and not (repeated and ahead > 0) then
-  if not repeated or present.number > asked.number then
+-- An owner that may hold the lock passes the queue. But if the value is from an earlier round of this very request, that
+-- round has failed and its undo is under way. Such a value must not let A pass B, who has an earlier ticket.
+local is_same_request, is_pinned = is_own and is_of_request(present, asked), false
+if is_own and not (is_same_request and ahead > 0) then
+  if not is_same_request or present.number > asked.number then
+    -- No undo reverses an adoption, so the client asks for one only after it has seen that it can win. Suppose that A's
+    -- release with the sequence number 100 is late on N1, B has N2 and N3, and A asks again with 120. If N1 pinned the
+    -- value at 120, A would still fail, and neither the release nor the undo would free N1.
     if ARGV[4] ~= '1' then return {'newer', present.number, accepted} end
-    -- The lock now belongs to both requests, and no undo may delete it.
+    -- A's first request has taken N1 and N2, and its proxy stalls. A repeats the request through another proxy. Either
+    -- request may succeed while the other gives up and sends its undo. If the value had the round id of that one, the
+    -- undo would free N1 and N2, and B could hold the lock beside A. A pinned value matches no undo.
     value, is_pinned = pinned_at(present, asked.number), true
   end
+  -- The owner may rely on the longer lease of its other request.
   lease = math.max(lease, call('PTTL', KEYS[1]))
 elseif ahead > 0 then
   return {'queued', ahead, length, accepted}
@@ -51,12 +69,20 @@ elseif stored then
 end
 
 local fenced, floor = raise(KEYS[2], KEYS[3], now, KEYS[1], ARGV[3])
--- A vote without a token does not count. If the lock was released meanwhile, an undo must still delete it.
+-- With a token that is too low, an unpinned value is stored all the same, as by SET NX: the client undoes it. But nothing
+-- is pinned. Suppose that three commands of A reach N1 in this order:
+--   1. The release, with the sequence number 130. It finds no key, and raises the highest token to 130.
+--   2. The late first acquire, with 100. It stores its value.
+--   3. The late repetition, with 120, which adopts.
+-- Only the undo of step 2 can still delete the value. If step 3 pinned it, N1 would keep a released lock for its lease.
 if fenced == 1 or not is_pinned then call('SET', KEYS[1], value, 'PX', lease) end
--- The highest token is not below the cutoff. So only a token above its round's sequence number can pass that.
+-- The rest is for a token above its round's sequence number, as clients up to release 0.3.0 propose it. Other rounds need
+-- no check of the cutoff: a cutoff raises the highest token, so `raise` has refused them.
 local number = number_in(ARGV[1])
 if fenced == 1 and ARGV[3] + 0 > number + 0 then
-  -- The key does not show its token, so a grant with a lower one must not take it for overtaken.
+  -- The value shows only the sequence number. A's round takes N1 with the number 100 and the token 200. B wins N2 and N3
+  -- with the token 150, and would delete A's value as overtaken (stale.lua). But after B's release, A's round can still
+  -- take N2, and would count N1, which is free for C. So the node records the token, and stale.lua spares the value.
   call('ZADD', KEYS[2], 'GT', ARGV[3], 'TOKEN_AHEAD' .. KEYS[1])
   if is_cut_off(KEYS[2], KEYS[1], number) then fenced, floor = 0, ARGV[3] + 0 end
 end

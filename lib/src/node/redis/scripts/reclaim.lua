@@ -1,8 +1,19 @@
 -- Stores a holder's lock or entry on a single node that waits (see core/node_state/reclaiming.rs).
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker
--- ARGV[1]  the field   ARGV[2]  the head of a pinned entry, whose `acquired_at` is the token   ARGV[3]  the lease in milliseconds
+-- ARGV[1]  the field   ARGV[2]  the head of a pinned entry, whose `acquired_at` is the token
+-- ARGV[3]  the lease in milliseconds
 -- ARGV[4], ARGV[5]  the total and the permits, unless it is the whole lock
 -- Replies  reclaimed ttl head | held ttl value | absent (it was released) | closed
+--
+-- A single node has no peers to rebuild it, so its holders bring their locks back:
+--   1. A acquires the lock with the token 200.
+--   2. The server restarts empty or with old data, or a replica takes over. The node grants nothing until `votes_from`.
+--   3. A's next extension finds that the node waits, and sends this script.
+--   4. The wait ends. The node has A's lock, and refuses B.
+--
+-- The node's data may be old and reclaims may be late, so tokens decide: of two acquisitions that exclude each other, the
+-- one with the lower token has ended. The client checks the rest: the reply counts only within A's validity, and once
+-- the old server can't grant locks any more (docs/internals/nodes.md, "Reclaims").
 
 --include entry.lua
 --include revoked.lua
@@ -11,17 +22,23 @@
 local field, asked, lease, total, permits = ARGV[1], entry(ARGV[2]), ARGV[3] + 0, tonumber(ARGV[4]), ARGV[5]
 local owner = sub(field, 2)
 local floor, votes_from = string.match(call('GET', KEYS[5]) or '', '^4 %d+ %d+ (%d+) (%d+)')
--- After the wait, an unpinned value may be a grant. A token above the floor base is none that the node has forgotten.
+-- Only during the wait. Suppose that A's reclaim is delayed, the wait ends, and B is granted the lock. B's value is
+-- unpinned, so the reclaim would replace it, and C could follow while B still relies on the lock.
+-- All tokens from before the loss are at most the floor base. A higher one is from a wrong receipt, and would keep the
+-- true holder out.
 if not floor or clock[1] * 1000000 + clock[2] >= votes_from + 0 or asked.acquired_at + 0 > floor + 0 then return {'closed'} end
 local state, value = state_of_key()
 if state == 'not-a-lock' then return value end
--- The owner's release may have overtaken this reclaim. The reclaim has the higher sequence number, so its token is compared.
+-- A releases the lock with the sequence number 210, while a renewal is under way. That sends its reclaim with 220, which
+-- is above the tombstone, and would store the released lock again. So the tombstone is compared with the token, 200. A
+-- later acquisition of A has a token above 210, and can be reclaimed.
 -- Over HTTP, the writer of an upgrade is released like a whole lock.
 local function is_released(holder) return released_up_to(TOKENS, LOCK, holder) >= asked.acquired_at end
 if total and is_released(field) or (total or 0) == 0 and is_released('w' .. owner) then return {'absent'} end
 local refusal = value and {'held', call('PTTL', LOCK), call('GET', LOCK)}
 if state == 'placeholder' then return refusal end
 
+-- Whether an entry of a shared lock conflicts with the reclaimed one. The holders of other permits may be alive, and stay.
 local function excludes(other)
   if not total or total == 0 or other.total == 0 then return true end
   local own = {}
@@ -59,12 +76,18 @@ end
 local number, acquired_at, earliest, expiry = asked.number, asked.acquired_at, asked.acquired_at, now_ms + lease
 for _, other in ipairs(found) do
   local is_own = other.owner == owner
-  -- An unpinned value may be an attempt during the wait, whatever its sequence number.
+  -- Only unpinned values have a `request`, and they never stop a reclaim. B's attempt with the token 300 takes the key
+  -- during the wait, although the vote does not count. If that stopped A, any waiter could make A lose its lock. If B was
+  -- granted the lock before the loss instead, B's own reclaim replaces A's value, by its higher token.
   if not other.request then
     if is_own and other.total == total and other.permits == permits then
+      -- The owner's own value keeps the higher of both numbers. A had the lock with the token 100, then B with 150, and now
+      -- A with 200, but the server still has A's first, pinned value. If that kept 100, B's late reclaim would win.
       if other.number > number then number = other.number end
       if other.acquired_at > acquired_at then acquired_at = other.acquired_at else earliest = other.acquired_at end
     elseif other.acquired_at >= asked.acquired_at then
+      -- A has reclaimed the lock with 200, and the reclaim of the former holder B arrives late, with 150. Without this
+      -- refusal, B's value would replace A's, and could end while A relies on the lock. In the other order, A replaces B.
       return refusal
     end
   end
