@@ -1,8 +1,9 @@
 """Compares locks per second with redis-py's lock on one server, and with pottery's Redlock on three.
 
-sdk/python/scripts/check --bench runs it. The clients take turns in each round, and each thread has its own name.
+sdk/python/scripts/check --bench runs it. The clients take turns in each round. Each thread or task has its own name.
 """
 
+import asyncio
 import socket
 import statistics
 import subprocess
@@ -11,15 +12,20 @@ import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack
+from functools import partial
 
 import pottery
 import redis
+import redis.asyncio
 
 import everlock
 
 Locks = Callable[[str], AbstractContextManager[object]]
+AsyncLocks = Callable[[str], AbstractAsyncContextManager[object]]
 ROUNDS = 5
+TASK_ROUNDS = 41
+TASK_TURN = 0.1
 
 
 def start_server(stack: ExitStack, folder: str) -> str:
@@ -49,10 +55,35 @@ def compare(title: str, urls: list[str], peer: Locks) -> None:
     ours = everlock.Client(urls).lock
     for threads in (1, 16):
         rates = [(rate(ours, threads), rate(peer, threads)) for _ in range(ROUNDS)]
-        ratios = sorted(own / other for own, other in rates)
-        own = statistics.median(own for own, _ in rates)
-        spread = f"{ratios[0]:.2f} to {ratios[-1]:.2f}"
-        print(f"{threads:2} threads: {own:.0f} locks/s, {statistics.median(ratios):.2f} ({spread}) times {title}")
+        report(f"{threads:2} threads", rates, title)
+
+
+def report(load: str, rates: list[tuple[float, float]], title: str) -> None:
+    ratios = sorted(own / other for own, other in rates)
+    own = statistics.median(own for own, _ in rates)
+    spread = f"{ratios[0]:.2f} to {ratios[-1]:.2f}"
+    print(f"{load}: {own:.0f} locks/s, {statistics.median(ratios):.2f} ({spread}) times {title}")
+
+
+async def task_rate(locks: AsyncLocks, tasks: int) -> float:
+    async def run(number: int) -> int:
+        count, lock = 0, locks(f"name{number}")
+        while not count or time.monotonic() < start + TASK_TURN:
+            async with lock:
+                count += 1
+        return count
+
+    start = time.monotonic()
+    return sum(await asyncio.gather(*map(run, range(tasks)))) / (time.monotonic() - start)
+
+
+async def compare_tasks(url: str) -> None:
+    async with redis.asyncio.Redis.from_url(url) as server:
+        ours, peer = everlock.Client(url).lock, partial(server.lock, timeout=10)
+        for tasks in (1, 16):
+            rates = [(await task_rate(ours, tasks), await task_rate(peer, tasks)) for _ in range(TASK_ROUNDS + 1)]
+            # The first round opens the connections.
+            report(f"{tasks:2} tasks", rates[1:], "redis.asyncio on one server")
 
 
 def crowd(lock: AbstractContextManager[object], threads: int) -> float:
@@ -75,6 +106,7 @@ def main() -> None:
         urls = [start_server(stack, folder) for _ in range(4)]
         single, *masters = map(redis.Redis.from_url, urls)
         compare("redis-py on one server", urls[:1], lambda name: single.lock(name, timeout=10))
+        asyncio.run(compare_tasks(urls[0]))
         compare("pottery on three", urls[1:], lambda name: pottery.Redlock(key=name, masters=masters))
         lock = everlock.Client(urls[0]).lock("crowd")
         few, many = crowd(lock, 200), crowd(lock, 2000)
