@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from contextvars import Context
+from functools import partial
 from itertools import count
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
+from weakref import WeakValueDictionary
 
 from . import _native, _process
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop, Future
 
 T = TypeVar("T")
 Callback = Callable[[], object]
@@ -56,20 +63,28 @@ def _slice() -> float:
 
 
 async def suspend(call: _native.Call[T]) -> T:
-    def watch(descriptor: int, callback: Callback) -> Callback:
-        try:
-            loop.add_reader(descriptor, callback)
-        except NotImplementedError:
-            return _watch_in_thread(descriptor, callback, loop.call_soon_threadsafe)
-        return lambda: loop.remove_reader(descriptor)
+    def wake() -> None:
+        if not done.done():
+            done.set_result(None)
 
     try:
         # The import takes longer than a short script's lock.
         import asyncio
 
-        loop, done = asyncio.get_running_loop(), asyncio.Event()
-        with _listening(loop, watch, call, done.set):
-            await done.wait()
+        loop, number = asyncio.get_running_loop(), next(_numbers)
+        done: Future[None] = loop.create_future()
+        if listener := _kept_listener(loop):
+            try:
+                listener.waiters[number] = wake
+                call.notify(listener.bell, number)
+                await done
+            finally:
+                listener.waiters.pop(number, None)
+                # A traceback would keep it, and so its socket.
+                del listener
+        else:
+            with _listening(loop, partial(_watch_in_thread, call_soon=loop.call_soon_threadsafe), call, wake):
+                await done
         return call.result()
     except BaseException:
         call.cancel()
@@ -155,6 +170,8 @@ def _wait_in_eventlet(call: _native.Call[object]) -> None:
 class _Listener:
     """All calls for which one event loop waits. They share one socket."""
 
+    _has_bell = False
+
     def __init__(self, process: _process.Process, watch: Watch) -> None:
         self._process = process
         try:
@@ -162,11 +179,12 @@ class _Listener:
         except IndexError:
             self.bell = process.runtime.bell()
         self.waiters: dict[int, Callback] = {}
+        self._has_bell = True
         self._unwatch = watch(self.bell.fileno(), self._wake)
 
     def _wake(self) -> None:
         # After `close`, the bell may serve another loop.
-        for number in self.bell.take() if self.waiters else ():
+        for number in self.bell.take() if self._has_bell else ():
             if wake := self.waiters.get(number):
                 wake()
         self._process.log_warnings()
@@ -175,11 +193,64 @@ class _Listener:
         # The child of a fork shares the loop's selector with its parent.
         if self._process is _process.current():
             self._unwatch()
+            self._return_bell()
+
+    def _return_bell(self) -> None:
+        """A bell lasts as long as its process, so the next listener must get it."""
+        if self._has_bell:
+            self._has_bell = False
             self._process.idle_bells.append(self.bell)
+
+    __del__ = _return_bell
+
+
+class _KeptListener(_Listener):
+    """Stays with a loop of asyncio between calls, which saves two changes of the loop's selector for each.
+
+    Only the loop and its waiting tasks refer to it. So it ends when the loop is closed or collected.
+    """
+
+    def __init__(self, process: _process.Process, loop: AbstractEventLoop) -> None:
+        def watch(descriptor: int, callback: Callback) -> Callback:
+            # The loop would keep the context variables of the first caller.
+            Context().run(loop.add_reader, descriptor, callback)
+            return lambda: loop.remove_reader(descriptor)
+
+        self._loop = loop
+        self._thread = threading.get_ident()
+        super().__init__(process, watch)
+
+    def close_if_idle(self) -> None:
+        """Leaves the loops of other threads alone."""
+        runs_elsewhere = self._loop.is_running() and self._loop is not sys.modules["asyncio"]._get_running_loop()
+        if self._thread == threading.get_ident() and not runs_elsewhere and not self.waiters:
+            _kept.pop((self._process, id(self._loop)), None)
+            self.close()
 
 
 _listeners: dict[tuple[_process.Process, object], _Listener] = {}
+_kept: WeakValueDictionary[tuple[_process.Process, int], _KeptListener] = WeakValueDictionary()
 _numbers = count(1)
+
+
+def _kept_listener(loop: AbstractEventLoop) -> _KeptListener | None:
+    """`None` if the loop can't watch a socket."""
+    process = _process.current()
+    try:
+        return _kept.get(key := (process, id(loop))) or _kept.setdefault(key, _KeptListener(process, loop))
+    except NotImplementedError:
+        return None
+
+
+def _before_fork() -> None:
+    """A child that ran the loop would spin on its parent's bell. One that closed it could unwatch the bell for both."""
+    for reference in _kept.valuerefs():
+        if listener := reference():
+            listener.close_if_idle()
+
+
+if sys.platform != "win32":
+    os.register_at_fork(before=_before_fork)
 
 
 @contextmanager
