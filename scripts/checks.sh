@@ -136,7 +136,7 @@ check_checker() {
 
 check_sdk() {
     if ! have_node; then
-        skip "node 20.10 with npm"
+        skip "node 20.16 with npm"
         return
     fi
     cp -R sdk/typescript/dist "${work:?}/dist"
@@ -149,7 +149,7 @@ check_sdk() {
 # Tests the console in a browser.
 check_console() {
     if ! { have_node && have chromium; }; then
-        skip "node 20.10, npm or chromium"
+        skip "node 20.16, npm or chromium"
         return
     fi
     node_tests proxy/tests/console

@@ -116,10 +116,10 @@ prepare_program() {
     export EVERLOCK
 }
 
-# Whether npm and at least node 20.10 are installed.
+# Whether npm and at least node 20.16 are installed.
 have_node() {
     have node && have npm &&
-        node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 20 || (a == 20 && b >= 10) ? 0 : 1)'
+        node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 20 || (a == 20 && b >= 16) ? 0 : 1)'
 }
 
 usable() {

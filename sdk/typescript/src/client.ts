@@ -7,10 +7,11 @@ import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError }
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { checkNames, describe, isGiven, isText } from "./names.js";
+import { nodeTransport } from "./node-http.js";
 import { Operations } from "./operations.js";
 import { retryPolicy } from "./retry.js";
 import { SERVICE, type Service } from "./service.js";
-import { withoutCache } from "./transport.js";
+import { type Transport, fetchTransport, withoutCache } from "./transport.js";
 import type {
   AcquireOptions,
   AcquireResponse,
@@ -295,7 +296,7 @@ function proxyService(options: ClientOptions, warnings: Warnings): Service {
     }
   }
   const endpoints = new Endpoints(options.endpoint);
-  const target = { endpoints, fetch: fetcher(options.fetch), headers: headers(options) };
+  const target = { endpoints, transport: transportOf(options) };
   const operations = new Operations(target, policy, timeoutMs, prefixOf(options), warnings);
   return {
     acquire: async (request, uuid) => (await operations.acquire(request, uuid)).body,
@@ -344,6 +345,16 @@ function softened(options: { readonly softFail?: boolean | undefined }, error: u
     return { ...error.body, code: error.code, message: typeof message === "string" ? message : error.message };
   }
   throw error;
+}
+
+function transportOf(options: ClientOptions): Transport {
+  if (options.nodeHttp !== true) {
+    return fetchTransport(fetcher(options.fetch), headers(options));
+  }
+  if (isGiven(options.fetch)) {
+    throw new ConfigurationError("nodeHttp does not use the option fetch: remove one of the two");
+  }
+  return nodeTransport(headers(options));
 }
 
 function fetcher(given: ClientOptions["fetch"]): NonNullable<ClientOptions["fetch"]> {

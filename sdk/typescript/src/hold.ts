@@ -31,6 +31,8 @@ const NO_STEP = "0";
 const MIN_LEASE = 10;
 /** How long a release within `minHold` waits to learn of a revocation, in milliseconds. */
 const ASK_WITHIN = 2_000;
+/** The reason of the private signals, which no caller sees. The default is a new exception, with a costly stack trace. */
+const ENDED = new Error("the lock has ended");
 const GONE: ReadonlySet<string> = new Set(["not_held", "held_by_another", "revoked", "not_a_lock"]);
 
 /** How a lock is held. Times are in milliseconds. */
@@ -419,8 +421,8 @@ export class Hold {
 
   #end(): void {
     this.#cancelCheck();
-    this.#ended.abort();
-    this.#term.over.abort();
+    this.#ended.abort(ENDED);
+    this.#term.over.abort(ENDED);
   }
 }
 

@@ -21,6 +21,14 @@ import {
 /** A lock operation, as in its path. */
 export type Operation = "acquire" | "extend" | "release" | "status" | "list" | "revoke";
 
+/** A complete response. */
+export interface Answer {
+  readonly status: number;
+  /** Takes names in lower case. */
+  readonly headers: Pick<Headers, "get">;
+  readonly text: string;
+}
+
 /** The field of a response that tells whether the operation succeeded. */
 const OUTCOMES = { acquire: "acquired", extend: "extended", release: "released" } as const;
 
@@ -56,8 +64,8 @@ const CLASSES = new Map<ErrorCode, typeof EverlockError>([
 type Body = Readonly<Record<string, unknown>>;
 
 /** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
-export function read(operation: Operation, uuid: string | undefined, response: Response, text: string, request: string): Body {
-  const { status, headers } = response;
+export function read(operation: Operation, uuid: string | undefined, response: Answer, request: string): Body {
+  const { status, headers, text } = response;
   const json = withoutOwnWarnings(parse(text));
   const outcome = hasOutcome(operation) ? json?.[OUTCOMES[operation]] : outcomeOf(json, RESULTS[operation]);
   if (json !== undefined && outcome === true && status === 200 && (operation !== "acquire" || isGrant(json, uuid))) {
@@ -99,7 +107,7 @@ function withoutOwnWarnings(body: Body | undefined): Body | undefined {
   return others.length > 0 ? { ...rest, warnings: others } : rest;
 }
 
-function notFromApi({ status, headers }: Response): string {
+function notFromApi({ status, headers }: Answer): string {
   const type = headers.get("content-type") ?? "no content type";
   return `the response is not from the lock API: status ${status}, ${type}`;
 }
@@ -146,7 +154,7 @@ function codeOf(status: number, operation: Operation, isAnswer: boolean): ErrorC
  * The milliseconds in a `Retry-After` header, which contains seconds or a date. A date is compared
  * with the server's own clock, the header `Date`.
  */
-function retryAfterMs(headers: Headers): number | undefined {
+function retryAfterMs(headers: Answer["headers"]): number | undefined {
   const header = headers.get("retry-after")?.trim() ?? "";
   if (/^\d+$/.test(header)) {
     return Number(header) * 1_000;

@@ -1,9 +1,9 @@
 /** Sends one request to the lock API and waits for its response. */
 
-import { type Moment, elapsedSince, now, timer, untilAborted } from "./clock.js";
+import { type Moment, elapsedSince, now, timer } from "./clock.js";
 import type { Endpoints } from "./endpoints.js";
 import { EverlockError, TimeoutError, UnavailableError } from "./errors.js";
-import { type Operation, read } from "./response.js";
+import { type Answer, type Operation, read } from "./response.js";
 
 /** No gateway has a shorter timeout, in milliseconds. */
 const SHORTEST_CUT = 1_000;
@@ -11,12 +11,20 @@ const SHORTEST_CUT = 1_000;
 /** A function like the global `fetch`. */
 export type Fetch = (input: string, init: RequestInit) => Promise<Response>;
 
-/** The servers, and the headers for them. */
+/** Posts a body once, with the client's headers, and follows no redirect. */
+export type Transport = (url: string, body: string, operation: Operation) => Exchange;
+
+/** A request in progress. It has no `AbortSignal`, which is costly to make in Node.js. */
+export interface Exchange {
+  readonly answer: Promise<Answer>;
+  /** Closes the connection, so that the server stops waiting. */
+  cancel(): void;
+}
+
+/** The servers, and the way to them. */
 export interface Target {
   readonly endpoints: Endpoints;
-  readonly fetch: Fetch;
-  /** These may contain the API key. */
-  readonly headers: Headers;
+  readonly transport: Transport;
 }
 
 /** The body of a request. */
@@ -55,30 +63,24 @@ export async function post<T>(
   const endpoint = target.endpoints.current;
   const request = `${operation}${fields.key === undefined ? "" : ` of ${JSON.stringify(fields.key)}`} at ${endpoint}`;
   const cancelSlow = timer(slowMs, false, () => target.endpoints.avoid(endpoint));
-  const controller = new AbortController();
+  let exchange: Exchange | undefined;
+  let isAborted = false;
+  let giveUp = (): void => {};
   const abort = (): void => {
-    controller.abort();
+    isAborted = true;
+    giveUp();
   };
   signal?.addEventListener("abort", abort);
   const cancelTimeout = timer(timeoutMs, true, abort);
   const sentAt = now();
-  const exchange = async (): Promise<[Response, string]> => {
-    const response = await target.fetch(`${endpoint}/lock/${operation}`, {
-      method: "POST",
-      headers: target.headers,
-      body: JSON.stringify(fields),
-      signal: controller.signal,
-      // Keys are not sent to another address.
-      redirect: "manual",
-      // Browsers complete a release even if its page is closed. With `false`, Bun would close the connection.
-      ...(operation === "release" && { keepalive: true }),
-    });
-    return [response, await response.text()];
-  };
   try {
-    // Some implementations of `fetch` ignore the signal.
-    const [response, text] = await untilAborted(exchange(), controller.signal);
-    const body = read(operation, fields.uuid, response, text, request) as T;
+    const response = await new Promise<Answer>((resolve, reject) => {
+      // Some implementations of `fetch` ignore their signal, so an abort does not wait for the answer.
+      giveUp = reject;
+      exchange = target.transport(`${endpoint}/lock/${operation}`, JSON.stringify(fields), operation);
+      exchange.answer.then(resolve, reject);
+    });
+    const body = read(operation, fields.uuid, response, request) as T;
     return { body, sentAt, handledMs: handledMs(response.headers) };
   } catch (error) {
     signal?.throwIfAborted();
@@ -87,7 +89,7 @@ export async function post<T>(
     if (!isAnswer && !isControlFlow(error) && !isGatewayTimeout) {
       target.endpoints.avoid(endpoint);
     }
-    if (controller.signal.aborted) {
+    if (isAborted) {
       throw new TimeoutError(timeoutMs, request);
     }
     if (error instanceof EverlockError || isControlFlow(error)) {
@@ -96,6 +98,9 @@ export async function post<T>(
     const message = `the connection failed${systemCode(error)}: check the endpoint, and that the proxy runs (${request})`;
     throw new UnavailableError("unavailable", message, { ambiguous: true, cause: error });
   } finally {
+    if (isAborted) {
+      exchange?.cancel();
+    }
     cancelTimeout();
     cancelSlow();
     signal?.removeEventListener("abort", abort);
@@ -106,6 +111,27 @@ export async function post<T>(
 export function isCut(error: unknown, sentAt: Moment, waitMs: number): error is EverlockError {
   const took = elapsedSince(sentAt);
   return error instanceof UnavailableError && error.body === undefined && SHORTEST_CUT <= took && took < waitMs;
+}
+
+/** Sends requests with a `fetch`. */
+export function fetchTransport(fetch: Fetch, headers: Headers): Transport {
+  const send = async (url: string, body: string, operation: Operation, signal: AbortSignal): Promise<Answer> => {
+    const response = await fetch(url, {
+      method: "POST",
+      headers,
+      body,
+      signal,
+      // Keys are not sent to another address.
+      redirect: "manual",
+      // Browsers complete a release even if its page is closed. With `false`, Bun would close the connection.
+      ...(operation === "release" && { keepalive: true }),
+    });
+    return { status: response.status, headers: response.headers, text: await response.text() };
+  };
+  return (url, body, operation) => {
+    const controller = new AbortController();
+    return { answer: send(url, body, operation, controller.signal), cancel: () => controller.abort() };
+  };
 }
 
 /**
@@ -149,7 +175,7 @@ function isControlFlow(error: unknown): boolean {
 }
 
 /** The proxy's own duration in the header `Server-Timing`, which may contain others. */
-function handledMs(headers: Headers): number {
+function handledMs(headers: Answer["headers"]): number {
   const found = /(?:^|,)\s*everlock\s*;\s*dur=([0-9]+)\s*(?:,|$)/.exec(headers.get("server-timing") ?? "");
   return Number(found?.[1] ?? 0);
 }

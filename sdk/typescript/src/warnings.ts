@@ -57,6 +57,7 @@ const CLIENT: Synonyms<ClientOptions> = {
   apiKey: "key token",
   prefix: "keyprefix namespace",
   fetch: "",
+  nodeHttp: "",
   headers: "",
   timeoutMs: "requesttimeout",
   retry: "retries",

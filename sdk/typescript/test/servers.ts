@@ -56,15 +56,20 @@ export interface Cluster extends Server {
 
 // A proxy over five redis-servers.
 export async function clusterProxy(...proxyFlags: string[]): Promise<Cluster> {
-  const ports = await freePorts(NODES);
+  return proxyOver(NODES, built("everlock"), proxyFlags);
+}
+
+// This build of the proxy, over this many redis-servers.
+export async function proxyOver(servers: number, program: string, proxyFlags: string[] = []): Promise<Cluster> {
+  const ports = await freePorts(servers);
   const nodes = ports.map(redis);
   const urls = ports.map((port) => `redis://127.0.0.1:${port}`);
   const flags = urls.flatMap((url) => ["--node", url]);
-  const init = spawnSync(built("everlock"), ["cluster", "init", "--wait", "20s", ...flags], { encoding: "utf8" });
+  const init = spawnSync(program, ["cluster", "init", "--wait", "20s", ...flags], { encoding: "utf8" });
   if (init.status !== 0) {
     throw new Error(`cluster init failed: ${init.stdout}${init.stderr}`);
   }
-  const served = await proxy([...flags, ...proxyFlags]);
+  const served = await proxy([...flags, ...proxyFlags], program);
   return {
     url: served.url,
     nodes: urls,
@@ -122,10 +127,10 @@ function redis(port: number): ChildProcess {
 }
 
 // Another program can take a free port before the proxy does. The proxy then ends, and is started on another.
-async function proxy(args: string[], tries: number = 3): Promise<Server> {
+async function proxy(args: string[], program: string = built("everlock"), tries: number = 3): Promise<Server> {
   const [port] = await freePorts(1);
   const url = `http://127.0.0.1:${port}`;
-  const process = child(built("everlock"), ["serve", "--listen", `127.0.0.1:${port}`, ...args]);
+  const process = child(program, ["serve", "--listen", `127.0.0.1:${port}`, ...args]);
   const deadline = Date.now() + SOON;
   for (;;) {
     const response = await fetch(`${url}/readyz`).catch(() => undefined);
@@ -133,7 +138,7 @@ async function proxy(args: string[], tries: number = 3): Promise<Server> {
       return { url, stop: () => end(process, "SIGTERM") };
     }
     if (process.exitCode !== null && tries > 1) {
-      return proxy(args, tries - 1);
+      return proxy(args, program, tries - 1);
     }
     if (Date.now() > deadline || process.exitCode !== null) {
       throw new Error(`the proxy is not ready (exit status ${process.exitCode}): ${await response?.text()}`);

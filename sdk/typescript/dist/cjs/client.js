@@ -8,6 +8,7 @@ const endpoints_js_1 = require("./endpoints.js");
 const errors_js_1 = require("./errors.js");
 const lock_js_1 = require("./lock.js");
 const names_js_1 = require("./names.js");
+const node_http_js_1 = require("./node-http.js");
 const operations_js_1 = require("./operations.js");
 const retry_js_1 = require("./retry.js");
 const service_js_1 = require("./service.js");
@@ -233,7 +234,7 @@ function proxyService(options, warnings) {
         }
     }
     const endpoints = new endpoints_js_1.Endpoints(options.endpoint);
-    const target = { endpoints, fetch: fetcher(options.fetch), headers: headers(options) };
+    const target = { endpoints, transport: transportOf(options) };
     const operations = new operations_js_1.Operations(target, policy, timeoutMs, prefixOf(options), warnings);
     return {
         acquire: async (request, uuid) => (await operations.acquire(request, uuid)).body,
@@ -278,6 +279,15 @@ function softened(options, error) {
         return { ...error.body, code: error.code, message: typeof message === "string" ? message : error.message };
     }
     throw error;
+}
+function transportOf(options) {
+    if (options.nodeHttp !== true) {
+        return (0, transport_js_1.fetchTransport)(fetcher(options.fetch), headers(options));
+    }
+    if ((0, names_js_1.isGiven)(options.fetch)) {
+        throw new errors_js_1.ConfigurationError("nodeHttp does not use the option fetch: remove one of the two");
+    }
+    return (0, node_http_js_1.nodeTransport)(headers(options));
 }
 function fetcher(given) {
     if (given === undefined && typeof globalThis.fetch !== "function") {

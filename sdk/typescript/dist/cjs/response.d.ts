@@ -7,7 +7,14 @@
  */
 /** A lock operation, as in its path. */
 export type Operation = "acquire" | "extend" | "release" | "status" | "list" | "revoke";
+/** A complete response. */
+export interface Answer {
+    readonly status: number;
+    /** Takes names in lower case. */
+    readonly headers: Pick<Headers, "get">;
+    readonly text: string;
+}
 type Body = Readonly<Record<string, unknown>>;
 /** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
-export declare function read(operation: Operation, uuid: string | undefined, response: Response, text: string, request: string): Body;
+export declare function read(operation: Operation, uuid: string | undefined, response: Answer, request: string): Body;
 export {};

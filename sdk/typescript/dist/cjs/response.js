@@ -39,8 +39,8 @@ const CLASSES = new Map([
     ["internal", errors_js_1.UnavailableError],
 ]);
 /** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
-function read(operation, uuid, response, text, request) {
-    const { status, headers } = response;
+function read(operation, uuid, response, request) {
+    const { status, headers, text } = response;
     const json = withoutOwnWarnings(parse(text));
     const outcome = hasOutcome(operation) ? json?.[OUTCOMES[operation]] : outcomeOf(json, RESULTS[operation]);
     if (json !== undefined && outcome === true && status === 200 && (operation !== "acquire" || isGrant(json, uuid))) {

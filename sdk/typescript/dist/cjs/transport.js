@@ -3,6 +3,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.post = post;
 exports.isCut = isCut;
+exports.fetchTransport = fetchTransport;
 exports.withoutCache = withoutCache;
 const clock_js_1 = require("./clock.js");
 const errors_js_1 = require("./errors.js");
@@ -20,30 +21,24 @@ async function post(target, operation, fields, timeoutMs, signal, slowMs = timeo
     const endpoint = target.endpoints.current;
     const request = `${operation}${fields.key === undefined ? "" : ` of ${JSON.stringify(fields.key)}`} at ${endpoint}`;
     const cancelSlow = (0, clock_js_1.timer)(slowMs, false, () => target.endpoints.avoid(endpoint));
-    const controller = new AbortController();
+    let exchange;
+    let isAborted = false;
+    let giveUp = () => { };
     const abort = () => {
-        controller.abort();
+        isAborted = true;
+        giveUp();
     };
     signal?.addEventListener("abort", abort);
     const cancelTimeout = (0, clock_js_1.timer)(timeoutMs, true, abort);
     const sentAt = (0, clock_js_1.now)();
-    const exchange = async () => {
-        const response = await target.fetch(`${endpoint}/lock/${operation}`, {
-            method: "POST",
-            headers: target.headers,
-            body: JSON.stringify(fields),
-            signal: controller.signal,
-            // Keys are not sent to another address.
-            redirect: "manual",
-            // Browsers complete a release even if its page is closed. With `false`, Bun would close the connection.
-            ...(operation === "release" && { keepalive: true }),
-        });
-        return [response, await response.text()];
-    };
     try {
-        // Some implementations of `fetch` ignore the signal.
-        const [response, text] = await (0, clock_js_1.untilAborted)(exchange(), controller.signal);
-        const body = (0, response_js_1.read)(operation, fields.uuid, response, text, request);
+        const response = await new Promise((resolve, reject) => {
+            // Some implementations of `fetch` ignore their signal, so an abort does not wait for the answer.
+            giveUp = reject;
+            exchange = target.transport(`${endpoint}/lock/${operation}`, JSON.stringify(fields), operation);
+            exchange.answer.then(resolve, reject);
+        });
+        const body = (0, response_js_1.read)(operation, fields.uuid, response, request);
         return { body, sentAt, handledMs: handledMs(response.headers) };
     }
     catch (error) {
@@ -53,7 +48,7 @@ async function post(target, operation, fields, timeoutMs, signal, slowMs = timeo
         if (!isAnswer && !isControlFlow(error) && !isGatewayTimeout) {
             target.endpoints.avoid(endpoint);
         }
-        if (controller.signal.aborted) {
+        if (isAborted) {
             throw new errors_js_1.TimeoutError(timeoutMs, request);
         }
         if (error instanceof errors_js_1.EverlockError || isControlFlow(error)) {
@@ -63,6 +58,9 @@ async function post(target, operation, fields, timeoutMs, signal, slowMs = timeo
         throw new errors_js_1.UnavailableError("unavailable", message, { ambiguous: true, cause: error });
     }
     finally {
+        if (isAborted) {
+            exchange?.cancel();
+        }
         cancelTimeout();
         cancelSlow();
         signal?.removeEventListener("abort", abort);
@@ -72,6 +70,26 @@ async function post(target, operation, fields, timeoutMs, signal, slowMs = timeo
 function isCut(error, sentAt, waitMs) {
     const took = (0, clock_js_1.elapsedSince)(sentAt);
     return error instanceof errors_js_1.UnavailableError && error.body === undefined && SHORTEST_CUT <= took && took < waitMs;
+}
+/** Sends requests with a `fetch`. */
+function fetchTransport(fetch, headers) {
+    const send = async (url, body, operation, signal) => {
+        const response = await fetch(url, {
+            method: "POST",
+            headers,
+            body,
+            signal,
+            // Keys are not sent to another address.
+            redirect: "manual",
+            // Browsers complete a release even if its page is closed. With `false`, Bun would close the connection.
+            ...(operation === "release" && { keepalive: true }),
+        });
+        return { status: response.status, headers: response.headers, text: await response.text() };
+    };
+    return (url, body, operation) => {
+        const controller = new AbortController();
+        return { answer: send(url, body, operation, controller.signal), cancel: () => controller.abort() };
+    };
 }
 /**
  * Adds the option `cache: "no-store"` to all requests. Next.js 14 otherwise caches them by URL and

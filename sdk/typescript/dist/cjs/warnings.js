@@ -52,6 +52,7 @@ const CLIENT = {
     apiKey: "key token",
     prefix: "keyprefix namespace",
     fetch: "",
+    nodeHttp: "",
     headers: "",
     timeoutMs: "requesttimeout",
     retry: "retries",

@@ -5,10 +5,11 @@ import { Endpoints } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { checkNames, describe, isGiven, isText } from "./names.js";
+import { nodeTransport } from "./node-http.js";
 import { Operations } from "./operations.js";
 import { retryPolicy } from "./retry.js";
 import { SERVICE } from "./service.js";
-import { withoutCache } from "./transport.js";
+import { fetchTransport, withoutCache } from "./transport.js";
 import { uuidv7 } from "./uuid.js";
 import { Warnings } from "./warnings.js";
 /** Longer than the proxy needs to notice that no quorum of nodes answers. */
@@ -228,7 +229,7 @@ function proxyService(options, warnings) {
         }
     }
     const endpoints = new Endpoints(options.endpoint);
-    const target = { endpoints, fetch: fetcher(options.fetch), headers: headers(options) };
+    const target = { endpoints, transport: transportOf(options) };
     const operations = new Operations(target, policy, timeoutMs, prefixOf(options), warnings);
     return {
         acquire: async (request, uuid) => (await operations.acquire(request, uuid)).body,
@@ -273,6 +274,15 @@ function softened(options, error) {
         return { ...error.body, code: error.code, message: typeof message === "string" ? message : error.message };
     }
     throw error;
+}
+function transportOf(options) {
+    if (options.nodeHttp !== true) {
+        return fetchTransport(fetcher(options.fetch), headers(options));
+    }
+    if (isGiven(options.fetch)) {
+        throw new ConfigurationError("nodeHttp does not use the option fetch: remove one of the two");
+    }
+    return nodeTransport(headers(options));
 }
 function fetcher(given) {
     if (given === undefined && typeof globalThis.fetch !== "function") {

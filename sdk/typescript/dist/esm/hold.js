@@ -27,6 +27,8 @@ const NO_STEP = "0";
 const MIN_LEASE = 10;
 /** How long a release within `minHold` waits to learn of a revocation, in milliseconds. */
 const ASK_WITHIN = 2_000;
+/** The reason of the private signals, which no caller sees. The default is a new exception, with a costly stack trace. */
+const ENDED = new Error("the lock has ended");
 const GONE = new Set(["not_held", "held_by_another", "revoked", "not_a_lock"]);
 /** One acquisition. Its methods that take a term work only with the present one. */
 export class Hold {
@@ -359,8 +361,8 @@ export class Hold {
     }
     #end() {
         this.#cancelCheck();
-        this.#ended.abort();
-        this.#term.over.abort();
+        this.#ended.abort(ENDED);
+        this.#term.over.abort(ENDED);
     }
 }
 /** Whether the owner has no lock of the kind that a request was for. */

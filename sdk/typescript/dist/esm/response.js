@@ -36,8 +36,8 @@ const CLASSES = new Map([
     ["internal", UnavailableError],
 ]);
 /** Returns the body of a successful operation, or throws the error that the response stands for, which names the request. */
-export function read(operation, uuid, response, text, request) {
-    const { status, headers } = response;
+export function read(operation, uuid, response, request) {
+    const { status, headers, text } = response;
     const json = withoutOwnWarnings(parse(text));
     const outcome = hasOutcome(operation) ? json?.[OUTCOMES[operation]] : outcomeOf(json, RESULTS[operation]);
     if (json !== undefined && outcome === true && status === 200 && (operation !== "acquire" || isGrant(json, uuid))) {

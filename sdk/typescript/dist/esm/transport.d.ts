@@ -2,15 +2,21 @@
 import { type Moment } from "./clock.js";
 import type { Endpoints } from "./endpoints.js";
 import { EverlockError } from "./errors.js";
-import { type Operation } from "./response.js";
+import { type Answer, type Operation } from "./response.js";
 /** A function like the global `fetch`. */
 export type Fetch = (input: string, init: RequestInit) => Promise<Response>;
-/** The servers, and the headers for them. */
+/** Posts a body once, with the client's headers, and follows no redirect. */
+export type Transport = (url: string, body: string, operation: Operation) => Exchange;
+/** A request in progress. It has no `AbortSignal`, which is costly to make in Node.js. */
+export interface Exchange {
+    readonly answer: Promise<Answer>;
+    /** Closes the connection, so that the server stops waiting. */
+    cancel(): void;
+}
+/** The servers, and the way to them. */
 export interface Target {
     readonly endpoints: Endpoints;
-    readonly fetch: Fetch;
-    /** These may contain the API key. */
-    readonly headers: Headers;
+    readonly transport: Transport;
 }
 /** The body of a request. */
 export interface RequestBody {
@@ -37,6 +43,8 @@ export interface Reply<T> {
 export declare function post<T>(target: Target, operation: Operation, fields: Partial<RequestBody>, timeoutMs: number, signal: AbortSignal | undefined, slowMs?: number): Promise<Reply<T>>;
 /** Whether a request has waited, and has ended early without an answer, as at the timeout of a gateway. */
 export declare function isCut(error: unknown, sentAt: Moment, waitMs: number): error is EverlockError;
+/** Sends requests with a `fetch`. */
+export declare function fetchTransport(fetch: Fetch, headers: Headers): Transport;
 /**
  * Adds the option `cache: "no-store"` to all requests. Next.js 14 otherwise caches them by URL and
  * body. Cloudflare Workers before November 2024 and some polyfills reject the option: they get the

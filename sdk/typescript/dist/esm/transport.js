@@ -1,5 +1,5 @@
 /** Sends one request to the lock API and waits for its response. */
-import { elapsedSince, now, timer, untilAborted } from "./clock.js";
+import { elapsedSince, now, timer } from "./clock.js";
 import { EverlockError, TimeoutError, UnavailableError } from "./errors.js";
 import { read } from "./response.js";
 /** No gateway has a shorter timeout, in milliseconds. */
@@ -15,30 +15,24 @@ export async function post(target, operation, fields, timeoutMs, signal, slowMs 
     const endpoint = target.endpoints.current;
     const request = `${operation}${fields.key === undefined ? "" : ` of ${JSON.stringify(fields.key)}`} at ${endpoint}`;
     const cancelSlow = timer(slowMs, false, () => target.endpoints.avoid(endpoint));
-    const controller = new AbortController();
+    let exchange;
+    let isAborted = false;
+    let giveUp = () => { };
     const abort = () => {
-        controller.abort();
+        isAborted = true;
+        giveUp();
     };
     signal?.addEventListener("abort", abort);
     const cancelTimeout = timer(timeoutMs, true, abort);
     const sentAt = now();
-    const exchange = async () => {
-        const response = await target.fetch(`${endpoint}/lock/${operation}`, {
-            method: "POST",
-            headers: target.headers,
-            body: JSON.stringify(fields),
-            signal: controller.signal,
-            // Keys are not sent to another address.
-            redirect: "manual",
-            // Browsers complete a release even if its page is closed. With `false`, Bun would close the connection.
-            ...(operation === "release" && { keepalive: true }),
-        });
-        return [response, await response.text()];
-    };
     try {
-        // Some implementations of `fetch` ignore the signal.
-        const [response, text] = await untilAborted(exchange(), controller.signal);
-        const body = read(operation, fields.uuid, response, text, request);
+        const response = await new Promise((resolve, reject) => {
+            // Some implementations of `fetch` ignore their signal, so an abort does not wait for the answer.
+            giveUp = reject;
+            exchange = target.transport(`${endpoint}/lock/${operation}`, JSON.stringify(fields), operation);
+            exchange.answer.then(resolve, reject);
+        });
+        const body = read(operation, fields.uuid, response, request);
         return { body, sentAt, handledMs: handledMs(response.headers) };
     }
     catch (error) {
@@ -48,7 +42,7 @@ export async function post(target, operation, fields, timeoutMs, signal, slowMs 
         if (!isAnswer && !isControlFlow(error) && !isGatewayTimeout) {
             target.endpoints.avoid(endpoint);
         }
-        if (controller.signal.aborted) {
+        if (isAborted) {
             throw new TimeoutError(timeoutMs, request);
         }
         if (error instanceof EverlockError || isControlFlow(error)) {
@@ -58,6 +52,9 @@ export async function post(target, operation, fields, timeoutMs, signal, slowMs 
         throw new UnavailableError("unavailable", message, { ambiguous: true, cause: error });
     }
     finally {
+        if (isAborted) {
+            exchange?.cancel();
+        }
         cancelTimeout();
         cancelSlow();
         signal?.removeEventListener("abort", abort);
@@ -67,6 +64,26 @@ export async function post(target, operation, fields, timeoutMs, signal, slowMs 
 export function isCut(error, sentAt, waitMs) {
     const took = elapsedSince(sentAt);
     return error instanceof UnavailableError && error.body === undefined && SHORTEST_CUT <= took && took < waitMs;
+}
+/** Sends requests with a `fetch`. */
+export function fetchTransport(fetch, headers) {
+    const send = async (url, body, operation, signal) => {
+        const response = await fetch(url, {
+            method: "POST",
+            headers,
+            body,
+            signal,
+            // Keys are not sent to another address.
+            redirect: "manual",
+            // Browsers complete a release even if its page is closed. With `false`, Bun would close the connection.
+            ...(operation === "release" && { keepalive: true }),
+        });
+        return { status: response.status, headers: response.headers, text: await response.text() };
+    };
+    return (url, body, operation) => {
+        const controller = new AbortController();
+        return { answer: send(url, body, operation, controller.signal), cancel: () => controller.abort() };
+    };
 }
 /**
  * Adds the option `cache: "no-store"` to all requests. Next.js 14 otherwise caches them by URL and
