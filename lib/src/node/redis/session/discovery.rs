@@ -1,7 +1,18 @@
 //! Checks that a node's address still leads to the server of its connection.
 //!
-//! The address may move to a new server while the old one runs. The new server waits for the discovery time, or is
-//! announced, before it votes.
+//! A DNS name, a load balancer or a Sentinel may move the address to a new server while the old one runs. An open
+//! connection does not notice that. With a single node:
+//!
+//! 1. Client A is connected to the server S1. The address moves to S2.
+//! 2. Client B connects, and reaches S2. That server may lack locks, so it waits before it votes.
+//! 3. If A went on using S1, both servers would grant the same lock after that wait, however long it is.
+//!
+//! So A makes *look-ups*: it opens a new connection to the address, and compares the run ids. S1 counts only for the
+//! *discovery time* after the start of a look-up that has found it. S2 waits for the discovery time, after which S1 grants
+//! nothing, and then for the recovery wait, in which the leases on S1 end. The examples below use 2 s and 30 s.
+//!
+//! With several nodes, S2 may be rebuilt instead of waiting. Its generation is first announced on the other nodes, whose
+//! replies then keep the votes of S1 from counting.
 //!
 //! Invariant: a command that can grant a lock is sent only within the discovery time after a look-up, or after all
 //! other nodes have confirmed the server's generation. Its confirmation counts only if it arrives within such a time.
@@ -125,6 +136,8 @@ impl Discovery {
         self.failure = run_id.as_ref().err().cloned();
         match run_id {
             Ok(run_id) if run_id != self.run_id => return Err(moved()),
+            // The start counts, not the end. A look-up reaches S1 at 0 s, the address moves at 0.1 s, and the reply
+            // arrives at 1.5 s. S2 relies on S1 granting nothing after 2.1 s, so S1 must not count until 3.5 s.
             Ok(_) => self.confirmed_at = self.confirmed_at.max(self.started),
             Err(_) => {}
         }
@@ -143,18 +156,30 @@ impl Discovery {
     }
 
     /// The time until a successor could grant a lock.
+    ///
+    /// A look-up at 0 s has found S1. The wait of S2 begins later, so S2 grants nothing before 32 s.
+    ///
+    /// After a failover, that may be wrong. The replica S2 is promoted and begins its wait at 0 s, but A's DNS cache
+    /// leads to S1 until 10 s. Then A's look-ups fail. With the whole wait, A would rely on S1 until 42 s, while B gets
+    /// the lock from S2 at 32 s. So if the server `replicates`, only half of the wait counts, and A's lock ends by 27 s.
+    /// A cache that is stale for longer than the other half is not covered.
     fn protected_for(&self, now: Moment) -> Duration {
-        // The last look-up may have come from a stale cache, during the successor's wait. The other half is for that.
         let wait = if self.replicates { self.recovery_wait / 2 } else { self.recovery_wait };
         (self.confirmed_at + self.time + wait).saturating_since(now)
     }
 
     /// Whether this is a renewal that needs no recent look-up.
+    ///
+    /// S1 reaches `maxclients`, so all look-ups after the one at 0 s fail. Acquires stop at 2 s. But a renewal at 10 s
+    /// for a lease of 15 s ends before a successor could vote, so it is safe. Without this rule, the holder would lose
+    /// its lock on a healthy server.
     pub(crate) fn covers(&self, op: &Op, now: Moment) -> bool {
         op.renews_for().is_some_and(|lease| lease <= self.protected_for(now))
     }
 
     /// Limits the lease of such a renewal, since its key may last longer than it has asked for.
+    ///
+    /// In the example of [`Self::covers`], a key with a minimum hold may have an hour left. The holder may rely on 22 s.
     pub(crate) fn limit(&self, vote: &mut Vote, now: Moment) {
         if let Vote::Extended { remaining, .. } = vote {
             *remaining = self.protected_for(now).min(*remaining);
