@@ -6,7 +6,7 @@ pub(crate) mod shared_validity;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::lock_ref::{LockRef, Part};
+use self::lock_ref::{LockRef, Part, Scope, Source, Stated};
 use self::shared_validity::Validity;
 use super::request::Request;
 use crate::clock::{Clock, Moment};
@@ -178,17 +178,19 @@ impl From<&Grant> for LockRef {
     fn from(grant: &Grant) -> Self {
         Self {
             resource: grant.key.clone(),
-            named: false,
             owner: grant.owner.clone(),
+            source: Source::Grant(grant.validity.clone()),
+            scope: if grant.parts.is_empty() {
+                Scope::One
+            } else {
+                Scope::All(Arc::clone(&grant.parts))
+            },
             share: grant.share.clone(),
             min_hold: Duration::ZERO,
-            validity: Some(grant.validity.clone()),
-            stated_end: None,
-            stated: None,
+            stated: Stated::default(),
             follows: None,
             token: Some(grant.token),
             permits: None,
-            parts: Arc::clone(&grant.parts),
         }
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod guard;
 pub(crate) mod minimum;
 mod receipt;
 pub(crate) mod release;
+mod resolve;
 pub(crate) mod step;
 pub(crate) mod under_token;
 pub(crate) mod with_lock;

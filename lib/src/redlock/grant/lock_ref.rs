@@ -1,4 +1,7 @@
 //! The lock that an extension or a release is for.
+//!
+//! A [`LockRef`] begins as the caller's description. `holding/resolve.rs` turns a name or a number of permits into the
+//! keys and entries on the nodes. The code after that only asks for the [`Scope`], and whether there is a grant.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,27 +21,52 @@ use crate::core::token::FencingToken;
 #[derive(Clone, derive_more::Debug)]
 #[debug("LockRef")]
 pub struct LockRef {
+    /// The lock's name with [`Source::Name`], and otherwise its key on the nodes.
     pub(crate) resource: Resource,
-    /// Whether `resource` is the lock's name rather than its key on the nodes.
-    pub(crate) named: bool,
     pub(crate) owner: OwnerId,
+    pub(crate) source: Source,
+    pub(crate) scope: Scope,
     /// The owner's entry, if it shares the lock.
     pub(crate) share: Option<Arc<PermitNumbers>>,
     /// The minimum hold that an extension and a release respect.
     pub(crate) min_hold: Duration,
-    pub(crate) validity: Option<Validity>,
-    /// The end of the validity, as a caller without the grant states it. Only extensions read it.
-    pub(crate) stated_end: Option<Moment>,
-    /// The acquisition, as such a caller states it. Only reclaims read it.
-    pub(crate) stated: Option<Arc<ReceiptPart>>,
+    pub(crate) stated: Stated,
     /// The sequence number of the step that the request follows, if the caller has named one.
     pub(crate) follows: Option<u64>,
     /// The grant's token, if it is known.
     pub(crate) token: Option<FencingToken>,
-    /// The number of permits, if one of them is to be found first.
+    /// The number of permits, until the owner's permit is found.
     pub(crate) permits: Option<u32>,
-    /// The locks to extend or release instead, if there are any.
-    pub(crate) parts: Arc<[Part]>,
+}
+
+/// How this process knows the lock.
+#[derive(Clone)]
+pub(crate) enum Source {
+    /// By its name, as a proxy does. The owner may hold it in another form than the caller says.
+    Name,
+    /// By its key on the nodes, without a grant.
+    Key,
+    /// By a grant, which has the key and this validity.
+    Grant(Validity),
+}
+
+/// The keys that an extension or a release goes to.
+#[derive(Clone)]
+pub(crate) enum Scope {
+    /// The reference's own key.
+    One,
+    /// Locks that are held together. The request must succeed for each.
+    All(Arc<[Part]>),
+    /// All permits of format 2, if a release can't tell which is the owner's. One success is enough.
+    AnyPermit(Arc<[Part]>),
+}
+
+/// What a caller without the grant says about it. Only extensions read this, and a grant takes precedence.
+#[derive(Clone, Default)]
+pub(crate) struct Stated {
+    pub(crate) valid_until: Option<Moment>,
+    /// This lock's part of the receipt, for a reclaim.
+    pub(crate) receipt: Option<Arc<ReceiptPart>>,
 }
 
 /// One of several locks that are held together.
@@ -72,17 +100,39 @@ impl LockRef {
     pub(crate) fn by_key(key: Resource, owner: OwnerId) -> Self {
         Self {
             resource: key,
-            named: false,
             owner,
+            source: Source::Key,
+            scope: Scope::One,
             share: None,
             min_hold: Duration::ZERO,
-            validity: None,
-            stated_end: None,
-            stated: None,
+            stated: Stated::default(),
             follows: None,
             token: None,
             permits: None,
-            parts: Arc::default(),
+        }
+    }
+
+    pub(crate) const fn is_named(&self) -> bool {
+        matches!(self.source, Source::Name)
+    }
+
+    pub(crate) const fn is_one(&self) -> bool {
+        matches!(self.scope, Scope::One)
+    }
+
+    /// The validity of the grant, if this process has it.
+    pub(crate) const fn validity(&self) -> Option<&Validity> {
+        match &self.source {
+            Source::Grant(validity) => Some(validity),
+            Source::Name | Source::Key => None,
+        }
+    }
+
+    /// The locks that this stands for; empty for one lock.
+    pub(crate) fn parts(&self) -> &[Part] {
+        match &self.scope {
+            Scope::One => &[],
+            Scope::All(parts) | Scope::AnyPermit(parts) => parts,
         }
     }
 
@@ -118,11 +168,10 @@ impl LockRef {
         }
         let others = names[1..].iter().map(|name| Self::from((name, &self.owner)));
         let parts = std::iter::once(self.clone()).chain(others).map(Part::new);
-        let parts: Vec<_> = parts.collect();
-        self.with_parts(parts)
+        Self { scope: Scope::All(parts.collect()), ..self }
     }
 
-    /// The owner's permit of a lock that was acquired with this sequence number of
+    /// The owner's permit of a lock that was acquired with this number of
     /// [permits](crate::AcquireOptions::permits). On nodes of format 2, it takes one more round trip to find it.
     #[must_use]
     pub fn permits(self, permits: u32) -> Self {
@@ -136,7 +185,7 @@ impl LockRef {
     /// With too late an `end`, it may restore a lock that another owner has held in between.
     #[must_use]
     pub fn valid_until(self, end: Moment) -> Self {
-        Self { stated_end: Some(end), ..self }
+        Self { stated: Stated { valid_until: Some(end), ..self.stated }, ..self }
     }
 
     /// Respects this minimum hold of the acquire: a release leaves the lock until then, and an extension is valid for
@@ -147,34 +196,52 @@ impl LockRef {
         if minimum.is_zero() {
             return self;
         }
-        let part = |part: &Part| Part { held: part.held.clone().min_hold(minimum), ..*part };
-        let parts = self.parts.iter().map(part).collect();
-        Self { min_hold: whole_millis(minimum), parts, ..self }
+        Self { min_hold: whole_millis(minimum), ..self }.map_parts(|part| part.min_hold(minimum))
     }
 
-    pub(crate) fn with_parts(self, parts: impl Into<Arc<[Part]>>) -> Self {
-        Self { parts: parts.into(), ..self }
+    /// Changes each of several locks.
+    pub(crate) fn map_parts(mut self, change: impl Fn(Self) -> Self) -> Self {
+        if let Scope::All(parts) | Scope::AnyPermit(parts) = &mut self.scope {
+            let changed = |part: &Part| Part { held: change(part.held.clone()), ..*part };
+            *parts = parts.iter().map(changed).collect();
+        }
+        self
+    }
+
+    /// Changes the one lock, or each of several. `change` also gets the lock's index in the order of the names, which
+    /// is the order in a step and in a receipt.
+    pub(crate) fn map_in_order(self, change: impl Fn(Self, usize) -> Self) -> Self {
+        let (Scope::All(parts) | Scope::AnyPermit(parts)) = self.scope.clone() else {
+            return change(self, 0);
+        };
+        self.map_parts(|lock| {
+            let index = parts.iter().filter(|part| part.held.resource < lock.resource).count();
+            change(lock, index)
+        })
     }
 
     /// Ends the validity of several locks, and returns each lock to release.
     pub(crate) fn take_apart(&self) -> Vec<Self> {
-        if self.parts.is_empty() {
+        if self.is_one() {
             return vec![self.clone()];
         }
         self.end(0);
-        let parts = self.parts.iter().filter(|part| !part.stays);
+        let parts = self.parts().iter().filter(|part| !part.stays);
         parts.map(|part| part.held.clone()).collect()
     }
 
     /// Replaces the lock's name by its key on the nodes.
-    pub(crate) fn with_key(self, namespace: &Namespace) -> Result<Self, InvalidName> {
-        let resource = if self.named { namespace.key(&self.resource)? } else { self.resource };
-        Ok(Self { resource, named: false, ..self })
+    pub(crate) fn with_key(mut self, namespace: &Namespace) -> Result<Self, InvalidName> {
+        if self.is_named() {
+            self.resource = namespace.key(&self.resource)?;
+            self.source = Source::Key;
+        }
+        Ok(self)
     }
 
     /// The sequence numbers of a release at `now`, when the token clock reads `present`.
     pub(crate) fn bounds(&self, now: Moment, present: u64) -> Bounds {
-        match (&self.validity, self.follows) {
+        match (self.validity(), self.follows) {
             (None, None) => Bounds::by_owner(present),
             (None, Some(step)) => Bounds::of_step(step, present),
             (Some(validity), _) if validity.until() <= now => {
@@ -191,7 +258,7 @@ impl LockRef {
     /// Records that an extension with this sequence number is about to be sent. Nodes may execute it without a
     /// response.
     pub(crate) fn record_extension(&self, number: u64) {
-        if let Some(validity) = &self.validity {
+        if let Some(validity) = self.validity() {
             validity.raise(number);
         }
     }
@@ -199,13 +266,12 @@ impl LockRef {
     /// Ends the validity, since a release up to this sequence number is about to be sent. Returns `false` if the lock was
     /// passed on to another section of this process, which has the same owner id.
     pub(crate) fn end(&self, up_to: u64) -> bool {
-        let validity = self.validity.as_ref();
-        validity.is_none_or(|validity| validity.end(up_to))
+        self.validity().is_none_or(|validity| validity.end(up_to))
     }
 
     /// The end of the validity, by the grant or by the caller.
     pub(crate) fn end_of_validity(&self) -> Option<Moment> {
-        self.validity.as_ref().map(Validity::until).or(self.stated_end)
+        self.validity().map(Validity::until).or(self.stated.valid_until)
     }
 
     /// Whether this process knows that the lock is no longer valid.
@@ -216,6 +282,6 @@ impl LockRef {
 
 impl From<(&Resource, &OwnerId)> for LockRef {
     fn from((resource, owner): (&Resource, &OwnerId)) -> Self {
-        Self { named: true, ..Self::by_key(resource.clone(), owner.clone()) }
+        Self { source: Source::Name, ..Self::by_key(resource.clone(), owner.clone()) }
     }
 }

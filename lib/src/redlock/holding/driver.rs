@@ -132,7 +132,7 @@ impl<M: Machine + Send + 'static> Operation<M> {
                     with_queue(inner, &held.resource, Arc::clone).published_to(node, count);
                 }
                 Effect::ValidUntil(end) => {
-                    if let Some(validity) = &held.validity {
+                    if let Some(validity) = held.validity() {
                         validity.extend(end, inner.clock.now());
                     }
                 }
@@ -172,7 +172,7 @@ fn held_lock(held: &LockRef, lock: Confirmation) -> HeldLock {
         acquired_at,
         number,
         valid_until,
-        validity: held.validity.clone(),
+        validity: held.validity().cloned(),
         confirmed: nodes,
         has_all_permits,
         token: None,
@@ -199,7 +199,7 @@ impl Client for Caller<'_> {
     }
 
     fn has_grant(&self) -> bool {
-        self.held.validity.is_some()
+        self.held.validity().is_some()
     }
 
     fn step(&self) -> Option<u64> {

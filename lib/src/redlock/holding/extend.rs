@@ -1,4 +1,4 @@
-//! Extends locks: finds their keys, and joins the outcomes of several. `core/holding/extend.rs` decides for each.
+//! Extends locks, and joins the outcomes of several. `core/holding/extend.rs` decides for each.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 
 use super::driver::Operation;
+use super::resolve::Purpose;
 use crate::clock::{Clock, Moment};
 use crate::config::MIN_LEASE;
 use crate::core::holding::extend::{Extend, Outcome};
@@ -102,21 +103,14 @@ impl Redlock {
         };
         let max_lease = inner.max_lease();
         ConfigError::check_lease(field, time, shortest..=max_lease)?;
-        let named = held.named.then(|| held.clone());
-        let (stated_end, stated) = (held.stated_end, held.stated.clone());
-        let found = LockRef { stated_end, stated, ..self.find(held, false).await? };
-        let extended = self.extend_found(&found, lease).await;
-        let (Err(error), Some(named)) = (&extended, named) else { return extended };
-        if let Some(other) =
-            Box::pin(self.find_elsewhere((named.clone(), &found), error, false)).await
-        {
-            let other = LockRef { stated_end, ..other };
-            return match Box::pin(self.extend_found(&other, lease)).await {
-                Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => extended,
-                other => other,
-            };
-        }
-        Err(Box::pin(self.error_of_permit(named, error.clone())).await)
+        let named = held.is_named().then(|| held.clone());
+        let found = self.resolve(held, Purpose::Extend).await?;
+        let (error, named) = match (self.extend_found(&found, lease).await, named) {
+            (Err(error), Some(named)) => (error, named),
+            (extended, _) => return extended,
+        };
+        let extend = |other: LockRef| async move { self.extend_found(&other, lease).await };
+        Box::pin(self.retry_elsewhere(named, &found, error, Purpose::Extend, extend)).await
     }
 
     async fn extend_found(&self, held: &LockRef, lease: NewLease) -> Result<Extension, Error> {
@@ -124,7 +118,7 @@ impl Redlock {
         if held.has_expired(inner.clock.now()) {
             return Err(Error::Lost);
         }
-        if !held.parts.is_empty() {
+        if !held.is_one() {
             return self.extend_all(held, lease).await;
         }
         let extend = || self.group(&held.resource).extend_key(held, lease);
@@ -137,14 +131,14 @@ impl Redlock {
 
     /// Extends locks that are held together. All of them must succeed.
     async fn extend_all(&self, held: &LockRef, lease: NewLease) -> Result<Extension, Error> {
-        let parts = held
-            .parts
-            .iter()
-            .map(|part| LockRef { stated_end: held.stated_end, ..part.held.clone() });
-        let all = parts.map(|part| Box::pin(self.extend_to(part, lease)));
+        let all = held.parts().iter().map(|part| {
+            let mut lock = part.held.clone();
+            lock.stated.valid_until = held.stated.valid_until;
+            Box::pin(self.extend_to(lock, lease))
+        });
         let extensions = try_join_all(all).await?;
         let ends = extensions.iter().map(Extension::valid_until);
-        let own = held.parts.iter().zip(&extensions).filter(|(part, _)| !part.stays);
+        let own = held.parts().iter().zip(&extensions).filter(|(part, _)| !part.stays);
         let step = Step::of_all(own.map(|(part, it)| (&part.held.resource, it.step.only_number())));
         self.inner.extended(held, ends.min().unwrap_or_default(), step)
     }
@@ -156,9 +150,8 @@ impl Inner {
         held: &LockRef,
         lease: NewLease,
     ) -> Result<Extension, Error> {
-        let pass = if held.validity.is_none() { self.turn_to_extend(held).await } else { None };
-        let (started, floor) =
-            (self.clock.now(), held.validity.as_ref().map_or(0, Validity::number));
+        let pass = if held.validity().is_none() { self.turn_to_extend(held).await } else { None };
+        let (started, floor) = (self.clock.now(), held.validity().map_or(0, Validity::number));
         let operation = Operation::new(
             self,
             held.clone(),
@@ -192,7 +185,7 @@ impl Inner {
 
     /// With a short pause, the holders that can reclaim their locks go first.
     async fn turn_to_extend(&self, held: &LockRef) -> Option<Pass> {
-        let is_urgent = held.stated.is_some() && self.short_wait().is_some();
+        let is_urgent = held.stated.receipt.is_some() && self.short_wait().is_some();
         self.extensions.turn_as(if is_urgent { Rank::Urgent } else { Rank::Ordinary }).await
     }
 
@@ -205,7 +198,7 @@ impl Inner {
     ) -> Result<Extension, Error> {
         let clock = Arc::clone(&self.clock);
         let now = clock.now();
-        if let Some(validity) = &held.validity {
+        if let Some(validity) = held.validity() {
             validity.extend(valid_until, now);
         }
         if valid_until <= now || held.has_expired(now) {

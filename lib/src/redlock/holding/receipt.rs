@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use crate::core::holding::receipt::{Receipt, ReceiptPart};
 use crate::core::token::{FencingToken, TOKENS_PER_GRANT};
-use crate::redlock::grant::lock_ref::Part;
 use crate::redlock::{Grant, LockRef};
 
 impl Grant {
@@ -28,28 +27,22 @@ impl LockRef {
     /// The server can't check the receipt: that of another grant can give the lock a second holder.
     #[must_use]
     pub fn with_receipt(self, Receipt(all): &Receipt) -> Self {
-        if all.len() != self.parts.len().max(1) {
+        if all.len() != self.parts().len().max(1) {
             return self;
         }
-        if self.parts.is_empty() {
-            return Self { stated: all.first().cloned(), ..self };
-        }
-        let part = |part: &Part| {
-            let index =
-                self.parts.iter().filter(|it| it.held.resource < part.held.resource).count();
-            Part { held: Self { stated: all.get(index).cloned(), ..part.held.clone() }, ..*part }
-        };
-        let parts: Arc<[_]> = self.parts.iter().map(part).collect();
-        self.with_parts(parts)
+        self.map_in_order(|mut lock, index| {
+            lock.stated.receipt = all.get(index).cloned();
+            lock
+        })
     }
 
     /// The token and the permits, by the grant or by the caller.
     pub(super) fn acquisition(&self) -> Option<Arc<ReceiptPart>> {
-        if self.validity.is_none() {
+        if self.validity().is_none() {
             // The writer of an upgrade is named like that of a whole lock.
             let is_shared =
                 |it: &ReceiptPart| it.permits.as_ref().is_some_and(|it| !it.is_exclusive());
-            return self.stated.clone().filter(|it| is_shared(it) == self.share.is_some());
+            return self.stated.receipt.clone().filter(|it| is_shared(it) == self.share.is_some());
         }
         let (token, permits) = (self.token?.as_u64(), self.share.clone());
         // The nodes don't know the tokens of sections that got the lock from another one.

@@ -1,4 +1,4 @@
-//! Releases locks: finds their keys, and joins the outcomes of several. `core/holding/release.rs` decides for each.
+//! Releases locks, and joins the outcomes of several. `core/holding/release.rs` decides for each.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::driver::{Caller, Operation};
+use super::resolve::{Purpose, second_if_held};
 use crate::core::holding::release::{Bounds, Outcome, Release};
 use crate::core::holding::step::{RELEASED, Step};
 use crate::core::quorum::hold_outcome::HoldOutcome;
@@ -17,6 +18,7 @@ use crate::core::waiting::progress::FailedAttempt;
 use crate::error::Error;
 use crate::observer::Event;
 use crate::redlock::background::cleanup::RETRY_FOR;
+use crate::redlock::grant::lock_ref::Scope;
 use crate::redlock::waiting::AfterRelease;
 use crate::redlock::{Grant, Inner, LockRef, Redlock, quorum};
 
@@ -67,40 +69,35 @@ impl Redlock {
         if held.is_under_token() {
             return Box::pin(self.release_under_token(held, age)).await;
         }
-        if held.named || held.permits.is_some() || !held.parts.is_empty() {
+        if held.is_named() || held.permits.is_some() || !held.is_one() {
             // This keeps the future small for the usual release of a grant.
-            return Box::pin(self.find_and_release(held, age)).await;
+            return Box::pin(self.resolve_and_release(held, age)).await;
         }
         self.group(&held.resource).release_key(held, age).await
     }
 
-    async fn find_and_release(&self, held: LockRef, age: Option<Duration>) -> Result<Ended, Error> {
-        let named = held.named.then(|| held.clone());
-        let found = self.find(held, true).await?;
-        let named = named.map(|named| (named, found.clone()));
-        let released = self.release_found(found, age).await;
-        let Some((named, found)) = named else { return released };
-        let error = match &released {
+    async fn resolve_and_release(
+        &self,
+        held: LockRef,
+        age: Option<Duration>,
+    ) -> Result<Ended, Error> {
+        let named = held.is_named().then(|| held.clone());
+        let found = self.resolve(held, Purpose::Release).await?;
+        let release = |lock: LockRef| self.release_found(lock, age);
+        let Some(named) = named else { return release(found).await };
+        let released = release(found.clone()).await;
+        match released {
             // The value was left of an earlier acquisition if the owner has upgraded on the other nodes.
-            Ok(Ended { has_met_shares: true, .. }) if !named.is_under_token() => {
+            Ok(Ended { has_met_shares: true, .. }) => {
                 let upgrade = found.entry(Access::Upgrade).following(found.follows);
-                return match Box::pin(self.release_found(upgrade, age)).await {
-                    Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => released,
-                    other => other,
-                };
+                second_if_held(released, Box::pin(release(upgrade)).await)
             }
-            Ok(_) => return released,
-            Err(error) => error,
-        };
-        if let Some(other) =
-            Box::pin(self.find_elsewhere((named.clone(), &found), error, true)).await
-        {
-            return match Box::pin(self.release_found(other, age)).await {
-                Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => released,
-                other => other,
-            };
+            Ok(_) => released,
+            Err(error) => {
+                Box::pin(self.retry_elsewhere(named, &found, error, Purpose::Release, release))
+                    .await
+            }
         }
-        Err(Box::pin(self.error_of_permit(named, error.clone())).await)
     }
 
     pub(crate) async fn release_found(
@@ -108,7 +105,7 @@ impl Redlock {
         held: LockRef,
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
-        if held.parts.is_empty() {
+        if held.is_one() {
             return self.group(&held.resource).release_key(held, age).await;
         }
         let mut parts = held.take_apart();
@@ -118,7 +115,7 @@ impl Redlock {
         let all = parts.iter().map(|part| Box::pin(self.release_with_age(part.clone(), age)));
         // All are sent, also if one fails.
         let released = join_all(all).await;
-        if held.permits.is_some()
+        if matches!(held.scope, Scope::AnyPermit(_))
             && let Some(ended) = released.iter().find(|it| it.is_ok() || is_outdated(it))
         {
             // The owner held one of these permits.
@@ -240,7 +237,7 @@ impl Inner {
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
         let (min_hold, mut pass) = (held.min_hold, None);
-        let has_grant = held.validity.is_some();
+        let has_grant = held.validity().is_some();
         let gate = if has_grant { &self.grant_releases } else { &self.releases };
         let bypass = if has_grant { gate.bypass() } else { None };
         if bypass.is_none() {
@@ -286,7 +283,7 @@ impl Inner {
                 let error = Error::unavailable(quorum::report(&self.nodes, replies.votes()));
                 let confirm = || self.confirm_release(&operation.held, bounds);
                 if why == HoldOutcome::Unavailable
-                    && operation.held.validity.is_some()
+                    && operation.held.validity().is_some()
                     && self.is_cut_off(&error)
                     && Box::pin(self.repeat(confirm)).await.is_ok()
                 {

@@ -1,7 +1,5 @@
 //! Finds out what has become of the acquisition that a request [names](crate::core::holding::step).
 
-use std::sync::Arc;
-
 use crate::core::holding::step::{Sighting, Step, is_recorded};
 use crate::core::names::Resource;
 use crate::core::op::{Hold, Op};
@@ -9,7 +7,6 @@ use crate::core::quorum::replies::Replies;
 use crate::core::shared::Access;
 use crate::core::vote::Vote;
 use crate::error::Error;
-use crate::redlock::grant::lock_ref::Part;
 use crate::redlock::{Grant, Inner, LockRef, quorum};
 
 impl Grant {
@@ -30,18 +27,11 @@ impl LockRef {
     #[doc(hidden)]
     #[must_use]
     pub fn after(self, step: &Step) -> Self {
-        let count = self.parts.len();
-        let part = |part: &Part| {
-            let index =
-                self.parts.iter().filter(|it| it.held.resource < part.held.resource).count();
-            Part { held: part.held.clone().following(Some(step.number(index, count))), ..*part }
-        };
-        let parts: Arc<[_]> = self.parts.iter().map(part).collect();
-        if parts.is_empty() {
-            self.following(Some(step.only_number()))
-        } else {
-            self.with_parts(parts)
+        if self.is_one() {
+            return self.following(Some(step.only_number()));
         }
+        let count = self.parts().len();
+        self.map_in_order(|lock, index| lock.following(Some(step.number(index, count))))
     }
 
     /// Gives the lock and all of its parts the sequence number of this step.
@@ -49,8 +39,7 @@ impl LockRef {
         if follows.is_none() {
             return self;
         }
-        let part = |part: &Part| Part { held: part.held.clone().following(follows), ..*part };
-        Self { follows, parts: self.parts.iter().map(part).collect(), ..self }
+        Self { follows, ..self }.map_parts(|part| part.following(follows))
     }
 }
 

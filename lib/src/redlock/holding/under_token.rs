@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::release::Ended;
+use super::resolve::Purpose;
 use crate::clock::Moment;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::operator::lock_state::LockState;
 use crate::core::token::FencingToken;
 use crate::error::Error;
-use crate::redlock::grant::lock_ref::Part;
+use crate::redlock::grant::lock_ref::Source;
 use crate::redlock::grant::shared_validity::Validity;
 use crate::redlock::{LockRef, Redlock, quorum};
 
@@ -28,15 +29,15 @@ impl LockRef {
     }
 
     /// Whether it is one lock with a token, and without a grant.
-    pub(crate) fn is_under_token(&self) -> bool {
-        self.named && self.token.is_some() && self.parts.is_empty()
+    pub(crate) const fn is_under_token(&self) -> bool {
+        self.is_named() && self.token.is_some() && self.is_one()
     }
 
-    /// Like the release of an expired grant, this leaves a lock that is acquired after this sequence number.
+    /// Like the release of an expired grant, this leaves a lock that is acquired after this sequence number. The name
+    /// must have been resolved.
     pub(super) fn up_to(self, number: u64) -> Self {
-        let part = |part: &Part| Part { held: part.held.clone().up_to(number), ..*part };
-        let parts = self.parts.iter().map(part).collect();
-        Self { validity: Some(Validity::new(Moment::default(), number)), parts, ..self }
+        let source = Source::Grant(Validity::new(Moment::default(), number));
+        Self { source, ..self }.map_parts(|part| part.up_to(number))
     }
 }
 
@@ -87,11 +88,11 @@ impl Redlock {
         number: u64,
         age: Option<Duration>,
     ) -> Result<Ended, Error> {
-        let found = self.find(named.clone(), true).await?;
-        self.check_token(&found, named.token.unwrap_or_default(), true).await?;
+        let found = self.resolve(named.clone(), Purpose::Release).await?;
+        self.check_token(&found, named.token.unwrap_or_default(), Purpose::Release).await?;
         let released = self.release_found(found.clone().up_to(number), age).await;
         if let Err(error) = &released
-            && let Some(other) = self.find_elsewhere((named, &found), error, true).await
+            && let Some(other) = self.find_elsewhere(named, &found, error, Purpose::Release).await
             && let ended @ Ok(_) = self.release_found(other.up_to(number), age).await
         {
             return ended;
@@ -100,14 +101,14 @@ impl Redlock {
     }
 
     /// Fails if the lock's owner holds a grant after that with this token. `held` has the keys on the nodes.
-    pub(crate) async fn check_token(
+    pub(super) async fn check_token(
         &self,
         held: &LockRef,
         token: FencingToken,
-        is_release: bool,
+        purpose: Purpose,
     ) -> Result<(), Error> {
         // A permit of format 2 is taken some time after its token, so its sequence number shows nothing.
-        if !held.parts.is_empty() {
+        if !held.is_one() {
             return Ok(());
         }
         let group = self.group(&held.resource);
@@ -120,7 +121,7 @@ impl Redlock {
                 if *owner == *held.owner.as_str()
                     && acquired_at > Some(token.last_of_grant().as_u64()) =>
             {
-                Err(if is_release {
+                Err(if purpose.is_release() {
                     Error::NotHeld { report }
                 } else {
                     Error::HeldByAnother { retry_after: remaining, report }

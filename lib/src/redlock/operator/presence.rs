@@ -29,7 +29,7 @@ impl Redlock {
     /// for the proxy, and not part of the stable interface.
     #[doc(hidden)]
     pub async fn presence(&self, held: &LockRef, is_thorough: bool) -> Presence {
-        let parts: Vec<_> = held.parts.iter().map(|part| &part.held).collect();
+        let parts: Vec<_> = held.parts().iter().map(|part| &part.held).collect();
         let parts = if parts.is_empty() { vec![held] } else { parts };
         let open = parts.into_iter().filter(|part| part.follows != Some(RELEASED));
         let all = join_all(open.map(async |part| {

@@ -3,6 +3,7 @@
 //! The results are hints: another client may acquire or release a permit at any time.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 
@@ -12,7 +13,7 @@ use crate::core::op::Op;
 use crate::core::operator::lock_state::LockState;
 use crate::core::vote::Vote;
 use crate::error::Error;
-use crate::redlock::grant::lock_ref::Part;
+use crate::redlock::grant::lock_ref::{Part, Scope};
 use crate::redlock::{LockRef, Redlock, quorum};
 
 /// The responses of the nodes for some permits, with their numbers.
@@ -90,6 +91,7 @@ impl Permits<'_> {
     ) -> Result<LockRef, Error> {
         let (quorum, first) = (self.redlock.inner.quorum(), self.first(&owner));
         let sure = |votes| most_held(&votes, &owner).filter(|(_, nodes)| *nodes >= quorum);
+        let lock = |scope| LockRef { scope, ..LockRef::by_key(self.key.clone(), owner.clone()) };
         let mut own = sure(self.inspect(first..=first).await?);
         if is_release && own.is_none() {
             own = sure(self.inspect(1..=self.count).await?);
@@ -97,22 +99,24 @@ impl Permits<'_> {
         if is_release && own.is_none() {
             // A delayed request may still acquire any of them. A release of all permits prevents this.
             let all = self.parts(&owner, 1..=self.count)?;
-            return Ok(all.permits(self.count));
+            return Ok(lock(Scope::AnyPermit(all)));
         }
         // If the owner has none, the extension fails.
         let own = match own {
             Some((own, _)) => own,
             None => self.own(&owner).await?.unwrap_or(first),
         };
-        Ok(self.parts(&owner, own..=own)?)
+        Ok(lock(Scope::All(self.parts(&owner, own..=own)?)))
     }
 
     /// These permits of the owner, together with the lock that says how many there are.
-    fn parts(&self, owner: &OwnerId, numbers: RangeInclusive<u32>) -> Result<LockRef, InvalidName> {
+    fn parts(
+        &self,
+        owner: &OwnerId,
+        numbers: RangeInclusive<u32>,
+    ) -> Result<Arc<[Part]>, InvalidName> {
         let permit = |number| Ok(LockRef::by_key(self.permit(number)?, owner.clone()));
         let permits = numbers.map(|number| permit(number).map(Part::new));
-        let parts = permits.chain([self.limit().map(Part::kept)]);
-        let parts = parts.collect::<Result<Vec<_>, _>>()?;
-        Ok(LockRef::by_key(self.key.clone(), owner.clone()).with_parts(parts))
+        permits.chain([self.limit().map(Part::kept)]).collect()
     }
 }

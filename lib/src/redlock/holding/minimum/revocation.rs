@@ -50,7 +50,7 @@ impl<'a> RevocationCheck<'a> {
             let driver =
                 Driver::with_late(group.clock.now() + group.settings.node_timeout, on_late);
             // With a higher sequence number, the lock would outlast a release that names its step.
-            let number = held.validity.as_ref().map_or(0, Validity::number);
+            let number = held.validity().map_or(0, Validity::number);
             driver.send(
                 &group.nodes,
                 &held.hold().extend(number, ANY_TIME, NewLease::AtLeast(Duration::ZERO)),
