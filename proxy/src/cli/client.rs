@@ -10,6 +10,7 @@ mod messages;
 mod nodes;
 mod owner;
 mod place;
+mod policy;
 mod proxy;
 mod releasing;
 mod response;
@@ -21,13 +22,13 @@ use clap::Args;
 use everlock::Redlock;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::config::{MAX_DELAY, MAX_PERMITS, MIN_LEASE};
-use everlock::protocol::SHORTEST_DELAY;
 use serde_json::{Value, json};
 
 pub(super) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
 pub(super) use self::listing::ListClient;
 pub(super) use self::owner::{Owner, explain_step, step};
 use self::place::Place;
+use self::policy::{Failed, Next, Policy};
 use self::proxy::Proxy;
 use self::response::Granted;
 use super::output::{Failure, Result, print_stderr};
@@ -39,8 +40,6 @@ use crate::millis::{millis, millis_up};
 const ATTEMPTS: &str = "lockAcquisitionAttempts";
 /// Proxies and nodes that restart are back within this time.
 const DEFAULT_PATIENCE: Duration = Duration::from_secs(5);
-/// The pause between two attempts while no quorum of nodes answers.
-const OUTAGE_PAUSE: Duration = Duration::from_millis(200);
 /// The highest `--patience`.
 const MAX_PATIENCE: Duration = Duration::from_hours(1);
 /// How long an error waits for the state of the lock.
@@ -168,61 +167,45 @@ impl LockClient {
     /// Later requests name its step.
     pub(super) async fn acquire(&self, options: &Options) -> Result<Acquired> {
         let (lock, started) = (&self.lock, SystemClock.now());
-        let left = || {
-            let waited = SystemClock.now().saturating_since(started);
-            options.wait.saturating_sub(waited)
+        let elapsed = || SystemClock.now().saturating_since(started);
+        let mut policy = match &self.server {
+            Server::Nodes(_) => Policy::on_nodes(options),
+            Server::Proxy(proxy) => Policy::on_proxies(options, proxy.0.all().len()),
         };
-        let (mut attempts, mut is_unclear, mut was_outage) = (0, false, false);
-        let mut place = Place::default();
-        loop {
+        let failure = loop {
+            let request = policy.next_request(elapsed());
             let acquired = match &self.server {
-                Server::Nodes(redlock) => nodes::acquire(redlock, lock, options, left()).await,
+                Server::Nodes(redlock) => nodes::acquire(redlock, lock, options, request.wait)
+                    .await
+                    .map_err(Failed::OnNodes),
                 Server::Proxy(proxy) => {
-                    proxy.acquire(lock, options, left(), &mut place, &mut is_unclear).await
+                    proxy.acquire(lock, options, &request, policy.place()).await
                 }
             };
-            let failure = match acquired {
+            let failed = match acquired {
                 Ok(mut acquired) => {
-                    let granted = &mut acquired.answer.known;
-                    let all = attempts + u64::from(granted.lock_acquisition_attempts.unwrap_or(0));
-                    granted.lock_acquisition_attempts = Some(all.try_into().unwrap_or(u32::MAX));
-                    lock.owner.set_step(granted.step.clone());
-                    lock.owner.receipt.replace(granted.receipt.clone());
-                    lock.remove_prefix(granted);
+                    lock.record_grant(&mut acquired.answer.known, policy.attempts());
                     return Ok(acquired);
                 }
-                Err(failure) => failure,
+                Err(failed) => failed,
             };
-            attempts += failure.0[ATTEMPTS].as_u64().unwrap_or(0);
-            // A request may end before the whole wait is over, for example if the queue is full.
-            let left = left();
-            let has_patience =
-                SystemClock.now().saturating_since(started) < options.retry.patience();
-            if failure.is_outage() && has_patience && matches!(self.server, Server::Nodes(_)) {
-                // The library's patience ends with the wait.
-                tokio::time::sleep(OUTAGE_PAUSE).await;
-                continue;
-            }
-            let is_outage = failure.is_outage() && options.retry.patience.is_none();
-            if !(failure.is_contended() || is_outage) || left.is_zero() {
-                // Only now, since a delayed release could end the lock that a later request acquires.
-                if is_unclear {
-                    self.abandon().await;
+            match policy.after(&request, failed, elapsed()) {
+                Next::Retry(Duration::ZERO) => {}
+                Next::Retry(pause) => tokio::time::sleep(pause).await,
+                Next::WarnAndRetry(outage, pause) => {
+                    print_stderr(&format!("{outage}; still waiting (--patience limits this)"));
+                    tokio::time::sleep(pause).await;
                 }
-                let failure = messages::of_conversion(failure, options.retry.conversion);
-                let failure = messages::with_key(messages::with_flags(failure), &lock.key);
-                return Err(failure.with(ATTEMPTS, attempts));
+                Next::GiveUp(failure) => break failure,
             }
-            if is_outage && !was_outage {
-                print_stderr(&format!("{failure}; still waiting (--patience limits this)"));
-            }
-            was_outage = is_outage;
-            // The nodes keep a place for seconds only.
-            let has_waited = failure.code() == "contended" && place.is_kept();
-            let delay = if has_waited { Duration::ZERO } else { options.retry.retry_delay };
-            let delay = delay.max(SHORTEST_DELAY);
-            tokio::time::sleep(delay.min(left)).await;
+        };
+        // Only now, since a delayed release could end the lock that a later request acquires.
+        if policy.may_hold() {
+            self.abandon().await;
         }
+        let failure = messages::of_conversion(failure, options.retry.conversion);
+        let failure = messages::with_key(messages::with_flags(failure), &lock.key);
+        Err(failure.with(ATTEMPTS, policy.attempts()))
     }
 
     /// Extends the lock to at least `lease` from now. Can be repeated. `within` is the timeout of a request
@@ -363,6 +346,15 @@ impl Lock {
             body["minHold"] = json!(millis(min_hold));
         }
         body
+    }
+
+    /// Keeps the step and the receipt of a grant for later requests, and prepares the response for the user.
+    fn record_grant(&self, granted: &mut AcquireResponse, earlier_attempts: u64) {
+        let all = earlier_attempts + u64::from(granted.lock_acquisition_attempts.unwrap_or(0));
+        granted.lock_acquisition_attempts = Some(all.try_into().unwrap_or(u32::MAX));
+        self.owner.set_step(granted.step.clone());
+        self.owner.receipt.replace(granted.receipt.clone());
+        self.remove_prefix(granted);
     }
 
     /// Removes the client's prefix from the keys in a response.

@@ -58,12 +58,6 @@ impl Endpoints {
         }
     }
 
-    /// Whether each proxy has had its turn after this number of failures. Until then, the next one gets the request
-    /// without a pause.
-    pub(super) const fn is_round_over(&self, failures: usize) -> bool {
-        failures.is_multiple_of(self.all.len())
-    }
-
     /// The timeout of one request, so that a proxy that hangs leaves a part of `whole` to the others.
     pub(super) fn share_of(&self, whole: Duration) -> Duration {
         let share = whole / u32::try_from(self.all.len()).unwrap_or(u32::MAX);

@@ -47,8 +47,13 @@ impl Place {
         *self.allowed.insert(too_long.max(SHORTEST_WAIT) / 2)
     }
 
-    /// The same for a request that has ended without an answer. One broken connection may be the crash of a proxy, so
-    /// it takes a timeout, or two of the same length.
+    /// Notes the longest wait that a proxy has named. Returns the wait of the next request.
+    pub(super) fn limit(&mut self, max_wait: Duration) -> Duration {
+        *self.allowed.insert(max_wait)
+    }
+
+    /// Shortens the wait after a request that has ended without an answer. One broken connection may be the crash of a
+    /// proxy, so it takes a timeout, or two of the same length.
     pub(super) fn note_cut(&mut self, took: Duration, is_timeout: bool) -> Option<Duration> {
         let is_same = std::mem::replace(&mut self.last_cut, took).abs_diff(took) < SHORTEST_WAIT;
         (is_timeout || is_same).then(|| self.shorten(took))

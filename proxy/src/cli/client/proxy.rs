@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use super::owner::step_of;
 use super::place::SHORTEST_WAIT;
+use super::policy::{Failed, Refused, Request};
 use super::releasing::follow_steps;
 use super::response::{Done, Granted};
 use super::{Acquired, Extended, Failure, Lock, Options, Place, Result, support};
@@ -43,21 +44,6 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
 const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
 
 pub(in crate::cli) struct Proxy(pub(super) Endpoints);
-
-#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
-struct Refused {
-    failure: Failure,
-    /// The pause before a retry. `None` if a retry can't succeed.
-    retry_after: Option<Duration>,
-    /// Whether the request may have been executed.
-    is_unclear: bool,
-    /// Whether another proxy may serve the request at once.
-    is_of_proxy: bool,
-    /// Whether it is the API's own response.
-    is_answer: bool,
-    /// Whether a gateway has reported its timeout.
-    is_timeout: bool,
-}
 
 impl Refused {
     /// A grant has expired on its way, or can't be renewed.
@@ -88,86 +74,37 @@ impl From<HttpError> for Refused {
 }
 
 impl Proxy {
-    /// Acquires the lock with one request that waits. It is sent again only after errors. Sets `is_unclear`
-    /// if the lock may be held in spite of an error.
+    /// Sends one request for the lock, and watches the proxy's health while the request waits.
     pub(super) async fn acquire(
         &self,
         lock: &Lock,
         options: &Options,
-        whole_wait: Duration,
-        place: &mut Place,
-        is_unclear: &mut bool,
-    ) -> Result<Acquired> {
-        let retry = &options.retry;
-        let mut wait = whole_wait.min(place.longest_wait(retry));
-        let wait_until = SystemClock.now() + wait;
-        let mut lease = Some(options.lease);
-        let mut give_up_at = None;
-        // Without --patience, an outage does not prolong a wait beyond the default patience in all.
-        let rest = whole_wait + retry.patience().saturating_sub(options.wait);
-        let latest = retry.patience.is_none().then(|| SystemClock.now() + rest);
-        let patient_until = |now: Moment| latest.into_iter().fold(now + retry.patience(), Ord::min);
-        let (is_served, mut failures) = (Cell::new(false), 0);
+        request: &Request,
+        place: &Place,
+    ) -> Result<Acquired, Failed> {
+        let mut body = options.request(lock, request.lease, request.wait);
+        place.add_to(&mut body, &options.retry, request.is_last);
+        let (proxy, is_served) = (self.0.current(), Cell::new(false));
         let is_alone = self.0.all().len() == 1;
-        let may_hang_for = if is_alone { retry.patience() } else { Duration::ZERO };
-        let failure = loop {
-            let proxy = self.0.current();
-            let sent = SystemClock.now();
-            let asked = wait.min(wait_until.saturating_since(sent));
-            let mut body = options.request(lock, lease, asked);
-            place.add_to(&mut body, retry, wait == whole_wait);
-            let answered = tokio::select! {
-                acquired = self.send(proxy, Operation::Acquire, &body, wait + RESPONSE_WITHIN) => acquired,
-                late = until_unresponsive(proxy, may_hang_for, &is_served) => {
-                    *is_unclear = true;
-                    if is_alone {
-                        break late.into();
-                    }
-                    self.0.avoid(proxy);
-                    Err(Refused::from(late))
+        let may_hang_for = if is_alone { options.retry.patience() } else { Duration::ZERO };
+        let answered = tokio::select! {
+            acquired = self.send(proxy, Operation::Acquire, &body, request.slice + RESPONSE_WITHIN) => acquired,
+            late = until_unresponsive(proxy, may_hang_for, &is_served) => {
+                if is_alone {
+                    return Err(Failed::Unusable(late.into()));
                 }
-            };
-            *is_unclear |= answered.is_ok();
-            let mut refused = match answered {
-                Ok(done) => match self.accept(lock, options, done).await {
-                    Err(failure) if failure.is_outage() => Refused::of_grant(failure),
-                    accepted => return accepted,
-                },
-                Err(refused) => refused,
-            };
-            place.take_from(&mut refused.failure);
-            *is_unclear |= refused.is_unclear;
-            let is_invalid = refused.failure.code() == "invalid_request";
-            let is_of_wait = refused.failure.to_string().starts_with("wait ");
-            let now = SystemClock.now();
-            let took = now.saturating_since(sent);
-            if refused.is_of_proxy && !refused.is_answer && (SHORTEST_WAIT..asked).contains(&took) {
-                wait = place.note_cut(took, refused.is_timeout).unwrap_or(wait);
-            }
-            if is_served.take() {
-                // The time without a proxy begins again. For example, proxies are restarted in turn.
-                give_up_at = None;
-            }
-            match refused.retry_after {
-                _ if self.has_next(&refused, &mut failures) => {}
-                Some(pause) if now < *give_up_at.get_or_insert(patient_until(now)) => {
-                    let left = give_up_at.map_or(pause, |end| end.saturating_since(now));
-                    tokio::time::sleep(pause.min(left)).await;
-                }
-                // The proxy may have a lower maximum lease. Without `lease`, it uses its own default.
-                None if is_invalid
-                    && !is_of_wait
-                    && options.is_default_lease
-                    && lease.is_some() =>
-                {
-                    lease = None;
-                }
-                // The proxy may have a lower `--max-wait`.
-                None if is_invalid && wait > SHORTEST_WAIT => wait = place.shorten(wait),
-                _ => break refused.failure,
+                self.0.avoid(proxy);
+                Err(Refused { is_unclear: true, ..Refused::from(late) })
             }
         };
-        Err(failure)
+        let refused = match answered {
+            Ok(done) => match self.accept(lock, options, done).await {
+                Err(failure) if failure.is_outage() => Refused::of_grant(failure),
+                accepted => return accepted.map_err(Failed::Unusable),
+            },
+            Err(refused) => refused,
+        };
+        Err(Failed::Refused { refused, was_healthy: is_served.get() })
     }
 
     /// Checks a grant. Makes the lease cover the minimum hold, if a proxy of an earlier release has ignored that.
@@ -287,7 +224,7 @@ impl Proxy {
         let (within, mut failures) = (self.0.share_of(RESPONSE_WITHIN), 0);
         loop {
             match self.send(self.0.current(), operation, body, within).await {
-                Err(refused) if self.has_next(&refused, &mut failures) => {}
+                Err(refused) if refused.has_next_proxy(&mut failures, self.0.all().len()) => {}
                 response => return read(response),
             }
         }
@@ -326,7 +263,8 @@ impl Proxy {
                 Err(refused) => refused,
             };
             match refused.retry_after {
-                _ if self.has_next(&refused, &mut failures) && !left().is_zero() => {}
+                _ if refused.has_next_proxy(&mut failures, self.0.all().len())
+                    && !left().is_zero() => {}
                 Some(pause) if pause < left() => tokio::time::sleep(pause).await,
                 // The last try may have had only a moment, and must not hide the cause.
                 _ if refused.failure.code() == "timeout" => {
@@ -337,12 +275,6 @@ impl Proxy {
             *was_unclear |= refused.is_unclear;
             outage = Some(refused.failure).filter(|failure| failure.code() == "unavailable");
         }
-    }
-
-    /// Counts the failures of proxies. Returns whether another proxy gets the request without a pause.
-    fn has_next(&self, refused: &Refused, failures: &mut usize) -> bool {
-        *failures += usize::from(refused.is_of_proxy);
-        refused.is_of_proxy && !self.0.is_round_over(*failures)
     }
 
     /// Sends one request. If the proxy fails, later requests go to the next one.

@@ -1,0 +1,256 @@
+//! Decides which requests make up one acquire, and when the command gives up. It has no I/O and no clock: each `now`
+//! is the time since the acquire began.
+//!
+//! Load balancers end long requests, so a wait on proxies is cut into slices. For example, `--wait 60s` has slices of
+//! 25, 25 and 10 s. If a proxy crashes after 20 s, the next request waits for the other 5 s of that slice. A slice ends
+//! when the proxy reports a busy lock, or when requests have failed for the time of `--patience`.
+//!
+//! Invariant: once a request may have acquired the lock, [`Policy::may_hold`] stays true.
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use everlock::protocol::SHORTEST_DELAY;
+
+use super::place::SHORTEST_WAIT;
+use super::{ATTEMPTS, Failure, Options, Place};
+
+/// The pause between two attempts while no quorum of nodes answers.
+const OUTAGE_PAUSE: Duration = Duration::from_millis(200);
+
+/// The next request for the lock.
+pub(super) struct Request {
+    pub(super) wait: Duration,
+    /// The length of the whole slice, from which the timeout follows.
+    pub(super) slice: Duration,
+    /// `None` for the proxy's default.
+    pub(super) lease: Option<Duration>,
+    /// Whether the slice covers the rest of `--wait`.
+    pub(super) is_last: bool,
+    sent_at: Duration,
+}
+
+/// How a request for the lock has failed.
+pub(super) enum Failed {
+    /// The library has returned an error, and has undone the attempt.
+    OnNodes(Failure),
+    /// A proxy has not granted the lock. It `was_healthy` if it has passed a health check during the request.
+    Refused { refused: Refused, was_healthy: bool },
+    /// The lock may be held, but the only proxy has hung for the whole patience, or its grant is of no use.
+    Unusable(Failure),
+}
+
+/// A request that a proxy has not served.
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
+pub(super) struct Refused {
+    pub(super) failure: Failure,
+    /// The pause before a retry. `None` if a retry can't succeed.
+    pub(super) retry_after: Option<Duration>,
+    /// Whether the request may have been executed.
+    pub(super) is_unclear: bool,
+    /// Whether another proxy may serve the request at once.
+    pub(super) is_of_proxy: bool,
+    /// Whether it is the API's own response.
+    pub(super) is_answer: bool,
+    /// Whether a gateway has reported its timeout.
+    pub(super) is_timeout: bool,
+}
+
+impl Refused {
+    /// Counts the failures of proxies. Returns whether another proxy gets the request without a pause, which is so
+    /// until each has had its turn.
+    pub(super) fn has_next_proxy(&self, failures: &mut usize, proxies: usize) -> bool {
+        *failures += usize::from(self.is_of_proxy);
+        self.is_of_proxy && !failures.is_multiple_of(proxies)
+    }
+}
+
+/// What follows a failed request. Each duration is the pause before the next request.
+#[derive(Debug)]
+pub(super) enum Next {
+    Retry(Duration),
+    /// An outage has outlasted the default patience, and `--wait` has time left.
+    WarnAndRetry(Failure, Duration),
+    GiveUp(Failure),
+}
+
+/// A part of the wait. It takes one request, unless that fails.
+#[derive(Default)]
+struct Slice {
+    length: Duration,
+    ends_at: Duration,
+    /// The rest of `--wait` when the slice began.
+    whole_wait: Duration,
+    is_lease_refused: bool,
+    proxy_failures: usize,
+    outage_since: Option<Duration>,
+}
+
+/// The state of one acquire.
+pub(super) struct Policy<'a> {
+    options: &'a Options,
+    /// Zero if the command uses the nodes.
+    proxies: usize,
+    place: Place,
+    slice: Slice,
+    is_slice_over: bool,
+    attempts: u64,
+    may_hold: bool,
+    has_warned: bool,
+}
+
+impl<'a> Policy<'a> {
+    pub(super) fn on_nodes(options: &'a Options) -> Self {
+        Self::on_proxies(options, 0)
+    }
+
+    pub(super) fn on_proxies(options: &'a Options, proxies: usize) -> Self {
+        Self {
+            options,
+            proxies,
+            place: Place::default(),
+            slice: Slice::default(),
+            is_slice_over: true,
+            attempts: 0,
+            may_hold: false,
+            has_warned: false,
+        }
+    }
+
+    pub(super) const fn place(&self) -> &Place {
+        &self.place
+    }
+
+    /// The attempts that the failed requests have reported.
+    pub(super) const fn attempts(&self) -> u64 {
+        self.attempts
+    }
+
+    /// Whether a request may have acquired the lock in spite of its error.
+    pub(super) const fn may_hold(&self) -> bool {
+        self.may_hold
+    }
+
+    pub(super) fn next_request(&mut self, now: Duration) -> Request {
+        if std::mem::take(&mut self.is_slice_over) {
+            let whole_wait = self.options.wait.saturating_sub(now);
+            let length = match self.proxies {
+                0 => whole_wait,
+                _ => whole_wait.min(self.place.longest_wait(&self.options.retry)),
+            };
+            self.slice = Slice { length, ends_at: now + length, whole_wait, ..Slice::default() };
+        }
+        let slice = &self.slice;
+        Request {
+            wait: slice.length.min(slice.ends_at.saturating_sub(now)),
+            slice: slice.length,
+            lease: (!slice.is_lease_refused).then_some(self.options.lease),
+            is_last: slice.length == slice.whole_wait,
+            sent_at: now,
+        }
+    }
+
+    pub(super) fn after(&mut self, request: &Request, failed: Failed, now: Duration) -> Next {
+        let failure = match failed {
+            Failed::OnNodes(failure) => failure,
+            Failed::Unusable(failure) => {
+                self.may_hold = true;
+                failure
+            }
+            Failed::Refused { mut refused, was_healthy } => {
+                self.may_hold |= refused.is_unclear;
+                self.place.take_from(&mut refused.failure);
+                self.note_cut(request, &refused, now);
+                if was_healthy {
+                    // The time without a proxy begins again. For example, proxies are restarted in turn.
+                    self.slice.outage_since = None;
+                }
+                if let Some(pause) = self.pause_within_slice(&refused, now) {
+                    return Next::Retry(pause);
+                }
+                refused.failure
+            }
+        };
+        self.end_slice(failure, now)
+    }
+
+    /// Shortens the requests if a gateway ends them before their wait is over.
+    fn note_cut(&mut self, request: &Request, refused: &Refused, now: Duration) {
+        let took = now.saturating_sub(request.sent_at);
+        if refused.is_of_proxy
+            && !refused.is_answer
+            && (SHORTEST_WAIT..request.wait).contains(&took)
+            && let Some(shorter) = self.place.note_cut(took, refused.is_timeout)
+        {
+            self.slice.length = shorter;
+        }
+    }
+
+    /// The pause before another request in this slice; `None` if the slice ends.
+    fn pause_within_slice(&mut self, refused: &Refused, now: Duration) -> Option<Duration> {
+        if refused.has_next_proxy(&mut self.slice.proxy_failures, self.proxies) {
+            return Some(Duration::ZERO);
+        }
+        let Some(pause) = refused.retry_after else {
+            return self.adapt_to_limits(&refused.failure).then_some(Duration::ZERO);
+        };
+        let Options { wait, retry, .. } = self.options;
+        let mut deadline = *self.slice.outage_since.get_or_insert(now) + retry.patience();
+        if retry.patience.is_none() {
+            // Without --patience, an outage does not prolong a wait beyond the default patience in all.
+            deadline = deadline.min(retry.patience().max(*wait));
+        }
+        (now < deadline).then(|| pause.min(deadline.saturating_sub(now)))
+    }
+
+    /// Asks for less if the proxy has a lower `--max-wait` or maximum lease. Returns whether the request has changed.
+    fn adapt_to_limits(&mut self, failure: &Failure) -> bool {
+        if failure.code() != "invalid_request" {
+            return false;
+        }
+        let slice = &mut self.slice;
+        let max_wait = failure.0["maxWait"].as_u64().map(Duration::from_millis);
+        // Proxies of earlier releases name the wait only in the message.
+        let is_of_wait = max_wait.is_some() || failure.to_string().starts_with("wait ");
+        match max_wait {
+            Some(most) if (SHORTEST_WAIT / 2..slice.length).contains(&most) => {
+                slice.length = self.place.limit(most);
+            }
+            None if is_of_wait && slice.length > SHORTEST_WAIT => {
+                slice.length = self.place.shorten(slice.length);
+            }
+            None if !is_of_wait && self.options.is_default_lease && !slice.is_lease_refused => {
+                slice.is_lease_refused = true;
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Decides whether another slice follows. A slice may end early, for example if the queue is full.
+    fn end_slice(&mut self, failure: Failure, now: Duration) -> Next {
+        let (retry, left) = (&self.options.retry, self.options.wait.saturating_sub(now));
+        self.is_slice_over = true;
+        self.attempts += failure.0[ATTEMPTS].as_u64().unwrap_or(0);
+        if self.proxies == 0 && failure.is_outage() && now < retry.patience() {
+            // The library's patience ends with the wait.
+            return Next::Retry(OUTAGE_PAUSE);
+        }
+        let outlasts_outage = failure.is_outage() && retry.patience.is_none();
+        if !(failure.is_contended() || outlasts_outage) || left.is_zero() {
+            return Next::GiveUp(failure);
+        }
+        // The nodes keep a place for seconds only.
+        let has_place = failure.code() == "contended" && self.place.is_kept();
+        let delay = if has_place { Duration::ZERO } else { retry.retry_delay };
+        let pause = delay.max(SHORTEST_DELAY).min(left);
+        let had_warned = std::mem::replace(&mut self.has_warned, outlasts_outage);
+        if outlasts_outage && !had_warned {
+            Next::WarnAndRetry(failure, pause)
+        } else {
+            Next::Retry(pause)
+        }
+    }
+}
