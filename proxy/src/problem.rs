@@ -176,6 +176,9 @@ pub(crate) struct Problem {
     /// Milliseconds until the lease of the lock's holder ends, if that is known.
     #[schema(ignore)]
     pub(crate) free_in: Option<u64>,
+    /// The longest wait in milliseconds, if the request has asked for more.
+    #[schema(ignore)]
+    pub(crate) max_wait: Option<u64>,
     /// The present step of the lock, if the request has named an earlier one.
     #[schema(ignore)]
     pub(crate) step: Option<Box<str>>,
@@ -193,6 +196,7 @@ impl Problem {
             code,
             message: message.into(),
             free_in: None,
+            max_wait: None,
             step: None,
             header: None,
             soft_fail: false,
@@ -225,6 +229,9 @@ impl Problem {
         }
         if let Some(millis) = self.free_in {
             body["retryAfter"] = millis.into();
+        }
+        if let Some(millis) = self.max_wait {
+            body["maxWait"] = millis.into();
         }
         if let Some(step) = &self.step {
             body["step"] = (**step).into();

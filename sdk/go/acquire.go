@@ -130,8 +130,11 @@ func (w *waiting) after(r *reply, asked time.Duration, isLast bool) (pause time.
 	case r.Code == "contended":
 		w.failures, w.next = 0, longestRequest
 		return 0, !isLast
+	case r.Code == "invalid_request" && r.MaxWait != nil:
+		w.allowed = millis(*r.MaxWait)
+		return 0, w.allowed >= minLease && w.allowed < asked
 	case r.Code == "invalid_request" && strings.HasPrefix(r.Message, "wait "):
-		// The proxy has a short --max-wait.
+		// A proxy of an earlier release has a short --max-wait, and sends no maxWait.
 		w.allowed = asked / 2
 		return 0, w.allowed >= minLease
 	case r.Code == "queue_full" || r.isThrottled():

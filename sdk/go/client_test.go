@@ -1,7 +1,9 @@
 package everlock_test
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -142,6 +144,48 @@ func TestADeadlineEndsAWaitAndDoesNotCountAgainstTheProxy(t *testing.T) {
 	is(t, err, context.DeadlineExceeded)
 	is(t, err, everlock.ErrHeld)
 	is(t, first.Unlock(ctx), nil)
+}
+
+func TestARefusedWaitBecomesMaxWaitOrIsHalved(t *testing.T) {
+	t.Parallel()
+	urls := []string{startCluster(t, 1).startProxy(t, "--max-wait=700ms").url()}
+	// Each case replaces a text in the proxy's responses.
+	for name, c := range map[string]struct {
+		from, to string
+		waits    []int
+		err      error
+	}{
+		"another message": {"wait is", "it is", []int{1000, 700}, nil},
+		"earlier release": {"maxWait", "other", []int{1000, 500}, nil},
+		"no waiting":      {`"maxWait":700`, `"maxWait":0`, []int{1000}, everlock.ErrInvalid},
+		"no progress":     {`"maxWait":700`, `"maxWait":1000`, []int{1000}, everlock.ErrInvalid},
+	} {
+		var waits []int
+		relay := func(r *http.Request) (*http.Response, error) {
+			sent, _ := io.ReadAll(r.Body)
+			var fields struct{ Wait int }
+			if r.URL.Path == "/lock/acquire" && json.Unmarshal(sent, &fields) == nil {
+				waits = append(waits, fields.Wait)
+			}
+			response, err := http.Post(r.URL.String(), "application/json", bytes.NewReader(sent))
+			if err != nil {
+				return nil, err
+			}
+			defer response.Body.Close()
+			text, err := io.ReadAll(response.Body)
+			response.Body = io.NopCloser(strings.NewReader(strings.ReplaceAll(string(text), c.from, c.to)))
+			return response, err
+		}
+		client, err := everlock.New(everlock.Config{URLs: urls, Transport: roundTripper(relay)})
+		is(t, err, nil)
+		_, err = client.Lock(t.Context(), name, everlock.Wait(patience))
+		client.Close()
+		is(t, err, c.err)
+		// A proxy that has just started may need several requests.
+		if waits = slices.Compact(waits); !slices.Equal(waits, c.waits) {
+			t.Errorf("%s: got the waits %v, want %v", name, waits, c.waits)
+		}
+	}
 }
 
 func TestSlowRenewalsCount(t *testing.T) {

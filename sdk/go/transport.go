@@ -62,6 +62,7 @@ type body struct {
 	RenewWithin   any               `json:"renewWithin"` // A value of another type must not spoil a success.
 	Place         string            `json:"place"`
 	Precedence    string            `json:"precedence"`
+	MaxWait       *int64            `json:"maxWait"`
 	MinHoldLost   bool              `json:"minHoldLost"`
 }
 

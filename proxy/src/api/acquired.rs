@@ -88,6 +88,10 @@ pub(crate) struct AcquireResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) retry_after: Option<u64>,
+    /// With `invalid_request`, if the wait is out of bounds: the longest wait of one request, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) max_wait: Option<u64>,
     /// With `contended` and `fifo`: how many requests were before this one in the queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

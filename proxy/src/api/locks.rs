@@ -141,7 +141,9 @@ impl AcquireRequest {
         check_length("key", &self.key, MAX_KEY_BYTES)?;
         let max_lease = millis(max_lease);
         let lease = lease_time("lease", self.lease, millis(MIN_LEASE)..=max_lease)?;
-        let wait = integer("wait", self.wait, 0..=millis(max_wait))?;
+        let with_max_wait = |problem| Problem { max_wait: Some(millis(max_wait)), ..problem };
+        // Released clients recognise this error by the first word of its message.
+        let wait = integer("wait", self.wait, 0..=millis(max_wait)).map_err(with_max_wait)?;
         let retries = integer("retryAttempts", self.retry_attempts, 0..=MAX_RETRIES.into())?;
         let delays = 0..=millis(MAX_DELAY);
         let delay = integer("retryDelay", self.retry_delay, delays.clone())?;
@@ -188,7 +190,7 @@ impl AcquireRequest {
             fifo: self.fifo.unwrap_or(false),
             soft_fail: self.soft_fail.unwrap_or(false),
         };
-        config.check_retries(max_wait)?;
+        config.check_retries(max_wait).map_err(with_max_wait)?;
         if upgrade && self.min_hold.is_some() {
             return Err(Problem::invalid("minHold can't be combined with upgrade"));
         }

@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { ConfigurationError, ContendedError, Everlock, UnavailableError } from "@everlock/client";
-import { type FaultProxy, PASS, faultProxy, refuse } from "./faults.js";
+import { ConfigurationError, ContendedError, Everlock, InvalidRequestError, UnavailableError } from "@everlock/client";
+import { type FaultProxy, PASS, faultProxy, refuse, respond } from "./faults.js";
 import { type Server, devProxy, eventually, singleProxy } from "./servers.js";
 
 const LONG = 120_000;
@@ -44,6 +44,22 @@ test("a wait can be longer than the proxy allows for one request", async () => {
   await sleep(2_500);
   await direct.release(holder.config);
   assert.equal((await waiting).config.wait, 3_600_000);
+});
+
+// The waits of an acquire whose first request gets this refusal.
+async function waitsAfter(key: string, refusal?: object): Promise<unknown[]> {
+  first.seen.length = 0;
+  first.plan(refusal ? respond(400, {}, JSON.stringify({ acquired: false, code: "invalid_request", ...refusal })) : PASS);
+  await new Everlock({ endpoint: first.url }).acquire({ key, wait: LONG });
+  return first.seen.map(({ body }) => body["wait"]);
+}
+
+test("a refused wait becomes maxWait, or is halved for a proxy of an earlier release", async () => {
+  assert.deepEqual(await waitsAfter("limit"), [25_000, 2_000]);
+  assert.deepEqual(await waitsAfter("reworded", { message: "too long", maxWait: 700 }), [25_000, 700]);
+  assert.deepEqual(await waitsAfter("earlier", { message: "wait is 25000" }), [25_000, 12_500, 2_000]);
+  await assert.rejects(waitsAfter("none", { message: "too long", maxWait: 0 }), InvalidRequestError);
+  await assert.rejects(waitsAfter("same", { message: "too long", maxWait: 25_000 }), InvalidRequestError);
 });
 
 test("a repeated request does not ask for a longer wait than the proxy allows", async () => {

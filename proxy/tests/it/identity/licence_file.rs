@@ -100,6 +100,7 @@ async fn the_lower_limit_of_licence_and_proxy_applies() {
                 let answer =
                     holder.post(path, &json!({"key": "k", "uuid": "u", field: value})).await;
                 assert_eq!(answer.status, status, "{licence} {field} {value}: {answer:?}");
+                assert_eq!(answer.json["maxWait"] == wait, field == "wait" && value > most);
             }
         }
     }

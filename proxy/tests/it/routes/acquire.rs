@@ -68,6 +68,21 @@ async fn the_default_retries_fit_into_a_short_maximum_wait() {
 }
 
 #[tokio::test]
+async fn only_the_error_for_a_long_wait_has_the_longest_wait() {
+    let proxy = Local::start(&[("max-wait", "1s")]).await;
+    for (field, value, status, max_wait) in [
+        ("wait", 1_001, 400, Some(json!(1_000))),
+        ("retryAttempts", 3, 400, Some(json!(1_000))),
+        ("lease", 1, 400, None),
+        ("wait", 1_000, 200, None),
+    ] {
+        let answer = proxy.client().acquire(json!({"key": "k", field: value})).await;
+        assert_eq!(answer.status, status, "{answer:?}");
+        assert_eq!(answer.json.get("maxWait"), max_wait.as_ref(), "{answer:?}");
+    }
+}
+
+#[tokio::test]
 async fn fifo_waiters_get_the_lock_in_order() {
     let proxy = Local::start(&[]).await;
     let client = proxy.client();

@@ -19,7 +19,7 @@ const LONGEST_REQUEST = 25_000;
 const FIRST_QUEUED_REQUEST = 1_000;
 /** The longest wait of a request that would lose its turn by ending. The `fetch` of Node.js allows 300 s. */
 const LONGEST_QUEUED_REQUEST = 290_000;
-/** If the server refuses a wait, it is halved, down to this. */
+/** If the server refuses a wait without a `maxWait`, the wait is halved, down to this. */
 const SHORTEST_REQUEST = 1_000;
 /** The pause between two requests, for servers that ignore `wait`. */
 const SHORTEST_PAUSE = 20;
@@ -121,7 +121,12 @@ class Wait {
     /** The pause before the next request. Throws the error if the wait ends with it. */
     #pauseAfter(error) {
         const asked = this.#asked ?? 0;
-        if (refusesWait(error) && asked > SHORTEST_REQUEST) {
+        const maxWait = maxWaitOf(error);
+        if (maxWait !== undefined && maxWait >= SHORTEST_REQUEST / 2 && maxWait < asked) {
+            this.#allowed = maxWait;
+            return 0;
+        }
+        if (maxWait === undefined && refusesWait(error) && asked > SHORTEST_REQUEST) {
             this.#allowed = Math.ceil(asked / 2);
             return 0;
         }
@@ -148,8 +153,13 @@ class Wait {
         throw error;
     }
 }
+function maxWaitOf(error) {
+    const maxWait = error instanceof errors_js_1.InvalidRequestError ? error.body?.["maxWait"] : undefined;
+    return typeof maxWait === "number" ? maxWait : undefined;
+}
 function refusesWait(error) {
-    return error instanceof errors_js_1.InvalidRequestError && error.message.startsWith("wait ");
+    // Servers of earlier releases send no `maxWait`.
+    return maxWaitOf(error) !== undefined || (error instanceof errors_js_1.InvalidRequestError && error.message.startsWith("wait "));
 }
 /** The longest time that an acquire waits for its lock, by the server's defaults. */
 function longestWaitOf({ wait, retryAttempts, retryDelay = 500, retryJitter = 0 }) {

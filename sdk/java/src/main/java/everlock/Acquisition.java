@@ -151,8 +151,12 @@ final class Acquisition {
             next = LONGEST_REQUEST;
             return isLast ? GIVE_UP : 0;
         }
+        if (reply.is("invalid_request") && reply.body().has("maxWait")) {
+            allowed = Json.number(reply.body(), "maxWait");
+            return allowed < Lock.MIN_LEASE || allowed >= asked ? GIVE_UP : 0;
+        }
         if (reply.is("invalid_request") && reply.failure().startsWith("wait ")) {
-            // The proxy has a short --max-wait.
+            // A proxy of an earlier release has a short --max-wait, and sends no maxWait.
             allowed = asked / 2;
             return allowed < Lock.MIN_LEASE ? GIVE_UP : 0;
         }
