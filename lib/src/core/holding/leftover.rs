@@ -10,10 +10,14 @@
 //! The leftover on N3 blocks nobody yet. But if N1 now loses its data, the rebuild must assume that A held the lock on
 //! N1 and N3, and copies the value. A released lock is then on a quorum, and blocks all owners until its lease ends.
 //!
-//! [`is_doubtful`] and [`may_be_raised`] say which replies start a search. `redlock/background/leftovers.rs` then sends
+//! So the client searches for leftovers. In this example, `release.rs` starts the search itself. [`is_doubtful`] decides
+//! that for the releases and undos of `redlock/background/cleanup.rs`, and [`may_be_raised`] for refused extensions and
+//! releases of jobs.
+//!
+//! For a search, `redlock/background/leftovers.rs` sends
 //! the three operations of a [`SuspectedLeftover`]: `inspect`, `cut_off` and `release`. A needless search is safe, since
 //! no quorum confirms the cutoff while A holds the lock. A missing search can leave a lock blocked, but causes no second
-//! holder.
+//! holder. In contrast, [`for_all_nodes`] deletes without a cutoff, so a mistake there can cause one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,7 +44,8 @@ pub(crate) fn may_be_copied(began: Moment, now: Moment) -> bool {
 pub(crate) struct Undone {
     /// Whether the node has the round's value, unless a rebuild or another request has changed it.
     pub(crate) is_expected: bool,
-    /// When the round began, if no holder relies on it. Its copies can then be undone, too.
+    /// When the round began, if no holder relies on it. Its copies can then be undone, too. A command that was sent
+    /// [to all nodes](for_all_nodes) has the time of that instead.
     pub(crate) given_up: Option<Moment>,
 }
 
@@ -58,7 +63,7 @@ pub(crate) fn for_all_nodes(end: &Op, undone: Undone) -> Option<Op> {
             *round_id = round_id.copied();
         }
         Op::Release { tombstone: true, .. } | Op::ReleaseShare { tombstone: true, .. } => {}
-        // A finished job answers like a lock, so its repetitions would not end.
+        // A finished job answers like a lock, so its repetitions would not end. It goes to all nodes only once.
         Op::Finish { .. } if undone.given_up.is_none() => {}
         _ => return None,
     }
@@ -69,7 +74,7 @@ pub(crate) fn for_all_nodes(end: &Op, undone: Undone) -> Option<Op> {
 /// Whether a node's vote on a release or an undo is a reason to look for leftovers.
 pub(crate) fn is_doubtful(vote: &Vote, undone: Undone, is_late: impl FnOnce() -> bool) -> bool {
     match vote {
-        // The node has kept a value of the owner, as N3 in the example above.
+        // As N3 in the example above, if the release has failed there and was repeated in the background.
         Vote::Newer { .. } => true,
         // Another request may have pinned the value, or a rebuild may have replaced it.
         Vote::Undone { deleted: false } => undone.is_expected,

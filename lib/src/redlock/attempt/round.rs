@@ -7,8 +7,9 @@
 //! it, and N3 times out. The round has failed, and A sends the undo to both N1 and N3. N3 may only be stopped, and
 //! execute the acquire when it continues. Without the undo, it would then refuse all other owners for a whole lease.
 //!
-//! Invariant: a round that does not acquire the lock is undone on every node that has taken it, or may still take it.
-//! That includes a round that is dropped while it is under way. A round that was undone acquires no lock.
+//! Invariant: a round that does not acquire the lock sends an undo to every node that has taken it, or may still take it.
+//! That includes a round that is dropped while it is under way. A round that was undone acquires no lock. No undo
+//! reverses an adoption or a downgrade.
 
 use std::convert::identity;
 use std::sync::Arc;
@@ -37,7 +38,8 @@ use crate::redlock::quorum::Driver;
 use crate::redlock::quorum::first_quorum::NodeSet;
 use crate::redlock::request::Request;
 
-/// After a refusal, the remaining nodes have at least this long to respond, if their votes still matter.
+/// After a refusal, a round with a ticket waits this long for the remaining nodes. So does a try-lock, or for as long as
+/// the round has taken if that is longer.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// Numbers the process's joins, proposals of tokens and releases in their order.
@@ -48,7 +50,8 @@ pub(crate) fn next_event_index() -> u64 {
 
 /// Why a round is sent. Its token is higher than `above`.
 pub(crate) enum Kind {
-    /// It begins an attempt. The first one of a request uses plain commands, unless it has a ticket.
+    /// It begins an attempt. A request's first attempt for a whole lock uses plain commands, unless it has a ticket,
+    /// adopts or renews.
     First { above: Option<FencingToken> },
     /// The same for a waiter without a ticket, if only waiters of this client want the lock.
     WithoutRival { above: Option<FencingToken> },
@@ -173,8 +176,8 @@ impl Round {
                 turn,
             }
         };
-        // If the lock is contended, all nodes must have it soon. A release is dropped together with a deferred request,
-        // so the owner must have no other request or value for which that node needs the release.
+        // If the lock is contended, all nodes must have it soon. A release cancels a deferred acquire, and N3 then gets
+        // neither. If the caller has chosen the owner id, N3 may need that release for the value of another request.
         let may_defer = is_first
             && !is_contended
             && request.options.owner.is_none()

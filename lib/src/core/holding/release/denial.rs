@@ -67,7 +67,7 @@ pub(crate) fn on_voters(
     found: impl Iterator<Item = (bool, bool)>,
     pings: &Replies,
 ) -> Option<HoldOutcome> {
-    let (mut counts, mut is_any_silent) = (Counts::default(), false);
+    let (mut counts, mut is_any_unclear) = (Counts::default(), false);
     // N2 may answer the release while it is empty, and finish its rebuild before the ping. It then votes, and its reply
     // would deny a valid release. A rebuild sets the floor base to the highest sequence number of the peers. So a floor
     // base of at least `up_to`, the number of the release, shows that the rebuild may have ended after the release.
@@ -79,19 +79,19 @@ pub(crate) fn on_voters(
         replies.votes().zip(found).zip(pings.votes()).zip(voting)
     {
         let has_failed = |vote| matches!(vote, Some(&Vote::Failed(_)));
-        // A rebuild may have stored a placeholder in place of A's value.
+        // A rebuild may have stored a placeholder in place of A's value. So the node counts as unknown, although it votes.
         let is_hidden = vote.and_then(Vote::blocker) == Some(Blocker::Placeholder);
-        let is_silent =
+        let is_unclear =
             has_later || is_hidden || has_failed(vote) || vote.is_none() && has_failed(ping);
         // A ping is a write, which a full server refuses. A failure of the connection shows nothing.
         let has_refused =
             matches!(ping, Some(Vote::Failed(fault)) if !is_of_connection(fault.kind));
-        is_any_silent |= is_silent;
+        is_any_unclear |= is_unclear;
         *if has_deleted {
             &mut counts.done
-        } else if ping.is_none() && !is_silent {
+        } else if ping.is_none() && !is_unclear {
             &mut counts.pending
-        } else if is_silent || !votes && !has_refused {
+        } else if is_unclear || !votes && !has_refused {
             &mut counts.unknown
         } else {
             &mut counts.absent
@@ -100,9 +100,9 @@ pub(crate) fn on_voters(
     match counts.release()? {
         // A quorum is unknown. If these nodes have answered and only don't vote, none has the lock any more. The caller
         // then gains nothing from `Unavailable` and a retry.
-        HoldOutcome::Unavailable if !is_any_silent && counts.pending > 0 => None,
-        HoldOutcome::Unavailable if !is_any_silent && counts.done > 0 => Some(HoldOutcome::Done),
-        HoldOutcome::Unavailable if !is_any_silent => Some(HoldOutcome::NotHeld),
+        HoldOutcome::Unavailable if !is_any_unclear && counts.pending > 0 => None,
+        HoldOutcome::Unavailable if !is_any_unclear && counts.done > 0 => Some(HoldOutcome::Done),
+        HoldOutcome::Unavailable if !is_any_unclear => Some(HoldOutcome::NotHeld),
         outcome => Some(outcome),
     }
 }

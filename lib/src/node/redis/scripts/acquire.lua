@@ -13,7 +13,8 @@
 --   nothing                                    stores the value, unless waiters are ahead (queued)
 --   another owner                              refuses: held, or queued if waiters are ahead
 --   an earlier round of this request           replaces the value, unless waiters are ahead (queued)
---   any other value of this owner              replies newer; or, if told to adopt, pins the value
+--   any other value of this owner              replies newer; or, if told to adopt with the highest token, pins it
+--   a revoked value of this owner              refuses: held
 --
 -- The reply is granted only if the token is also the highest so far, and otherwise unfenced. The client checks whether
 -- the node votes. core/node_state.rs has the same rules. The examples have the nodes N1 to N3, and the owners A to C.

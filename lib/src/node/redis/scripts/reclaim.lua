@@ -1,6 +1,7 @@
 -- Stores a holder's lock or entry on a single node that waits (see core/node_state/reclaiming.rs).
 -- KEYS[1…4]  see holders.lua   KEYS[5]  the marker
--- ARGV[1]  the field   ARGV[2]  the head of a pinned entry, whose `acquired_at` is the token
+-- ARGV[1]  the field: a letter for the kind of holder, and the owner
+-- ARGV[2]  the head of a pinned entry, whose `acquired_at` is the token
 -- ARGV[3]  the lease in milliseconds
 -- ARGV[4], ARGV[5]  the total and the permits, unless it is the whole lock
 -- Replies  reclaimed ttl head | held ttl value | absent (it was released) | closed
@@ -76,7 +77,7 @@ end
 local number, acquired_at, earliest, expiry = asked.number, asked.acquired_at, asked.acquired_at, now_ms + lease
 for _, other in ipairs(found) do
   local is_own = other.owner == owner
-  -- Only unpinned values have a `request`, and they never stop a reclaim. B's attempt with the token 300 takes the key
+  -- Only unpinned values have a `request`, and their tokens don't count. B's attempt with the token 300 takes the key
   -- during the wait, although the vote does not count. If that stopped A, any waiter could make A lose its lock. If B was
   -- granted the lock before the loss instead, B's own reclaim replaces A's value, by its higher token.
   if not other.request then

@@ -137,7 +137,8 @@ impl Discovery {
         match run_id {
             Ok(run_id) if run_id != self.run_id => return Err(moved()),
             // The start counts, not the end. A look-up reaches S1 at 0 s, the address moves at 0.1 s, and the reply
-            // arrives at 1.5 s. S2 relies on S1 granting nothing after 2.1 s, so S1 must not count until 3.5 s.
+            // arrives at 1.5 s. S2 relies on S1 granting nothing after 2.1 s. Counted from the reply, S1 would go on
+            // granting locks until 3.5 s.
             Ok(_) => self.confirmed_at = self.confirmed_at.max(self.started),
             Err(_) => {}
         }
@@ -161,8 +162,9 @@ impl Discovery {
     ///
     /// After a failover, that may be wrong. The replica S2 is promoted and begins its wait at 0 s, but A's DNS cache
     /// leads to S1 until 10 s. Then A's look-ups fail. With the whole wait, A would rely on S1 until 42 s, while B gets
-    /// the lock from S2 at 32 s. So if the server `replicates`, only half of the wait counts, and A's lock ends by 27 s.
-    /// A cache that is stale for longer than the other half is not covered.
+    /// the lock from S2 at 32 s. So if the server `replicates`, only half of the wait counts: renewals after 12 s end
+    /// by 27 s. This does not limit a lease that was granted before 12 s; `long_leases.rs` warns if one exceeds half of the
+    /// wait. Nor does it cover a cache that is stale for longer than the other half.
     fn protected_for(&self, now: Moment) -> Duration {
         let wait = if self.replicates { self.recovery_wait / 2 } else { self.recovery_wait };
         (self.confirmed_at + self.time + wait).saturating_since(now)
@@ -179,7 +181,8 @@ impl Discovery {
 
     /// Limits the lease of such a renewal, since its key may last longer than it has asked for.
     ///
-    /// In the example of [`Self::covers`], a key with a minimum hold may have an hour left. The holder may rely on 22 s.
+    /// In the example of [`Self::covers`], a key has 20 s left at 10 s, and `extend_by` adds 15 s. Only these 15 s were
+    /// checked. The node reports 35 s, but S2 may grant the lock in 22 s.
     pub(crate) fn limit(&self, vote: &mut Vote, now: Moment) {
         if let Vote::Extended { remaining, .. } = vote {
             *remaining = self.protected_for(now).min(*remaining);
