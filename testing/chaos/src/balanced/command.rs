@@ -112,7 +112,13 @@ impl Job {
             next.ended > from.max(before.ended)
                 && next.ended + READ_WITHIN > before.granted.unwrap() + usable
         };
-        // The command may still run when a response arrives that it has given up on.
+        // The command may still run when responses arrive that it has given up on. Several may have been open at once.
+        let has_ended_it = |pair: &[Exchange]| {
+            is_late(pair[0], pair[1]) && last <= pair[0].granted.unwrap() + micros(self.lease)
+        };
+        if let Some(index) = successes.windows(2).position(has_ended_it) {
+            successes.truncate(index + 2);
+        }
         let (success, last) = match successes[..] {
             [.., before, next] if is_late(before, next) => (before, next.ended - 1),
             [.., success] => (success, last),
@@ -299,5 +305,27 @@ impl Run {
             println!("chaos: the hold of {} counts as shorter, since it was {shares}", job.owner);
         }
         shares.paused()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loss_dates_from_the_last_response_that_came_in_time() {
+        let success = |(sent, ended): (u64, u64)| {
+            let (sent, ended) = (sent * 1_000, ended * 1_000);
+            Exchange { proxy: None, is_extension: true, sent, ended, granted: Some(sent) }
+        };
+        let times = [(440, 460), (575, 595), (1_194, 1_251), (1_251, 1_274), (1_251, 1_275)];
+        let job = Job {
+            lease: Duration::from_secs(1),
+            successes: Mutex::new(times.map(success).into()),
+            ..Job::draw("job".to_owned(), 1_000, &Dice::new(1))
+        };
+        assert_eq!(job.renewals(0, 1_382_000), (708_333, 1_241_667));
+        // A command that has outlived the lease of 575 ms has used the later responses.
+        assert_eq!(job.renewals(0, 2_000_000), (1_384_333, 1_917_667));
     }
 }
