@@ -180,10 +180,11 @@ impl Cleanup {
     }
 
     /// Stores the tombstone of a release on all nodes that are up.
-    pub(crate) fn store_tombstone(&self, release: &Op) {
+    pub(crate) fn store_tombstone(&self, release: &Op, pass: &Arc<DetachedPass>) {
         let Some(tombstone) = tombstone_for(release) else { return };
         for queue in self.queues.iter().filter(|queue| serves(&*queue.node)) {
-            queue.send(tombstone.clone(), REPLY_TIMEOUT, None, Undone::default(), None);
+            let pass = Some(Arc::clone(pass));
+            queue.send(tombstone.clone(), REPLY_TIMEOUT, None, Undone::default(), pass);
         }
     }
 

@@ -123,7 +123,12 @@ impl<M: Machine + Send + 'static> Operation<M> {
                 Effect::Send { node, op } => inner.cleanup.send(node, op, RETRY_FOR, None),
                 Effect::Repeat { node, op } => inner.cleanup.send_again(node, op, RETRY_FOR),
                 Effect::SendToAll(op) => inner.cleanup.send_to_all(&op),
-                Effect::StoreTombstone(op) => inner.cleanup.store_tombstone(&op),
+                Effect::StoreTombstone(op) => {
+                    // Beside a hung node, each release needs one. Together they must not fill the other nodes' queues.
+                    let pass =
+                        inner.grant_releases.force().detach(inner.clock.now(), inner.quorum());
+                    inner.cleanup.store_tombstone(&op, &Arc::new(pass));
+                }
                 Effect::CheckAt(due) => inner.check_at(due, Arc::<Self>::downgrade(self)),
                 Effect::ReleaseReader(up_to) => {
                     inner.release_in_background(&held.entry(Access::Read).following(Some(up_to)));

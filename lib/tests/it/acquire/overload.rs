@@ -163,13 +163,15 @@ async fn releases(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crowd_of_guards_is_released_beside_a_dead_node() {
-    let (world, client, _) = pair_of_format(3, 3).await;
-    let releases = releases(&client, CROWD).await;
-    sleep(SECOND).await;
-    slow_down(&world, Duration::from_micros(400));
-    world.faulty[0].always(Mishap::Refused(FaultKind::Refused));
-    assert_eq!(join_all(releases).await.iter().flatten().count(), CROWD);
+async fn a_crowd_of_guards_is_released_beside_a_dead_or_hung_node() {
+    for fault in [Mishap::Refused(FaultKind::Refused), Mishap::Stopped] {
+        let (world, client, _) = pair_of_format(3, 3).await;
+        let releases = releases(&client, CROWD).await;
+        sleep(SECOND).await;
+        slow_down(&world, Duration::from_micros(400));
+        world.faulty[0].always(fault);
+        assert_eq!(join_all(releases).await.iter().flatten().count(), CROWD);
+    }
 }
 
 #[tokio::test(start_paused = true)]
