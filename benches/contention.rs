@@ -1,7 +1,8 @@
 //! Tasks compete for locks on five nodes: every kind of lock on one key and on skewed keys, through the library
-//! and through a proxy, and one key against rslock. On one node, the same with 64 tasks.
+//! and through a proxy, and one key against rslock. On one node, the same with 64 tasks. On one node and on three, 2, 20
+//! and 200 separate clients compete for one key.
 //!
-//! Build the proxy first: `cargo build --release -p everlock-proxy`. A whole run takes about seven minutes. A filter
+//! Build the proxy first: `cargo build --release -p everlock-proxy`. A whole run takes about nine minutes. A filter
 //! such as `'proxy, skewed keys/permits'` selects a part.
 
 use std::time::Duration;
@@ -12,8 +13,8 @@ use criterion::{
     criterion_main,
 };
 use everlock_benches::{
-    Contention, Keys, Kind, Locker, Mix, Route, Server, Way, connect, contended, nothing_left,
-    runtime,
+    Contention, Keys, Kind, Locker, Mix, Route, Server, Way, connect, contended, contended_among,
+    nothing_left, runtime,
 };
 use everlock_testkit::RedisCluster;
 
@@ -104,12 +105,40 @@ fn against_rslock(criterion: &mut Criterion) {
     runtime.block_on(nothing_left(&nodes));
 }
 
+/// Each client has its own connections and one task, like a process of a fleet.
+fn separate_clients(criterion: &mut Criterion) {
+    let (hold, delay) = (Duration::from_millis(5), Duration::from_millis(200));
+    for (servers, name) in [(1, "one server"), (3, "three servers")] {
+        let (runtime, nodes) = (runtime(1), RedisCluster::start(servers));
+        let mut group = group(criterion, &format!("separate clients, {name}"));
+        let (mut everlock, mut rslock) = (Vec::new(), Vec::new());
+        for tasks in [2, 20, 200] {
+            let connected = || runtime.block_on(connect(nodes.urls()));
+            everlock.resize_with(tasks, || Locker::Everlock(connected(), Way::Handles));
+            rslock.resize_with(tasks, || Locker::rslock(nodes.urls(), delay));
+            for (name, lockers) in [("everlock", &everlock), ("rslock", &rslock)] {
+                group.bench_function(BenchmarkId::new(name, tasks), |bencher| {
+                    bencher.to_async(&runtime).iter_custom(|asked| async move {
+                        let cycles = asked.max(tasks as u64);
+                        let terms = Contention { tasks, hold, delay, time: Duration::MAX, cycles };
+                        let took = contended_among(lockers, terms).await.took;
+                        #[allow(clippy::cast_precision_loss, reason = "numbers of cycles")]
+                        took.mul_f64(asked as f64 / cycles as f64)
+                    });
+                });
+                runtime.block_on(nothing_left(&nodes));
+            }
+        }
+        group.finish();
+    }
+}
+
 criterion_group! {
     name = benches;
     config = Criterion::default()
         .sample_size(10)
         .warm_up_time(Duration::from_millis(300))
         .measurement_time(Duration::from_millis(1_500));
-    targets = kinds, against_rslock
+    targets = kinds, against_rslock, separate_clients
 }
 criterion_main!(benches);

@@ -12,6 +12,7 @@ mod drawing;
 mod etcd;
 mod failover;
 mod few_servers;
+mod fleet;
 mod guards;
 mod http;
 mod http_peers;
@@ -85,7 +86,7 @@ impl Plan {
 type Part = (&'static str, fn(Plan) -> Vec<Table>);
 
 /// In the order of the report.
-const PARTS: [Part; 23] = [
+const PARTS: [Part; 26] = [
     ("few-servers", few_servers::run),
     ("own-keys", own_keys::run),
     ("renewals", renewals::run),
@@ -107,6 +108,9 @@ const PARTS: [Part; 23] = [
     ("rebuild", rebuild::run),
     ("http", http::run),
     ("start", start::run),
+    ("waiters", fleet::waiters::run),
+    ("arrivals", fleet::arrivals::run),
+    ("clients", fleet::clients::run),
     ("overload", overload::run),
     ("cancelled", overload::cancelled::run),
 ];
@@ -129,7 +133,7 @@ fn main() {
             "--rounds" => plan.rounds = value().parse().expect("--rounds is a number"),
             "--seconds" => {
                 let seconds = value().parse().expect("--seconds is a number");
-                plan.time = Duration::from_secs(seconds);
+                plan.time = Duration::from_secs_f64(seconds);
             }
             "--only" => only = Some(parts(&value())),
             "--report" => file = Some(PathBuf::from(value())),
@@ -154,6 +158,11 @@ fn main() {
         }
         if let Some(table) = tables.pop_if(|table| table.title == overload::TITLE) {
             report::write_overload(&file, &table);
+        }
+        for (section, title) in fleet::SECTIONS {
+            for table in tables.extract_if(.., |table| table.title == title) {
+                report::write_section(&file, section, "", &table);
+            }
         }
         if !tables.is_empty() {
             report::write(&file, plan, ratios.as_ref(), &tables);

@@ -22,7 +22,7 @@ pub(crate) fn write(file: &Path, plan: Plan, ratios: Option<&Table>, tables: &[T
             "{} Medians of {} rounds of {} s each, with the lowest and highest in brackets.\n",
             machine(),
             plan.rounds,
-            plan.time.as_secs()
+            plan.time.as_secs_f64()
         ),
         ratios: ratios.map(text).unwrap_or_default(),
         charts: charts.into_iter().flatten().collect(),

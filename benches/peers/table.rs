@@ -24,6 +24,12 @@ impl Row {
         self.rounds.push(figures);
     }
 
+    /// Adds a column with this `name`: the value of another `column`, divided by each round's divisor.
+    pub(crate) fn add_ratios(&mut self, name: &'static str, column: &str, divisors: &[f64]) {
+        let ratios = self.values(column).into_iter().zip(divisors).map(|(own, other)| own / other);
+        self.rounds.iter_mut().zip(ratios).for_each(|(round, ratio)| round.push((name, ratio)));
+    }
+
     fn columns(&self) -> Vec<&'static str> {
         let first = self.rounds.first();
         first.map_or_else(Vec::new, |of| of.iter().map(|(name, _)| *name).collect())

@@ -22,7 +22,8 @@ use std::time::Duration;
 pub use connection::{Connection, ProxyLock};
 pub use cost::{Meter, calls, commands, cpu_nanos, memory_of};
 pub use load::{
-    Contention, Seen, apart, contended, histogram, nothing_left, on_own_keys, uncontended,
+    Contention, Seen, apart, contended, contended_among, histogram, nothing_left, on_own_keys,
+    uncontended,
 };
 pub use locker::{Locker, Way, connect, connect_patiently};
 pub use mix::{Keys, Kind, Mix, Route};

@@ -1,5 +1,6 @@
 //! Runs lock cycles on many tasks, and checks every critical section.
 
+use std::slice::from_ref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -87,23 +88,28 @@ pub async fn uncontended(locker: &Locker, tasks: usize, cycles: u64) -> Seen {
 pub async fn on_own_keys(locker: &Locker, tasks: usize, keys: usize, cycles: u64) -> Seen {
     let terms = Contention { cycles, ..Contention::lasting(tasks, Duration::MAX) };
     let key = |number: usize| (format!("bench:{number}"), Arc::default());
-    run(locker, terms, |task| (task * keys..(task + 1) * keys).map(key).collect()).await
+    run(from_ref(locker), terms, |task| (task * keys..(task + 1) * keys).map(key).collect()).await
 }
 
 /// Runs cycles on one key for each task.
 pub async fn apart(locker: &Locker, terms: Contention) -> Seen {
-    run(locker, terms, |task| vec![(format!("bench:{task}"), Arc::default())]).await
+    run(from_ref(locker), terms, |task| vec![(format!("bench:{task}"), Arc::default())]).await
 }
 
 /// Runs cycles on one key.
 pub async fn contended(locker: &Locker, terms: Contention) -> Seen {
+    contended_among(from_ref(locker), terms).await
+}
+
+/// Runs cycles on one key. The tasks are divided among these separate clients.
+pub async fn contended_among(lockers: &[Locker], terms: Contention) -> Seen {
     let witness = Arc::<Witness>::default();
-    run(locker, terms, |_| vec![("bench:one".to_owned(), Arc::clone(&witness))]).await
+    run(lockers, terms, |_| vec![("bench:one".to_owned(), Arc::clone(&witness))]).await
 }
 
 /// Runs cycles. `keys` returns the keys of each task, each with its witness.
 async fn run(
-    locker: &Locker,
+    lockers: &[Locker],
     terms: Contention,
     keys: impl Fn(usize) -> Vec<(String, Arc<Witness>)>,
 ) -> Seen {
@@ -112,7 +118,7 @@ async fn run(
     let mut running = JoinSet::new();
     for task in 0..terms.tasks {
         let keys = keys(task);
-        let (locker, left) = (locker.clone(), Arc::clone(&left));
+        let (locker, left) = (lockers[task % lockers.len()].clone(), Arc::clone(&left));
         running.spawn(async move {
             let mut waits = histogram();
             for (key, witness) in keys.iter().cycle() {

@@ -39,12 +39,21 @@ impl Server {
         options: &[&str],
         variables: &[(&str, &str)],
     ) -> Self {
+        Self::everlock_at(&nodes.urls(), options, variables).await
+    }
+
+    /// The same for nodes with these URLs.
+    pub async fn everlock_at(
+        urls: &[String],
+        options: &[&str],
+        variables: &[(&str, &str)],
+    ) -> Self {
         let addr = ReservedPort::take().addr();
         let mut command = Self::everlock_command();
         command.args(["serve", "--listen", &addr.to_string()]);
         command.args(options).envs(variables.iter().copied());
-        for url in nodes.urls() {
-            command.args(["--node", &url]);
+        for url in urls {
+            command.args(["--node", url]);
         }
         Self::start(addr, &mut command).await
     }
