@@ -128,7 +128,7 @@ pub trait Node: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Direct access to the server, for upgrades. Only Redis nodes have it. Other nodes keep their format.
+    /// Direct access to the server, for upgrades and to count waiters. Only Redis nodes have it. Other nodes keep their format.
     #[doc(hidden)]
     fn server(&self) -> NodeFuture<'_, Option<crate::node::redis::format::Server>> {
         Box::pin(async { Ok(None) })

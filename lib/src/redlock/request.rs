@@ -110,6 +110,7 @@ impl Request {
                     ..FailedAttempt::behind_others(None, Moment::default())
                 },
                 patience: inner.settings.patience,
+                may_back_off: false,
             }),
             is_revoked: AtomicBool::new(false),
             has_missed_turn: AtomicBool::new(false),
@@ -166,6 +167,13 @@ impl Request {
                 Demand::Permits { count: count.into(), total: total.into() }
             }
         }
+    }
+
+    /// See [`Progress::may_back_off`].
+    pub(super) fn may_back_off(&self) -> bool {
+        !self.options.fifo
+            && self.demand() != Demand::Shared
+            && self.limit_for_others.get().is_none()
     }
 
     /// The length of the queue, if the last attempt has found it full.

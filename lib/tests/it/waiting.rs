@@ -2,6 +2,7 @@
 
 pub(crate) mod attacks_waiting;
 pub(crate) mod coordination;
+pub(crate) mod crowds;
 pub(crate) mod fairness;
 pub(crate) mod fifo;
 pub(crate) mod fifo_cost;

@@ -15,6 +15,9 @@ pub(crate) struct Progress {
     pub(crate) last_failure: FailedAttempt,
     /// How long the request goes on without a quorum of nodes.
     pub(crate) patience: Duration,
+    /// Whether the request may skip releases in a [crowd](super::crowd). Readers don't compete with each other, and other
+    /// processes must wait for a request with a ticket or a reservation.
+    pub(crate) may_back_off: bool,
 }
 
 /// The last attempt that failed, or the reason why none was made.
@@ -59,7 +62,7 @@ impl FailedAttempt {
             || !self.is_contended() && votes.flatten().any(|vote| *vote == Vote::Absent)
     }
 
-    const fn is_contended(&self) -> bool {
+    pub(super) const fn is_contended(&self) -> bool {
         matches!(self.reason, Failure::Contended { .. })
     }
 }

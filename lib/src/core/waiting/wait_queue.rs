@@ -4,7 +4,8 @@
 //!
 //! While others hold the lock, only the first waiter tries, and the rest learn of its result. It tries
 //!
-//! - when this process releases the lock, or a quorum of nodes has published another release (`releases.rs`);
+//! - when this process releases the lock, or a quorum of nodes has published another release (`releases.rs`). If many
+//!   processes wait, it skips most of their releases (`crowd.rs`);
 //! - when the holder's lease ends, and by the retry plans, after the shortest delay of all waiters (`attempts.rs`).
 //!
 //! When a reader or a permit has won, all waiters that fit beside it try at once.
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 pub(crate) use self::events::{Action, Actions, Deadline, Demand, Event, Exit, Position, Profile};
 use self::waiters::{Phase, Waiter, Waiters};
+use super::crowd::Crowd;
 use super::fairness::Fairness;
 use super::progress::{FailedAttempt, Progress};
 use super::release_quorum::ReleaseQuorum;
@@ -62,6 +64,7 @@ pub(crate) struct WaitQueue<W, L> {
     /// release is sent again, with `PUBLISH`.
     withheld: Option<Op>,
     fairness: Fairness,
+    crowd: Crowd,
     /// Until then, new requests leave the lock to other processes.
     paused_until: Moment,
     /// When the last waiter left.
@@ -82,6 +85,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             last_release: 0,
             withheld: None,
             fairness: Fairness::default(),
+            crowd: Crowd::new(quorum),
             paused_until: Moment::default(),
             idle_since: now,
         }
@@ -119,11 +123,14 @@ impl<W: Clone, L> WaitQueue<W, L> {
             Event::Released { try_at } => self.wake_first(try_at, out),
             Event::Published { node, release, event_index } => {
                 if self.releases.record(node, release) {
-                    let try_at = self.record_release(event_index, now);
-                    self.wake_first(try_at, out);
+                    self.released_by_another(node, event_index, now, out);
                 }
             }
-            Event::PublishedTo { subscribers } => self.fairness.published_to(subscribers),
+            Event::PublishedTo { subscribers } => {
+                self.fairness.published_to(subscribers);
+                self.crowd.counted(subscribers, now);
+            }
+            Event::Counted { subscribers } => self.crowd.counted(subscribers, now),
         }
         actions
     }
@@ -164,6 +171,9 @@ impl<W: Clone, L> WaitQueue<W, L> {
             progress.learn(self.last.as_ref(), profile.has_ticket);
         }
         self.try_by(progress.next_attempt());
+        if proposed > 0 && self.waiters.first().is_none_or(|first| position < first) {
+            self.back_off(&progress);
+        }
         self.waiters.insert(position, Waiter { handle, profile, phase: Phase::Waiting(progress) });
         if self.waiters.first() == Some(position) {
             self.ahead = ahead;
@@ -249,6 +259,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
     fn advance(&mut self, was_first: bool, now: Moment) {
         if was_first {
             self.ahead = 0;
+            self.crowd.end_back_off();
         }
         let Some(first) = self.waiters.first() else {
             self.idle_since = now;
@@ -289,6 +300,16 @@ impl<W: Clone, L> WaitQueue<W, L> {
     /// Lets the first waiter try at this time, even if another attempt fails later, or its own delay is longer.
     fn try_by(&mut self, at: Option<Moment>) {
         self.try_at = self.try_at.into_iter().chain(at).min();
+    }
+
+    /// Begins a back-off after this attempt of a waiter, unless the lock would be unused meanwhile.
+    fn back_off(&mut self, progress: &Progress) {
+        let failure = &progress.last_failure;
+        if progress.may_back_off && failure.is_contended() {
+            self.crowd.refused(failure.at, failure.roll);
+        } else {
+            self.crowd.end_back_off();
+        }
     }
 
     /// Up to five requests that are ahead double the pause, so that distant waiters rarely try.

@@ -18,7 +18,7 @@ pub(crate) const FORMAT: u32 = 4;
 /// The first word of the marker during an upgrade.
 pub(super) const UPGRADING: &str = "upgrading";
 
-/// Direct access to the data of a node, for upgrades. It is bound to one run of the server.
+/// Direct access to the data of a node, for upgrades and to count waiters. It is bound to one run of the server.
 #[derive(derive_more::Debug)]
 #[debug("Server")]
 pub struct Server(pub(super) Connection);

@@ -39,6 +39,8 @@ pub(in crate::redlock) struct WaitQueue {
     pub(super) state: Mutex<wait_queue::WaitQueue<Waiter, Acquired>>,
     /// Attempts that have begun, and that the task has not taken yet.
     pub(super) sent: Mutex<Vec<Attempt>>,
+    /// The node that the task is to ask for the number of subscribers.
+    pub(super) to_count: Mutex<Option<usize>>,
     subscriptions: Mutex<Subscriptions>,
     /// Wakes the queue's task.
     pub(super) changed: Arc<Notify>,
@@ -79,6 +81,7 @@ impl WaitQueue {
             gate: Arc::clone(&inner.attempts),
             state: Mutex::new(wait_queue::WaitQueue::new(inner.quorum(), inner.clock.now())),
             sent: Mutex::default(),
+            to_count: Mutex::default(),
             subscriptions: Mutex::default(),
             changed: Arc::default(),
         }
@@ -112,6 +115,10 @@ impl WaitQueue {
                 }
                 Action::Wake(waiter) => waiter.request.changed.notify_one(),
                 Action::WakeTask => self.changed.notify_one(),
+                Action::CountSubscribers { node } => {
+                    *self.to_count.lock() = Some(node);
+                    self.changed.notify_one();
+                }
                 Action::Undo(acquired) => drop(acquired),
                 Action::ReportRelease { try_at } => drop(self.handle(Event::Released { try_at })),
                 Action::Withhold

@@ -160,6 +160,11 @@ impl<W: Clone, L> WaitQueue<W, L> {
     ) {
         self.attempts.remove(&position);
         self.fairness.tried(false);
+        self.back_off(&progress);
+        if let Some(end) = self.crowd.backs_off_until(now) {
+            // A release during this attempt may have asked for the next one.
+            self.try_at = self.try_at.map(|at| at.max(end));
+        }
         self.releases.count_own();
         self.ahead = ahead;
         self.pause = (self.pause * 2).min(RENEW_EVERY);

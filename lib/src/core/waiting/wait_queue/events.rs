@@ -99,6 +99,8 @@ pub(crate) enum Event<W, L> {
     Published { node: usize, release: Option<u64>, event_index: u64 },
     /// A node has published a release of this process to this many subscribers, including this process.
     PublishedTo { subscribers: u32 },
+    /// The answer to [`Action::CountSubscribers`].
+    Counted { subscribers: u32 },
 }
 
 /// Something that the driver must do. The order of actions matters.
@@ -117,6 +119,8 @@ pub(crate) enum Action<W, L> {
     Publish(Op),
     /// Send [`Event::Released`] with this time once the release was sent.
     ReportRelease { try_at: Moment },
+    /// Ask this node for the number of subscribers, and send [`Event::Counted`] if it answers.
+    CountSubscribers { node: usize },
     /// End the wait of the future that was polled. It has left the queue.
     Return(Exit<L>),
     /// Send the next [`Event::Tick`] at this time at the latest.

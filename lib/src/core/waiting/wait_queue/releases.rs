@@ -72,8 +72,28 @@ impl<W: Clone, L> WaitQueue<W, L> {
         }
     }
 
+    /// Handles a release that a quorum has published. `node` was the last of them.
+    pub(super) fn released_by_another(
+        &mut self,
+        node: usize,
+        event_index: u64,
+        now: Moment,
+        out: &mut Actions<W, L>,
+    ) {
+        let try_at = self.record_release(event_index, now);
+        match self.crowd.backs_off_until(now) {
+            None => self.wake_first(try_at, out),
+            Some(end) if self.try_at.is_none_or(|at| at > end) => self.wake_first(end, out),
+            // The task has a timer for an attempt by then.
+            Some(_) => {}
+        }
+        if self.crowd.record_release(now) {
+            out.push(Action::CountSubscribers { node });
+        }
+    }
+
     /// Records a release. Returns when the first waiter should try.
-    pub(super) fn record_release(&mut self, event_index: u64, now: Moment) -> Moment {
+    fn record_release(&mut self, event_index: u64, now: Moment) -> Moment {
         self.last_release = self.last_release.max(event_index);
         self.ahead = self.ahead.saturating_sub(1);
         self.pause = self.pause_after_release();

@@ -40,6 +40,10 @@ pub(super) enum Input {
     Release(u64),
     /// A node publishes the release with this number. Two nodes are a quorum.
     Publish(usize, u64),
+    /// A node reports this many subscribers.
+    Count(u32),
+    /// The attempt of this waiter finds the lock held, and its random number is one half.
+    Refuse(u64),
 }
 
 /// The time in milliseconds, the event, and the actions.
@@ -85,6 +89,12 @@ impl Driver {
                 progress.last_failure = self.failure(reason, now);
                 Event::Failed { position: (id, 0), progress, ahead: 0 }
             }
+            Input::Refuse(id) => {
+                let mut progress = self.trying.remove(&id).unwrap();
+                progress.last_failure = FailedAttempt { roll: 0.5, ..self.failure(HELD, now) };
+                Event::Failed { position: (id, 0), progress, ahead: 0 }
+            }
+            Input::Count(subscribers) => Event::Counted { subscribers },
             Input::Abandon(id) => {
                 Event::Abandoned { position: (id, 0), progress: self.trying.remove(&id).unwrap() }
             }
@@ -124,7 +134,8 @@ impl Driver {
             lease: Duration::from_secs(10),
             longest_delay: DELAY,
         };
-        let progress = Progress { schedule, last_failure, patience: WAIT };
+        let progress =
+            Progress { schedule, last_failure, patience: WAIT, may_back_off: ahead.is_none() };
         let ahead = ahead.unwrap_or(0);
         Event::Joined { position: (id, 0), waiter: id, profile, progress, ahead }
     }
@@ -149,6 +160,7 @@ impl Driver {
             Action::Return(Exit::Acquired(lock)) => format!("take {lock}"),
             Action::Return(Exit::Refused(_)) => "refused".to_owned(),
             Action::Return(Exit::Dismissed(_)) => "dismissed".to_owned(),
+            Action::CountSubscribers { node } => format!("count on {node}"),
             Action::Sleep(until) => format!("sleep {}", millis(until)),
             Action::End => "end".to_owned(),
         }

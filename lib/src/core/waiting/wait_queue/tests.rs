@@ -3,8 +3,8 @@
 use super::Deadline::{Ahead, Overdue, Reached};
 use super::Demand::{self, Exclusive, Shared};
 use super::table::Input::{
-    Abandon, Fail, Join, JoinWithTicket, Leave, PassOn, Poll, Publish, Release, Tick, Win,
-    WinLeaving,
+    Abandon, Count, Fail, Join, JoinWithTicket, Leave, PassOn, Poll, Publish, Refuse, Release,
+    Tick, Win, WinLeaving,
 };
 use super::table::{HELD, Row, check};
 use crate::core::quorum::vote_count::Failure;
@@ -244,5 +244,43 @@ fn each_released_permit_has_an_attempt_right_behind_it() {
 #[test]
 fn an_idle_queue_ends_after_five_seconds() {
     let rows = [(100, Leave(1), "task"), (5_099, Tick, "sleep 5349"), (5_100, Tick, "end")];
+    with_waiters(&[Exclusive], &rows);
+}
+
+#[test]
+fn in_a_crowd_a_release_waits_for_the_back_off_but_a_retry_does_not() {
+    for (subscribers, on_release, on_tick) in [
+        (2, "task", "try 1, sleep 270"),
+        (4, "task", "try 1, sleep 270"),
+        (54, "task", "sleep 110"),
+        (1_000, "", "sleep 210"),
+    ] {
+        let rows = [
+            (1, Publish(0, 7), ""),
+            (1, Publish(1, 7), "task"),
+            (1, Tick, "try 1, sleep 251"),
+            (2, Count(subscribers), ""),
+            (10, Refuse(1), "wake 1"),
+            (20, Publish(0, 8), ""),
+            (20, Publish(1, 8), on_release),
+            (20, Tick, on_tick),
+        ];
+        with_waiters(&[Exclusive], &rows);
+    }
+}
+
+#[test]
+fn the_second_release_has_the_crowd_counted_and_is_tried_after_the_back_off() {
+    let rows = [
+        (1, Publish(0, 7), ""),
+        (1, Publish(1, 7), "task"),
+        (1, Tick, "try 1, sleep 251"),
+        (5, Publish(0, 8), ""),
+        (5, Publish(2, 8), "task, count on 2"),
+        (6, Count(54), ""),
+        (10, Refuse(1), "wake 1"),
+        (10, Tick, "sleep 110"),
+        (110, Tick, "try 1, sleep 360"),
+    ];
     with_waiters(&[Exclusive], &rows);
 }

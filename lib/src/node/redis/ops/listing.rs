@@ -3,6 +3,7 @@
 //! Invariant: an answer that can't be read is a fault. It never stands for a free lock.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use redis::{Pipeline, Value};
@@ -17,6 +18,7 @@ use crate::node::recovery::Response;
 use crate::node::redis::codec::values;
 use crate::node::redis::codec::values::number;
 use crate::node::redis::connect::connection::Connection;
+use crate::node::redis::format::Server;
 use crate::node::redis::scripts::{LACKING, SCAN, SHORTEN, SURVEY, script};
 
 /// The most locks of one script call. Lua limits the arguments of a command.
@@ -59,15 +61,29 @@ impl Connection {
             let locks = names.iter().map(|name| self.keys.of(name.as_str()));
             let keys: Vec<_> =
                 [Cow::Borrowed(self.keys.tokens())].into_iter().chain(locks).collect();
-            let count = if self.keys.is_sharded { "SHARDNUMSUB" } else { "NUMSUB" };
             let mut write = Pipeline::new();
-            script(&mut write, &SURVEY, &keys).arg(self.keys.prefix()).arg(count);
+            script(&mut write, &SURVEY, &keys).arg(self.keys.prefix()).arg(self.numsub());
             let locks: Value = self.call(&SURVEY, &write).await?;
             for lock in locks.as_sequence().ok_or_else(unreadable)? {
                 all.push(seen(lock).ok_or_else(unreadable)?);
             }
         }
         Ok(Response::Surveyed(all))
+    }
+
+    /// The subcommand of `PUBSUB` that counts subscribers.
+    const fn numsub(&self) -> &'static str {
+        if self.keys.is_sharded { "SHARDNUMSUB" } else { "NUMSUB" }
+    }
+}
+
+impl Server {
+    /// The number of connections that are subscribed to a lock's releases. `None` if the server does not tell.
+    pub(crate) async fn subscribers(self, lock: &Resource) -> Option<u32> {
+        let (Self(mut connection), mut write) = (self, Pipeline::new());
+        write.cmd("PUBSUB").arg(connection.numsub()).arg(connection.keys.channel(lock));
+        let answer = connection.send(&write).await.ok()?.pop()?;
+        redis::from_redis_value::<HashMap<String, u32>>(answer).ok()?.into_values().next()
     }
 }
 
