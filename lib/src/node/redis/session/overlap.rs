@@ -14,6 +14,9 @@ const MAX_BATCH: usize = 128;
 const FEWEST_ON_ONE_NODE: usize = 8;
 /// The same for a client with several nodes, which already works for one while another is busy.
 const FEWEST_ON_SEVERAL_NODES: usize = 64;
+/// While a client has at most so many commands, none waits for an earlier write. On a network, that wait would add up to a
+/// round trip, and would save the server little.
+const LIGHT_LOAD: usize = 8;
 
 pub(super) struct Overlap {
     fewest: usize,
@@ -42,7 +45,7 @@ impl Overlap {
 
     /// Whether the `waiting` commands are sent at once, beside so many unanswered `writes`.
     pub(super) const fn sends_at_once(&self, waiting: usize, writes: usize) -> bool {
-        writes < 2 && self.are_many(waiting)
+        self.unanswered + waiting <= LIGHT_LOAD || writes < 2 && self.are_many(waiting)
     }
 
     /// The most commands for the next write: half of all that the callers have submitted, if these are many.
@@ -83,9 +86,17 @@ mod tests {
     }
 
     #[test]
+    fn under_a_light_load_no_command_waits() {
+        let mut overlap = Overlap::new(1);
+        overlap.sent(7);
+        assert!(overlap.sends_at_once(1, 7) && !overlap.sends_at_once(2, 7));
+    }
+
+    #[test]
     fn few_commands_share_one_write() {
         for (nodes, waiting) in [(1, 7), (3, 63)] {
-            let overlap = Overlap::new(nodes);
+            let mut overlap = Overlap::new(nodes);
+            overlap.sent(2);
             assert!(overlap.write_size(waiting) >= waiting && !overlap.sends_at_once(waiting, 1));
         }
     }
