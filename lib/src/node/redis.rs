@@ -40,6 +40,7 @@ pub use self::data::DataNode;
 pub(crate) use self::locate::endpoint::{Endpoint, Located};
 pub(crate) use self::locate::sentinel::Asker;
 pub(crate) use self::locate::slots::HashSlots;
+use self::session::back_off::BackOff;
 use self::session::hints::Hints;
 use self::session::reconnect::{self, along_with};
 use self::session::task::{NodeTask, QueuedOp, Status};
@@ -84,8 +85,17 @@ pub struct RedisNode {
 impl RedisNode {
     /// `index` is the node's place among the client's nodes.
     pub(crate) fn new(endpoint: Endpoint, index: usize, context: &Arc<ClientContext>) -> Self {
-        let Endpoint { id, prefix, connect, route, look_up, can_subscribe, moves, sentinels } =
-            endpoint;
+        let Endpoint {
+            id,
+            prefix,
+            connect,
+            route,
+            look_up,
+            can_subscribe,
+            has_tls,
+            moves,
+            sentinels,
+        } = endpoint;
         let keys = Keys::new(&prefix);
         let subscribers = can_subscribe.then(Subscribers::default);
         let (requests, waiting) = mpsc::channel(MAX_WAITING);
@@ -109,6 +119,7 @@ impl RedisNode {
             longest_pause: sentinels
                 .as_ref()
                 .map_or(reconnect::LONGEST_PAUSE, |_| reconnect::LONGEST_WATCHED_PAUSE),
+            back_off: BackOff::new(has_tls),
             hints: Arc::clone(&hints),
             context: Arc::clone(context),
             requests: waiting,

@@ -2,6 +2,7 @@
 //!
 //! Invariant: each command is answered: with its reply, or, if the session ends, by the drop of its sender.
 
+pub(crate) mod back_off;
 mod batch;
 mod checks;
 pub(crate) mod discovery;
@@ -43,7 +44,7 @@ use crate::node::ReplyReceiver;
 /// The most writes that are not answered. The redis crate queues 50. If it had to wait, a later write could overtake.
 const MAX_WRITES: usize = 40;
 /// While the last write is unanswered, the next one follows it after this time at the earliest, so that more commands
-/// are sent together. Many commands [don't wait](overlap) for that.
+/// are sent together. Very few commands [don't wait](overlap) for that, and neither do many.
 const BATCH_DELAY: Duration = Duration::from_millis(1);
 const TICK: Duration = Duration::from_millis(250);
 /// Unless the session is idle, the server is checked this often, since its persistence and other settings may change.
@@ -193,7 +194,8 @@ impl<'a> Session<'a> {
                 check = &mut self.check => self.checked(check?),
                 run_id = &mut self.discovery.running => {
                     let was_failing = self.discovery.warning().is_some();
-                    self.discovery.ended(run_id)?;
+                    self.task.record_connect(run_id.as_ref().err());
+                    self.discovery.ended(run_id, self.now())?;
                     self.looked_up(was_failing);
                     self.pass_late_replies();
                 }
@@ -201,7 +203,11 @@ impl<'a> Session<'a> {
                 // A timer costs a system call, so there is none while no command waits.
                 () = async { tokio::time::sleep(delay).await }, if !delay.is_zero() => {}
                 // Before the requests, which may never end.
-                _ = ticks.tick() => self.tick(),
+                _ = ticks.tick() => {
+                    if let Some(sooner) = self.tick().filter(|time| *time < TICK) {
+                        ticks.reset_after(sooner);
+                    }
+                }
                 Ok(()) = self.task.checks.changed(), if self.check.is_terminated() => {
                     self.begin_check();
                 }
@@ -343,7 +349,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn tick(&mut self) {
+    /// Returns the time until the next look-up, if that must not wait for a tick.
+    fn tick(&mut self) -> Option<Duration> {
         self.ticks = self.ticks.wrapping_add(1);
         self.unchecked_ticks = self.unchecked_ticks.saturating_add(1);
         let now = self.now();
@@ -362,7 +369,7 @@ impl<'a> Session<'a> {
         if self.is_far() {
             self.discovery.used();
         }
-        self.discovery.tick(now, is_idle);
+        let look_up_in = self.discovery.tick(now, is_idle, self.task.back_off.time());
         if !is_idle && self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.writes.is_empty() {
             // The answer shows whether the connection works, and whether the marker was lost.
             self.task.waiting.push(QueuedOp {
@@ -372,5 +379,6 @@ impl<'a> Session<'a> {
                 is_repeated: false,
             });
         }
+        look_up_in
     }
 }

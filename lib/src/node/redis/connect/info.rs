@@ -75,6 +75,8 @@ pub(crate) struct Latest {
     pub(crate) replicates: bool,
     pub(crate) may_evict: bool,
     pub(crate) evicted_keys: u64,
+    /// The number of connections that the server has.
+    pub(crate) clients: u64,
     /// When the last whole answer was asked for.
     pub(crate) asked_at: Option<Moment>,
     /// When it was last asked for along with a vote.
@@ -136,6 +138,7 @@ impl Known {
             latest.evicted_keys = info.number("evicted_keys");
         }
         if let Sections::All { asked_at } = sections {
+            latest.clients = info.number("connected_clients");
             latest.may_evict = info.may_evict();
             latest.asked_at = latest.asked_at.max(Some(asked_at));
             let fields = CHECKED_FIELDS.map(|name| info.field(name).unwrap_or_default());

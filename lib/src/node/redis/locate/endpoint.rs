@@ -12,7 +12,7 @@ use crate::node::redis::connect::connector::Route;
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::link::Connect;
 use crate::node::redis::connect::login::Login;
-use crate::node::redis::url::{Access, Address, Servers, Target};
+use crate::node::redis::url::{Access, Address, Encryption, Servers, Target};
 
 #[derive(Clone)]
 pub(crate) struct Endpoint {
@@ -25,6 +25,8 @@ pub(crate) struct Endpoint {
     /// For look-ups, if they have a cheaper way.
     pub(crate) look_up: Option<Connect>,
     pub(crate) can_subscribe: bool,
+    /// Whether the node's own connections are known to use TLS.
+    pub(crate) has_tls: bool,
     pub(crate) moves: Moves,
     /// The node's task listens for their failovers.
     pub(crate) sentinels: Option<Arc<Sentinels>>,
@@ -40,6 +42,7 @@ impl Endpoint {
             route: None,
             look_up: None,
             can_subscribe: true,
+            has_tls: false,
             moves,
             sentinels: None,
         }
@@ -88,7 +91,8 @@ impl Target {
                 return Ok(Located::Cluster { seeds, dialer: dialer.for_cluster(), prefix });
             }
         };
-        Ok(Located::Node(Endpoint { prefix, ..endpoint }))
+        let has_tls = access.encryption != Encryption::None;
+        Ok(Located::Node(Endpoint { prefix, has_tls, ..endpoint }))
     }
 }
 

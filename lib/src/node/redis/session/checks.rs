@@ -68,6 +68,7 @@ impl Session<'_> {
         let state = state.map(|checked| checked.marked);
         self.changes = changes;
         self.discovery.replicates = self.connection.latest().replicates;
+        self.task.back_off.note_clients(self.connection.latest().clients);
         self.has_commands = !matches!(admission, Admission::Refused(_));
         if facts.replica {
             self.task.moves.signal();
@@ -154,7 +155,7 @@ impl Session<'_> {
             _ if self.discovery.covers(&request.op, self.last_sent_at) => None,
             _ if request.op.can_grant() => self.discovery.refusal(self.last_sent_at),
             // Nobody reads the vote of a heartbeat.
-            _ if self.discovery.long_pause().is_some()
+            _ if self.discovery.has_long_wait()
                 && matches!(request.op, Op::Ping)
                 && !request.sender.is_awaited() =>
             {

@@ -35,6 +35,12 @@ use crate::node::redis::locate::moves::Signals;
 
 /// A look-up that failed is repeated after this time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// A recovery wait from this time on is [long](Discovery::has_long_wait).
+const LONG_WAIT: Duration = Duration::from_secs(20);
+/// A connection with up to so many uses between two look-ups is [seldom used](Discovery::is_seldom_used).
+const FEW_USES: u32 = 20;
+/// Its look-up may take this much longer than the fastest one before commands have to wait for it.
+const MARGIN: Duration = Duration::from_millis(130);
 /// The least time between two look-ups that signals cause.
 const SIGNAL_PAUSE: Duration = Duration::from_millis(50);
 /// How often a look-up after a signal is tried. The new server may not take connections yet.
@@ -73,8 +79,10 @@ pub(crate) struct Discovery {
     pub(crate) replicates: bool,
     confirmed_at: Moment,
     started: Moment,
-    /// Whether a vote was asked for since the last look-up began.
-    is_used: bool,
+    /// How often votes have needed a recent look-up since the last one began.
+    uses: u32,
+    /// The shortest time that a look-up has taken.
+    fastest: Duration,
     /// Why the last look-up failed.
     failure: Option<Fault>,
     pub(crate) running: Fuse<BoxFuture<'static, Result<Arc<str>, Fault>>>,
@@ -97,7 +105,8 @@ impl Discovery {
             replicates: false,
             confirmed_at: started,
             started,
-            is_used: false,
+            uses: 0,
+            fastest: SHORT_DISCOVERY,
             failure: None,
             running: Fuse::terminated(),
         }
@@ -105,34 +114,56 @@ impl Discovery {
 
     fn begin(&mut self, now: Moment) {
         if self.running.is_terminated() {
-            (self.started, self.is_used) = (now, false);
+            (self.started, self.uses) = (now, 0);
             self.running = self.look_up.run_id().fuse();
         }
     }
 
-    /// Begins a look-up if one is due. An idle client needs a confirmation only before its next vote.
-    pub(crate) fn tick(&mut self, now: Moment, is_idle: bool) {
-        let usual = match self.time {
+    /// Begins a look-up if one is due. After a failure, it waits for the `back_off`, too. Returns the time until the next
+    /// look-up, if that must begin on time.
+    pub(crate) fn tick(
+        &mut self,
+        now: Moment,
+        is_idle: bool,
+        back_off: Duration,
+    ) -> Option<Duration> {
+        let pause = match self.time {
+            _ if self.failure.is_some() => RETRY_AFTER + back_off,
+            // An idle client needs a confirmation only before its next vote.
             _ if is_idle => IDLE_PAUSE,
             // A holder that only renews now and then would need too many look-ups to stay confirmed.
-            SHORT_DISCOVERY if self.is_used => SHORT_DISCOVERY / 2,
-            SHORT_DISCOVERY => self.long_pause().unwrap_or(SHORT_DISCOVERY * 2),
+            SHORT_DISCOVERY if self.uses == 0 => {
+                (self.recovery_wait / 20).clamp(SHORT_DISCOVERY * 2, IDLE_PAUSE)
+            }
+            SHORT_DISCOVERY if self.is_seldom_used() => {
+                SHORT_DISCOVERY.saturating_sub(self.fastest + MARGIN).max(SHORT_DISCOVERY / 2)
+            }
+            SHORT_DISCOVERY => SHORT_DISCOVERY / 2,
             time => time * 2 / 3,
         };
-        let pause = if self.failure.is_some() { RETRY_AFTER } else { usual };
         if std::mem::take(&mut self.hints.lock().has_moved) || self.started + pause <= now {
             self.begin(now);
         }
+        let left = (self.started + pause).saturating_since(now);
+        (self.is_seldom_used() && !left.is_zero()).then_some(left)
     }
 
-    /// The pause between the look-ups of a holder, if the recovery wait is so long that it covers most renewals.
-    pub(crate) fn long_pause(&self) -> Option<Duration> {
-        let pause = (self.recovery_wait / 20).min(IDLE_PAUSE);
-        (self.time == SHORT_DISCOVERY && pause > SHORT_DISCOVERY * 2).then_some(pause)
+    /// Whether this is a single node whose recovery wait is so long that it [covers](Self::covers) most renewals.
+    pub(crate) fn has_long_wait(&self) -> bool {
+        self.time == SHORT_DISCOVERY && self.recovery_wait >= LONG_WAIT
+    }
+
+    /// Whether look-ups would cost the server more than the client's locks do. They then begin as late as they can.
+    fn is_seldom_used(&self) -> bool {
+        (1..=FEW_USES).contains(&self.uses) && self.has_long_wait()
     }
 
     /// Handles the result of a look-up. An error means that the connection must end.
-    pub(crate) fn ended(&mut self, run_id: Result<Arc<str>, Fault>) -> Result<(), Fault> {
+    pub(crate) fn ended(
+        &mut self,
+        run_id: Result<Arc<str>, Fault>,
+        now: Moment,
+    ) -> Result<(), Fault> {
         self.failure = run_id.as_ref().err().cloned();
         match run_id {
             Ok(run_id) if run_id != self.run_id => return Err(moved()),
@@ -140,8 +171,9 @@ impl Discovery {
             // arrives at 1.5 s. S2 relies on S1 granting nothing after 2.1 s. Counted from the reply, S1 would go on
             // granting locks until 3.5 s.
             Ok(_) => self.confirmed_at = self.confirmed_at.max(self.started),
-            Err(_) => {}
+            Err(_) => return Ok(()),
         }
+        self.fastest = self.fastest.min(now.saturating_since(self.started));
         Ok(())
     }
 
@@ -201,7 +233,7 @@ impl Discovery {
 
     /// Notes a request for a vote.
     pub(crate) const fn used(&mut self) {
-        self.is_used = true;
+        self.uses = self.uses.saturating_add(1);
     }
 
     /// Why the server's votes don't count; `None` if they do.
@@ -224,5 +256,36 @@ impl Discovery {
             "new connections fail, so its address may lead to another server: check its name and \
              password, and maxclients ({fault})"
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::redis::connect::connector::Connector;
+
+    #[test]
+    fn a_look_up_begins_late_only_for_few_votes_and_a_long_wait() {
+        let at = |millis| Moment::from_origin(Duration::from_millis(millis));
+        for (wait, uses, took, expected) in [
+            (30, 2, 20, 1_850),
+            (30, 2, 900, 1_000),
+            (30, 500, 20, 1_000),
+            (3, 2, 20, 1_000),
+            (30, 0, 20, 4_000),
+            (300, 0, 20, 15_000),
+        ] {
+            let connector =
+                Connector::new(Arc::new(|| std::future::pending().boxed()), RETRY_AFTER);
+            let mut it = Discovery::new(connector.look_up(), Arc::default(), "S1".into(), at(0));
+            (it.time, it.recovery_wait, it.uses) =
+                (SHORT_DISCOVERY, Duration::from_secs(wait), uses);
+            it.ended(Ok("S1".into()), at(took)).unwrap();
+            let begins = (took..20_000).find(|millis| {
+                it.tick(at(*millis), false, Duration::ZERO);
+                !it.running.is_terminated()
+            });
+            assert_eq!(begins, Some(expected));
+        }
     }
 }

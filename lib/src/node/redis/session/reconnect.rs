@@ -7,6 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Notify;
+
 use super::discovery::until_moved;
 use super::task::NodeTask;
 use super::{End, Session};
@@ -41,6 +43,7 @@ impl NodeTask {
             else {
                 return;
             };
+            self.record_connect(connected.as_ref().err());
             let ended = match connected {
                 Ok((connection, first)) => {
                     self.data.count_session();
@@ -106,11 +109,15 @@ impl NodeTask {
         last_fault: Option<&Fault>,
         signals: &mut Signals,
     ) -> Option<Result<Opened, Fault>> {
+        let (back_off, is_urgent) = (self.back_off.time(), Notify::new());
         let connecting = async {
             let questions = last_fault.is_none().then(|| first::questions(&self.keys));
             let questions = questions.as_ref().map(|it| (it, &*self.context.environment.clock));
             let attempt = async {
                 tokio::time::sleep(pause).await;
+                if !back_off.is_zero() {
+                    _ = tokio::time::timeout(back_off, is_urgent.notified()).await;
+                }
                 self.connector.connect_asking(questions).await
             };
             let connected = tokio::select! {
@@ -129,8 +136,12 @@ impl NodeTask {
                 // The next session subscribes to all locks.
                 Some(_) = self.changed.recv() => {}
                 request = self.requests.recv(), if last_fault.is_some() => {
-                    let fault = last_fault?.clone();
-                    request?.sender.fail(Fault { maybe_done: false, ..fault });
+                    let (request, fault) = (request?, last_fault?.clone());
+                    self.back_off.note_refused(&request.op, request.sender.is_awaited());
+                    if self.back_off.time().is_zero() {
+                        is_urgent.notify_one();
+                    }
+                    request.sender.fail(Fault { maybe_done: false, ..fault });
                 }
             }
         }

@@ -6,11 +6,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
+use super::back_off::BackOff;
 use super::hints::Hints;
 use crate::clock::Moment;
 use crate::core::names::{NodeId, Resource};
 use crate::core::op::Op;
 use crate::core::vote::Fault;
+use crate::entropy::roll;
 use crate::node::redis::client_context::ClientContext;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::connect::connection::Connection;
@@ -48,6 +50,7 @@ pub(crate) struct NodeTask {
     pub(crate) moves: Moves,
     pub(crate) data: DataNode,
     pub(crate) longest_pause: Duration,
+    pub(crate) back_off: BackOff,
     pub(crate) hints: Arc<Mutex<Hints>>,
     pub(crate) context: Arc<ClientContext>,
     pub(crate) requests: mpsc::Receiver<QueuedOp>,
@@ -58,4 +61,11 @@ pub(crate) struct NodeTask {
     pub(crate) changed: mpsc::UnboundedReceiver<Resource>,
     pub(crate) checks: watch::Receiver<u64>,
     pub(crate) status: watch::Sender<Status>,
+}
+
+impl NodeTask {
+    /// Records the result of a new connection, which may be a look-up.
+    pub(super) fn record_connect(&mut self, fault: Option<&Fault>) {
+        self.back_off.record(fault.map(|it| it.kind), || roll(&*self.context.environment.entropy));
+    }
 }

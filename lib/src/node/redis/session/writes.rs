@@ -121,7 +121,10 @@ impl Session<'_> {
         while let Some(request) = requests.get(index) {
             match self.refusal(request, own.as_deref()) {
                 None => index += 1,
-                Some(fault) => requests.remove(index).sender.fail(fault),
+                Some(fault) => {
+                    self.task.back_off.note_refused(&request.op, request.sender.is_awaited());
+                    requests.remove(index).sender.fail(fault);
+                }
             }
         }
         if requests.is_empty() {
