@@ -18,7 +18,10 @@ impl Checker {
         &mut self,
         mut found: Found,
     ) -> Result<Result<Found, String>, Fault> {
-        let init = self.context.environment.settings.init.filter(|_| !self.context.is_dropped());
+        // A dropped client initialises no server. But while it cleans up, it must not pause a restarted one for tests.
+        let is_marked = found.marked.stored.is_some();
+        let applies = |init: &Init| !self.context.is_dropped() || *init == Init::Test && is_marked;
+        let init = self.context.environment.settings.init.filter(applies);
         let Some(init) = init else { return Ok(Ok(found)) };
         let (known, Marked { time, run, stored }) = (self.context.cluster(), &found.marked);
         let is_due = match stored {
