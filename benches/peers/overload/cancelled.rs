@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use everlock::Redlock;
 use everlock_benches::{Connection, LEASE, Relay, Server, connect, runtime};
-use everlock_testkit::{RedisCluster, ReservedPort};
+use everlock_testkit::RedisCluster;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -107,7 +107,8 @@ fn measure(setup: Setup, cancels: bool) -> Outcome {
     runtime(1).block_on(async {
         // Initialises the nodes.
         connect(nodes.urls()).await;
-        let proxy = if setup.is_http { Some(start_proxy(&urls).await) } else { None };
+        let proxy =
+            if setup.is_http { Some(Server::everlock_at(&urls, &[], &[]).await) } else { None };
         let (client, holders) = if let Some(proxy) = &proxy {
             let holders = Holders::new(HOLDERS);
             holders.over_http(proxy.addr);
@@ -129,12 +130,6 @@ fn measure(setup: Setup, cancels: bool) -> Outcome {
         let (granted, ()) = tokio::join!(call(&client, cancels), stall);
         Outcome { granted, validities: holders.least() }
     })
-}
-
-async fn start_proxy(urls: &[String]) -> Server {
-    let (addr, mut command) = (ReservedPort::take().addr(), Server::everlock_command());
-    command.args(["serve", "--listen", &addr.to_string(), "--node", &urls.join(",")]);
-    Server::start(addr, &mut command).await
 }
 
 /// Starts the callers at a fixed rate, whatever becomes of earlier ones. Returns the grants of each second.
