@@ -82,7 +82,7 @@ impl Replies {
         Details { generations, permits, number }: Details,
         now: Moment,
     ) {
-        let Some(permit @ None) = self.all.get_mut(node) else { return };
+        let Some(received @ None) = self.all.get_mut(node) else { return };
         // Timeouts don't run while the machine is suspended.
         if now.saturating_since(self.sent) > LONGEST_ROUND
             && (reply.vote.is_confirmation() || reply.vote.may_be_taken())
@@ -90,7 +90,7 @@ impl Replies {
             reply = Reply::failed(Fault::maybe_executed(FaultKind::Timeout, ""));
         }
         let shift = reply.shift(self.sent, now);
-        *permit = Some((reply, shift));
+        *received = Some((reply, shift));
         self.pending -= 1;
         if let Some(number) = number {
             self.numbers.push((node, number));
@@ -123,8 +123,8 @@ impl Replies {
     fn discard_outdated(&mut self, new: usize) {
         let of = |node| self.generations.iter().find(|(of, _)| *of == node).map(|(_, it)| &**it);
         let own = of(new);
-        for (node, permit) in self.all.iter_mut().enumerate() {
-            let Some((reply, _)) = permit.as_mut().filter(|(reply, _)| reply.clock.is_some())
+        for (node, received) in self.all.iter_mut().enumerate() {
+            let Some((reply, _)) = received.as_mut().filter(|(reply, _)| reply.clock.is_some())
             else {
                 continue;
             };
@@ -160,9 +160,9 @@ impl Replies {
     /// Adds a timeout for each node that has not replied.
     pub fn time_out(&mut self) {
         self.pending = 0;
-        for permit in self.all.iter_mut().filter(|permit| permit.is_none()) {
+        for received in self.all.iter_mut().filter(|received| received.is_none()) {
             let timeout = Fault::maybe_executed(FaultKind::Timeout, "");
-            *permit = Some((Reply::failed(timeout), Span::ANY));
+            *received = Some((Reply::failed(timeout), Span::ANY));
         }
     }
 
@@ -174,7 +174,7 @@ impl Replies {
     /// The replies, by node.
     pub fn iter(&self) -> impl Iterator<Item = Option<&Reply>> + Clone {
         let all = self.all.iter();
-        all.map(|permit| permit.as_ref().map(|(reply, _)| reply))
+        all.map(|received| received.as_ref().map(|(reply, _)| reply))
     }
 
     /// The votes, by node.
@@ -186,8 +186,8 @@ impl Replies {
     /// others is replaced by [`Vote::Guarded`].
     pub fn counted(&self) -> impl Iterator<Item = Option<&Vote>> + Clone {
         let agreed = self.confirmed();
-        self.by_permits().map(move |permit| {
-            let (vote, shift) = permit?;
+        self.by_permits().map(move |received| {
+            let (vote, shift) = received?;
             let counts = !vote.is_confirmation() || agreed.includes(shift);
             Some(if counts { vote } else { &DOUBTED })
         })
@@ -235,7 +235,7 @@ impl Replies {
         let votes = move |(reply, shift): &(Reply, Span)| {
             reply.vote == Vote::Pong && (agreed.includes(*shift) || !has_quorum)
         };
-        self.all.iter().map(move |permit| permit.as_ref().is_some_and(votes))
+        self.all.iter().map(move |received| received.as_ref().is_some_and(votes))
     }
 
     /// The median of the nodes' clocks, each corrected by its baseline. `None` unless a quorum of nodes has

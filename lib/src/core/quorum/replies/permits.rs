@@ -160,8 +160,8 @@ impl Replies {
 
     /// Each vote and the shift of its clock, by node. Votes for other permits are replaced by [`Vote::Unfenced`].
     pub(super) fn by_permits(&self) -> impl Iterator<Item = Option<(&Vote, Span)>> + Clone {
-        self.all.iter().enumerate().map(|(node, permit)| {
-            let (reply, shift) = permit.as_ref()?;
+        self.all.iter().enumerate().map(|(node, received)| {
+            let (reply, shift) = received.as_ref()?;
             let has_permits = self.agreed.is_some();
             Some((
                 if has_permits { self.for_permits(node, &reply.vote) } else { &reply.vote },
@@ -178,7 +178,7 @@ impl Replies {
 
     /// Like [`Replies::votes`], but a node that has given the owner other permits has not confirmed anything.
     pub(crate) fn votes_by_permits(&self) -> impl Iterator<Item = Option<&Vote>> + Clone {
-        self.by_permits().map(|permit| permit.map(|(vote, _)| vote))
+        self.by_permits().map(|received| received.map(|(vote, _)| vote))
     }
 }
 
