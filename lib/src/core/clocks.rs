@@ -42,7 +42,8 @@ impl Span {
     pub fn measured(time: WallTime, sent: Moment, received: Moment) -> Self {
         let time = signed(time.as_micros());
         let ahead = |of: Moment| time.saturating_sub(signed(micros(of.since_origin())));
-        Self { lowest: ahead(received.max(sent)), highest: ahead(sent) }
+        let highest = ahead(sent);
+        Self { lowest: ahead(received).min(highest), highest }
     }
 
     /// The middle of the interval.
