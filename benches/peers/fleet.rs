@@ -19,7 +19,10 @@ fn is_chosen(load: &str) -> bool {
     load.contains(&std::env::var("EVERLOCK_BENCH_ROW").unwrap_or_default())
 }
 
-/// A number in the server's `INFO`.
+/// A number in the server's `INFO`. An overloaded server may not answer at the first try.
 fn counter(server: &RedisServer, field: &str) -> f64 {
-    server.info(field).and_then(|text| text.parse().ok()).expect("the server has this counter")
+    (0..10)
+        .find_map(|_| server.info(field))
+        .and_then(|text| text.parse().ok())
+        .expect("the server has this counter")
 }
