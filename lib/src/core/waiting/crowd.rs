@@ -25,6 +25,10 @@ const COUNT_AGE: Duration = Duration::from_secs(2);
 const RELEASES_TO_COUNT: u32 = 2;
 /// A process with a count asks again when half of the crowd may have been served, but not within so many releases.
 const RELEASES_TO_RECOUNT: u32 = 16;
+/// A crowd above this size [takes single turns](Crowd::pause_after_release).
+const LARGE: u32 = 32;
+/// Within this time, several processes of a large crowd try the lock.
+const TURN_PAUSE: Duration = Duration::from_millis(20);
 
 /// What one process knows of the processes that wait for one lock.
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,6 +52,12 @@ impl Crowd {
     /// Records the number of subscribers, which includes this process.
     pub(crate) fn counted(&mut self, size: u32, now: Moment) {
         (self.size, self.known_until, self.releases) = (size, now + COUNT_AGE, 0);
+    }
+
+    /// How long new requests of this process wait after its own release. Otherwise, it could take the lock for a whole
+    /// [period](super::fairness), and the others would get a turn so seldom that some starve.
+    pub(crate) fn pause_after_release(&self) -> Option<Duration> {
+        (self.size > LARGE).then_some(TURN_PAUSE)
     }
 
     /// Begins a back-off.

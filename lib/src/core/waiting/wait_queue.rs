@@ -129,6 +129,11 @@ impl<W: Clone, L> WaitQueue<W, L> {
             Event::PublishedTo { subscribers } => {
                 self.fairness.published_to(subscribers);
                 self.crowd.counted(subscribers, now);
+                if let Some(pause) =
+                    self.crowd.pause_after_release().filter(|_| !self.has_waiters())
+                {
+                    self.paused_until = self.paused_until.max(now + pause);
+                }
             }
             Event::Counted { subscribers } => self.crowd.counted(subscribers, now),
         }

@@ -7,7 +7,9 @@ use super::table::Input::{
     Tick, Win, WinLeaving,
 };
 use super::table::{HELD, Row, check};
+use super::{Event, WaitQueue};
 use crate::core::quorum::vote_count::Failure;
+use crate::core::time::Moment;
 
 const fn permits(count: u32) -> Demand {
     Demand::Permits { count, total: 7 }
@@ -283,4 +285,15 @@ fn the_second_release_has_the_crowd_counted_and_is_tried_after_the_back_off() {
         (110, Tick, "try 1, sleep 360"),
     ];
     with_waiters(&[Exclusive], &rows);
+}
+
+#[test]
+fn after_its_release_a_process_leaves_the_lock_to_a_large_crowd() {
+    for (subscribers, millis) in [(2, 0), (32, 0), (33, 20)] {
+        let (mut queue, now) =
+            (WaitQueue::<u64, u64>::new(1, Moment::default()), Moment::default());
+        queue.handle(Event::PublishedTo { subscribers }, now);
+        assert_eq!(queue.paused_until(Exclusive).saturating_since(now).as_millis(), millis);
+        assert_eq!(queue.paused_until(Shared), now);
+    }
 }
