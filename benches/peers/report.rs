@@ -54,7 +54,7 @@ fn machine() -> String {
         let output = Command::new(program).args(args).output().ok();
         let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
         let text = text.unwrap_or_default();
-        text.lines().next().unwrap_or("not installed").to_owned()
+        text.lines().next().map_or_else(|| format!("no {program}"), str::to_owned)
     };
     let cpu = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpu.lines().find_map(|line| line.strip_prefix("model name"));
