@@ -101,9 +101,7 @@ fn of_fixed_servers() -> Vec<Named> {
             config.lost_data = true;
         }),
         named::<revocations::Config>("revocations", SHORT, |_| {}),
-        named::<copy_retries::Config>("copy-retries", SHORT, |config| {
-            config.states_validity = true
-        }),
+        named::<copy_retries::Config>("copy-retries", SHORT, |it| it.states_validity = true),
         named::<copy_retries::Config>("copy-retries-without-validity", SHORT, |_| ()),
         named::<settings::lost::Config>("lost-settings", SHORT, |_| ()),
         named::<pauses::Config>("pauses", SHORT, |_| ()),
