@@ -18,7 +18,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              runbook_url: docs/operations.md#everlocknoquorum
+              runbook_url: docs/reference/alerts.md#everlocknoquorum
               summary: a reaches no quorum of nodes
               description: >-
                 This proxy can't acquire or extend locks, in a Redis Cluster those of some groups.
@@ -43,7 +43,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a, job: everlock}
             exp_annotations:
-              runbook_url: docs/operations.md#everlocknoquorum
+              runbook_url: docs/reference/alerts.md#everlocknoquorum
               summary: a reaches no quorum of nodes
               description: >-
                 This proxy can't acquire or extend locks, in a Redis Cluster those of some groups.
@@ -54,7 +54,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a, job: everlock}
             exp_annotations:
-              runbook_url: docs/operations.md#everlocknoquorum
+              runbook_url: docs/reference/alerts.md#everlocknoquorum
               summary: "a: new locks are paused"
               description: >-
                 Nodes may have forgotten held locks, so they grant no new ones until their wait ends.
@@ -101,7 +101,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: docs/operations.md#everlockonefailurefromnoquorum
+              runbook_url: docs/reference/alerts.md#everlockonefailurefromnoquorum
               summary: "a: if one more node fails, locks stop working"
               description: No more nodes vote than a quorum needs.
       - eval_time: 12m
@@ -112,7 +112,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n5}
             exp_annotations:
-              runbook_url: docs/operations.md#everlocknodedown
+              runbook_url: docs/reference/alerts.md#everlocknodedown
               summary: a can't use node n5
               description: The log of the proxy shows the reason.
       - eval_time: 20m
@@ -123,7 +123,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n4}
             exp_annotations:
-              runbook_url: docs/operations.md#everlocknodeguarded
+              runbook_url: docs/reference/alerts.md#everlocknodeguarded
               summary: node n4 does not vote
               description: >-
                 The node is not rebuilt, and its recovery wait is long; or it restarts repeatedly, or its
@@ -146,7 +146,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n1, outcome: failed}
             exp_annotations:
-              runbook_url: docs/operations.md#everlockrebuildfails
+              runbook_url: docs/reference/alerts.md#everlockrebuildfails
               summary: a can't rebuild node n1
               description: The node does not vote until its recovery wait ends. Don't restart other nodes.
 
@@ -166,7 +166,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n2}
             exp_annotations:
-              runbook_url: docs/operations.md#everlocknodeclockmoves
+              runbook_url: docs/reference/alerts.md#everlocknodeclockmoves
               summary: the clock of node n2 moved relative to the others
               description: The clock jumped, or runs too fast or too slow. A constant offset is harmless.
 
@@ -189,7 +189,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: b}
             exp_annotations:
-              runbook_url: docs/operations.md#everlockacquiresfail
+              runbook_url: docs/reference/alerts.md#everlockacquiresfail
               summary: 10% of acquires at b fail without a quorum
               description: Acquires that fail because of contention are not counted.
 
@@ -219,7 +219,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: docs/operations.md#everlockoverloaded
+              runbook_url: docs/reference/alerts.md#everlockoverloaded
               summary: a is overloaded
               description: Acquires fail with status 429. Extensions and releases are served.
       - eval_time: 20m
@@ -227,7 +227,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: docs/operations.md#everlockidentitynearlyfull
+              runbook_url: docs/reference/alerts.md#everlockidentitynearlyfull
               summary: an identity uses 90% of --identity-max-stored at a
               description: When the limit is reached, its acquires of new keys fail with status 429 for up to an hour.
 
@@ -251,7 +251,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: docs/operations.md#everlocknearlyfull
+              runbook_url: docs/reference/alerts.md#everlocknearlyfull
               summary: a uses 90% of --max-waiters
               description: When the limit is reached, further acquires fail with status 429.
       - eval_time: 28m
@@ -259,7 +259,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: docs/operations.md#everlocklocksexpirebeforerelease
+              runbook_url: docs/reference/alerts.md#everlocklocksexpirebeforerelease
               summary: clients of a release expired locks
               description: Leases are shorter than the work, or clients release locks twice.
       - eval_time: 9m
@@ -270,7 +270,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, instance: a, result: given_up}
             exp_annotations:
-              runbook_url: docs/operations.md#everlockundosgivenup
+              runbook_url: docs/reference/alerts.md#everlockundosgivenup
               summary: a gave up an undo or a release
               description: A node did not respond. The lock may stay on it until its lease ends.
 
@@ -293,7 +293,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node: n1}
             exp_annotations:
-              runbook_url: docs/operations.md#everlocknodeslow
+              runbook_url: docs/reference/alerts.md#everlocknodeslow
               summary: node n1 responds slowly
               description: Commands that exceed --node-timeout fail.
       - eval_time: 25m
@@ -301,7 +301,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, job: everlock}
             exp_annotations:
-              runbook_url: docs/operations.md#everlockdown
+              runbook_url: docs/reference/alerts.md#everlockdown
               summary: a does not respond
               description: The process has stopped, or its admin listener can't be reached.
 
@@ -327,7 +327,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, instance: b}
             exp_annotations:
-              runbook_url: docs/operations.md#everlocktracesincomplete
+              runbook_url: docs/reference/alerts.md#everlocktracesincomplete
               summary: traces of b are incomplete
               description: Spans are lost on their way to the collector. Locks are not affected.
       - eval_time: 13m
@@ -356,7 +356,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a, request: validate, outcome: token_refused}
             exp_annotations:
-              runbook_url: docs/operations.md#everlockpolarrefusestoken
+              runbook_url: docs/reference/alerts.md#everlockpolarrefusestoken
               summary: Polar refuses the token of a
               description: The token has expired, or lacks the scope license_keys:write or events:write.
       - eval_time: 30m
@@ -364,7 +364,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: b}
             exp_annotations:
-              runbook_url: docs/operations.md#everlockpolarfails
+              runbook_url: docs/reference/alerts.md#everlockpolarfails
               summary: b gets no answers from Polar
               description: Clients can't create API keys. Licences stay valid for --licence-grace.
 
@@ -404,6 +404,6 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              runbook_url: docs/operations.md#everlockonefailurefromnoquorum
+              runbook_url: docs/reference/alerts.md#everlockonefailurefromnoquorum
               summary: "a: if one more node fails, locks stop working"
               description: No more nodes vote than a quorum needs.

@@ -1,4 +1,4 @@
-# Alerts for the metrics of the proxies' admin listeners. docs/operations.md describes the metrics, and
+# Alerts for the metrics of the proxies' admin listeners. docs/reference/metrics.md describes the metrics, and
 # what to do about each alert. Each runbook_url is a path in the repository. For links in notifications, put the
 # address of your copy before it: sed 's|runbook_url: |&https://HOST/PATH/|' alerts.yml
 #
@@ -12,7 +12,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlockdown
+          runbook_url: docs/reference/alerts.md#everlockdown
           summary: "{{ $labels.instance }} does not respond"
           description: The process has stopped, or its admin listener can't be reached.
 
@@ -27,7 +27,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: docs/operations.md#everlocknoquorum
+          runbook_url: docs/reference/alerts.md#everlocknoquorum
           summary: "{{ $labels.instance }}{{ if $value }}: new locks are paused{{ else }} reaches no quorum of nodes{{ end }}"
           description: >-
             {{ if $value -}}
@@ -50,7 +50,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlockonefailurefromnoquorum
+          runbook_url: docs/reference/alerts.md#everlockonefailurefromnoquorum
           summary: "{{ $labels.instance }}: if one more node fails, locks stop working"
           description: No more nodes vote than a quorum needs.
 
@@ -60,7 +60,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlocknodedown
+          runbook_url: docs/reference/alerts.md#everlocknodedown
           summary: "{{ $labels.instance }} can't use node {{ $labels.node }}"
           description: The log of the proxy shows the reason.
 
@@ -70,7 +70,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlocknodeguarded
+          runbook_url: docs/reference/alerts.md#everlocknodeguarded
           summary: "node {{ $labels.node }} does not vote"
           description: >-
             The node is not rebuilt, and its recovery wait is long; or it restarts repeatedly, or its
@@ -84,7 +84,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlockrebuildfails
+          runbook_url: docs/reference/alerts.md#everlockrebuildfails
           summary: "{{ $labels.instance }} can't rebuild node {{ $labels.node }}"
           description: The node does not vote until its recovery wait ends. Don't restart other nodes.
 
@@ -93,7 +93,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: docs/operations.md#everlockclocksdisagree
+          runbook_url: docs/reference/alerts.md#everlockclocksdisagree
           summary: "{{ $labels.instance }}: the clocks of too many nodes jumped"
           description: No lock can be acquired until ten seconds and the recovery wait have passed.
 
@@ -105,7 +105,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlocknodeclockmoves
+          runbook_url: docs/reference/alerts.md#everlocknodeclockmoves
           summary: "the clock of node {{ $labels.node }} moved relative to the others"
           description: The clock jumped, or runs too fast or too slow. A constant offset is harmless.
 
@@ -118,7 +118,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlockacquiresfail
+          runbook_url: docs/reference/alerts.md#everlockacquiresfail
           summary: "{{ $value | humanizePercentage }} of acquires at {{ $labels.instance }} fail without a quorum"
           description: Acquires that fail because of contention are not counted.
 
@@ -128,7 +128,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlocklocksexpirebeforerelease
+          runbook_url: docs/reference/alerts.md#everlocklocksexpirebeforerelease
           summary: "clients of {{ $labels.instance }} release expired locks"
           description: Leases are shorter than the work, or clients release locks twice.
 
@@ -137,7 +137,7 @@ groups:
         labels:
           severity: info
         annotations:
-          runbook_url: docs/operations.md#everlockundosgivenup
+          runbook_url: docs/reference/alerts.md#everlockundosgivenup
           summary: "{{ $labels.instance }} gave up an undo or a release"
           description: A node did not respond. The lock may stay on it until its lease ends.
 
@@ -147,7 +147,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlocknearlyfull
+          runbook_url: docs/reference/alerts.md#everlocknearlyfull
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of --max-waiters"
           description: When the limit is reached, further acquires fail with status 429.
 
@@ -157,7 +157,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlockoverloaded
+          runbook_url: docs/reference/alerts.md#everlockoverloaded
           summary: "{{ $labels.instance }} is overloaded"
           description: Acquires fail with status 429. Extensions and releases are served.
 
@@ -166,7 +166,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlockidentitynearlyfull
+          runbook_url: docs/reference/alerts.md#everlockidentitynearlyfull
           summary: "an identity uses {{ $value | humanizePercentage }} of --identity-max-stored at {{ $labels.instance }}"
           description: When the limit is reached, its acquires of new keys fail with status 429 for up to an hour.
 
@@ -178,7 +178,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlocknodeslow
+          runbook_url: docs/reference/alerts.md#everlocknodeslow
           summary: "node {{ $labels.node }} responds slowly"
           description: Commands that exceed --node-timeout fail.
 
@@ -190,7 +190,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlockerrors
+          runbook_url: docs/reference/alerts.md#everlockerrors
           summary: "{{ $labels.instance }} returns status 500"
           description: This is a bug. The log has the details.
 
@@ -200,7 +200,7 @@ groups:
         labels:
           severity: info
         annotations:
-          runbook_url: docs/operations.md#everlocktracesincomplete
+          runbook_url: docs/reference/alerts.md#everlocktracesincomplete
           summary: "traces of {{ $labels.instance }} are incomplete"
           description: Spans are lost on their way to the collector. Locks are not affected.
 
@@ -209,7 +209,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook_url: docs/operations.md#everlockpolarrefusestoken
+          runbook_url: docs/reference/alerts.md#everlockpolarrefusestoken
           summary: "Polar refuses the token of {{ $labels.instance }}"
           description: The token has expired, or lacks the scope license_keys:write or events:write.
 
@@ -221,6 +221,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook_url: docs/operations.md#everlockpolarfails
+          runbook_url: docs/reference/alerts.md#everlockpolarfails
           summary: "{{ $labels.instance }} gets no answers from Polar"
           description: Clients can't create API keys. Licences stay valid for --licence-grace.

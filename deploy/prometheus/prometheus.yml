@@ -1,5 +1,5 @@
-# Prometheus for two proxies on this machine (docs/guide.md). For other proxies, change the targets. If
-# the admin listener requires a token, add `authorization: { credentials_file: … }` to the job.
+# Prometheus for two proxies on this machine (docs/guides/deploying-proxies.md). For other proxies, change the
+# targets. If the admin listener requires a token, add `authorization: { credentials_file: … }` to the job.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -2,7 +2,7 @@
 //!
 //! The trait [`Lease`] has three backends: [`memory`] (in this process), [`redlock`] (a quorum of
 //! Redis nodes) and, with the feature `kubernetes`, `kubernetes` (a `coordination.k8s.io` Lease).
-//! `docs/lease.md` compares them. For another one, implement [`Backend`] and pass it to
+//! `docs/guides/leader-election.md` compares them. For another one, implement [`Backend`] and pass it to
 //! [`ManagedLease`]; the repository's `testkit` has tests for it.
 //!
 //! ```
@@ -166,5 +166,5 @@ where
 
 /// Compiles the examples of the manual.
 #[cfg(all(doctest, feature = "kubernetes"))]
-#[doc = include_str!("../../docs/lease.md")]
+#[doc = include_str!("../../docs/guides/leader-election.md")]
 struct Manual;

@@ -56,7 +56,8 @@ pub use self::mutex::Mutex;
 pub use self::rw_lock::RwLock;
 pub use self::semaphore::Semaphore;
 
-/// The examples of the page about the library run as tests.
+/// The examples of the pages about the library run as tests.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/rust.md")]
+#[doc = include_str!("../../docs/guides/rust.md")]
+#[doc = include_str!("../../docs/reference/rust-library.md")]
 struct Manual;

@@ -1,6 +1,6 @@
 //! The command line: the table of commands, and the code that all commands share.
 //!
-//! docs/cli.md lists the exit codes, and links to the codes of errors. `output` defines them.
+//! docs/reference/cli.md lists the exit codes, and links to the codes of errors. `output` defines them.
 
 #![allow(clippy::doc_markdown, reason = "the help is made from the comments of arguments")]
 

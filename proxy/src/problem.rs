@@ -322,7 +322,7 @@ mod tests {
 
     #[test]
     fn the_documentation_has_every_code_in_the_order_of_the_table() {
-        let documented = include_str!("../../docs/api.md").lines();
+        let documented = include_str!("../../docs/reference/http-api.md").lines();
         let documented: Vec<_> = documented
             .skip_while(|line| *line != "| code | status | meaning |")
             .skip(2)

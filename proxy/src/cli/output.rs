@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use crate::printable;
 use crate::problem::Problem;
 
-/// The exit codes of errors. docs/cli.md lists them. 75 is `EX_TEMPFAIL` in sysexits.h.
+/// The exit codes of errors. docs/reference/cli.md lists them. 75 is `EX_TEMPFAIL` in sysexits.h.
 pub(super) const FAILED: u8 = 1;
 const MISUSED: u8 = 2;
 const CONTENDED: u8 = 75;
@@ -40,7 +40,7 @@ pub(super) struct JsonArg {
     json: bool,
 }
 
-/// The error of a command: an object with `code` and `message`, as in the HTTP API. docs/cli.md links to all
+/// The error of a command: an object with `code` and `message`, as in the HTTP API. docs/reference/cli.md links to all
 /// codes.
 #[derive(Clone, Debug)]
 pub(super) struct Failure(pub(super) Value);

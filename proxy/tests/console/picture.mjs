@@ -1,4 +1,4 @@
-// Takes the screenshot docs/console.png with real nodes, after one minute of load. Run
+// Takes the screenshot docs/reference/console.png with real nodes, after one minute of load. Run
 // `npm run picture`, and check the screenshot before you commit it.
 //
 //   node picture.mjs [FOLDER]     also saves screenshots of the whole page and of a phone in FOLDER
@@ -10,7 +10,7 @@ import { chromium } from 'playwright-core';
 
 import { ask, cluster, load, proxy } from './servers.mjs';
 
-const TARGET = fileURLToPath(new URL('../../../docs/console.png', import.meta.url));
+const TARGET = fileURLToPath(new URL('../../../docs/reference/console.png', import.meta.url));
 const KEYS = [
   () => 'nightly-report', (turn) => `order:${1000 + (turn % 40)}:pay`, (turn) => `user:${turn % 25}:cart`,
   (turn) => `invoice/${turn % 9}/send`, () => 'search-index', (turn) => `order:${1000 + (turn % 7)}:pay`,

@@ -1,4 +1,4 @@
-"""The locks that go through the faults, behind one interface, with the settings of docs/redis.md."""
+"""The locks that go through the faults, behind one interface, with the settings of docs/start/choosing-a-setup.md."""
 
 import logging
 import subprocess

@@ -10,7 +10,7 @@
 //!
 //! A holder that renews after a third of its lease would come up to 10 s later, when a rival already has the lock. So
 //! holders renew three times in each pause, here every 1.7 s. A holder that is cut off for the whole pause still gets a
-//! second holder: `docs/guarantees.md` lists what this choice gives up.
+//! second holder: `docs/concepts/guarantees.md` lists what this choice gives up.
 
 use std::time::Duration;
 

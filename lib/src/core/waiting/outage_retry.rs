@@ -1,7 +1,7 @@
 //! Decides whether a request goes on after its retry plan has failed without a decision about the lock.
 //!
-//! `docs/clients.md` has the contract. The request keeps its id, so what an earlier attempt has left does not make
-//! the lock look busy.
+//! `docs/reference/clients-in-an-outage.md` has the contract. The request keeps its id, so what an earlier attempt
+//! has left does not make the lock look busy.
 
 use std::time::Duration;
 

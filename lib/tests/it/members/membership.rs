@@ -1,6 +1,6 @@
 //! Hazard: a change of the set of nodes leads to two holders.
 //!
-//! The tests follow the procedures of docs/operations.md, step by step.
+//! The tests follow the procedures of docs/guides/maintenance.md, step by step.
 
 use crate::support::prelude::*;
 

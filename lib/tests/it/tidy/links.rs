@@ -1,4 +1,4 @@
-//! Hazard: a link in the manual or in an alert leads nowhere in a clone.
+//! Hazard: a link in the manual, a message or a deployment file leads nowhere in a clone.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,14 +10,14 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
-fn pages(folder: &Path) -> Vec<PathBuf> {
+fn files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy();
         if path.is_dir() && !name.starts_with('.') && !GENERATED.contains(&&*name) {
-            found.extend(pages(&path));
-        } else if path.extension().is_some_and(|it| it == "md") {
+            found.extend(files(&path));
+        } else if path.is_file() {
             found.push(path);
         }
     }
@@ -58,13 +58,31 @@ fn works(page: &Path, target: &str) -> bool {
 #[test]
 fn each_link_of_each_page_works() {
     let (mut count, mut broken) = (0, Vec::new());
-    for page in pages(root()) {
+    for page in files(root()).into_iter().filter(|it| it.extension() == Some("md".as_ref())) {
         for target in prose(&page).iter().flat_map(|line| targets(line)) {
             count += 1;
             broken.extend((!works(&page, target)).then(|| format!("{}: {target}", page.display())));
         }
     }
     assert!(count > 100 && broken.is_empty(), "of {count} links:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn each_page_that_a_program_or_a_deployment_file_names_exists() {
+    let folders = ["lib/src", "proxy/src", "deploy", "scripts", "docs/examples"];
+    let others = ["lib/README.md", "CONTRIBUTING.md", "docker-compose.yml", "Dockerfile"];
+    let sources = folders.iter().flat_map(|folder| files(&root().join(folder)));
+    let mut count = 0;
+    for source in sources.chain(others.map(|file| root().join(file))) {
+        let text = String::from_utf8_lossy(&fs::read(&source).unwrap()).into_owned();
+        let words = text.split(|it: char| !it.is_alphanumeric() && !"/.-_#".contains(it));
+        for word in words.filter(|word| word.starts_with("docs/") && word.contains(".md")) {
+            count += 1;
+            let target = word.trim_end_matches('.');
+            assert!(works(&root().join("README.md"), target), "{}: {target}", source.display());
+        }
+    }
+    assert!(count > 50, "{count}");
 }
 
 #[test]
@@ -88,8 +106,16 @@ fn each_alert_links_to_its_runbook() {
 #[test]
 fn missing_files_and_headings_are_noticed() {
     let readme = root().join("README.md");
-    assert!(works(&readme, "docs/api.md#post-lockacquire") && works(&readme, "#comparison"));
-    for target in ["docs/none.md", "docs/api.md#none", "#none", "https://github.com/everlock/x"] {
+    assert!(
+        works(&readme, "docs/reference/http-api.md#post-lockacquire")
+            && works(&readme, "#comparison")
+    );
+    for target in [
+        "docs/none.md",
+        "docs/reference/http-api.md#none",
+        "#none",
+        "https://github.com/everlock/x",
+    ] {
         assert!(!works(&readme, target), "{target}");
     }
 }

@@ -14,7 +14,8 @@ use crate::identity::licences::licensed_with;
 use crate::identity::setup::{Holder, SECRET, issue};
 use crate::support::{Client, SOON, init};
 
-const OPERATIONS: &str = include_str!("../../../../docs/operations.md");
+const METRICS_PAGE: &str = include_str!("../../../../docs/reference/metrics.md");
+const ALERTS_PAGE: &str = include_str!("../../../../docs/reference/alerts.md");
 /// The prefixes of the proxy's metrics.
 const PREFIXES: [&str; 3] = ["everlock_", "http_server_", "process_"];
 /// The suffixes of the series of a histogram.
@@ -120,7 +121,7 @@ async fn promtool_accepts_the_metrics() {
 
 /// The names and types in the documented table of metrics.
 fn documented() -> BTreeMap<&'static str, &'static str> {
-    let (_, section) = OPERATIONS.split_once("\n## Metrics\n").unwrap();
+    let (_, section) = METRICS_PAGE.split_once("\n## Metrics\n").unwrap();
     let (table, _) = section.split_once("\n## ").unwrap();
     let rows = table.lines().filter(|line| line.starts_with("| `"));
     let rows = rows.flat_map(|row| {
@@ -182,20 +183,18 @@ fn the_dashboard_is_valid() {
 
 #[test]
 fn every_alert_is_documented() {
-    let (_, section) = OPERATIONS.split_once("\n## Alerts\n").unwrap();
-    let (section, _) = section.split_once("\n## ").unwrap();
     let alerts = deployed("prometheus/alerts.yml");
     let names: Vec<_> =
         alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     assert!(names.len() > 10, "{names:?}");
     for name in &names {
         assert!(
-            section.contains(&format!("\n### {name}\n")),
-            "{name} is not in docs/operations.md"
+            ALERTS_PAGE.contains(&format!("\n## {name}\n")),
+            "{name} is not in docs/reference/alerts.md"
         );
-        let link = format!("docs/operations.md#{}\n", name.to_lowercase());
+        let link = format!("docs/reference/alerts.md#{}\n", name.to_lowercase());
         assert_eq!(alerts.matches(&link).count(), 1, "{name} has no link");
     }
-    let sections = section.lines().filter_map(|line| line.strip_prefix("### "));
+    let sections = ALERTS_PAGE.lines().filter_map(|line| line.strip_prefix("## "));
     assert_eq!(sections.collect::<Vec<_>>(), names, "in the order of the rules");
 }

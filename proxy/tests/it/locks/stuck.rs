@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{Bench, MODES, Mode};
 use crate::support::{SOON, words};
 
-const RUNBOOK: &str = include_str!("../../../../docs/operations.md");
+const RUNBOOK: &str = include_str!("../../../../docs/guides/troubleshooting.md");
 /// Cleans up for a second after TERM.
 const HANGS: &str = r#"trap 'sleep 1; echo old >>"$DIR/order"; exit' TERM; touch "$DIR/started"; while :; do sleep 0.05; done"#;
 const NEXT: &str = r#"echo new >>"$DIR/order""#;

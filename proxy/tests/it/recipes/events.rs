@@ -1,6 +1,6 @@
-//! Takes each row of "Settings" in `docs/redis.md` through the events under "What holders outlive".
+//! Takes each row of "Choosing a set-up" in the manual through the events under "What holders outlive".
 //!
-//! The URLs and the promises are read from the page. Its times are scaled down.
+//! The URLs and the promises are read from these pages. Their times are scaled down.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Holder, JOB, evict, fail_over, finished, lock, replica_of, succeeds};
 
-const PAGE: &str = include_str!("../../../../docs/redis.md");
+const PAGES: &str = concat!(
+    include_str!("../../../../docs/start/choosing-a-setup.md"),
+    include_str!("../../../../docs/concepts/failures.md"),
+);
 const LEASE: Duration = Duration::from_secs(12);
 const SCALED: [(&str, &str); 3] =
     [("init=30s", "init=12s"), ("init=300s", "init=24s"), ("--max-lease 1m", "--max-lease 12s")];
@@ -43,7 +46,7 @@ const EVENTS: [(Event, bool, &str); 9] = [
 
 /// The cells of the first table under a heading.
 fn table(heading: &str) -> Vec<Vec<&'static str>> {
-    let lines = PAGE.split_once(heading).unwrap().1.lines().skip_while(|it| !it.starts_with('|'));
+    let lines = PAGES.split_once(heading).unwrap().1.lines().skip_while(|it| !it.starts_with('|'));
     let rows = lines.take_while(|line| line.starts_with('|')).skip(2);
     rows.map(|row| row.split('|').skip(1).map(str::trim).collect()).collect()
 }
@@ -72,7 +75,8 @@ impl Recipe {
             }
         };
         // `shortening.rs` has the recipe for Sentinel.
-        let rows = table("## Settings").into_iter().filter(|row| !row[1].contains("+sentinel"));
+        let rows =
+            table("# Choosing a set-up").into_iter().filter(|row| !row[1].contains("+sentinel"));
         rows.map(of_row).collect()
     }
 

@@ -12,7 +12,7 @@ use everlock_testkit::{ProcessUnderTest, RedisServer, eventually};
 
 use crate::support::{BINARY, SOON, run, words};
 
-/// The flags of `docs/jobs.md`.
+/// The flags of `docs/guides/scheduled-jobs.md`.
 const JOB: &str = "--if-held skip --min-hold 1h --patience 2m";
 
 /// Starts `everlock lock` with a shell script.

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::{initialised, succeeds};
 use crate::support::words;
 
-const PAGE: &str = include_str!("../../../../docs/jobs.md");
+const PAGE: &str = include_str!("../../../../docs/guides/scheduled-jobs.md");
 const UNIT: &str = include_str!("../../../../deploy/systemd/everlock-lock.service");
 const DAY: Duration = Duration::from_hours(24);
 /// A command starts within this time, also on a busy machine.

@@ -1,4 +1,4 @@
-//! Follows "Shortening the pause" in `docs/operations.md` from `init=300s` to each recipe, while holders run.
+//! Follows "Shortening the pause" in `docs/guides/maintenance.md` from `init=300s` to each recipe, while holders run.
 //!
 //! The commands and the parameters are read from the page, and their times are scaled down. If `EVERLOCK_LAST_RELEASE` is
 //! the path of the program of 0.6.0, the deployment begins with that program, and has the times of the page. That takes
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::{Holder, assert_says, fails, succeeds};
 use crate::support::{BINARY, Proxy, SOON, words};
 
-const PAGE: &str = include_str!("../../../../docs/operations.md");
+const PAGE: &str = include_str!("../../../../docs/guides/maintenance.md");
 const SCALED: [(&str, &str); 3] = [("300s", "20s"), ("60s", "16s"), ("30s", "12s")];
 
 fn last_release() -> Option<String> {

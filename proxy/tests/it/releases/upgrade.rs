@@ -111,7 +111,7 @@ async fn a_full_node_with_many_keys_is_upgraded_and_other_keys_stay() {
 
 #[tokio::test]
 async fn the_documented_user_can_upgrade_once_it_may_scan() {
-    let document = include_str!("../../../../docs/operations.md");
+    let document = include_str!("../../../../docs/reference/redis.md");
     let rules = document.lines().find_map(|line| line.strip_prefix("user everlock on >PASSWORD "));
     let rules = format!("{} -scan", rules.unwrap());
     let nodes = RedisCluster::start_with(5, |_, it| it.acl_user("everlock", "pw", &rules));

@@ -1,4 +1,4 @@
-//! Hazard: the example of `docs/fencing.md` lets a paused holder overwrite a row.
+//! Hazard: the example of `docs/guides/fencing.md` lets a paused holder overwrite a row.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -7,7 +7,7 @@ use everlock_testkit::{PostgresServer, ProcessUnderTest, RedisCluster, TempDir};
 
 use crate::support::{BINARY, SOON, init, run, words};
 
-const PAGE: &str = include_str!("../../../../docs/fencing.md");
+const PAGE: &str = include_str!("../../../../docs/guides/fencing.md");
 
 /// Adds 10. It pauses until the file in `GATE` exists.
 const CALCULATE: &str = r#"#!/bin/sh
@@ -49,7 +49,8 @@ async fn a_paused_holder_cannot_change_the_row() {
     let as_first = [("EVERLOCK_TOKEN", token), ("GATE", "first")];
     let mut first = start("sh update.sh", &as_first);
     first.wait_for_line(|line| line == "read 100", SOON).await;
-    let mut second = start(block("console"), &[("GATE", "second")]);
+    let command = block("console").lines().last().unwrap();
+    let mut second = start(command, &[("GATE", "second")]);
     second.wait_for_line(|line| line == "read 100", SOON).await;
 
     // The first holder writes between the read and the write of the second one.
@@ -65,7 +66,7 @@ async fn a_paused_holder_cannot_change_the_row() {
     assert_eq!(late.output(), "a later holder has the row\n");
 
     nodes.kill(0);
-    for mut job in [(); 5].map(|()| start(block("console"), &[("GATE", "second")])) {
+    for mut job in [(); 5].map(|()| start(command, &[("GATE", "second")])) {
         assert!(job.wait_exit(SOON).await.success(), "{}", job.output());
     }
     assert_eq!(balance(), "160");

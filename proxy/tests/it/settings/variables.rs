@@ -61,10 +61,10 @@ fn every_variable_is_documented() {
     for name in OF_DEVELOPMENT {
         assert!(read.remove(name), "{name} is not read any more");
     }
-    let docs = std::fs::read_to_string(root().join("docs/cli.md")).unwrap();
+    let docs = std::fs::read_to_string(root().join("docs/reference/cli.md")).unwrap();
     let table = docs.split("## Environment variables").nth(1).unwrap();
     let table = names(table.split("\n## ").next().unwrap());
-    assert_eq!(read, table, "docs/cli.md or OF_DEVELOPMENT lists them");
+    assert_eq!(read, table, "docs/reference/cli.md or OF_DEVELOPMENT lists them");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The program on the set-ups of docs/redis.md.
+//! The program on the set-ups of docs/reference/redis.md.
 
 mod certificates;
 mod mistakes;

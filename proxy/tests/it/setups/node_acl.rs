@@ -1,4 +1,4 @@
-//! Hazard: the Redis user in docs/operations.md has too few or too many permissions.
+//! Hazard: the Redis user in docs/reference/redis.md has too few or too many permissions.
 //!
 //! The tests read the rules of the user from that document. The nodes use TLS.
 
@@ -12,7 +12,7 @@ use crate::identity::licences::{LICENCE, delete, licence, licensed, made};
 use crate::identity::setup::Holder;
 use crate::support::{Proxy, SOON, cluster};
 
-const DOCUMENT: &str = include_str!("../../../../docs/operations.md");
+const DOCUMENT: &str = include_str!("../../../../docs/reference/redis.md");
 const PASSWORD: &str = "s3cret";
 /// Commands that the connection needs, besides those in scripts.
 const CONNECTION: [&str; 9] = [

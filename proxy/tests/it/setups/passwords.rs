@@ -50,7 +50,7 @@ async fn locks_and_api_keys_follow_the_password_file() {
 
 /// The commands of the runbook that change a running server, without `redis-cli` and quotes.
 fn runbook() -> Vec<Vec<&'static str>> {
-    let page = include_str!("../../../../docs/operations.md");
+    let page = include_str!("../../../../docs/guides/maintenance.md");
     let section =
         page.split("\n## ").find(|it| it.starts_with("Changing the Redis password")).unwrap();
     let commands = section.split('`').filter_map(|code| code.strip_prefix("redis-cli "));

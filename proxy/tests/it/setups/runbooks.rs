@@ -1,4 +1,4 @@
-//! Hazard: the commands of docs/moving.md don't work as written, or give a lock a second holder.
+//! Hazard: the commands of docs/guides/moving-and-backups.md don't work as written, or give a lock a second holder.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,8 +13,8 @@ use super::{PATIENT, operate};
 use crate::identity::setup::{Holder, SECRET, guarded, issue, revoke};
 use crate::support::{BINARY, SOON, cluster};
 
-const PAGE: &str = include_str!("../../../../docs/moving.md");
-const OPERATIONS: &str = include_str!("../../../../docs/operations.md");
+const PAGE: &str = include_str!("../../../../docs/guides/moving-and-backups.md");
+const SERVERS: &str = include_str!("../../../../docs/reference/redis.md");
 
 /// The blocks of commands in a section.
 fn blocks<const N: usize>(heading: &str) -> [&'static str; N] {
@@ -43,7 +43,7 @@ async fn acquire(holder: &Holder, uuid: &str) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_keeps_its_lock_through_a_move_from_sentinel_to_the_documented_user() {
-    let rules = OPERATIONS.lines().find_map(|it| it.strip_prefix("user everlock on >PASSWORD "));
+    let rules = SERVERS.lines().find_map(|it| it.strip_prefix("user everlock on >PASSWORD "));
     let sentinels = Sentinels::builder().replicas(0).start();
     let servers = RedisCluster::start_with(3, |_, it| it.acl_user("u", "p", rules.unwrap()));
     let old = [sentinels.url()];

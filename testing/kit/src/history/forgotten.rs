@@ -1,4 +1,4 @@
-//! What a single node that loses its data may do to its holders (`docs/redis.md`, under "Held locks").
+//! What a single node that loses its data may do to its holders (`docs/concepts/failures.md`).
 
 use super::{Event, Excuse, Held};
 

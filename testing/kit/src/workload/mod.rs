@@ -3,7 +3,7 @@
 //!
 //! Each request goes to any proxy, at once or later, and may be aborted or repeated.
 //!
-//! Invariant: a client does only what `docs/api.md` allows, and relies on all that it promises.
+//! Invariant: a client does only what `docs/reference/http-api.md` allows, and relies on all that it promises.
 
 mod burst;
 mod caller;

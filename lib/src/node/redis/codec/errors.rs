@@ -68,7 +68,7 @@ const REMEDIES: [(&str, &str); 13] = [
 ];
 pub(crate) const NO_TLS: &str = "the server answers without TLS";
 /// A server names only the first command that it refuses, so this has all of them.
-const COMMANDS: &str = "give the user the keys and channels in docs/operations.md, and all of +evalsha \
+const COMMANDS: &str = "give the user the keys and channels in docs/reference/redis.md, and all of +evalsha \
     +script|exists +script|load +info +ping +client|id +client|kill +subscribe +unsubscribe +publish \
     +pubsub|numsub +time +get +set +del +exists +pttl +pexpire +hget +hset +hdel +hgetall +zadd +zcard +zcount \
     +zrange +zrangebyscore +zrank +zrem +zremrangebyrank +zscore +zscan +scan +sadd +srem +srandmember (also \
