@@ -88,7 +88,7 @@ pub(crate) struct AcquireResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) retry_after: Option<u64>,
-    /// With `invalid_request`, if the wait is out of bounds: the longest wait of one request, in milliseconds.
+    /// With `invalid_request`, if the wait is out of bounds: the longest wait in milliseconds, unless it is 300000.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) max_wait: Option<u64>,
