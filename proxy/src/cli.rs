@@ -92,7 +92,8 @@ Run it with --prepare, start the proxies of the new nodes, stop all clients of t
 it without --prepare. The old nodes then refuse all clients. But one that is emptied forgets that,
 so no old client may be left. If the command is interrupted, repeat it.";
 const SET_AFTER: &str = "\
-All nodes must answer. Clients follow within five seconds.
+All nodes must answer. Running clients follow within five seconds. A client with ?init= in its URL
+refuses to start with another recovery wait: see docs/guides/maintenance.md#shortening-the-pause.
 
 The recovery wait applies if a node has lost its data, and too few others vote to rebuild it. A wait
 shorter than the maximum lease protects only leases up to its length from a second holder. A long

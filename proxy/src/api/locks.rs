@@ -80,7 +80,7 @@ pub(crate) struct AcquireRequest {
     /// same as 10000 `permits`.
     #[schema(default = false)]
     shared: Option<bool>,
-    /// Wait until no owner holds the lock with `shared` or `permits`.
+    /// Only writers on nodes of format 2 need this. It limits `minHold` to the maximum lease.
     #[schema(default = false)]
     exclusive: Option<bool>,
     /// How many of the `permits` to take, all or none.

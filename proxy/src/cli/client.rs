@@ -76,7 +76,8 @@ pub(super) struct RetryArgs {
     /// Wait in a queue: first in, first out, among all clients that use --fifo
     #[arg(long)]
     fifo: bool,
-    /// Wait until no owner holds the lock with --shared or --permits
+    /// Only for writers on nodes of format 2: elsewhere, a plain lock also waits for all readers. Limits
+    /// --min-hold to the maximum lease
     #[arg(long, conflicts_with_all = ["also", "permits", "shared"])]
     exclusive: bool,
     /// How many of the --permits to take, all or none [default: 1]
@@ -94,8 +95,8 @@ pub(super) struct RetryArgs {
     #[arg(long, value_name = "TIME", default_value = "100ms")]
     #[arg(value_parser = duration(Duration::ZERO, MAX_DELAY))]
     retry_jitter: Duration,
-    /// How long to retry while the proxy, or a quorum of the nodes, does not answer [default: until
-    /// --wait ends, at least 5s]
+    /// How long to retry while the proxy, or a quorum of the nodes, does not answer, or while new locks
+    /// are paused [default: until --wait ends, at least 5s]
     #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO, MAX_PATIENCE))]
     patience: Option<Duration>,
 }

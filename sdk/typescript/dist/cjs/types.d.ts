@@ -79,7 +79,7 @@ export interface AcquireOptions extends Abortable {
     readonly permits?: number | undefined;
     /** Whether to share the lock with others that use `shared`, but not with a writer. */
     readonly shared?: boolean | undefined;
-    /** Whether to wait until no owner holds the lock with `shared` or `permits`. */
+    /** Only writers on nodes of format 2 need this. It limits `minHold` to the maximum lease. */
     readonly exclusive?: boolean | undefined;
     /** How many of the `permits` to take, all or none. By default one. */
     readonly take?: number | undefined;
