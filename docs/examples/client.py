@@ -64,6 +64,7 @@ class Lock:
         self._name: Json = {"key": key, "uuid": str(uuid.uuid4())}
         self._step: str | None = None
         self._receipt: str | None = None
+        self._precedence: str | None = None
         self._valid_until = 0.0
         self._renew_within = math.inf
         self._validity = threading.Lock()
@@ -98,6 +99,7 @@ class Lock:
         if not isinstance(answer, dict) or not (answer.get(outcome) is True or "code" in answer):
             raise LockError("no_response", "the response is not from everlock")
         if "code" in answer:
+            self._precedence = answer.get("precedence", self._precedence)
             raise LockError(answer["code"], answer.get("message", ""), response.status, answer.get("step"))
         timing = re.search(r"everlock;dur=([\d.]+)", response.headers.get("Server-Timing", ""))
         took = min(float(timing[1]) / 1000 if timing else 0.0, now() - sent)
@@ -107,7 +109,12 @@ class Lock:
         deadline, longest = now() + wait, LONGEST_WAIT
         while True:
             turn = min(max(deadline - now(), 0.0), longest)
-            fields = {"lease": millis(self._lease), "wait": millis(turn)}
+            fields: Json = {"lease": millis(self._lease), "wait": millis(turn)}
+            # These fields keep new readers out between two requests of one wait.
+            if turn == longest:
+                fields["keepPrecedence"] = True
+            if self._precedence is not None:
+                fields["precedence"] = self._precedence
             try:
                 answer, self._valid_until = self._send("acquire", fields, turn + 10)
             except LockError as error:

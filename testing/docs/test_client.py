@@ -8,6 +8,7 @@ import subprocess
 import sys
 import time
 import unittest
+import urllib.error
 import urllib.request
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -87,6 +88,27 @@ class ClientTest(unittest.TestCase):
         self.everlock("acquire", "k", "--lease", "2s", "--wait", "0s")
         with hold(self.url, "k", wait=PATIENCE) as lock:
             self.assertGreater(lock.remaining(), 0)
+
+    def test_no_reader_overtakes_a_writer_between_its_requests(self) -> None:
+        self.serve("--max-wait", "1s")
+        self.everlock("acquire", "k", "--shared", "--uuid", "first", "--lease", "5m", "--wait", "0s")
+        urlopen = urllib.request.urlopen
+        codes: list[str | None] = []
+
+        def read_after_refusal(request: urllib.request.Request, timeout: float) -> Any:
+            try:
+                return urlopen(request, timeout=timeout)
+            except urllib.error.HTTPError as refusal:
+                if refusal.code == 409 and not codes:
+                    time.sleep(0.2)  # The proxy withdraws a request in the background.
+                    body = b'{"key":"k","shared":true,"wait":0,"lease":100,"softFail":true}'
+                    with urlopen(urllib.request.Request(request.full_url, body, request.headers)) as response:
+                        codes.append(json.load(response).get("code"))
+                    self.everlock("release", "k", "--shared", "--uuid", "first")
+                raise
+
+        with patch("urllib.request.urlopen", read_after_refusal), hold(self.url, "k", wait=PATIENCE):
+            self.assertEqual(codes, ["contended"])
 
     def test_a_failed_acquire_does_not_wait_for_its_release(self) -> None:
         self.proxy.kill()
