@@ -1,6 +1,6 @@
 # Alerts for the metrics of the proxies' admin listeners. docs/reference/metrics.md describes the metrics, and
-# what to do about each alert. Each runbook_url is a path in the repository. For links in notifications, put the
-# address of your copy before it: sed 's|runbook_url: |&https://HOST/PATH/|' alerts.yml
+# docs/reference/alerts.md what to do about each alert. Each runbook_url is a path in the repository. For links in
+# notifications, put the address of your copy before it: sed 's|runbook_url: |&https://HOST/PATH/|' alerts.yml
 #
 # To check this file: `promtool check rules alerts.yml` and `promtool test rules alerts.test.yml`.
 groups:
