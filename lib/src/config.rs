@@ -150,8 +150,8 @@ pub struct AcquireOptions {
     pub(crate) permits: Option<u32>,
     /// How many of the [`permits`](Self::permits) the request takes, all or none. By default one.
     pub(crate) take: u32,
-    /// For writers: waits until no owner holds the lock with [`shared`](Self::shared) or
-    /// [`permits`](Self::permits). New requests of others wait until the lock is released. On nodes of format 3,
+    /// For writers on nodes of format 2: waits until no owner holds the lock with [`shared`](Self::shared) or
+    /// [`permits`](Self::permits). New requests of others wait until the lock is released. From format 3 on,
     /// a plain lock does the same, except that it ignores permits from before the upgrade.
     ///
     /// ```

@@ -133,6 +133,7 @@ impl Cluster {
     }
 
     /// Changes the limits while clients run. They follow within a few seconds. All nodes must answer.
+    /// A client with `?init=` in its URL refuses to start with another recovery wait.
     ///
     /// Leases that were granted before stay as they are, and keep the protection of the old recovery wait.
     pub async fn set(&self, limits: Limits) -> Result<Overview, ConfigError> {

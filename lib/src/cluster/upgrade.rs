@@ -95,7 +95,7 @@ impl Cluster {
 
     /// Like [`Cluster::upgrade`], to this format: 3, or 4 for a single node. A later format stays.
     ///
-    /// In format 4, holders keep their locks when the server restarts. **Programs of release 0.3.0 can't use it.**
+    /// In format 4, holders keep their locks through most restarts. **Programs of release 0.3.0 can't use it.**
     pub async fn upgrade_to(&self, format: u32) -> Result<Upgrade, ConfigError> {
         self.check_target(format)?;
         if let Some(groups) = &self.slot_groups {

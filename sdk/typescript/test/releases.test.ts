@@ -22,7 +22,7 @@ const ERRORS = [
   "UnexpectedResponse",
 ];
 
-// Where two releases conflict, the later one stands. docs/upgrading.md explains these differences.
+// Where two releases conflict, the later one stands. See docs/internals/release-differences.md.
 const CONFLICTS: Readonly<Record<string, readonly string[]>> = {
   b389d16: [
     // `ErrorCode` includes the server's codes, and any that a later server adds.

@@ -31,8 +31,8 @@ pub(in crate::cli) struct InitArgs {
     #[arg(long, value_name = "TIME", env = "EVERLOCK_CLUSTER_RECOVERY_WAIT")]
     #[arg(value_parser = crate::config::any_duration)]
     recovery_wait: Option<Duration>,
-    /// The format of a new cluster. With 4, holders keep their locks when a single node restarts
-    /// or fails over. Release 0.3.0 needs 3 or 2. Release 0.2.0 needs 2, which has no rebuilds and no
+    /// The format of a new cluster. With 4, holders outlive most restarts of a single node, and
+    /// fenced failovers. Release 0.3.0 needs 3 or 2. Release 0.2.0 needs 2, which has no rebuilds and no
     /// `cluster set` [default: 4 for one node without --unattended, otherwise 3]
     #[arg(long, value_name = "N", env = "EVERLOCK_CLUSTER_FORMAT")]
     #[arg(value_parser = clap::value_parser!(u32).range(2..=4))]

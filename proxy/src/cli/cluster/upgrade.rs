@@ -19,7 +19,7 @@ use crate::millis::millis;
 pub(in crate::cli) struct UpgradeArgs {
     #[command(flatten)]
     nodes: NodeAccess,
-    /// The format to upgrade to. With 4, holders keep their locks when a single server restarts, but
+    /// The format to upgrade to. With 4, holders outlive most restarts of a single server, but
     /// programs of release 0.3.0 can't use it any more
     #[arg(long, value_name = "N", default_value_t = FORMAT)]
     #[arg(value_parser = clap::value_parser!(u32).range(3..=4))]
@@ -119,7 +119,7 @@ fn reason(fault: &Fault) -> String {
 fn note(upgrade: &Upgrade) -> Option<&'static str> {
     match (&upgrade.nodes[..], upgrade.format) {
         ([_], 3) => Some(
-            "with `--format 4`, holders keep their locks when the server restarts, but programs of \
+            "with `--format 4`, holders keep their locks through most restarts, but programs of \
              release 0.3.0 can't use it any more",
         ),
         ([(_, NodeUpgrade::Upgraded { .. })], _) => {

@@ -140,7 +140,7 @@ export type ExtendOptions = ReleaseOptions & {
      * the lock. If the call takes longer, treat the lock as lost.
      */
     readonly validFor?: number | undefined;
-    /** `receipt` of the acquire. With it and `validFor`, the lock outlives a restart or a failover of a single node. */
+    /** `receipt` of the acquire. With it and `validFor`, the lock outlives most restarts of a single node. */
     readonly receipt?: string | undefined;
 } & ({
     /** Milliseconds for which the lock lasts from now, at least. */

@@ -14,7 +14,7 @@ import net.javacrumbs.shedlock.support.Utils;
  * Locks the jobs of ShedLock.
  *
  * <p>{@code lockAtMostFor} is the minimum hold of a mutex, which the release lowers to {@code lockAtLeastFor}. The lock
- * is renewed as well, so that it outlives the restart of a single Redis server.
+ * is renewed as well, so that it outlives most restarts of a single Redis server.
  */
 public final class EverlockLockProvider implements ExtensibleLockProvider, AutoCloseable {
     /** A shorter lease could end before its response arrives, in milliseconds. */
