@@ -123,7 +123,7 @@ fn waiting(report: &Report) -> String {
     report.votes_in().map_or_else(String::new, |left| {
         format!(
             ". New locks are paused: nodes may have lost data, and vote again in {} s. `everlock cluster status` \
-             shows why, and what holders can do; `everlock cluster resume` is safe only if all of them have stopped",
+             shows why, and what holders can do; `everlock cluster resume` is safe only if all holders have stopped",
             left.as_millis().div_ceil(1_000)
         )
     })

@@ -23,7 +23,7 @@ pub(super) fn problem(report: &Report) -> Problem {
     let message = format!(
         "{NO_QUORUM}: nodes may have lost data, and vote again in {seconds} s. \
          New locks are paused until then. `everlock cluster status` shows why, and what holders can do; \
-         `everlock cluster resume` is safe only if all of them have stopped"
+         `everlock cluster resume` is safe only if all holders have stopped"
     );
     let header = Some((RETRY_AFTER, seconds.into()));
     Problem { header: header.map(Box::new), ..Problem::new(Code::Unavailable, message) }

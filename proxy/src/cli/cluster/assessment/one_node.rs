@@ -17,7 +17,7 @@ pub(in crate::cli::cluster) fn failover_note(unfenced_url: Option<&str>) -> Stri
     let separator = if url.contains('?') { '&' } else { '?' };
     format!(
         "holders lose their locks in a failover: use a Sentinel URL, or add {separator}failover=fenced if no \
-         client can write to an old primary: '{}'",
+         client can write to an old primary (DNS does not ensure that): '{}'",
         url_with(url, "failover=fenced")
     )
 }
