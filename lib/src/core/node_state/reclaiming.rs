@@ -14,7 +14,7 @@ use super::shares::Key;
 use super::{NodeState, Reading};
 use crate::core::names::{OwnerId, Resource};
 use crate::core::rebuild::tombstone;
-use crate::core::shared::PermitNumbers;
+use crate::core::shared::{PermitNumbers, UPGRADABLE_PERMIT};
 use crate::core::stored::codes::Blocker;
 use crate::core::stored::entry::Entry;
 use crate::core::stored::revocation;
@@ -70,8 +70,14 @@ impl NodeState {
         let (mut number, mut acquired_at, mut expires) =
             (asked.number(), asked.since(), now.plus(lease));
         let mut earliest = acquired_at;
-        for other in &found {
+        let is_upgradable = permits.is_some_and(|it| it.numbers == [UPGRADABLE_PERMIT]);
+        let mut replaced = Vec::new();
+        for other in found {
             let is_own = *other.owner == *owner.as_str();
+            let is_upgrade = other.permits.as_ref().is_some_and(PermitNumbers::is_exclusive);
+            if is_own {
+                expires = expires.max(other.expires);
+            }
             match other.entry {
                 Entry::Held { number: its_number, since: its_acquired_at }
                     if is_own && other.permits.as_ref() == permits =>
@@ -80,12 +86,16 @@ impl NodeState {
                         (number.max(its_number), acquired_at.max(its_acquired_at));
                     earliest = earliest.min(its_acquired_at);
                 }
-                Entry::Held { since: later, .. } if later >= asked.since() => return held,
+                Entry::Held { since: later, .. } if later >= asked.since() => {
+                    // The response to the reader's own upgrade may have been lost. Both entries stay.
+                    if is_own && is_upgrade && is_upgradable {
+                        continue;
+                    }
+                    return held;
+                }
                 _ => {}
             }
-            if is_own {
-                expires = expires.max(other.expires);
-            }
+            replaced.push((other.owner, is_upgrade));
         }
         let revocation = self.lock(&revocation::key(lock, owner.as_str()), now);
         if revocation.is_some_and(|it| earliest <= it.entry.number()) {
@@ -95,9 +105,8 @@ impl NodeState {
         let entry = Entry::Held { number, since: acquired_at };
         if let Some(permits) = permits.cloned() {
             if let Some(holders) = self.shares.get_mut(lock) {
-                for other in found {
-                    let is_upgrade = other.permits.is_some_and(|it| it.is_exclusive());
-                    holders.entries.remove(&(other.owner, is_upgrade));
+                for id in &replaced {
+                    holders.entries.remove(id);
                 }
             }
             let id = (owner.as_str().into(), permits.is_exclusive());

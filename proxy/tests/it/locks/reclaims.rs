@@ -164,6 +164,39 @@ async fn a_client_reclaims_each_kind_of_lock_with_its_receipt_on_another_proxy()
 }
 
 #[tokio::test]
+async fn a_reader_outlives_a_restart_after_the_response_to_its_upgrade_was_lost() {
+    let server = RedisServer::start();
+    let urls = [server.url()];
+    cluster("init", &urls, &["--max-lease", "1m"]).await;
+    let proxy = Proxy::over_urls(&urls, &[]).await;
+    let client = proxy.client();
+    client.until_ready(200).await;
+    let succeeds = async |route: &str, body: &Value| {
+        client.post(&format!("/lock/{route}"), body.to_string()).await.status == 200
+    };
+    let lock = |kind: &str| json!({"key": "k", "uuid": "u", "lease": 60_000, kind: true});
+    let granted = acquire(&client, &lock("upgradable")).await.unwrap();
+    acquire(&client, &lock("upgrade")).await.unwrap();
+    // The proxy also sends this extension, but in the background. It deletes the reader's entry.
+    let writer = json!({"key": "k", "uuid": "u", "lease": 60_000});
+    assert!(succeeds("extend", &writer).await);
+
+    assert_eq!(server.command(&["SAVE"]), "OK");
+    server.restart();
+    client.until_ready(503).await;
+    let mut renewal = lock("shared");
+    for (field, from) in [("receipt", "receipt"), ("step", "step"), ("validFor", "validity")] {
+        renewal[field] = granted[from].clone();
+    }
+    assert!(eventually(SOON, async || succeeds("extend", &renewal).await).await);
+    assert!(eventually(SOON, async || succeeds("extend", &renewal).await).await, "a second time");
+    // If the renewal was only late, the owner relies on the writer's entry.
+    assert_eq!(server.command(&["HEXISTS", "Evermind~holders:anonymous:k", "xu"]), "1");
+    assert!(succeeds("release", &lock("shared")).await && succeeds("release", &writer).await);
+    assert_eq!(server.command(&["EXISTS", "Evermind:anonymous:k"]), "0");
+}
+
+#[tokio::test]
 async fn only_an_operator_gives_a_single_node_format_4() {
     let server = RedisServer::start();
     let urls = [server.url()];

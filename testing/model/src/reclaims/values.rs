@@ -2,7 +2,7 @@
 //!
 //! Three acquisitions have followed each other, each with one or both of two permits; a whole lock has both. Those that
 //! no later one conflicts with are still held. Reclaims and releases of all three arrive in any order, and a rival
-//! makes attempts.
+//! makes attempts. The last acquisition may be an upgrade that the node has kept, and whose response was lost.
 
 use std::collections::BTreeSet;
 
@@ -17,6 +17,9 @@ pub const STAYS_FREE: &str = "P4: a lock that is released in the wait is not sto
 
 const ACQUISITIONS: usize = 3;
 const RIVAL: usize = ACQUISITIONS;
+/// The acquisitions of a reader and of its unanswered upgrade.
+const READER: usize = 1;
+const UPGRADE: usize = 2;
 
 rules! {
     /// A reclaim replaces the values of earlier acquisitions.
@@ -25,6 +28,8 @@ rules! {
     replaces_unpinned,
     /// It does not replace the pinned values of later acquisitions.
     keeps_later,
+    /// A reader is stored beside its own later upgrade.
+    joins_own_upgrade,
     /// It replaces only values that conflict with it.
     only_conflicts,
     /// If the owner's value is of an earlier acquisition, it gets the later `acquired_at`.
@@ -62,6 +67,8 @@ pub struct State {
     /// In the order of their tokens.
     acquisitions: [Value; ACQUISITIONS],
     stored: BTreeSet<Value>,
+    /// Its owner neither reclaims nor releases this upgrade, and still relies on its read lock.
+    unanswered: Option<Value>,
     is_reclaimed: [bool; ACQUISITIONS],
     is_released: [bool; ACQUISITIONS],
     was_refused: bool,
@@ -84,7 +91,17 @@ impl State {
         !self.is_released[index]
             && !self.acquisitions[index + 1..]
                 .iter()
+                .filter(|it| index != READER || Some(**it) != self.unanswered)
                 .any(|it| it.excludes(self.acquisitions[index]))
+    }
+
+    /// The same beginning with an unanswered upgrade, if the last two acquisitions allow one.
+    fn with_unanswered_upgrade(mut self) -> Option<Self> {
+        let (reader, upgrade) = (self.acquisitions[READER], self.acquisitions[UPGRADE]);
+        self.stored.insert(upgrade);
+        (self.unanswered, self.is_reclaimed[UPGRADE]) = (Some(upgrade), true);
+        (reader.owner == upgrade.owner && (reader.permits, upgrade.permits) == (1, 3))
+            .then_some(self)
     }
 
     fn release(&mut self, index: usize) {
@@ -109,8 +126,13 @@ impl Config {
             _ => !rules.keeps_later,
         };
         let is_in_the_way = |it: &Value| it.excludes(asked) || !rules.only_conflicts && yields(it);
-        let (gone, mut kept): (BTreeSet<_>, BTreeSet<_>) =
-            state.stored.iter().copied().partition(is_in_the_way);
+        let is_reader = rules.joins_own_upgrade && is_same(&state.acquisitions[READER]);
+        let own_upgrade = state.unanswered.filter(|_| is_reader);
+        let (gone, mut kept): (BTreeSet<_>, BTreeSet<_>) = state
+            .stored
+            .iter()
+            .copied()
+            .partition(|it| is_in_the_way(it) && Some(*it) != own_upgrade);
         let covers = |it: Value| {
             it.owner == asked.owner
                 && (it.acquired_at >= asked.acquired_at || !rules.compares_token)
@@ -150,17 +172,20 @@ impl Model for Config {
         all.map(|acquisitions| State {
             acquisitions,
             stored: BTreeSet::new(),
+            unanswered: None,
             is_reclaimed: [false; ACQUISITIONS],
             is_released: [false; ACQUISITIONS],
             was_refused: false,
             was_replaced: false,
         })
+        .flat_map(|state| state.clone().with_unanswered_upgrade().into_iter().chain([state]))
         .collect()
     }
 
-    fn actions(&self, _: &State, actions: &mut Vec<Action>) {
-        actions.extend((0..ACQUISITIONS).map(Action::Reclaim).chain((1..=3).map(Action::Attempt)));
-        actions.extend((0..ACQUISITIONS).map(Action::Release));
+    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        let known = if state.unanswered.is_some() { UPGRADE } else { ACQUISITIONS };
+        actions.extend((0..known).map(Action::Reclaim).chain((1..=3).map(Action::Attempt)));
+        actions.extend((0..known).map(Action::Release));
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {

@@ -118,3 +118,8 @@ fn a_late_reclaim_stores_a_released_lock() {
 fn the_release_of_an_earlier_acquisition_keeps_the_holder_out() {
     breaks(SUCCEEDS, |rules| rules.compares_token = false);
 }
+
+#[test]
+fn an_unanswered_upgrade_keeps_its_own_reader_from_its_reclaim() {
+    breaks(SUCCEEDS, |rules| rules.joins_own_upgrade = false);
+}

@@ -89,7 +89,10 @@ for _, other in ipairs(found) do
     elseif other.acquired_at >= asked.acquired_at then
       -- A has reclaimed the lock with 200, and the reclaim of the former holder B arrives late, with 150. Without this
       -- refusal, B's value would replace A's, and could end while A relies on the lock. In the other order, A replaces B.
-      return refusal
+      if other.field ~= 'x' .. owner or permits ~= 'UPGRADABLE_PERMIT' then return refusal end
+      -- A reader's own upgrade does not show that the read lock has ended, since the response may have been lost. Both
+      -- entries stay, as during an upgrade.
+      other.field = nil
     end
   end
   if is_own then expiry = math.max(expiry, other.expiry) end
