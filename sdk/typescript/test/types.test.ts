@@ -35,8 +35,7 @@ type Response<P extends Path> = paths[P]["post"]["responses"][200]["content"]["a
 // The note is sent as part of the uuid.
 type Sent<T> = { [K in keyof T as Exclude<K, "signal" | "note">]-?: Exclude<T[K], undefined> };
 // The client warns of unknown options itself, and does not send them.
-// `maxWait` comes only with `invalid_request`, which is thrown and never a result.
-type Received<P extends Path> = Exclude<keyof Response<P>, "warnings" | "maxWait">;
+type Received<P extends Path> = Exclude<keyof Response<P>, "warnings">;
 type Fields<T> = T extends unknown ? keyof T : never;
 isTrue<Sent<AcquireOptions> extends Required<Request<"/lock/acquire">> ? true : false>();
 isTrue<Sent<ExtendOptions> extends Required<Request<"/lock/extend">> ? true : false>();

@@ -235,6 +235,8 @@ export interface NotAcquired extends Failure {
     position?: number;
     /** With `keepPlace`: the place in the queue, for the next acquire. */
     place?: string;
+    /** With `invalid_request`: the longest wait of one request, unless it is the default. The client splits longer waits. */
+    maxWait?: number;
     /** With `keepPrecedence`: for the next acquire. */
     precedence?: string;
 }
