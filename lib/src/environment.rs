@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::background::Background;
@@ -13,6 +14,7 @@ use crate::core::members::settings::ClusterSettings;
 use crate::core::members::short_pause::short_wait;
 use crate::core::names::OwnerId;
 use crate::core::time::micros;
+use crate::core::waiting::outage_retry::Freezes;
 use crate::entropy::{self, Entropy};
 use crate::observer::{Event, Observer, Trace};
 
@@ -27,6 +29,7 @@ pub(crate) struct Environment {
     pub(crate) maintenance_due: Arc<Notify>,
     /// The node's [`short_wait`] in microseconds; zero if it has none.
     pub(crate) short_wait: Arc<AtomicU64>,
+    pub(crate) freezes: Arc<Mutex<Freezes>>,
 }
 
 impl Environment {

@@ -312,6 +312,25 @@ async def an_idle_connection_is_closed(stage, variant):
     await stage.each(play)
 
 
+# Only these clients keep connections to the nodes, and check them in the background.
+@situation({"python", "rust"})
+async def a_heartbeat_times_out_while_its_client_is_frozen(stage):
+    await stage.start(await stage.cluster(1), linked=True)
+
+    async def play(client):
+        await client.gets("held")
+        await client.release()
+        for _ in range(3):
+            client.link.silence()
+            await sleep(1.5)
+            with client.frozen():
+                await sleep(9)
+                client.ask(wait=0)
+            await client.passes()
+
+    await stage.each(play)
+
+
 @situation(OVER_HTTP)
 async def a_grant_expires_while_its_client_is_frozen(stage):
     await stage.start(proxy := await stage.cluster(1), patience=60)

@@ -43,6 +43,33 @@ impl Rests {
     }
 }
 
+/// A task with a shorter timer that has not run for this long was frozen. No connection times out sooner.
+const FREEZE: Duration = Duration::from_secs(1);
+
+/// When the client's tasks have last continued after a freeze, such as that of a serverless function.
+///
+/// A heartbeat is sent at 0 s, and the process is frozen before it reads the reply. When it continues at 8 s, the
+/// heartbeat times out. The healthy node then counts as down until a new connection is open.
+#[derive(Debug, Default)]
+pub(crate) struct Freezes {
+    ended_at: Option<Moment>,
+}
+
+impl Freezes {
+    /// Notes that a task runs, whose timer has last woken it at `ticked_at`.
+    pub(crate) fn note_running(&mut self, ticked_at: Moment, now: Moment) {
+        if ticked_at + FREEZE <= now {
+            self.ended_at = Some(now);
+        }
+    }
+
+    /// Right after a freeze, only a new connection shows whether there is an outage.
+    pub(crate) fn correct(&self, obstacle: Obstacle, now: Moment) -> Obstacle {
+        let is_recent = self.ended_at.is_some_and(|at| now < at + RECONNECT_WITHIN);
+        if is_recent && obstacle == Obstacle::Outage { Obstacle::Disconnected } else { obstacle }
+    }
+}
+
 /// What a request waits for besides a busy lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outlasts {
@@ -167,6 +194,17 @@ mod tests {
         assert_eq!(gives_up(wait, Obstacle::Outage, 1), at(1));
         assert_eq!(gives_up(wait, PAUSE, 1), at(23));
         assert_eq!(gives_up(wait, PAUSE, 90), at(100));
+    }
+
+    #[test]
+    fn an_outage_counts_as_a_closed_connection_only_right_after_a_freeze() {
+        let mut freezes = Freezes::default();
+        freezes.note_running(at(1) - FREEZE / 2, at(1));
+        assert_eq!(freezes.correct(Obstacle::Outage, at(1)), Obstacle::Outage);
+        freezes.note_running(at(1), at(9));
+        assert_eq!(freezes.correct(Obstacle::Outage, at(9)), Obstacle::Disconnected);
+        assert_eq!(freezes.correct(PAUSE, at(9)), PAUSE);
+        assert_eq!(freezes.correct(Obstacle::Outage, at(10)), Obstacle::Outage);
     }
 
     #[test]

@@ -75,6 +75,7 @@ pub(super) struct Session<'a> {
     /// When commands were sent last; the origin of the clock if they were answered.
     last_sent_at: Moment,
     ticks: u32,
+    ticked_at: Moment,
     /// The ticks since the server's settings were read.
     unchecked_ticks: u32,
     /// Whether the server was seen to have the commands that locks need.
@@ -128,6 +129,7 @@ impl<'a> Session<'a> {
             writes: FuturesOrdered::new(),
             last_sent_at: Moment::default(),
             ticks: 0,
+            ticked_at: started,
             unchecked_ticks: 0,
             has_commands: false,
             activity: Activity::default(),
@@ -162,6 +164,16 @@ impl<'a> Session<'a> {
         let check = (&mut self.check).await?;
         self.checked(check);
         self.subscribe(self.task.subscribers.locks());
+        self.ticked_at = self.now();
+        self.serve(began).await.inspect_err(|_| self.note_running(self.now()))
+    }
+
+    /// Lets requests know of a freeze before they get a timeout that it has caused.
+    fn note_running(&self, now: Moment) {
+        self.task.context.environment.freezes.lock().note_running(self.ticked_at, now);
+    }
+
+    async fn serve(&mut self, began: Moment) -> Result<End, Fault> {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -193,6 +205,7 @@ impl<'a> Session<'a> {
                 }
                 check = &mut self.check => self.checked(check?),
                 run_id = &mut self.discovery.running => {
+                    self.note_running(self.now());
                     let was_failing = self.discovery.warning().is_some();
                     self.task.record_connect(run_id.as_ref().err());
                     self.discovery.ended(run_id, self.now())?;
@@ -354,6 +367,8 @@ impl<'a> Session<'a> {
         self.ticks = self.ticks.wrapping_add(1);
         self.unchecked_ticks = self.unchecked_ticks.saturating_add(1);
         let now = self.now();
+        self.note_running(now);
+        self.ticked_at = now;
         let is_idle = self.is_idle(now);
         self.follow_maintenance(is_idle);
         let is_due = if is_idle {

@@ -33,9 +33,9 @@ impl Request {
             {
                 None
             }
-            Error::Unavailable { report, .. } if !error.is_overloaded() => {
-                Some(Obstacle::of(report))
-            }
+            Error::Unavailable { report, .. } if !error.is_overloaded() => Some(
+                self.inner.freezes.lock().correct(Obstacle::of(report), self.inner.clock.now()),
+            ),
             Error::QueueFull { .. } => Some(Obstacle::FullQueue),
             _ => None,
         }

@@ -206,6 +206,7 @@ impl RedlockBuilder {
             ),
             maintenance_due: Arc::default(),
             short_wait: Arc::default(),
+            freezes: Arc::default(),
         };
         let has_own_nodes = self.sources.iter().any(|source| matches!(source, Source::Ready(_)));
         let format = if has_own_nodes { 2 } else { 3 };
