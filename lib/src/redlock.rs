@@ -171,6 +171,12 @@ impl Redlock {
         self.clock().now()
     }
 
+    /// The time of day on this client's clock, for the proxy.
+    #[doc(hidden)]
+    pub fn wall_time(&self) -> WallTime {
+        self.clock().wall()
+    }
+
     pub(crate) fn clock(&self) -> &Arc<dyn Clock> {
         &self.inner.clock
     }

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use everlock::clock::{Clock as _, SystemClock};
+use everlock::clock::WallTime;
 use everlock::{Error, Pause, Readiness, Redlock};
 use serde::Serialize;
 
@@ -49,9 +49,9 @@ impl PauseNotice {
     }
 
     /// Such as `new locks are paused for 28 s, until 2027-01-01T04:00:32Z`.
-    pub(crate) fn headline(&self) -> String {
+    pub(crate) fn headline(&self, now: WallTime) -> String {
         let seconds = self.ends_in.div_ceil(1_000);
-        let now = UNIX_EPOCH + Duration::from_micros(SystemClock.wall().as_micros());
+        let now = UNIX_EPOCH + Duration::from_micros(now.as_micros());
         let end = now + Duration::from_secs(seconds);
         let groups = self.groups.as_ref().map(|groups| format!(" in {groups} groups"));
         let (groups, end) = (groups.unwrap_or_default(), humantime::format_rfc3339_seconds(end));
@@ -78,7 +78,7 @@ pub(crate) async fn of_failed_list(redlock: &Redlock, error: &Error) -> Option<S
     let notice = PauseNotice::of(&behind(redlock, error).await?);
     Some(format!(
         "{}: {}. Holders {}. No list is complete until then; `everlock cluster status` shows the known locks",
-        notice.headline(),
+        notice.headline(redlock.wall_time()),
         notice.why,
         notice.holders
     ))

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use everlock::clock::{Clock as _, SystemClock};
 use everlock::cluster::{Cluster, NodeStatus, Overview, Placement, is_ready};
 use everlock::protocol::DEFAULT_MAX_LEASE;
 use everlock::{Pause, majority};
@@ -217,7 +218,8 @@ impl State {
             }
         }
         if let Some(notice) = self.pause.as_ref().map(PauseNotice::of) {
-            println!("\n{}: {}\nholders {}", notice.headline(), notice.why, notice.holders);
+            let headline = notice.headline(SystemClock.wall());
+            println!("\n{headline}: {}\nholders {}", notice.why, notice.holders);
         }
     }
 }
