@@ -72,9 +72,9 @@ impl Lane {
         (grants, before)
     }
 
-    fn count(&self, grants: &[Grant]) -> Counts {
+    fn count(server: &RedisServer, grants: &[Grant]) -> Counts {
         let is_forgotten = |grant: &&Grant| {
-            let value = self.server.get(grant.resource().as_str());
+            let value = server.get(grant.resource().as_str());
             let entry = value.as_deref().and_then(Entry::parse);
             entry.is_none_or(|(_, owner)| owner != grant.owner().as_str())
         };
@@ -89,7 +89,7 @@ impl Lane {
     /// Power loss of a node that syncs each write. It votes at once, and has all the locks that it granted.
     async fn survive(&mut self) -> Counts {
         let (grants, _) = self.lose_power(LONG).await;
-        let counts = self.count(&grants);
+        let counts = Self::count(&self.server, &grants);
         assert!(self.votes(SETTLED).await, "the node must vote at once");
         let again = async |grant: &Grant| {
             let resource = grant.resource().clone();
@@ -113,7 +113,9 @@ impl Lane {
     async fn wait_out(&mut self) -> Counts {
         assert!(self.votes(SHORT * 10 + SETTLED).await);
         let (grants, before) = self.lose_power(SHORT).await;
-        let counts = self.count(&grants);
+        // On a busy machine, the count may take longer than the node's wait. So it must not delay any lane's requests.
+        let (server, counted) = (Arc::clone(&self.server), grants.clone());
+        let counts = tokio::task::spawn_blocking(move || Self::count(&server, &counted));
         let guarded = AtomicUsize::new(0);
         let name = format!("after-{}", self.losses);
         let granted = eventually(SHORT * 10 + SETTLED, || async {
@@ -126,10 +128,11 @@ impl Lane {
             answer.is_ok()
         });
         assert!(granted.await, "the node must vote again");
-        assert!(guarded.into_inner() > 0, "the node must be guarded");
         let is_late = before.elapsed() >= SHORT && !grants.iter().any(Grant::is_valid);
         assert!(is_late, "old leases have not ended");
-        counts
+        let took = before.elapsed();
+        assert!(guarded.into_inner() > 0, "no request met the guard within {took:?}");
+        counts.await.unwrap()
     }
 }
 
