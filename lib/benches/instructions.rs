@@ -1,5 +1,5 @@
 //! Counts the CPU instructions of frequent operations with valgrind. These counts hardly depend on the
-//! load of the machine.
+//! load of the machine, unless it is so busy that the client's timers fire much more often during a run.
 //!
 //!     cargo bench -p everlock --features test-util --bench instructions
 //!
