@@ -21,7 +21,7 @@ from pathlib import Path
 import scenario
 from services import ROOT, TARGET, Json, Proxy, World, build, expect, program_of, until
 
-LAST_RELEASE = "9f631794"
+LAST_RELEASE = "cbba1c53"
 MAX_LEASE = 60_000
 
 

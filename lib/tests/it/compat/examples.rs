@@ -172,6 +172,15 @@ mod v9f631794 {
     }
 }
 
+/// Those that 9f631794 lacks.
+mod cbba1c53 {
+    examples! { "cbba1c53";
+        paused_time,
+        pool,
+        with_lock => import(&Redlock::builder().memory_nodes(3).connect().await.unwrap()).await.unwrap(),
+    }
+}
+
 /// A single server of format 4, its client, and a lock with this name.
 async fn granted(name: &'static str) -> (RedisServer, Redlock, Grant) {
     let server = RedisServer::start();

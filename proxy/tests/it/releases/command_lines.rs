@@ -47,6 +47,11 @@ async fn those_of_9f631794_work() {
     replay("9f631794").await;
 }
 
+#[tokio::test]
+async fn those_of_cbba1c53_work() {
+    replay("cbba1c53").await;
+}
+
 async fn replay(release: &str) {
     let fixture = |extension: &str| {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/command_lines");
