@@ -19,7 +19,7 @@
 //! [`revocations`] explores how an operator ends a stuck lock.
 //! [`copy_retries`] explores extensions by name that fill free nodes, and [`strays`] the permits of failed attempts.
 //! [`stale`] explores how a holder deletes the keys of dead rivals, and [`pauses`] replies that are read late.
-//! [`moving`] explores the move of a deployment to other nodes.
+//! [`moving`] explores the move of a deployment to other nodes, and [`zones`] an event that replaces several servers.
 
 /// Defines the rules of a model.
 macro_rules! rules {
@@ -67,6 +67,7 @@ pub mod tickets;
 pub mod together;
 pub mod tokens;
 pub mod walk;
+pub mod zones;
 
 /// The name of a node, for the output only: nodes that differ only in their names are equal.
 #[derive(Clone, Copy, Debug, Default)]

@@ -44,6 +44,7 @@ impl Explorable for shares::Config {}
 impl Explorable for tickets::Config {}
 impl Explorable for crate::together::Config {}
 impl Explorable for tokens::Config {}
+impl Explorable for crate::zones::Config {}
 
 /// Explores a model breadth first: all states, or only until this promise is broken.
 pub fn explore<M: Explorable>(model: M, until: Option<&'static str>) -> impl Checker<M> {

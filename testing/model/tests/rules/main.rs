@@ -24,6 +24,7 @@ mod stale;
 mod strays;
 mod tickets;
 mod tokens;
+mod zones;
 
 use everlock_model::run::{Explorable, breaks};
 use everlock_model::walk::{Walkable, walk};

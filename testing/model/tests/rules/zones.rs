@@ -1,0 +1,61 @@
+//! An event that replaces several servers at once: P1 and P2.
+
+use everlock_model::run::{breaks, explore};
+use everlock_model::zones::{Config, ONE_HOLDER, Rules, TOKENS_RISE, WAIT};
+use stateright::Checker as _;
+
+/// The most that the manual allows beside stale DNS.
+fn stale_dns() -> Config {
+    Config { stale: WAIT / 2, lease: WAIT / 2, ..Config::default() }
+}
+
+fn without(mut config: Config, rule: fn(&mut Rules) -> &mut bool) -> Config {
+    *rule(&mut config.rules) = false;
+    config
+}
+
+#[test]
+fn a_cut_gives_no_second_holder_and_no_lower_token() {
+    explore(Config::default(), None).assert_properties();
+    explore(stale_dns(), None).assert_properties();
+}
+
+#[test]
+fn old_servers_that_confirm_each_other_for_ever_grant_beside_their_successors() {
+    for promise in [ONE_HOLDER, TOKENS_RISE] {
+        breaks(without(Config::default(), |it| &mut it.limited_time), promise);
+    }
+}
+
+#[test]
+fn the_whole_wait_is_too_long_if_dns_is_stale_and_then_fails() {
+    breaks(without(stale_dns(), |it| &mut it.half_of_wait), ONE_HOLDER);
+}
+
+#[test]
+fn a_rebuild_from_replaced_servers_misses_a_lock() {
+    breaks(without(Config::default(), |it| &mut it.look_up_peers), ONE_HOLDER);
+}
+
+#[test]
+fn a_floor_for_the_discovery_time_misses_later_tokens() {
+    breaks(without(Config::default(), |it| &mut it.floor_covers_wait), TOKENS_RISE);
+}
+
+#[test]
+fn stale_dns_beyond_the_limits_gives_a_second_holder() {
+    breaks(Config { stale: WAIT / 2 + 1, ..stale_dns() }, ONE_HOLDER);
+    breaks(Config { lease: WAIT, ..stale_dns() }, ONE_HOLDER);
+}
+
+/// A client with stale DNS rebuilds the third node from two replaced servers, whose successors never hear of that.
+#[test]
+fn the_limit_for_stale_dns_counts_from_the_first_change() {
+    breaks(Config { stale_again: true, ..stale_dns() }, ONE_HOLDER);
+}
+
+/// Within these limits, no promise depends on this rule. It helps if a successor votes sooner, as after `cluster resume`.
+#[test]
+fn the_limited_time_is_enough_without_the_peers() {
+    explore(without(stale_dns(), |it| &mut it.ask_peers), None).assert_properties();
+}
