@@ -129,6 +129,25 @@ tests:
                 The node is not rebuilt, and its recovery wait is long; or it restarts repeatedly, or its
                 clock jumps. `everlock cluster status` shows the reason.
 
+  - name: look-ups that keep failing fire an alert, a single failure does not
+    interval: 15s
+    input_series:
+      - series: everlock_node_lookups_failing{instance="a",node="n1"}
+        values: 1x8
+      - series: everlock_node_lookups_failing{instance="a",node="n2"}
+        values: 0 0 0 0 1 0
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EverlockLookupsFail
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, node: n1}
+            exp_annotations:
+              runbook_url: docs/reference/alerts.md#everlocklookupsfail
+              summary: a can't look up the address of node n1
+              description: >-
+                DNS, the Sentinels or new connections fail. The node counts only for a limited time, so
+                locks will stop if this concerns a majority. The log of the proxy shows the reason.
+
   - name: rebuilds that keep failing fire an alert, a single failure does not
     interval: 15s
     input_series:

@@ -64,6 +64,18 @@ groups:
           summary: "{{ $labels.instance }} can't use node {{ $labels.node }}"
           description: The log of the proxy shows the reason.
 
+      - alert: EverlockLookupsFail
+        expr: everlock_node_lookups_failing == 1
+        for: 15s
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: docs/reference/alerts.md#everlocklookupsfail
+          summary: "{{ $labels.instance }} can't look up the address of node {{ $labels.node }}"
+          description: >-
+            DNS, the Sentinels or new connections fail. The node counts only for a limited time, so
+            locks will stop if this concerns a majority. The log of the proxy shows the reason.
+
       - alert: EverlockNodeGuarded
         expr: everlock_node_guarded == 1
         for: 15m

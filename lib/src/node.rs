@@ -31,6 +31,7 @@ pub mod faulty {
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::time::Duration;
 
 use crate::clock::Moment;
 use crate::compat::command::Command;
@@ -119,6 +120,14 @@ pub trait Node: Send + Sync + fmt::Debug {
     /// The result of the last check, which spares a new client one round trip. Only Redis nodes have it.
     #[doc(hidden)]
     fn take_checked(&self) -> Option<Checked> {
+        None
+    }
+
+    /// The look-up that an acquire would have to wait for now, or a renewal for this lease. It begins when the future is
+    /// polled. The future fails if the server is silent.
+    #[doc(hidden)]
+    fn due_look_up(&self, now: Moment, renews_for: Option<Duration>) -> Option<NodeFuture<'_, ()>> {
+        let _ = (now, renews_for);
         None
     }
 

@@ -9,6 +9,7 @@ mod format;
 mod gate;
 mod grant;
 mod holding;
+mod look_ups;
 mod operator;
 mod quorum;
 mod request;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
-use super::Admissions;
+use super::{Admissions, STEP_TIMEOUT};
 use crate::clock::{Clock, Moment};
 use crate::core::clocks::{ClockStep, ClockUpdate};
 use crate::core::members::clock_monitor::{ClockMonitor, ClockSample};
@@ -167,6 +167,13 @@ impl Maintenance {
     /// A client for the server of a node that gave this answer.
     pub(super) fn client_of<'a>(&'a self, node: usize, marked: &'a Marked) -> RecoveryClient<'a> {
         RecoveryClient { run_id: Some(&marked.run.id), ..self.client(node) }
+    }
+
+    /// Whether the node's address leads to the server that gave this answer.
+    pub(super) async fn look_up(&self, node: usize, marked: &Marked) -> bool {
+        // A new connection takes several round trips.
+        let timeout = STEP_TIMEOUT.max(self.timeout * 4);
+        RecoveryClient { timeout, ..self.client_of(node, marked) }.look_up().await
     }
 
     pub(super) fn address(&self, node: usize) -> u32 {
@@ -372,9 +379,7 @@ impl Maintenance {
         let all = Markers(markers);
         let changes = markers.iter().enumerate().map(async |(node, marked)| {
             let change = all.renewal(node, self.address(node), settings)?;
-            // A new connection takes several round trips.
-            let client = self.client_of(node, marked.as_ref()?);
-            RecoveryClient { timeout: self.timeout * 4, ..client }.look_up().await.then_some(change)
+            self.look_up(node, marked.as_ref()?).await.then_some(change)
         });
         let changes = join_all(changes).await;
         self.change(markers, |_, node| changes[node].clone()).await;

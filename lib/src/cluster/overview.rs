@@ -41,6 +41,9 @@ pub struct NodeOverview {
     pub format: Option<u32>,
     /// Whether it votes.
     pub recovery: Recovery,
+    /// Whether its server has evicted keys since its start or its last `CONFIG RESETSTAT`, and has a policy that lets it
+    /// evict more. Each eviction takes the node's vote until it is rebuilt, so don't count on such a node.
+    pub evicts: bool,
 }
 
 /// Whether a node votes, or when it will.
@@ -156,7 +159,9 @@ impl Cluster {
                 }
             };
             let format = marked.as_ref().and_then(|marked| Some(marked.stored.as_ref()?.format()));
-            NodeOverview { id, group: 0, format, recovery }
+            let record = marked.as_ref().and_then(Marked::recovery).map(|it| it.evictions);
+            let evicts = record.is_some_and(|it| it.is_watched && it.counters.evicted_keys > 0);
+            NodeOverview { id, group: 0, format, recovery, evicts }
         };
         Ok(Overview {
             max_lease,
@@ -215,7 +220,7 @@ fn away(group: &Cluster, error: &ConfigError) -> Vec<NodeOverview> {
     let nodes = group.nodes().iter().map(|node| {
         let own = known.iter().find(|(id, _)| id == node.id()).map(|(_, fault)| fault.clone());
         let recovery = Recovery::Away(own.unwrap_or_else(|| error.to_fault()));
-        NodeOverview { id: node.id().clone(), group: 0, format: None, recovery }
+        NodeOverview { id: node.id().clone(), group: 0, format: None, recovery, evicts: false }
     });
     nodes.collect()
 }

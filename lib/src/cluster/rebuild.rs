@@ -4,7 +4,8 @@
 //! node does not vote
 //! before the last step, and each write checks the claim. So a rebuild may stall or be dropped at any await point.
 //!
-//! Invariant: the peers are read only after they have the node's new generation, and checked after the last read.
+//! Invariant: the peers are read only after they have the node's new generation and a look-up has found them. They
+//! are checked after the last read.
 
 pub(super) mod witness;
 
@@ -13,7 +14,7 @@ use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use super::STEP_TIMEOUT;
 use super::maintenance::Maintenance;
@@ -101,6 +102,27 @@ impl Maintenance {
         failures
     }
 
+    /// The peers whose addresses still lead to the servers of these markers. Fails unless they are a quorum.
+    ///
+    /// A client may keep its connections to two servers long after both were replaced. They have never heard of their
+    /// successors, and lack the locks that those have granted.
+    async fn present_servers(
+        &self,
+        peers: Vec<usize>,
+        markers: &[Option<Marked>],
+    ) -> Result<Vec<usize>, Fault> {
+        let find =
+            async |peer: usize| self.look_up(peer, markers[peer].as_ref()?).await.then_some(peer);
+        let found: Vec<_> =
+            join_all(peers.into_iter().map(find)).await.into_iter().flatten().collect();
+        if found.len() < majority(markers.len()) {
+            let why = "look-ups of the other nodes' addresses fail, or lead to other servers: check DNS, \
+                       the Sentinels and maxclients";
+            return Err(Fault::unsent(FaultKind::Unreachable, why));
+        }
+        Ok(found)
+    }
+
     /// Returns the number of copied locks.
     async fn rebuild_node(&self, target: usize, markers: &[Option<Marked>]) -> Result<u64, Stop> {
         let own = markers[target].as_ref().and_then(Marked::generations).ok_or(Stop::NotClaimed)?;
@@ -112,6 +134,7 @@ impl Maintenance {
         if peers.len() < majority(markers.len()) {
             return Err(Stop::NotClaimed);
         }
+        let peers = self.present_servers(peers, markers).await.map_err(Stop::Failed)?;
         let mut rebuild = Rebuild {
             maintenance: self,
             first: markers,

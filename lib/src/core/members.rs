@@ -2,10 +2,12 @@
 
 pub(crate) mod admission;
 pub(crate) mod clock_monitor;
+pub(crate) mod confirmation;
 pub(crate) mod generation;
 pub(crate) mod groups;
 pub(crate) mod init;
 pub(crate) mod layout;
+pub(crate) mod look_up_faults;
 pub(crate) mod marker;
 pub(crate) mod moving;
 pub(crate) mod recovery;

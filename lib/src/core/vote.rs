@@ -192,7 +192,8 @@ pub enum FaultKind {
     /// A single node waits after a failover, and its old primary may still take writes. So holders can't keep their
     /// locks: see [`fenced_failover`](crate::RedlockBuilder::fenced_failover).
     FailedOver,
-    /// New connections to a single node fail, but the present one works. Holders can still renew their locks.
+    /// New connections to a node fail, but the present one works. Holders can still renew their locks for a limited
+    /// time. One of several nodes also grants leases that end within that time.
     Unconfirmed,
 }
 

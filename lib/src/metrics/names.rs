@@ -40,6 +40,8 @@ metrics! {
     UNDOS = Counter "everlock_undo_total" "Undos and repeated releases, by result.";
     NODE_UP = Gauge "everlock_node_up" "Whether the node responds and accepts writes.";
     NODE_GUARDED = Gauge "everlock_node_guarded" "Whether the node waits before it votes.";
+    NODE_LOOK_UPS_FAIL = Gauge "everlock_node_lookups_failing"
+        "Whether look-ups of the node's address fail, although its connection works.";
     NODE_REBUILDS = Counter "everlock_node_rebuilds_total"
         "Rebuilds of the node by this client, by outcome.";
     NODE_REBUILDING = Gauge "everlock_node_rebuilding" "Whether this client rebuilds the node.";

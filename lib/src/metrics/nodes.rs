@@ -8,6 +8,7 @@ use ::metrics::{Counter, Gauge, Histogram};
 use parking_lot::Mutex;
 
 use super::{Counters, Source, names};
+use crate::core::members::look_up_faults::is_warning;
 use crate::core::names::NodeId;
 use crate::core::vote::{FaultKind, Vote};
 use crate::observer::{ClusterMonitor, Event, NodeHealth};
@@ -30,6 +31,7 @@ struct NodeMetrics {
     source: Source,
     up: Gauge,
     guarded: Gauge,
+    look_ups_fail: Gauge,
     rebuilding: Gauge,
     rebuild_locks: Gauge,
     rebuilds_done: Counter,
@@ -79,6 +81,16 @@ impl Nodes {
             Event::Answered { node, operation, vote, took } => {
                 if let Some(node) = self.node(node) {
                     node.answered(operation, vote, *took);
+                }
+            }
+            Event::NodeUp { node, warnings, .. } => {
+                if let Some(node) = self.node(node) {
+                    set(&node.look_ups_fail, warnings.iter().any(|it| is_warning(it)));
+                }
+            }
+            Event::NodeDown { node, .. } => {
+                if let Some(node) = self.node(node) {
+                    set(&node.look_ups_fail, false);
                 }
             }
             Event::Rebuilding { node, .. }
@@ -134,6 +146,7 @@ impl NodeMetrics {
             id: id.clone(),
             up: source.gauge(names::NODE_UP),
             guarded: source.gauge(names::NODE_GUARDED),
+            look_ups_fail: source.gauge(names::NODE_LOOK_UPS_FAIL),
             rebuilding: source.gauge(names::NODE_REBUILDING),
             rebuild_locks: source.gauge(names::NODE_REBUILD_LOCKS),
             rebuilds_done: source.label("outcome", "done").counter(names::NODE_REBUILDS),

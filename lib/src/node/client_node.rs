@@ -207,6 +207,10 @@ impl Node for ClientNode {
         Some(checked)
     }
 
+    fn due_look_up(&self, now: Moment, renews_for: Option<Duration>) -> Option<NodeFuture<'_, ()>> {
+        self.0.node.due_look_up(now, renews_for)
+    }
+
     fn forbids_reclaims(&self) -> bool {
         self.0.node.forbids_reclaims()
     }

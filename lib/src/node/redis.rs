@@ -25,6 +25,7 @@ pub use self::ops::replies::read_answer;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::sync::mpsc::error::TrySendError;
@@ -44,6 +45,7 @@ use self::session::back_off::BackOff;
 use self::session::hints::Hints;
 use self::session::reconnect::{self, along_with};
 use self::session::task::{NodeTask, QueuedOp, Status};
+use self::session::waking::Waking;
 pub(crate) use self::url::Target;
 use super::recovery::{Request, Response};
 use super::subscribers::Subscribers;
@@ -76,6 +78,7 @@ pub struct RedisNode {
     status: watch::Receiver<Status>,
     look_up: LookUp,
     hints: Arc<parking_lot::Mutex<Hints>>,
+    waking: Arc<Waking>,
     /// The subscribers, and the locks that one was added to or removed from. `None` if the node can't subscribe.
     subscriptions: Option<(Subscribers, mpsc::UnboundedSender<Resource>)>,
     data: DataNode,
@@ -93,6 +96,7 @@ impl RedisNode {
             look_up,
             can_subscribe,
             has_tls,
+            is_fenced,
             moves,
             sentinels,
         } = endpoint;
@@ -109,6 +113,7 @@ impl RedisNode {
         let connector = Connector::new(connect, node_timeout).through(route);
         let connector = connector.looking_up_with(look_up);
         let (look_up, hints) = (connector.look_up(), Arc::default());
+        let waking = Arc::<Waking>::default();
         let task = NodeTask {
             id: id.clone(),
             index,
@@ -120,7 +125,9 @@ impl RedisNode {
                 .as_ref()
                 .map_or(reconnect::LONGEST_PAUSE, |_| reconnect::LONGEST_WATCHED_PAUSE),
             back_off: BackOff::new(has_tls),
+            is_fenced,
             hints: Arc::clone(&hints),
+            waking: Arc::clone(&waking),
             context: Arc::clone(context),
             requests: waiting,
             waiting: Vec::new(),
@@ -139,7 +146,7 @@ impl RedisNode {
         });
         let subscriptions = subscribers.map(|subscribers| (subscribers, change_sender));
         let context = Arc::clone(context);
-        Self { id, requests, checks, status, look_up, hints, subscriptions, data, context }
+        Self { id, requests, checks, status, look_up, hints, waking, subscriptions, data, context }
     }
 
     /// The present connection. During the first attempt to connect, it waits for the result.
@@ -223,6 +230,17 @@ impl Node for RedisNode {
 
     fn take_checked(&self) -> Option<Checked> {
         self.hints.lock().checked.take()
+    }
+
+    fn due_look_up(&self, now: Moment, renews_for: Option<Duration>) -> Option<NodeFuture<'_, ()>> {
+        if !self.waking.is_due(now, renews_for) {
+            return None;
+        }
+        Some(Box::pin(async move {
+            let connection = self.status.borrow().connection.clone().transpose()?;
+            let Some(connection) = connection else { return Ok(()) };
+            self.waking.look_up(connection, self.data.node_timeout()).await
+        }))
     }
 
     fn forbids_reclaims(&self) -> bool {

@@ -35,10 +35,7 @@ fn cause(vote: &Vote) -> Option<String> {
     match fault.kind {
         FaultKind::OutOfMemory => Some(format!(": a node lacks memory: {}", fault.detail)),
         FaultKind::FailedOver => Some(format!(": {}", fault.detail)),
-        FaultKind::Unconfirmed => {
-            Some(": new connections to the node fail: check its maxclients and password".to_owned())
-        }
-        _ => None,
+        _ => fault.look_up_advice().map(|advice| format!(": {advice}")),
     }
 }
 

@@ -55,6 +55,30 @@ impl Generations {
     }
 }
 
+/// The highest generation of each position that one client has seen in the markers of its cluster.
+///
+/// All three addresses of a quorum move to successors, and later back to the old servers. None of those has heard of a
+/// successor, so they would grant the locks that are held on the successors. Only a client can tell them.
+#[derive(Debug, Default)]
+pub(crate) struct SeenGenerations {
+    cluster: String,
+    highest: Vec<u64>,
+}
+
+impl SeenGenerations {
+    /// Notes the generations of a server. If it was replaced and does not know that, returns those that it must learn.
+    pub(crate) fn note(&mut self, cluster: &str, server: &Generations) -> Option<Vec<u64>> {
+        if self.cluster != cluster {
+            *self = Self { cluster: cluster.to_owned(), highest: server.known.clone() };
+        }
+        for (highest, known) in self.highest.iter_mut().zip(&server.known) {
+            *highest = (*highest).max(*known);
+        }
+        let is_unaware = *self.highest.get(server.position)? > server.highest(server.position);
+        is_unaware.then(|| self.highest.clone())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -189,9 +189,13 @@ impl Staged {
         let Some(stored) = &self.marked.stored else { return highest };
         let mut floor = stored.floor(highest, self.marked.time);
         if !source.wait.is_zero() {
-            // The server that it has replaced may count for the discovery time.
+            // The server that it has replaced may still grant locks: on a quorum, until the wait ends.
             let left = stored.settings().map(|it| it.discovery_left(self.marked.time));
-            let last = self.marked.time.plus(left.unwrap_or(stored.discovery_time()) + TOKEN_LEAD);
+            let mut ahead = left.unwrap_or(stored.discovery_time()) + TOKEN_LEAD;
+            if stored.marker.cluster.nodes > 1 {
+                ahead = ahead.max(source.wait);
+            }
+            let last = self.marked.time.plus(ahead);
             floor = floor.max(FencingToken::new(last.as_micros()));
         }
         floor.last_of_grant()

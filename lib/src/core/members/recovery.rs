@@ -9,7 +9,7 @@ use super::generation::{Generations, RANDOM_BITS, generation_at};
 use super::marker::NotVoting;
 use super::marker::change::Change;
 use super::marker::stored::{Marked, Phase, Recovery};
-use super::settings::{ClusterSettings, TOKEN_LEAD};
+use super::settings::ClusterSettings;
 use crate::core::time::{WallTime, median};
 use crate::core::token::FencingToken;
 use crate::core::vote::majority;
@@ -69,7 +69,8 @@ impl<'a> Markers<'a> {
         (peers.len() >= self.quorum()).then_some(peers)
     }
 
-    /// Whether all other nodes confirm that this server is the present one of its node.
+    /// Whether all other nodes vote, and know no successor of this server. They may have been replaced themselves, so
+    /// this counts only for [a limited time](super::confirmation).
     pub(crate) fn confirm(self, node: usize) -> bool {
         let has_format_3 =
             |node: usize| self.0[node].as_ref().and_then(Marked::generations).is_some();
@@ -208,9 +209,8 @@ impl<'a> Markers<'a> {
         // The node's own clock may have jumped ahead.
         let times = self.answered().map(|(_, marked)| marked.time);
         let (lost_at, settings) = (times.clone().min()?, self.settings()?.max(remembered));
-        // The old server may count for the discovery time.
-        let last_vote = median(times.collect())?.plus(settings.discovery_left(lost_at));
-        let floor_base = FencingToken::new(last_vote.plus(TOKEN_LEAD).as_micros());
+        let last_token = median(times.collect())?.plus(settings.old_tokens_end(lost_at));
+        let floor_base = FencingToken::new(last_token.as_micros());
         let change = Change::Wait { generation: own, wait: settings.wait(lost_at), floor_base };
         (informed >= self.quorum()).then_some(change)
     }

@@ -106,6 +106,18 @@ impl ClusterSettings {
         self.discovery_time().max(self.old_discovery_end.unwrap_or_default().saturating_since(now))
     }
 
+    /// How far ahead of `now` the tokens can be that a server grants after it was replaced at `now`.
+    ///
+    /// A single node grants locks only for the discovery time. One of several goes on for half of the recovery wait while
+    /// its look-ups fail, and stale DNS can add the other half.
+    pub(crate) fn old_tokens_end(&self, now: WallTime) -> Duration {
+        let alone = self.discovery_left(now) + TOKEN_LEAD;
+        if self.addresses.len() <= 1 {
+            return alone;
+        }
+        self.wait(now).max(alone + self.recovery_wait / 2)
+    }
+
     /// The first step to new limits. All nodes must have it before the second one, so that no node grants a
     /// longer lease while another one has the shorter wait.
     pub(crate) fn before(&self, max_lease: Duration, recovery_wait: Duration, nonce: u32) -> Self {
@@ -202,6 +214,14 @@ mod tests {
             assert_eq!(wait, MINUTE + Duration::from_secs(left));
         }
         assert_eq!((new.format(), new.discovery_time()), (4, SHORT_DISCOVERY));
+    }
+
+    #[test]
+    fn the_old_servers_of_a_quorum_may_grant_tokens_for_the_whole_wait() {
+        for (nodes, wait, end) in [(1, 60, 17), (3, 60, 75), (3, 2, 8), (3, 0, 7)] {
+            let settings = ClusterSettings::new(MINUTE, Duration::from_secs(wait), vec![0; nodes]);
+            assert_eq!(settings.old_tokens_end(NOW).as_secs(), end);
+        }
     }
 
     #[test]

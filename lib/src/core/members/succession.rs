@@ -17,15 +17,26 @@ pub(crate) const UNFENCED: &str = "holders can't keep their locks through this f
     primary may still grant them: use a Sentinel URL, or add ?failover=fenced to the URL (with & after another parameter) if no client \
     can write to an old primary";
 
+/// The warning for a URL with `pause`, if a stale address may lead to an old primary.
+pub(crate) const PAUSE_BESIDE_OLD_PRIMARY: &str = "this server has a replica or was one, and the URL has \
+    pause: if the old primary still takes writes after a failover, as behind DNS, a lock can get a second \
+    holder, however long the pause is; to be safe, use a Sentinel URL, or init=300s without pause \
+    (docs/concepts/pause.md#an-old-primary)";
+
 /// The warning for a lease above half of the recovery wait, if a stale address may lead to an old primary.
 ///
 /// With a wait of 30 s, that primary may grant a lease of 25 s when its successor has already waited for 10 s. The lease
 /// then outlasts the wait.
-pub(crate) fn long_lease_notice(lease: Duration, wait: Duration) -> String {
+pub(crate) fn long_lease_notice(lease: Duration, wait: Duration, nodes: usize) -> String {
+    let setting = if nodes == 1 {
+        "init"
+    } else {
+        "--max-lease and --recovery-wait of `everlock cluster set`"
+    };
     format!(
         "a lease of {} is more than half of the recovery wait of {}, so the lock can get a second holder if the \
          address leads to the old primary for more than {} after a failover: use leases of up to {}, or raise \
-         init to {}; the minimum hold of a permit, a reader or an exclusive writer counts as its lease",
+         {setting} to {}; the minimum hold of a permit, a reader or an exclusive writer counts as its lease",
         shown(lease),
         shown(wait),
         shown(wait.saturating_sub(lease)),

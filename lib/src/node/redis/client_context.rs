@@ -9,8 +9,10 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use crate::clock::WallTime;
+use crate::core::members::generation::SeenGenerations;
 use crate::core::members::init::Init;
 use crate::core::members::marker::ClusterInfo;
+use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::StoredMarker;
 use crate::core::members::moving::Retirement;
 use crate::core::members::settings::ClusterSettings;
@@ -31,8 +33,10 @@ pub(crate) struct ClientContext {
     servers: Mutex<Vec<Server>>,
     /// The earlier servers, if the client has a single node.
     pub(super) succession: Mutex<Succession>,
+    /// The same for several nodes.
+    generations: Mutex<SeenGenerations>,
     /// Whether the client has warned of a lease that an old primary could grant for too long.
-    pub(super) has_warned_of_lease: AtomicBool,
+    pub(super) has_warned_of_old_primary: AtomicBool,
 }
 
 /// The server that a node's connection leads to.
@@ -40,6 +44,7 @@ pub(crate) struct ClientContext {
 struct Server {
     run_id: Option<String>,
     named: Option<Named>,
+    may_become_old_primary: bool,
 }
 
 /// The cluster that a marker names.
@@ -63,7 +68,8 @@ impl ClientContext {
             retirement: Mutex::default(),
             servers: Mutex::new(vec![Server::default(); nodes]),
             succession: Mutex::default(),
-            has_warned_of_lease: AtomicBool::new(false),
+            generations: Mutex::default(),
+            has_warned_of_old_primary: AtomicBool::new(false),
         })
     }
 
@@ -84,9 +90,28 @@ impl ClientContext {
 
     /// Whether locks must be safe while a stale address leads clients to an old primary. A fence rules that out, and a
     /// URL with `pause` accepts the risk.
-    pub(super) fn allows_for_old_primary(&self) -> bool {
+    fn allows_for_old_primary(&self) -> bool {
         let settings = &self.environment.settings;
         !settings.is_fenced && !settings.init.is_some_and(Init::has_pause)
+    }
+
+    pub(super) fn note_replicas(&self, node: usize, may_become_old_primary: bool) {
+        self.servers.lock()[node].may_become_old_primary = may_become_old_primary;
+    }
+
+    /// Whether stale addresses could lead a client to a quorum of old primaries.
+    pub(super) fn old_primaries_may_be_quorum(&self) -> bool {
+        let servers = self.servers.lock();
+        servers.iter().filter(|it| it.may_become_old_primary).count() >= majority(servers.len())
+    }
+
+    /// Notes the generations in the marker of one of several nodes. If this client has seen a successor of that server,
+    /// returns the change that tells the server so. It then counts only after a rebuild or its wait.
+    pub(super) fn note_generations(&self, stored: &StoredMarker) -> Option<Change> {
+        let cluster = &stored.marker.cluster;
+        self.cluster().filter(|own| own.cluster == *cluster && cluster.nodes > 1)?;
+        let known = self.generations.lock().note(&cluster.id, stored.generations()?)?;
+        Some(Change::Announce { known, settings: stored.settings()?.clone(), were_lost: false })
     }
 
     /// The median of the nodes' clocks, if it is known.

@@ -48,7 +48,7 @@ impl DataNode {
         Self { sentinels, ..self }
     }
 
-    /// The problem if it is the only node, and its URL lists too few Sentinels.
+    /// The problem if locks depend on Sentinels, and this node has or lists too few.
     pub fn sentinel_warning(&self, recovery_wait: Duration) -> Option<String> {
         self.sentinels.as_ref()?.warning(recovery_wait)
     }

@@ -9,12 +9,13 @@ pub(crate) mod discovery;
 pub(crate) mod hints;
 pub(crate) mod idle;
 mod late;
-mod long_leases;
+mod old_primary;
 mod overlap;
 pub(crate) mod reconnect;
 mod refusals;
 mod retirement;
 pub(crate) mod task;
+pub(crate) mod waking;
 mod writes;
 
 use std::time::Duration;
@@ -95,10 +96,12 @@ pub(super) struct Session<'a> {
     /// The warnings that were reported last; `None` if the node was reported as down since.
     reported: Option<Vec<String>>,
     discovery: Discovery,
+    /// Whether a stale address may lead clients to this server after its replica has taken over.
+    may_become_old_primary: bool,
     late: Vec<LateReply>,
     /// The number of changes of the server that the last check has seen.
     changes: u64,
-    /// When a write last asked for all of `INFO`.
+    /// When a write last asked for the watched sections of `INFO`.
     info_asked_at: Option<Moment>,
     /// Until then, each acquire has a `ZADD` of its own, since a shared one was refused.
     own_tokens_until: Moment,
@@ -120,7 +123,8 @@ impl<'a> Session<'a> {
         first: Option<FirstAnswers>,
     ) -> Self {
         let (look_up, run_id) = (task.connector.look_up(), connection.run_id.clone());
-        let discovery = Discovery::new(look_up, task.hints.clone(), run_id, started);
+        let discovery =
+            Discovery::new(look_up, task.hints.clone(), task.waking.clone(), run_id, started);
         Self {
             overlap: Overlap::new(task.context.nodes()),
             task,
@@ -143,6 +147,7 @@ impl<'a> Session<'a> {
             check_number: 0,
             reported: None,
             discovery,
+            may_become_old_primary: false,
             late: Vec::new(),
             changes: 0,
             info_asked_at: None,
@@ -176,6 +181,8 @@ impl<'a> Session<'a> {
     async fn serve(&mut self, began: Moment) -> Result<End, Fault> {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let waking = self.task.waking.clone();
+        let mut asked = std::pin::pin!(waking.asked.notified());
         loop {
             if self.connection.listener.is_closed()
                 && self.writes.is_empty()
@@ -211,6 +218,10 @@ impl<'a> Session<'a> {
                     self.discovery.ended(run_id, self.now())?;
                     self.looked_up(was_failing);
                     self.pass_late_replies();
+                }
+                () = &mut asked => {
+                    asked.set(waking.asked.notified());
+                    self.wake();
                 }
                 () = &mut self.trim => {}
                 // A timer costs a system call, so there is none while no command waits.
@@ -286,6 +297,16 @@ impl<'a> Session<'a> {
             self.begin_short_check();
         }
         !(needs_look_up && self.discovery.must_wait(now) || is_outdated)
+    }
+
+    /// Prepares for the vote of a request that waits for a look-up.
+    fn wake(&mut self) {
+        let now = self.now();
+        self.activity.asked(now);
+        self.discovery.wake(now);
+        if self.marker.is_outdated(now) {
+            self.begin_short_check();
+        }
     }
 
     /// Subscribes to the releases of these locks and of those that have changed, or unsubscribes.

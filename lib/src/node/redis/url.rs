@@ -143,7 +143,11 @@ impl Target {
 
     /// Whether clients with this URL leave the old primary within the discovery time.
     pub(crate) const fn is_fenced(&self) -> bool {
-        self.states_fence || matches!(self.servers, Servers::Sentinel { .. })
+        self.states_fence || self.has_sentinels()
+    }
+
+    pub(crate) const fn has_sentinels(&self) -> bool {
+        matches!(self.servers, Servers::Sentinel { .. })
     }
 
     pub(crate) fn prefix_mistake(&self) -> Option<PrefixMistake> {

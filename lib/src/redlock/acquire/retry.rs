@@ -34,6 +34,9 @@ impl Request {
         let (mut must_try, mut ticket, mut collisions) = (!must_join(), None, 0);
         loop {
             if must_try {
+                if let Some(look_ups) = inner.due_look_ups(None) {
+                    look_ups.await;
+                }
                 let turn = inner.pace.turn(options.access).await;
                 let pass = match self.enter() {
                     Ok(pass) => pass,

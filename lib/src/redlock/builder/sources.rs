@@ -11,6 +11,7 @@ use super::RedlockBuilder;
 use crate::config::{Credentials, Provider};
 use crate::core::members::init::{Init, PrefixMistake};
 use crate::core::names::NodeId;
+use crate::core::vote::majority;
 use crate::error::ConfigError;
 use crate::node::Node;
 use crate::node::redis::{Asker, Endpoint, Located, Target, from_function};
@@ -287,8 +288,11 @@ impl RedlockBuilder {
         target: &Result<Target, String>,
         index: usize,
     ) -> Result<Located, ConfigError> {
-        let asker =
-            Asker { has_one_node: self.sources.len() == 1, node_timeout: self.node_timeout };
+        let has_sentinels =
+            |it: &&Source| matches!(it, Source::Target(Ok(it)) if it.has_sentinels());
+        let under_sentinel = self.sources.iter().filter(has_sentinels).count();
+        let relies_on_sentinels = under_sentinel >= majority(self.sources.len());
+        let asker = Asker { relies_on_sentinels, node_timeout: self.node_timeout };
         let locate =
             |target: Target| target.locate(&self.node_tls, self.credentials.as_ref(), asker);
         let mut located = target.clone().and_then(locate);

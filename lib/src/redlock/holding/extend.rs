@@ -150,6 +150,10 @@ impl Inner {
         held: &LockRef,
         lease: NewLease,
     ) -> Result<Extension, Error> {
+        let (NewLease::AtLeast(renews_for) | NewLease::LongerBy(renews_for)) = lease;
+        if let Some(look_ups) = self.due_look_ups(Some(renews_for)) {
+            look_ups.await;
+        }
         let pass = if held.validity().is_none() { self.turn_to_extend(held).await } else { None };
         let (started, floor) = (self.clock.now(), held.validity().map_or(0, Validity::number));
         let operation = Operation::new(

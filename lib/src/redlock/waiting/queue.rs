@@ -66,6 +66,10 @@ impl Waiter {
         Box::new(Round::send(&self.request, kind, ticket, self.request.inner.clock.now()))
     }
 
+    fn start(&self, kind: Kind) -> Start {
+        self.request.enter().map_or_else(Start::AtGate, |pass| Start::Sent(self.send(kind), pass))
+    }
+
     /// The number of requests with earlier tickets, by the last attempt.
     fn ahead(&self, progress: &Progress) -> u32 {
         let votes = progress.last_failure.votes.as_deref().filter(|_| self.ticket.is_some());
@@ -108,7 +112,11 @@ impl WaitQueue {
                     *waiter.request.progress.lock() = progress;
                     let kind =
                         if is_alone { Kind::WithoutRival { above } } else { Kind::First { above } };
-                    let start = waiter.request.enter().map(|pass| (waiter.send(kind), pass));
+                    let start = if waiter.request.inner.due_look_ups(None).is_some() {
+                        Start::AfterLookUps
+                    } else {
+                        waiter.start(kind)
+                    };
                     let report = AttemptReporter { queue: Arc::downgrade(self), position, waiter };
                     self.sent.lock().push(Attempt { start, above, report });
                     self.changed.notify_one();
@@ -257,10 +265,17 @@ impl WaitQueue {
 
 /// An attempt for a waiter. If it is dropped, its round is undone first, and then the queue learns of it.
 pub(super) struct Attempt {
-    /// The first round if it was sent, or else the place at the gate.
-    start: Result<(Box<Round>, Pass), InLine>,
+    start: Start,
     above: Option<FencingToken>,
     report: AttemptReporter,
+}
+
+/// The first round of an attempt, or what it waits for.
+enum Start {
+    /// The waiter has slept for so long that its client was idle.
+    AfterLookUps,
+    AtGate(InLine),
+    Sent(Box<Round>, Pass),
 }
 
 /// Reports the end of an attempt to its queue, also if the attempt is dropped.
@@ -274,13 +289,24 @@ struct AttemptReporter {
 impl Attempt {
     /// Waits for the end of the attempt.
     pub(super) async fn run(self) {
-        let Self { start, above, mut report } = self;
-        let (round, pass) = match start {
-            Ok(sent) => sent,
-            Err(place) => match Box::pin(report.await_pass(place)).await {
-                Some(pass) => (report.waiter.send(Kind::First { above }), pass),
-                None => return,
-            },
+        let Self { mut start, above, mut report } = self;
+        let (round, pass) = loop {
+            start = match start {
+                Start::AfterLookUps => {
+                    if let Some(look_ups) = report.waiter.request.inner.due_look_ups(None) {
+                        look_ups.await;
+                    }
+                    if !report.is_wanted() {
+                        return;
+                    }
+                    report.waiter.start(Kind::First { above })
+                }
+                Start::AtGate(place) => match Box::pin(report.await_pass(place)).await {
+                    Some(pass) => Start::Sent(report.waiter.send(Kind::First { above }), pass),
+                    None => return,
+                },
+                Start::Sent(round, pass) => break (round, pass),
+            };
         };
         let (was_oldest, mut is_abandoned) = (pass.was_oldest(), false);
         let has_left = || {

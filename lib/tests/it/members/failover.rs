@@ -92,10 +92,10 @@ impl Observer for Warnings {
 }
 
 /// Servers whose password has changed under a client, after it has warned of that.
-async fn with_old_password(format: u32) -> (RedisCluster, Redlock) {
+async fn with_old_password(format: u32, wait: Duration) -> (RedisCluster, Redlock) {
     let cluster = RedisCluster::start_with(3, |_, server| server.password("old"));
     let warnings = Arc::new(Warnings::default());
-    let builder = builder(&cluster).initialise_with(with_format(format, 10 * SECOND));
+    let builder = builder(&cluster).initialise_with(with_format(format, wait));
     let client = builder.observer(warnings.clone()).connect().await.unwrap();
     for server in cluster.servers() {
         server.command(&["CONFIG", "SET", "requirepass", "new"]);
@@ -111,18 +111,23 @@ async fn with_old_password(format: u32) -> (RedisCluster, Redlock) {
 
 #[tokio::test]
 async fn servers_of_format_2_stop_counting_if_their_addresses_can_not_be_checked() {
-    let (_cluster, client) = with_old_password(2).await;
+    let (_cluster, client) = with_old_password(2, 10 * SECOND).await;
     assert!(eventually(SLOW_STEP, async || missing_votes(&client).await == 3).await);
     let error = client.acquire("r", once().lease(SECOND)).await.unwrap_err().to_string();
     assert!(error.contains("may lead to another server"), "{error}");
 }
 
 #[tokio::test]
-async fn servers_of_format_3_count_for_as_long_as_all_others_confirm_them() {
-    let (cluster, client) = with_old_password(3).await;
-    // Longer than a look-up confirms a server.
+async fn servers_of_format_3_count_for_a_limited_time_while_all_others_confirm_them() {
+    // A look-up confirms a server for 10 s, and the others do so for leases that end within 30 s.
+    let (cluster, client) = with_old_password(3, 40 * SECOND).await;
     sleep(4 * SECOND).await;
-    let _grant = client.acquire("r", AcquireOptions::new()).await.unwrap();
+    let grant = client.acquire("r", AcquireOptions::new()).await.unwrap();
+    assert_unavailable(&client.acquire("long", once().lease(25 * SECOND)).await);
+    for _ in 0..4 {
+        client.extend_by(&grant, 5 * SECOND).await.unwrap();
+    }
+    assert!(grant.valid_until() < SystemClock.now() + 20 * SECOND);
     cluster.kill(0);
     assert!(eventually(SLOW_STEP, async || missing_votes(&client).await == 3).await);
 }

@@ -93,3 +93,21 @@ async fn a_holder_on_one_server_seldom_opens_a_connection() {
     assert!(opened <= 1 + started.elapsed().as_secs() / 14, "{opened} connections");
     guard.release().await.unwrap();
 }
+
+#[tokio::test]
+async fn an_active_client_reads_all_of_info_only_for_its_checks() {
+    let server = RedisServer::builder().config("slowlog-log-slower-than", "0");
+    let server = server.config("slowlog-max-len", "10000").start();
+    let builder = bare().node_urls([server.url() + "?init=test"]).node_timeout(SLOW_STEP);
+    let client = builder.connect().await.unwrap();
+    server.command(&["SLOWLOG", "RESET"]);
+    let started = Instant::now();
+    for _ in 0..8 {
+        full_turn(&client, "r").await;
+        sleep(SECOND).await;
+    }
+    // In the log, the client's address follows the last argument.
+    let log = server.command(&["SLOWLOG", "GET", "10000"]);
+    let whole = log.matches("INFO\n127.0.0.1").count() as u64;
+    assert!((1..=1 + started.elapsed().as_secs() / 4).contains(&whole), "{whole}");
+}

@@ -1,4 +1,4 @@
-//! Hazard: on a single node, a client believes a Sentinel that a partition has just separated from the others.
+//! Hazard: a client believes a Sentinel that a partition has just separated from the others.
 
 use everlock::cluster::{InitOptions, Limits};
 use everlock_testkit::Sentinels;
@@ -180,12 +180,31 @@ async fn a_single_node_needs_the_answers_of_a_majority_and_waits_for_slow_ones()
 }
 
 #[tokio::test]
-async fn one_of_several_nodes_needs_only_a_sentinel_that_hears_the_others() {
+async fn one_of_several_nodes_needs_the_answers_of_a_majority_too() {
     let node = Sentinels::builder().sentinels(3).replicas(0).down_after(MINUTE).start();
     let ((links, url), others) = (behind_links(&node).await, RedisCluster::start(2));
+    let builder = || unhurried(url.clone()).node_urls(others.urls());
+    builder().initialise(Some(MAX_LEASE)).connect().await.unwrap();
     join_all(links.iter().map(|link| link.door(Door::Closed))).await;
-    let builder = unhurried(url).node_urls(others.urls()).initialise(Some(MAX_LEASE));
-    let client = builder.connect().await.unwrap();
+    let client = builder().connect().await.unwrap();
+    assert!(granted(&client, "on the others").await.is_valid());
     others.kill(0);
-    assert!(granted(&client, "r").await.is_valid());
+    assert_lacks_majority(builder()).await;
+    links[0].heal().await;
+    assert!(granted(&client, "healed").await.is_valid());
+}
+
+#[tokio::test]
+async fn a_look_up_breaks_off_no_tls_handshake_of_a_slow_sentinel() {
+    let files = everlock_testkit::TlsFiles::make();
+    let node = Sentinels::builder().sentinels(3).replicas(0).down_after(MINUTE).tls(&files).start();
+    let (slow, link) = (&node.sentinels()[0], FaultProxy::in_front_of(&node.sentinels()[0]).await);
+    link.replies(Flow::Delay(ms(150)));
+    let url = node.url().replace(&slow.addr().to_string(), &link.addr().to_string()) + "?init=test";
+    let client = unhurried(url).node_tls(trusting(&files)).connect().await.unwrap();
+    while link.connections() < 5 {
+        full_turn(&client, "r").await;
+        sleep(ms(200)).await;
+    }
+    assert!(!slow.log().contains("Error accepting"), "{}", slow.log());
 }

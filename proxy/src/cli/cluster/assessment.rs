@@ -30,6 +30,8 @@ pub(super) struct Server {
     pub(super) replicas: Option<u64>,
     /// Whether it votes right after a restart.
     pub(super) keeps_data: bool,
+    /// Whether it has evicted keys, and may go on. It then often has no vote.
+    pub(super) evicts: bool,
     /// Whether Sentinels name it.
     pub(super) has_sentinels: bool,
     /// Its URL, unless they do, or that has `failover=fenced`.
@@ -175,16 +177,17 @@ impl Deployment {
         let (count, pause) = (self.servers.len(), shown(self.pause()));
         let tolerated = count - majority(count).min(count);
         (said.kind, said.summary) = ("nodes", format!("{count} independent nodes"));
-        if tolerated > 0 {
-            let nodes = counted(tolerated, "node", "nodes");
+        let spare = self.without_evicting(tolerated, said);
+        if spare > 0 {
+            let nodes = counted(spare, "node", "nodes");
             said.survives.push(format!("the failure of any {nodes}, also with a loss of data"));
         }
-        let needed = counted(tolerated + 1, "node is", "nodes are");
+        let needed = counted(spare + 1, "node is", "nodes are");
         said.pauses.push(format!("while {needed} down"));
         let volatile = self.servers.iter().filter(|server| !server.keeps_data).count();
         let event = if volatile > tolerated { "restart or lose" } else { "lose" };
         said.pauses
-            .push(format!("for {pause} if {} of them {event} their data at once", tolerated + 1));
+            .push(format!("for {pause} if {} of them {event} their data at once", spare + 1));
         if volatile <= tolerated {
             said.survives.push("a restart of all nodes at once, with all locks".to_owned());
         }
@@ -192,6 +195,13 @@ impl Deployment {
             let in_turn = "holders, in that pause. Restarts in turn cause it, too, unless `everlock cluster repair \
                            --wait 5m` follows each";
             said.ends.push(in_turn.to_owned());
+        }
+        let may_stay = |server: &&Server| server.replicates && server.unfenced_url.is_some();
+        if self.servers.iter().filter(may_stay).count() > tolerated && !self.has_old_format {
+            let limit = old_primary_note(self.recovery_wait);
+            said.needs.push(format!(
+                "primaries in different zones. If a majority fails over together: {limit}"
+            ));
         }
         if count.is_multiple_of(2) {
             let fewer = count - 1;
@@ -203,6 +213,17 @@ impl Deployment {
             alone.map(|names| format!("add a replica to {names}: Sentinel has none to promote")),
         );
         tolerated
+    }
+
+    /// How many of the `tolerated` failures are left, since each server that evicts keys uses up one.
+    fn without_evicting(&self, tolerated: usize, said: &mut Assessment) -> usize {
+        said.change.extend(self.named(|server| server.evicts).map(|names| {
+            format!(
+                "a server that evicts keys counts as failed, since each eviction takes its vote: replace {names}, \
+                 or add memory and then run CONFIG RESETSTAT there, on one server at a time"
+            )
+        }));
+        tolerated.saturating_sub(self.servers.iter().filter(|server| server.evicts).count())
     }
 
     fn redis_cluster(&self, slots: &HashSlots, said: &mut Assessment) -> usize {
@@ -219,6 +240,7 @@ impl Deployment {
         let alone = self.named(|server| server.replicas == Some(0));
         // Redis Cluster itself stops unless a majority of its primaries is left.
         let tolerated = tolerated.min(self.servers.len().saturating_sub(1) / 2);
+        let tolerated = self.without_evicting(tolerated, said);
         let failure = format!("the failure of any {}", counted(tolerated, "primary", "primaries"));
         if tolerated == 0 {
             let which = if slots.groups > 1 && self.servers.len() > 1 { "some" } else { "all" };

@@ -38,6 +38,9 @@ pub(super) struct Row {
     role: Option<&'static str>,
     persistence: Option<&'static str>,
     eviction_policy: Option<String>,
+    /// Whether the server has evicted keys, and may go on.
+    #[serde(skip)]
+    pub(super) evicts: bool,
     pub(super) cluster: Option<String>,
     nodes: Option<usize>,
     max_lease: Option<u64>,
@@ -181,7 +184,7 @@ impl Row {
 
     /// Adds what only the markers of all nodes together show.
     pub(super) fn complete(&mut self, overview: &Overview, node: &NodeOverview) {
-        self.format = node.format;
+        (self.format, self.evicts) = (node.format, node.evicts);
         if node.format.is_some() {
             self.max_lease = Some(millis(overview.max_lease));
             self.recovery_wait = Some(millis(overview.recovery_wait));

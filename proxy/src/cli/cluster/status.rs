@@ -140,6 +140,7 @@ impl State {
         let node = |((node, row), url): ((&NodeStatus, &Row), &String)| Server {
             name: row.node.clone(),
             replicas: row.replicas,
+            evicts: row.evicts,
             keeps_data: node.answer.as_ref().is_ok_and(|(facts, _)| {
                 facts.survives_restart() && facts.replicas == 0 && facts.evicts().is_none()
             }),
@@ -156,7 +157,7 @@ impl State {
             requires_full_coverage: None,
         };
         let servers = match &self.placement {
-            Some(placement) => primaries(placement),
+            Some(placement) => primaries(placement, &self.rows),
             None => self.nodes.iter().zip(&self.rows).zip(urls).map(node).collect(),
         };
         let overview = self.overview.as_ref();
@@ -240,8 +241,9 @@ fn by_primary(placement: &Placement, rows: &[Row]) -> Vec<Row> {
     primaries.chain((!unplaced.is_empty()).then(|| Row::of_primary(None, &unplaced))).collect()
 }
 
-fn primaries(placement: &Placement) -> Vec<Server> {
-    let servers = placement.primaries.iter().map(|primary| Server {
+fn primaries(placement: &Placement, rows: &[Row]) -> Vec<Server> {
+    let servers = placement.primaries.iter().zip(rows).map(|(primary, row)| Server {
+        evicts: row.evicts,
         name: primary.address.clone(),
         replicas: primary.facts.as_ref().ok().map(|facts| facts.replicas),
         requires_full_coverage: primary.requires_full_coverage,

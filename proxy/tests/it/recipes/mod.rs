@@ -113,7 +113,7 @@ async fn fail_over(primary: &RedisServer, replica: &RedisServer) {
 }
 
 /// Evicts all keys that the policy allows.
-fn evict(server: &RedisServer) {
+pub(crate) fn evict(server: &RedisServer) {
     server.command(&["SET", "another application's", "", "EX", "100"]);
     server.command(&["CONFIG", "SET", "maxmemory", "1"]);
     server.command(&["PING"]);

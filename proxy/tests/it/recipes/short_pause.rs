@@ -121,8 +121,9 @@ async fn the_status_warns_of_what_a_short_pause_gives_up() {
     );
     assert_says(
         &said,
-        "survives: a short failover, with the locks that are renewed within the pause",
+        "survives: a short failover whose old primary has stopped, with the locks that are renewed within the pause",
     );
+    assert_says(&said, "a lock can get a second holder, however long the pause is");
     let said = status(short.url()).await;
     assert_says(&said, "can get a second holder in each event under `ends`");
     assert!(!said.contains("a short failover"), "{said}");
@@ -155,4 +156,40 @@ async fn a_client_warns_once_of_a_lease_that_a_stale_address_would_put_at_risk()
     proxy.process.signal(Signal::TERM);
     proxy.process.wait_exit(SOON).await;
     assert_eq!(proxy.process.output().matches(WARNING).count(), 1, "{}", proxy.process.output());
+}
+
+#[tokio::test]
+async fn a_client_warns_once_of_a_pause_beside_a_replica() {
+    let server = RedisServer::start();
+    let url = initialised(&server.url(), SHORT).await;
+    // The command renews its lock once.
+    let lock = async || succeeds(&format!("lock k --node {url} -- sleep 2")).await;
+    assert_eq!(lock().await, "", "there is no replica");
+    let _replica = replica_of(&server).await;
+    let output = lock().await;
+    assert_eq!(output.matches("however long the pause is").count(), 1, "{output}");
+    assert!(!output.contains("fenced"), "{output}");
+}
+
+#[tokio::test]
+async fn a_quorum_warns_of_a_long_lease_if_most_of_its_servers_have_replicas() {
+    let servers = RedisCluster::start(3);
+    let nodes = format!("--node {}", servers.urls().join(","));
+    succeeds(&format!("cluster init {nodes} --max-lease 30s")).await;
+    let warnings = async || {
+        let output = succeeds(&format!("lock k {nodes} --lease 16s -- sleep 1")).await;
+        output
+            .matches("raise --max-lease and --recovery-wait of `everlock cluster set` to 32s")
+            .count()
+    };
+    let _first = replica_of(&servers[0]).await;
+    assert_eq!(warnings().await, 0);
+    let _others = (replica_of(&servers[1]).await, replica_of(&servers[2]).await);
+    assert_eq!(warnings().await, 1);
+    assert_says(
+        &succeeds(&format!("cluster status {nodes}")).await,
+        "needs: primaries in different zones",
+    );
+    succeeds(&format!("cluster set {nodes} --max-lease 32s --recovery-wait 32s")).await;
+    assert_eq!(warnings().await, 0);
 }

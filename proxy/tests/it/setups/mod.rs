@@ -1,6 +1,7 @@
 //! The program on the set-ups of docs/reference/redis.md.
 
 mod certificates;
+mod look_ups;
 mod mistakes;
 mod moving;
 mod node_acl;
@@ -14,10 +15,11 @@ mod shipped;
 mod statistics;
 mod status;
 mod tls;
+mod zones;
 
 use std::time::Duration;
 
-use everlock_testkit::{FakePolar, eventually};
+use everlock_testkit::{FakePolar, FaultProxy, RedisServer, eventually};
 use serde_json::{Value, json};
 
 use crate::identity::licences::CUSTOMER;
@@ -32,6 +34,15 @@ async fn operate(command: &str, urls: &[String], flags: &[&str]) -> String {
     let (status, output) = cluster(command, urls, flags).await;
     assert!(status.success(), "{command}: {output}");
     output
+}
+
+/// A relay in front of each server. It stands for a name in DNS, which can move or fail while open connections stay.
+async fn names_of(servers: &[RedisServer]) -> Vec<FaultProxy> {
+    futures_util::future::join_all(servers.iter().map(FaultProxy::in_front_of)).await
+}
+
+fn urls_of(names: &[FaultProxy]) -> Vec<String> {
+    names.iter().map(FaultProxy::url).collect()
 }
 
 /// For each kind of lock, a waiter on the second proxy gets it when the holder on the first one releases it. It

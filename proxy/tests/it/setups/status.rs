@@ -45,3 +45,35 @@ async fn sentinel_is_one_node_alone_or_among_others() {
         ["the failure of any 1 node", "one more failure stops locks", "2 servers are at 127.0.0.1"];
     assert_says(&output, &degraded);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_sentinels_get_a_warning() {
+    let sentinels = Sentinels::builder().sentinels(2).start();
+    operate("init", &[sentinels.url()], &[]).await;
+    assert_says(
+        &operate("status", &[sentinels.url()], &[]).await,
+        &["only two Sentinels", "run a third"],
+    );
+}
+
+#[tokio::test]
+async fn a_server_that_evicts_does_not_count_until_it_has_more_memory() {
+    const SURVIVES: &str = "survives: the failure of any 1 node";
+    let servers =
+        RedisCluster::start_with(3, |_, it| it.config("maxmemory-policy", "volatile-lru"));
+    let status = async || {
+        operate("repair", &servers.urls(), &["--wait", "15s"]).await;
+        operate("status", &servers.urls(), &[]).await
+    };
+    operate("init", &servers.urls(), &[]).await;
+    assert_says(&status().await, &[SURVIVES]);
+    crate::recipes::evict(&servers[0]);
+    let output = status().await;
+    assert_says(
+        &output,
+        &["pauses: while 1 node is down", &format!("replace {},", servers[0].addr())],
+    );
+    assert!(!output.contains(SURVIVES), "{output}");
+    servers[0].command(&["CONFIG", "RESETSTAT"]);
+    assert_says(&status().await, &[SURVIVES]);
+}

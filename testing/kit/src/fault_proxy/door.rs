@@ -123,7 +123,10 @@ fn queued(listener: TcpListener) -> Vec<TcpStream> {
 /// Serves one connection until it ends.
 async fn connect(mut client: TcpStream, switches: Arc<Switches>) {
     let mut resets = switches.resets.subscribe();
-    let target = *switches.target.borrow();
+    let (target, delay) = (*switches.target.borrow(), *switches.opens_after.borrow());
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
+    }
     let Ok(mut server) = TcpStream::connect(target).await else {
         let _ = client.set_zero_linger();
         return;

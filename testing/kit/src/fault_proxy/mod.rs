@@ -69,6 +69,8 @@ struct Switches {
     door: watch::Sender<Door>,
     /// The state that is in effect. It follows `door`.
     door_now: watch::Sender<Option<Door>>,
+    /// A new connection reaches the target after this time.
+    opens_after: watch::Sender<Duration>,
     /// The number of resets. A change resets all connections.
     resets: watch::Sender<u64>,
     /// The number of bytes of the next reply that pass before its connection is closed.
@@ -88,6 +90,7 @@ impl FaultProxy {
             replies: watch::Sender::default(),
             door: watch::Sender::default(),
             door_now: watch::Sender::default(),
+            opens_after: watch::Sender::default(),
             resets: watch::Sender::default(),
             cut_after: watch::Sender::default(),
             round_trips: parking_lot::Mutex::default(),
@@ -147,6 +150,11 @@ impl FaultProxy {
         now.wait_for(|now| *now == Some(door)).await.expect("the sender is ours");
     }
 
+    /// Delays the beginning of each new connection, as slow DNS does.
+    pub fn open_after(&self, delay: Duration) {
+        self.switches.opens_after.send_replace(delay);
+    }
+
     /// Resets all open connections (RST) on both sides.
     pub fn reset_connections(&self) {
         self.switches.resets.send_modify(|resets| *resets += 1);
@@ -160,6 +168,7 @@ impl FaultProxy {
     /// Ends all faults.
     pub async fn heal(&self) {
         self.switches.cut_after.send_replace(None);
+        self.open_after(Duration::ZERO);
         self.both(Flow::Pass);
         self.door(Door::Open).await;
     }

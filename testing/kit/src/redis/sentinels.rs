@@ -219,6 +219,20 @@ impl Sentinels {
         replicate(&self.servers, primary);
     }
 
+    /// Replaces a Sentinel by one with a new id and a new port. Waits until the others know that one.
+    pub fn replace_sentinel(&mut self, index: usize) {
+        self.sentinels[index].kill();
+        self.sentinels[index] = self.options.start_sentinel(index, self.primary());
+        let sentinel = &self.sentinels[index];
+        let id = sentinel.command(&["SENTINEL", "MYID"]);
+        for other in self.running_sentinels().filter(|it| it.port() != sentinel.port()) {
+            wait_for("discovery of the new Sentinel", || {
+                let known = ask(other, &["SENTINEL", "SENTINELS", Self::NAME])?.to_string();
+                if known.contains(&id) { Ok(()) } else { Err(known) }
+            });
+        }
+    }
+
     fn running_sentinels(&self) -> impl Iterator<Item = &RedisServer> {
         self.sentinels.iter().filter(|sentinel| sentinel.is_running())
     }

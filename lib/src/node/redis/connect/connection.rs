@@ -65,11 +65,11 @@ fn scripts_of(listener: &Listener) -> impl Iterator<Item = &'static Script> + us
 }
 
 impl Connection {
-    /// Connects, and asks for the server's run id.
+    /// Connects, and asks only for the server's run id. The connection is not meant for locks.
     pub(crate) async fn open(connect: Connect, response_timeout: Duration) -> Result<Self, Fault> {
         let mut link = connect().await?;
         link.redis.set_response_timeout(response_timeout);
-        Self::identify(link).await
+        Self::identify(link, Some("server")).await
     }
 
     /// Like [`Connection::open`]. In the same round trip, it asks which scripts the server has, and for the client id.
@@ -91,17 +91,22 @@ impl Connection {
             let values = other.send_packed_commands(write, 0, write.len()).await.ok()?;
             Some(FirstAnswers { values, times: [sent, clock.now()] })
         };
-        let (connection, answers, further) = join3(Self::identify(link), asked, further).await;
+        let (connection, answers, further) =
+            join3(Self::identify(link, None), asked, further).await;
         Ok((connection?, answers?, further))
     }
 
-    async fn identify(Link { mut redis, listener, renewal }: Link) -> Result<Self, Fault> {
+    /// Reads this `section` of `INFO`, or the whole answer.
+    async fn identify(link: Link, section: Option<&str>) -> Result<Self, Fault> {
+        let Link { mut redis, listener, renewal } = link;
         // If the server refuses the connection, its first answer is the reason.
-        let info = redis.send_packed_command(&redis::cmd("INFO")).await.and_then(text);
+        let info = redis.send_packed_command(redis::cmd("INFO").arg(section)).await.and_then(text);
         let info =
             info.map_err(|error| errors::lacks("INFO", errors::of_command("INFO", &error)))?;
         let (info, known) = (Info::new(&info), Arc::<Known>::default());
-        known.note(&info, Sections::All { asked_at: Moment::default() });
+        if section.is_none() {
+            known.note(&info, Sections::All { asked_at: Moment::default() });
+        }
         if info.field("redis_mode").or(info.field("server_mode")) == Some("sentinel") {
             let problem = "it is a Sentinel: use redis+sentinel://host:port,…/NAME";
             return Err(Fault::unsent(FaultKind::Unsuitable, problem));

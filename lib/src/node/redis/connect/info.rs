@@ -17,9 +17,15 @@ const SHORTEST_RUN_ID: usize = 16;
 /// The parts of `INFO` that follow the other commands of a write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Sections {
-    /// The default answer, which has both of the others and the eviction policy. It takes four times as long.
+    /// The default answer. A check needs nearly all of it.
     All {
         asked_at: Moment,
+    },
+    /// The sections whose changes an active client must notice within a second: both of `Some`, and the eviction policy.
+    Watched {
+        asked_at: Moment,
+        /// For a server with an append-only file, which may be turned off.
+        persistence: bool,
     },
     Some {
         replication: bool,
@@ -30,25 +36,40 @@ pub(crate) enum Sections {
 impl Sections {
     pub(crate) const NONE: Self = Self::Some { replication: false, statistics: false };
 
-    /// Redis before 7 takes one section for each call.
-    pub(crate) fn add_to(self, write: &mut Pipeline) {
-        let Self::Some { replication, statistics } = self else {
-            write.cmd("INFO");
-            return;
-        };
-        for (is_asked, name) in [(replication, "replication"), (statistics, "stats")] {
-            if is_asked {
-                write.cmd("INFO").arg(name);
+    /// The argument of each call. Redis before 7 takes only one section at a time.
+    const fn calls(self) -> &'static [Option<&'static str>] {
+        match self {
+            Self::All { .. } => &[None],
+            Self::Watched { persistence: false, .. } => {
+                &[Some("replication"), Some("memory"), Some("stats")]
             }
+            Self::Watched { persistence: true, .. } => {
+                &[Some("replication"), Some("memory"), Some("persistence"), Some("stats")]
+            }
+            Self::Some { replication: true, statistics: true } => {
+                &[Some("replication"), Some("stats")]
+            }
+            Self::Some { replication: true, statistics: false } => &[Some("replication")],
+            Self::Some { replication: false, statistics: true } => &[Some("stats")],
+            Self::Some { replication: false, statistics: false } => &[],
         }
     }
 
-    pub(crate) fn count(self) -> usize {
+    pub(crate) fn add_to(self, write: &mut Pipeline) {
+        for section in self.calls() {
+            write.cmd("INFO").arg(section);
+        }
+    }
+
+    pub(crate) const fn count(self) -> usize {
+        self.calls().len()
+    }
+
+    /// When these were asked for, if they have the eviction policy.
+    pub(crate) const fn policy_asked_at(self) -> Option<Moment> {
         match self {
-            Self::All { .. } => 1,
-            Self::Some { replication, statistics } => {
-                usize::from(replication) + usize::from(statistics)
-            }
+            Self::All { asked_at } | Self::Watched { asked_at, .. } => Some(asked_at),
+            Self::Some { .. } => None,
         }
     }
 
@@ -59,8 +80,8 @@ impl Sections {
     /// Whether these have all sections of the others.
     pub(crate) const fn cover(self, others: Self) -> bool {
         match (self, others) {
-            (Self::All { .. }, _) => true,
-            (_, Self::All { .. }) => false,
+            (Self::All { .. }, _) | (Self::Watched { .. }, Self::Some { .. }) => true,
+            (_, Self::All { .. } | Self::Watched { .. }) => false,
             (Self::Some { replication: own, .. }, Self::Some { replication, statistics }) => {
                 (own || !replication) && (self.has_statistics() || !statistics)
             }
@@ -74,12 +95,14 @@ pub(crate) struct Latest {
     /// Whether the server has or had replicas, or was one. `REPLICAOF` leaves connections open.
     pub(crate) replicates: bool,
     pub(crate) may_evict: bool,
+    /// Whether the server writes an append-only file.
+    pub(crate) appends: bool,
     pub(crate) evicted_keys: u64,
     /// The number of connections that the server has.
     pub(crate) clients: u64,
-    /// When the last whole answer was asked for.
+    /// When the watched sections were last asked for, alone or with all others.
     pub(crate) asked_at: Option<Moment>,
-    /// When it was last asked for along with a vote.
+    /// When they were last asked for along with a vote.
     pub(crate) asked_with_vote_at: Option<Moment>,
     /// Rises with each change that needs a check.
     pub(crate) changes: u64,
@@ -120,7 +143,7 @@ impl Known {
         last[0] = Some(time);
     }
 
-    /// Notes that the whole answer to a write with a vote has come.
+    /// Notes that the watched sections have come with the answers to a vote.
     pub(crate) fn note_vote(&self, sent_at: Moment) {
         let (latest, _) = &mut *self.latest.lock();
         latest.asked_with_vote_at = latest.asked_with_vote_at.max(Some(sent_at));
@@ -137,13 +160,16 @@ impl Known {
         if sections.has_statistics() {
             latest.evicted_keys = info.number("evicted_keys");
         }
-        if let Sections::All { asked_at } = sections {
+        let Some(asked_at) = sections.policy_asked_at() else { return };
+        if let Sections::All { .. } = sections {
             latest.clients = info.number("connected_clients");
-            latest.may_evict = info.may_evict();
-            latest.asked_at = latest.asked_at.max(Some(asked_at));
-            let fields = CHECKED_FIELDS.map(|name| info.field(name).unwrap_or_default());
-            if fields != *checked {
-                *checked = fields.map(str::to_owned);
+        }
+        latest.may_evict = info.may_evict();
+        latest.appends = info.field("aof_enabled") == Some("1");
+        latest.asked_at = latest.asked_at.max(Some(asked_at));
+        for (name, last) in CHECKED_FIELDS.iter().zip(checked) {
+            if let Some(value) = info.field(name).filter(|value| value != last) {
+                value.clone_into(last);
                 latest.changes += 1;
             }
         }

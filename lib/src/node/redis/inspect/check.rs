@@ -104,6 +104,11 @@ impl Checker {
         if has_returned && let Some(generation) = found.marked.generations().map(|it| it.own) {
             found = self.connection.change(found, &Change::Returned { generation }).await?;
         }
+        if let Some(stored) = &found.marked.stored
+            && let Some(announcement) = self.context.note_generations(stored)
+        {
+            found = self.connection.change(found, &announcement).await?;
+        }
         let state = self.connection.raise(found).await?;
         if let Marked { stored: Some(stored), run, time } = &state.marked {
             self.context.succession.lock().note(stored, run, *time);

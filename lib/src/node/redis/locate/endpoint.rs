@@ -27,6 +27,8 @@ pub(crate) struct Endpoint {
     pub(crate) can_subscribe: bool,
     /// Whether the node's own connections are known to use TLS.
     pub(crate) has_tls: bool,
+    /// Whether the URL rules out that clients write to an old primary.
+    pub(crate) is_fenced: bool,
     pub(crate) moves: Moves,
     /// The node's task listens for their failovers.
     pub(crate) sentinels: Option<Arc<Sentinels>>,
@@ -43,6 +45,7 @@ impl Endpoint {
             look_up: None,
             can_subscribe: true,
             has_tls: false,
+            is_fenced: false,
             moves,
             sentinels: None,
         }
@@ -72,7 +75,7 @@ impl Target {
         provider: Option<&Provider>,
         asker: Asker,
     ) -> Result<Located, String> {
-        let id = self.id();
+        let (id, is_fenced) = (self.id(), self.is_fenced());
         let Self { servers, access, prefix, .. } = self;
         let login = Login::new(&access, provider, &id);
         let dialer = Dialer::new(&access, tls, &announcers(&servers, &access), login)?;
@@ -92,7 +95,7 @@ impl Target {
             }
         };
         let has_tls = access.encryption != Encryption::None;
-        Ok(Located::Node(Endpoint { prefix, has_tls, ..endpoint }))
+        Ok(Located::Node(Endpoint { prefix, has_tls, is_fenced, ..endpoint }))
     }
 }
 

@@ -7,6 +7,7 @@ mod coverage;
 mod view;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Fuse, FusedFuture, FutureExt, join_all};
@@ -18,6 +19,7 @@ use self::coverage::Coverage;
 use self::view::{View, Views};
 use super::moves::Moves;
 use crate::config::{Credentials, NodeTls};
+use crate::core::members::look_up_faults::of_sentinels;
 use crate::core::vote::{Fault, FaultKind, majority};
 use crate::node::redis::codec::errors;
 use crate::node::redis::connect::connector::connect_timeout;
@@ -41,12 +43,13 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(8);
 /// The client that asks the Sentinels.
 #[derive(Clone, Copy)]
 pub(crate) struct Asker {
-    pub(crate) has_one_node: bool,
+    /// Whether Sentinels choose a majority of its nodes. Otherwise the other nodes outvote a wrong primary.
+    pub(crate) relies_on_sentinels: bool,
     pub(crate) node_timeout: Duration,
 }
 
 pub(crate) struct Sentinels {
-    all: Vec<Sentinel>,
+    all: Vec<Arc<Sentinel>>,
     /// Their name for the primary.
     name: String,
     asker: Asker,
@@ -70,7 +73,7 @@ impl Sentinels {
         let sentinel = |(address, access): (Address, Access)| {
             let credentials = access.credentials();
             let dialer = Dialer::new(&access, tls, &[], Login::Fixed(credentials.clone()))?;
-            Ok(Sentinel { address, dialer, credentials })
+            Ok(Arc::new(Sentinel { address, dialer, credentials }))
         };
         let all = sentinels.into_iter().map(sentinel).collect::<Result<_, String>>()?;
         Ok(Self { all, name, asker, coverage: Mutex::default() })
@@ -80,7 +83,8 @@ impl Sentinels {
     pub(crate) async fn primary(&self) -> Result<Address, Fault> {
         let mut answers = FuturesUnordered::new();
         for sentinel in &self.all {
-            answers.push(sentinel.view(&self.name).map(|answer| (&sentinel.address, answer)));
+            let (sentinel, name) = (Arc::clone(sentinel), self.name.clone());
+            answers.push(async move { (sentinel.address.clone(), sentinel.view(&name).await) });
         }
         let (mut views, mut faults) = (Views::new(self.all.len()), Vec::new());
         let (mut timer, mut is_late) = (std::pin::pin!(Fuse::terminated()), false);
@@ -110,24 +114,30 @@ impl Sentinels {
                 views.agreed().or_else(|| views.latest().filter(|_| is_over))
             };
             if let Some(primary) = primary {
-                *self.coverage.lock() = self.coverage_of(&views);
+                *self.coverage.lock() = Some(self.coverage_of(&views));
+                if !answers.is_empty() {
+                    // A Sentinel logs an error for each TLS handshake that a client breaks off.
+                    tokio::spawn(timeout(
+                        connect_timeout(self.asker.node_timeout),
+                        answers.count(),
+                    ));
+                }
                 return Ok(primary.clone());
             }
         }
         Err(failure(&views, &faults, self.needs_majority(&views)))
     }
 
-    /// `None` if there are other nodes.
-    fn coverage_of(&self, views: &Views) -> Option<Coverage> {
+    fn coverage_of(&self, views: &Views) -> Coverage {
         // A stale name may lead to another Sentinel of the list for a while, which must not weaken the rule. Two IP
         // addresses of one Sentinel are no such accident: that list is really shorter.
-        let has_names = self.all.iter().any(Sentinel::has_name);
+        let has_names = self.all.iter().any(|sentinel| sentinel.has_name());
         let addresses = if has_names { self.all.len() } else { views.listed() };
-        self.asker.has_one_node.then(|| Coverage { addresses, all: views.all() })
+        Coverage { addresses, all: views.all() }
     }
 
     fn needs_majority(&self, views: &Views) -> bool {
-        self.coverage_of(views).is_some_and(Coverage::needs_majority)
+        self.coverage_of(views).needs_majority()
     }
 
     /// A longer node timeout also gives distant Sentinels more time, if nothing can replace their answers.
@@ -139,9 +149,9 @@ impl Sentinels {
         }
     }
 
-    /// The problem if the URL of a single node lists too few Sentinels.
+    /// The problem if there are too few Sentinels, or the URL lists too few of them.
     pub(crate) fn warning(&self, recovery_wait: Duration) -> Option<String> {
-        self.coverage.lock().and_then(|coverage| coverage.warning(recovery_wait))
+        self.coverage.lock().filter(|_| self.asker.relies_on_sentinels)?.warning(recovery_wait)
     }
 
     /// Signals each failover. It never ends.
@@ -151,11 +161,11 @@ impl Sentinels {
 }
 
 /// Why these answers name no primary.
-fn failure(views: &Views, faults: &[(&Address, Fault)], needs_majority: bool) -> Fault {
+fn failure(views: &Views, faults: &[(Address, Fault)], needs_majority: bool) -> Fault {
     let (all, fault) = (views.all(), main_fault(faults));
     let Some(heard) = views.fewest_heard() else {
-        return fault
-            .unwrap_or_else(|| Fault::unsent(FaultKind::Unreachable, "there is no Sentinel"));
+        let fault = fault.unwrap_or_else(|| Fault::unsent(FaultKind::Unreachable, "there is none"));
+        return of_sentinels(fault.kind, &fault.detail);
     };
     let why = match views.too_few() {
         None if needs_majority => {
@@ -168,7 +178,7 @@ fn failure(views: &Views, faults: &[(&Address, Fault)], needs_majority: bool) ->
             )
         }
         Some(answers) if needs_majority && heard >= majority(all) => format!(
-            "only {answers} of {all} Sentinels answer, and a single node needs a majority: list each \
+            "only {answers} of {all} Sentinels answer, and a client needs a majority: list each \
              Sentinel in the URL, and let this client reach them{}",
             fault.map(|fault| format!(" ({})", fault.detail)).unwrap_or_default()
         ),
@@ -178,18 +188,18 @@ fn failure(views: &Views, faults: &[(&Address, Fault)], needs_majority: bool) ->
              with SENTINEL RESET, and lower a quorum that needs them"
         ),
     };
-    Fault::unsent(FaultKind::Unreachable, why)
+    of_sentinels(FaultKind::Unreachable, &why)
 }
 
 /// The one that an operator should see.
-fn main_fault(faults: &[(&Address, Fault)]) -> Option<Fault> {
+fn main_fault(faults: &[(Address, Fault)]) -> Option<Fault> {
     let needs_operator = |fault: &Fault| {
         use FaultKind::{NoPermission, NotAuthenticated, Unsuitable};
         matches!(fault.kind, NotAuthenticated | NoPermission | Unsuitable)
     };
     // The order of the answers varies, and a fault that changes is logged again.
     let (address, Fault { kind, detail, .. }) =
-        faults.iter().min_by_key(|(address, fault)| (!needs_operator(fault), *address))?;
+        faults.iter().min_by_key(|(address, fault)| (!needs_operator(fault), address))?;
     let remedy = "Sentinels have their own login: check sentinel_password= and \
                   sentinel_username= in the URL";
     let detail = detail.replace(errors::LOGIN, remedy);

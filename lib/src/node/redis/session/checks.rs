@@ -8,9 +8,10 @@ use futures_util::future::{FusedFuture, FutureExt};
 use super::Session;
 use super::task::QueuedOp;
 use crate::clock::Moment;
+use crate::core::members::confirmation::Terms;
 use crate::core::members::init::unprotected;
 use crate::core::members::marker::NotVoting;
-use crate::core::members::marker::stored::Marked;
+use crate::core::members::marker::stored::{Marked, StoredMarker};
 use crate::core::members::moving::is_retired;
 use crate::core::members::succession::UNFENCED;
 use crate::core::op::Op;
@@ -67,7 +68,7 @@ impl Session<'_> {
         let took = state.as_ref().map(Checked::round_trip).unwrap_or_default();
         let state = state.map(|checked| checked.marked);
         self.changes = changes;
-        self.discovery.replicates = self.connection.latest().replicates;
+        self.note_replicas();
         self.task.back_off.note_clients(self.connection.latest().clients);
         self.has_commands = !matches!(admission, Admission::Refused(_));
         if facts.replica {
@@ -118,11 +119,7 @@ impl Session<'_> {
                 is_due = true;
             }
             is_due |= self.marker.is_news(Some(stored));
-            let age = if self.connection.is_slot { LOOK_UP_AGE } else { Duration::ZERO };
-            self.discovery.time = stored.discovery_time().saturating_sub(age);
-            let alone = stored.settings().filter(|_| stored.marker.cluster.nodes == 1);
-            let wait = alone.map_or(Duration::ZERO, |settings| settings.recovery_wait);
-            self.discovery.recovery_wait = wait.saturating_sub(environment.settings.drift.of(wait));
+            self.discovery.follow(self.terms_of(stored), self.connection.latest().replicates);
         }
         self.marker = CachedMarker::new(state, environment.clock.now());
         self.task.status.send_modify(|status| {
@@ -132,6 +129,11 @@ impl Session<'_> {
         if is_due {
             environment.maintenance_due.notify_one();
         }
+    }
+
+    pub(super) fn terms_of(&self, stored: &StoredMarker) -> Terms {
+        let age = if self.connection.is_slot { LOOK_UP_AGE } else { Duration::ZERO };
+        Terms::of(stored, self.task.context.environment.settings.drift, age)
     }
 
     /// Why a command is not sent to the server; `None` if it is. `own` is the client's cluster.

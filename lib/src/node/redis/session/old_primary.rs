@@ -1,39 +1,47 @@
-//! Warns once of a lease that an old primary could grant for longer than its successor waits.
+//! Warns once if old primaries could grant a lock for longer than their successors wait.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use super::Session;
 use super::task::QueuedOp;
-use crate::core::members::succession::long_lease_notice;
+use crate::core::members::init::Init;
+use crate::core::members::succession::{PAUSE_BESIDE_OLD_PRIMARY, long_lease_notice};
 use crate::core::op::Op;
 use crate::observer::Event;
 
 impl Session<'_> {
-    pub(super) fn warn_of_long_lease(&self, requests: &[QueuedOp]) {
-        let Some(wait) = self.wait_beside_old_primary() else { return };
-        let mut leases = requests.iter().filter_map(|request| match &request.op {
-            Op::Acquire { lease, .. } | Op::AcquireShare { lease, .. } => Some(*lease),
-            op => op.renews_for(),
-        });
+    /// Notes whether the server has a replica, and nothing keeps clients from the old primary after a failover.
+    pub(super) fn note_replicas(&mut self) {
         let context = &self.task.context;
-        if let Some(lease) = leases.find(|lease| *lease > wait / 2)
-            && !context.has_warned_of_lease.swap(true, Ordering::Relaxed)
+        let is_fenced = self.task.is_fenced || context.environment.settings.is_fenced;
+        self.may_become_old_primary =
+            self.connection.latest().replicates && !self.connection.is_slot && !is_fenced;
+        context.note_replicas(self.task.index, self.may_become_old_primary);
+    }
+
+    pub(super) fn warn_of_old_primary(&self, requests: &[QueuedOp]) {
+        let (node, context) = (&self.task.id, &self.task.context);
+        if self.may_become_old_primary
+            && !context.has_warned_of_old_primary.load(Ordering::Relaxed)
+            && let Some(notice) = &self.risk_of(requests)
+            && !context.has_warned_of_old_primary.swap(true, Ordering::Relaxed)
         {
-            let notice = long_lease_notice(lease, wait);
-            context
-                .environment
-                .event(&Event::UnsafeSetting { node: &self.task.id, notice: &notice });
+            context.environment.event(&Event::UnsafeSetting { node, notice });
         }
     }
 
-    /// The recovery wait, if it is all that protects locks from an old primary. A wait of zero has its own warning.
-    fn wait_beside_old_primary(&self) -> Option<Duration> {
-        let may_be_stale = self.discovery.replicates
-            && !self.connection.is_slot
-            && self.task.context.allows_for_old_primary();
-        let stored = self.marker.marker.as_ref().filter(|_| may_be_stale)?;
-        let wait = stored.settings()?.recovery_wait;
-        (stored.marker.cluster.nodes == 1 && !wait.is_zero()).then_some(wait)
+    fn risk_of(&self, requests: &[QueuedOp]) -> Option<String> {
+        let leases = requests.iter().filter_map(|request| match &request.op {
+            Op::Acquire { lease, .. } | Op::AcquireShare { lease, .. } => Some(*lease),
+            op => op.renews_for(),
+        });
+        let (lease, context) = (leases.max()?, &self.task.context);
+        if context.environment.settings.init.is_some_and(Init::has_pause) {
+            return Some(PAUSE_BESIDE_OLD_PRIMARY.to_owned());
+        }
+        let wait = self.marker.marker.as_ref()?.settings()?.recovery_wait;
+        // A wait of zero has its own warning.
+        (!wait.is_zero() && lease > wait / 2 && context.old_primaries_may_be_quorum())
+            .then(|| long_lease_notice(lease, wait, context.nodes()))
     }
 }

@@ -8,6 +8,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::back_off::BackOff;
 use super::hints::Hints;
+use super::waking::Waking;
 use crate::clock::Moment;
 use crate::core::names::{NodeId, Resource};
 use crate::core::op::Op;
@@ -51,6 +52,9 @@ pub(crate) struct NodeTask {
     pub(crate) data: DataNode,
     pub(crate) longest_pause: Duration,
     pub(crate) back_off: BackOff,
+    /// Whether the URL rules out that clients write to an old primary.
+    pub(crate) is_fenced: bool,
+    pub(crate) waking: Arc<Waking>,
     pub(crate) hints: Arc<Mutex<Hints>>,
     pub(crate) context: Arc<ClientContext>,
     pub(crate) requests: mpsc::Receiver<QueuedOp>,

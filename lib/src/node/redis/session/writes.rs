@@ -21,7 +21,6 @@ use super::{Session, retirement};
 use crate::clock::Moment;
 use crate::core::members::marker::MAX_MAX_LEASE;
 use crate::core::members::marker::stored::StoredMarker;
-use crate::core::members::settings::SHORT_DISCOVERY;
 use crate::core::node_state::Reading;
 use crate::core::op::Op;
 use crate::core::quorum::replies::Details;
@@ -135,7 +134,7 @@ impl Session<'_> {
             let answered = Answered { barrier, ..Answered::without_requests(Ok(Vec::new())) };
             return self.writes.push_back(std::future::ready(answered).boxed());
         }
-        self.warn_of_long_lease(&requests);
+        self.warn_of_old_primary(&requests);
         let needs_marker = requests.iter().any(|request| request.op.needs_marker());
         let sections = if needs_marker { self.sections(&requests) } else { Sections::NONE };
         let known = self.marker.marker.as_ref();
@@ -194,7 +193,8 @@ impl Session<'_> {
             && is_old(self.connection.latest().asked_with_vote_at)
         {
             self.info_asked_at = Some(now);
-            return Sections::All { asked_at: now };
+            let persistence = self.connection.latest().appends;
+            return Sections::Watched { asked_at: now, persistence };
         }
         self.connection.sections_for(marker)
     }
@@ -259,7 +259,7 @@ impl Session<'_> {
             Err(error) => return Err(fail_all(requests, error.into())),
         };
         let run = self.connection.run(sections, &mut answers);
-        if let (Sections::All { asked_at }, Ok(_)) = (sections, &run) {
+        if let (Some(asked_at), Ok(_)) = (sections.policy_asked_at(), &run) {
             self.connection.known.note_vote(asked_at);
         }
         let now = self.now();
@@ -296,9 +296,10 @@ impl Session<'_> {
             .zip(self.voting.as_ref())
             .is_some_and(|(it, voting)| voting.may_restore(it.run, it.time));
         let is_urgent = is_emptied || reading.as_ref().is_some_and(Reading::shows_new_loss);
-        if marker.is_some_and(|stored| stored.format() == 4) {
+        if let Some(stored) = marker.filter(|it| it.format() == 4 && !self.discovery.has_format_4())
+        {
             // The next check would be too late after an upgrade.
-            self.discovery.time = SHORT_DISCOVERY;
+            self.discovery.follow(self.terms_of(stored), self.connection.latest().replicates);
         }
         let (mut repeated, is_late) = (Vec::new(), !self.discovery.is_confirmed(now));
         for (index, request) in requests.into_iter().enumerate() {

@@ -65,8 +65,11 @@ impl Deployment {
             self.holders(server, said);
             self.long_leases(server, said);
             self.old_primary(server, said);
-            let more =
-                "for locks without a pause, use three nodes or a Redis Cluster of three primaries";
+            let more = if server.evicts {
+                "for locks without a pause, use three other servers: this one evicts keys, so it can't be one of them"
+            } else {
+                "for locks without a pause, use three nodes or a Redis Cluster of three primaries"
+            };
             said.change.push(more.to_owned());
         }
         0
@@ -101,7 +104,10 @@ impl Deployment {
         };
         let Some(url) = server.unfenced_url.as_ref().filter(|_| !server.has_pause) else {
             survives("a short outage that loses data");
-            return survives("a short failover");
+            return survives(match server.unfenced_url {
+                Some(_) => "a short failover whose old primary has stopped",
+                None => "a short failover",
+            });
         };
         // After a restart from a snapshot with a replication id, the server looks like a promoted replica.
         let ends = if server.replicates {
@@ -152,11 +158,9 @@ impl Deployment {
             let fence = "no client may write to an old primary once its successor takes writes, as the URL states";
             said.needs.push(fence.to_owned());
         } else if server.has_pause {
-            said.needs.push(format!(
-                "after a failover, all clients must leave the old primary and reach the new one within the \
-                 pause of {}: add the time that DNS and load balancers need to pause",
-                shown(self.pause())
-            ));
+            let risk = "if an old primary still takes writes after a failover, as behind DNS, a lock can get a \
+                        second holder, however long the pause is: use a Sentinel URL, or init=300s without pause";
+            said.warnings.push(risk.to_owned());
         } else if server.replicates {
             said.needs.push(old_primary_note(self.recovery_wait));
             let longer = "if a DNS cache may keep the old primary for longer, run `everlock cluster set --max-lease \

@@ -51,7 +51,7 @@ impl Connection {
                 commands: info.number("total_commands_processed"),
                 connections: info.number("total_connections_received"),
             },
-            may_evict: matches!(sections, Sections::All { .. }).then(|| info.may_evict()),
+            may_evict: sections.policy_asked_at().map(|_| info.may_evict()),
             is_allowed: self.allows_eviction,
         });
         Ok(ServerRun { id, promotion: info.promotion().map(Arc::from), statistics })

@@ -1,4 +1,4 @@
-//! Whether the URL of a single node lists enough Sentinels that a client can ask a majority of them.
+//! Whether the URL of a node lists enough Sentinels that a client can ask a majority of them.
 
 use std::time::Duration;
 
@@ -23,9 +23,14 @@ impl Coverage {
         self.addresses >= self.all.min(majority(self.all).max(SHORTEST_LIST))
     }
 
-    /// The risk of the Sentinels that the URL lacks, with the remedy.
+    /// The risk of too few Sentinels, or of those that the URL lacks, with the remedy.
     pub(super) fn warning(self, recovery_wait: Duration) -> Option<String> {
         let Self { addresses, all } = self;
+        if all == 2 && self.needs_majority() {
+            let two = "there are only two Sentinels, and clients need both: if one fails, new locks stop and \
+                       holders end; run a third on another machine, and add it to the URL";
+            return Some(two.to_owned());
+        }
         let (risk, other_remedy) = if self.needs_majority() {
             (addresses < all && addresses == majority(all))
                 .then_some(("locks stop if one of these fails", ""))

@@ -3,8 +3,8 @@
 //! Invariant: an address counts only if a majority of all Sentinels names it, or one that has just heard from a majority.
 //! One of them may have forgotten the others, so *all* are those that the URL names or any of them knows.
 //!
-//! A Sentinel that was just cut off still seems to hear the others, and `SENTINEL FAILOVER` needs no majority. Other nodes
-//! notice a wrong server, but a single node needs [`Views::confirmed`].
+//! A Sentinel that was just cut off still seems to hear the others, and `SENTINEL FAILOVER` needs no majority. The other nodes
+//! of a quorum may have failed over in the same way. So each URL that lists enough Sentinels needs [`Views::confirmed`].
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 

@@ -1,0 +1,65 @@
+//! Lets requests see that a session needs a look-up, ask for it, and wait for its end.
+
+use std::time::Duration;
+
+use redis::Pipeline;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::clock::Moment;
+use crate::core::members::confirmation::Confirmation;
+use crate::core::vote::{Fault, FaultKind};
+use crate::node::redis::connect::connection::Connection;
+use crate::node::redis::connect::connector::connect_timeout;
+
+/// The last look-up must count for this much longer, so that the request's reply arrives in time, too.
+pub(super) const TIME_FOR_REPLY: Duration = Duration::from_millis(100);
+
+/// Shared by a node and its task.
+#[derive(Default)]
+pub(crate) struct Waking {
+    /// That of the present session. `None` between sessions.
+    pub(super) confirmation: watch::Sender<Option<Confirmation>>,
+    pub(super) asked: Notify,
+}
+
+impl Waking {
+    /// Whether an acquire needs a look-up now, or a renewal for this lease.
+    pub(crate) fn is_due(&self, now: Moment, renews_for: Option<Duration>) -> bool {
+        let then = now + TIME_FOR_REPLY;
+        self.confirmation.borrow().as_ref().is_some_and(|it| {
+            it.needs_look_up(then) && renews_for.is_none_or(|lease| lease >= it.longest_lease(then))
+        })
+    }
+
+    /// Waits until a look-up has ended, with any result. If that takes long, the server must answer on the present
+    /// `connection` within the node timeout. So a dead server does not get the whole time for a new connection.
+    pub(crate) async fn look_up(
+        &self,
+        mut connection: Connection,
+        node_timeout: Duration,
+    ) -> Result<(), Fault> {
+        let (began, mut changes) = (connection.clock.now(), self.confirmation.subscribe());
+        let ended = async {
+            // A look-up from before a freeze of the process is too old, so another one may follow.
+            while self.is_due(began, None) {
+                self.asked.notify_one();
+                _ = changes.changed().await;
+            }
+        };
+        let given_up = async {
+            sleep(node_timeout / 3).await;
+            let mut probe = Pipeline::new();
+            if let Ok(Ok(_)) =
+                timeout(node_timeout * 2 / 3, connection.send(probe.cmd("TIME"))).await
+            {
+                sleep(connect_timeout(node_timeout)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = ended => Ok(()),
+            () = given_up => Err(Fault::unsent(FaultKind::Timeout, "")),
+        }
+    }
+}
