@@ -28,8 +28,8 @@ use crate::clock::Moment;
 /// quorum of nodes hangs, all of this time is used.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
 /// The time between two checks, which doubles from the shortest to the longest.
-const SHORTEST_PAUSE: Duration = Duration::from_micros(200);
-const LONGEST_PAUSE: Duration = Duration::from_millis(5);
+const SHORTEST_BACK_OFF: Duration = Duration::from_micros(200);
+const LONGEST_BACK_OFF: Duration = Duration::from_millis(5);
 
 type Condition = Arc<dyn Fn() -> bool + Send + Sync>;
 
@@ -122,7 +122,7 @@ impl Background {
         if !self.survives || elsewhere || self.tasks.load(Ordering::SeqCst) > 0 {
             return;
         }
-        let (mut left, mut pause) = (LONGEST_WAIT, SHORTEST_PAUSE);
+        let (mut left, mut back_off) = (LONGEST_WAIT, SHORTEST_BACK_OFF);
         let conditions = self.may_end.lock().clone();
         while !conditions.iter().all(|may_end| may_end()) {
             // After one timeout, the other guards of the program don't wait again.
@@ -130,9 +130,9 @@ impl Background {
                 self.timed_out.store(true, Ordering::Relaxed);
                 return;
             }
-            thread::sleep(pause);
-            left = left.saturating_sub(pause);
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            thread::sleep(back_off);
+            left = left.saturating_sub(back_off);
+            back_off = (back_off * 2).min(LONGEST_BACK_OFF);
         }
         self.timed_out.store(false, Ordering::Relaxed);
     }

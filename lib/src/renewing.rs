@@ -22,7 +22,7 @@ pub(crate) const READ_CLOCK_EVERY: Duration = Duration::from_millis(250);
 /// After a failure, the next renewal follows after this fraction of the remaining validity.
 pub(crate) const RETRY_AFTER: f64 = 0.25;
 /// The shortest time between renewals.
-pub(crate) const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
+pub(crate) const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How a renewal ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl Renewal {
         self
     }
 
-    /// Tries again at most this long after a renewal that has failed. By default, the pause is a quarter of the
+    /// Tries again at most this long after a renewal that has failed. By default, the interval is a quarter of the
     /// remaining validity.
     #[must_use]
     pub const fn retry_within(mut self, longest: Duration) -> Self {
@@ -92,7 +92,7 @@ impl Renewal {
         self
     }
 
-    /// Moves each renewal forward to a multiple of this time, unless that is more than a tenth of its pause.
+    /// Moves each renewal forward to a multiple of this time, unless that is more than a tenth of its interval.
     pub(crate) const fn on_grid(mut self, grid: Duration) -> Self {
         self.grid = Some(grid);
         self
@@ -207,7 +207,7 @@ impl Renewal {
     /// The time of the next renewal.
     fn next(&self, now: Moment, renewed: Renewed) -> Moment {
         let left = self.valid_until().saturating_since(now);
-        let pause = match renewed {
+        let interval = match renewed {
             // If it fails, there must be time for another one.
             Renewed::Until(_) => match self.interval {
                 Some(interval) => interval.min(left / 2),
@@ -218,10 +218,10 @@ impl Renewal {
         let again_by = *self.again_by.lock();
         // After a failure, the node may be in its pause. One slow request must not use up the time for a reclaim.
         let tries = if renewed == Renewed::Unknown { 2 } else { 1 };
-        let pause =
-            again_by.map_or(pause, |latest| pause.min(latest.saturating_since(now) / tries));
-        let due = now + pause.max(SHORTEST_PAUSE);
-        match self.grid.filter(|grid| *grid * 10 <= pause) {
+        let interval =
+            again_by.map_or(interval, |latest| interval.min(latest.saturating_since(now) / tries));
+        let due = now + interval.max(SHORTEST_INTERVAL);
+        match self.grid.filter(|grid| *grid * 10 <= interval) {
             Some(grid) => due - Duration::from_micros(micros(due.since_origin()) % micros(grid)),
             None => due,
         }

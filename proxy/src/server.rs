@@ -56,7 +56,7 @@ const LAST_STEPS: Duration = Duration::from_secs(2);
 /// Connections that are accepted before other tasks run. With fewer, a busy proxy would let new ones wait for seconds.
 const ACCEPT_AT_ONCE: usize = 32;
 /// The pause after an accept that failed, for example because there are no more file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACK_OFF: Duration = Duration::from_millis(100);
 
 /// Serves until `shutdown` completes, then shuts down gracefully. Returns whether all connections were
 /// closed and all pending releases were sent in time. Dropping the future closes the listeners, but
@@ -196,7 +196,7 @@ impl<S: Service> Server<S> {
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     tracing::warn!(%error, "connections can't be accepted");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_BACK_OFF).await;
                 }
             }
         }

@@ -17,9 +17,9 @@ use tokio::runtime::Handle;
 
 use crate::clock::{Clock as _, Moment, SystemClock};
 
-/// Slow nodes look like a blocked worker. The pause between two moves keeps their cost small then.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
-const PAUSE_PER_TASK: Duration = Duration::from_micros(100);
+/// Slow nodes look like a blocked worker. The interval between two moves keeps their cost small then.
+const SHORTEST_INTERVAL: Duration = Duration::from_millis(50);
+const INTERVAL_PER_TASK: Duration = Duration::from_micros(100);
 /// The most requests that pile up in a runtime without a free worker.
 const MAX_REQUESTS: u32 = 16;
 
@@ -34,7 +34,7 @@ struct State {
     tasks: Vec<Weak<Mutex<Task>>>,
     /// The requests for a move since the last one was made.
     requests: u32,
-    paused_until: Moment,
+    next_move_at: Moment,
 }
 
 struct Task {
@@ -98,12 +98,12 @@ impl State {
     }
 
     fn admit_request(&mut self, now: Moment) -> bool {
-        if now < self.paused_until || self.requests == MAX_REQUESTS {
+        if now < self.next_move_at || self.requests == MAX_REQUESTS {
             return false;
         }
         self.forget_ended();
         let tasks = u32::try_from(self.tasks.len()).unwrap_or(u32::MAX);
-        self.paused_until = now + SHORTEST_PAUSE.max(PAUSE_PER_TASK * tasks);
+        self.next_move_at = now + SHORTEST_INTERVAL.max(INTERVAL_PER_TASK * tasks);
         self.requests += 1;
         true
     }

@@ -28,7 +28,7 @@ use crate::error::ConfigError;
 
 /// Another client has this long to finish. After that, nodes that are not active count as lost.
 const TIMEOUT: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(50);
+const INTERVAL: Duration = Duration::from_millis(50);
 
 /// The result of [`Cluster::init`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,7 +133,7 @@ impl Cluster {
                         .change(&mut markers, |_, node| activations.get(node).cloned())
                         .await;
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(INTERVAL).await;
             } else {
                 seen.require_all("new nodes are initialised only if all of them can be used")?;
                 if let Some((cluster, nonces)) = common_nonces(&markers) {

@@ -29,8 +29,8 @@ use crate::entropy::Entropy;
 use crate::node::{Checked, Node, RecoveryClient};
 use crate::observer::{Event, Observer};
 
-/// The pause between two looks at a rebuild that another task is at.
-const REBUILD_PAUSE: Duration = Duration::from_millis(50);
+/// The interval between two looks at a rebuild that another task is at.
+const REBUILD_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The nodes of one client, and what it has learnt about them.
 pub(crate) struct Maintenance {
@@ -274,7 +274,7 @@ impl Maintenance {
             if !self.rebuild(self.round().await).await.is_empty() {
                 return;
             }
-            tokio::time::sleep(REBUILD_PAUSE).await;
+            tokio::time::sleep(REBUILD_INTERVAL).await;
         }
     }
 

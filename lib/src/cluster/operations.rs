@@ -15,9 +15,9 @@ use crate::core::members::settings::{ClusterSettings, TOKEN_LEAD};
 use crate::core::vote::FaultKind;
 use crate::error::ConfigError;
 
-const PAUSE: Duration = Duration::from_millis(100);
+const INTERVAL: Duration = Duration::from_millis(100);
 /// `repair` waits for nodes that vote within this time.
-const SOON: Duration = TOKEN_LEAD.saturating_add(PAUSE);
+const SOON: Duration = TOKEN_LEAD.saturating_add(INTERVAL);
 /// `repair` gives up after this many rebuilds that failed.
 const MAX_FAILURES: u32 = 3;
 
@@ -69,7 +69,7 @@ impl Cluster {
             {
                 return Ok(overview);
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(INTERVAL).await;
         }
     }
 

@@ -36,9 +36,9 @@ use crate::observer::Event;
 
 /// The time between the two passes. Attempts that fail, also by a timeout, are undone within it, so their copies can be deleted.
 pub(super) const SETTLE_TIME: Duration = Duration::from_millis(450);
-/// Locks with several owners are read again this often, after this pause. Then they keep their placeholders.
+/// Locks with several owners are read again this often, after this interval. Then they keep their placeholders.
 const CONFLICT_ROUNDS: u32 = 8;
-const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
+const CONFLICT_INTERVAL: Duration = Duration::from_millis(100);
 /// Locks that keep changing their kind are read again this often.
 const CONVERSION_ROUNDS: u32 = 3;
 /// The most locks with several owners that are remembered. Others keep their placeholders.
@@ -165,7 +165,7 @@ impl Rebuild<'_> {
     async fn run(&mut self) -> Result<(), Stop> {
         self.copy_locks().await?;
         if self.copied > 0 || !self.missed.is_empty() {
-            self.pause(SETTLE_TIME).await?;
+            self.sleep(SETTLE_TIME).await?;
         }
         self.forward_missed();
         self.delete_ended().await?;
@@ -204,7 +204,7 @@ impl Rebuild<'_> {
         self.mark(Change::Progress { id: self.claim, copied: self.copied }).await
     }
 
-    async fn pause(&mut self, time: Duration) -> Result<(), Stop> {
+    async fn sleep(&mut self, time: Duration) -> Result<(), Stop> {
         tokio::time::sleep(time).await;
         self.keep_claim().await
     }
@@ -281,7 +281,7 @@ impl Rebuild<'_> {
                 break;
             }
             self.conflicts.extend(std::mem::take(&mut later.unsettled));
-            self.pause(SETTLE_TIME).await?;
+            self.sleep(SETTLE_TIME).await?;
             self.compare(std::mem::take(&mut later.converted).into(), &mut later).await?;
         }
         Ok(())
@@ -340,7 +340,7 @@ impl Rebuild<'_> {
                 break;
             }
             if round > 0 {
-                self.pause(CONFLICT_PAUSE).await?;
+                self.sleep(CONFLICT_INTERVAL).await?;
             }
             let names: Arc<[_]> = self.conflicts.keys().cloned().collect();
             let mut changes = Vec::new();

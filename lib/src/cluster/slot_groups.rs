@@ -22,7 +22,7 @@ use crate::node::redis::{Endpoint, HashSlots, RedisNode};
 
 /// How long a Redis Cluster may refuse commands at the start, and another client may take to initialise it.
 const PATIENCE: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(100);
+const INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct SlotGroups {
     pub(super) slots: Arc<HashSlots>,
@@ -61,7 +61,7 @@ impl SlotGroups {
             if fault.kind != FaultKind::Redirected || self.clock().now() >= deadline {
                 return Err(ConfigError::Unreachable { problem: fault.to_string() });
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(INTERVAL).await;
         }
     }
 
@@ -129,7 +129,7 @@ impl SlotGroups {
     pub(crate) async fn protect(&self, groups: &[Cluster], options: InitOptions) -> InitOptions {
         let deadline = self.clock().now() + PATIENCE;
         loop {
-            let check = |group: usize| groups[group].check(PAUSE);
+            let check = |group: usize| groups[group].check(INTERVAL);
             let seen = join_all((0..groups.len()).map(check)).await;
             let has_data = seen.iter().any(|group| !group.members.is_empty());
             let is_empty = |group: &Admissions| group.members.is_empty() && !group.new.is_empty();
@@ -139,7 +139,7 @@ impl SlotGroups {
             if self.clock().now() >= deadline {
                 return options.unattended(true);
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(INTERVAL).await;
         }
     }
 
@@ -190,7 +190,7 @@ impl SlotGroups {
     /// A Redis Cluster never had an earlier format.
     pub(super) async fn upgrade(&self) -> Result<Upgrade, ConfigError> {
         let groups = self.clusters(None).await?;
-        let seen = groups[0].check(PAUSE).await;
+        let seen = groups[0].check(INTERVAL).await;
         if seen.cluster().is_none() {
             seen.require_all("a quorum of the first group is needed")?;
         }

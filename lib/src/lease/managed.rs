@@ -361,9 +361,9 @@ impl<B: Backend> Task<B> {
         while !ended.is_cancelled() {
             let result = limited(self.shared.backend.acquire()).await?;
             if matches!(result, AcquireResult::Held)
-                && let Some(pause) = self.shared.backend.undecided_for()
+                && let Some(back_off) = self.shared.backend.undecided_for()
             {
-                ended.run_until_cancelled(tokio::time::sleep(pause)).await;
+                ended.run_until_cancelled(tokio::time::sleep(back_off)).await;
                 continue;
             }
             attempts = attempts.saturating_sub(1);
@@ -395,8 +395,8 @@ impl<B: Backend> Task<B> {
                 }
                 AcquireResult::Held | AcquireResult::Raced => {}
             }
-            let pause = tokio::time::sleep(delay);
-            ended.run_until_cancelled(pause).await;
+            let back_off = tokio::time::sleep(delay);
+            ended.run_until_cancelled(back_off).await;
         }
         Err(LeaseError::Superseded)
     }

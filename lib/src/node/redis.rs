@@ -121,9 +121,9 @@ impl RedisNode {
             keys,
             moves: moves.clone(),
             data: data.clone(),
-            longest_pause: sentinels
+            longest_back_off: sentinels
                 .as_ref()
-                .map_or(reconnect::LONGEST_PAUSE, |_| reconnect::LONGEST_WATCHED_PAUSE),
+                .map_or(reconnect::LONGEST_BACK_OFF, |_| reconnect::LONGEST_WATCHED_BACK_OFF),
             back_off: BackOff::new(has_tls),
             is_fenced,
             hints: Arc::clone(&hints),

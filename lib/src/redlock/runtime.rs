@@ -13,7 +13,7 @@ use crate::error::Error;
 
 /// Together, these give the shared thread a second.
 const MAX_REPETITIONS: u32 = 40;
-const PAUSE: Duration = Duration::from_millis(25);
+const INTERVAL: Duration = Duration::from_millis(25);
 
 impl Redlock {
     /// The tasks of all groups; `None` if the client is not watched.
@@ -39,7 +39,7 @@ impl Inner {
                 Err(error) if self.is_cut_off(&error) => {}
                 result => return result,
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(INTERVAL).await;
         }
         request().await
     }

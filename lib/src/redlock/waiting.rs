@@ -52,9 +52,9 @@ impl Waiting {
     }
 
     /// How long a new request must leave the lock to other processes. Tickets have their own order.
-    pub(super) fn pause(&self, request: &Request) -> Duration {
+    pub(super) fn back_off(&self, request: &Request) -> Duration {
         let queue = self.queue(&request.key).filter(|_| !request.options.fifo);
-        let until = queue.map(|queue| queue.state.lock().paused_until(request.demand()));
+        let until = queue.map(|queue| queue.state.lock().backs_off_until(request.demand()));
         request.inner.remaining(until.unwrap_or_default())
     }
 

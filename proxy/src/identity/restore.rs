@@ -25,7 +25,7 @@ const PAGE: usize = 1_000;
 const CONCURRENT: usize = 16;
 /// A proxy tries this often to copy the usage to a node, with this pause.
 const ATTEMPTS: u32 = 5;
-const PAUSE: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// The kind of the keys with deleted API keys.
 const REVOKED: &str = "revoked";
 /// The kind of the keys that show that proxies use a secret. They are not copied.
@@ -68,7 +68,7 @@ async fn keep_usage_on(index: usize, prefix: String, store: Store) {
             if !failed.contains(&index) && nodes.len() - failed.len() >= majority(nodes.len()) {
                 continue 'losses;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(INTERVAL).await;
         }
         tracing::warn!(
             "the usage of licences was not copied to a node that may have lost it: a quorum must \

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::clock::{Clock, Moment};
 use crate::core::validity::{LossReason, RENEW_AT};
-use crate::renewing::{RETRY_AFTER, SHORTEST_PAUSE, sleep_until};
+use crate::renewing::{RETRY_AFTER, SHORTEST_INTERVAL, sleep_until};
 
 /// How to renew a lock.
 #[deprecated(note = "use `renewing::Renewal`")]
@@ -126,7 +126,7 @@ impl Renewal {
     /// Renews after the interval, or else after this fraction of the remaining validity.
     fn schedule(&mut self, now: Moment, fraction: f64, interval: Option<Duration>) {
         let left = self.plan.valid_until.saturating_since(now);
-        self.next = now + interval.unwrap_or(left.mul_f64(fraction)).max(SHORTEST_PAUSE);
+        self.next = now + interval.unwrap_or(left.mul_f64(fraction)).max(SHORTEST_INTERVAL);
     }
 }
 

@@ -13,11 +13,11 @@ use crate::core::stored::codes::Blocker;
 use crate::core::vote::{Vote, majority};
 
 /// The time before the first try. Most locks are released sooner, and need no copies.
-pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(5);
+pub(crate) const FIRST_BACK_OFF: Duration = Duration::from_millis(5);
 
-/// The pause after this one. The first six tries take less than 100 ms, since a rival's attempt is soon undone.
-pub(crate) fn next_pause(pause: Duration) -> Duration {
-    pause + pause / 2
+/// The back-off after this one. The first six tries take less than 100 ms, since a rival's attempt is soon undone.
+pub(crate) fn next_back_off(back_off: Duration) -> Duration {
+    back_off + back_off / 2
 }
 
 /// Whether a reply to an inspection shows this owner.

@@ -12,8 +12,8 @@ use crate::core::quorum::replies::Replies;
 use crate::core::time::Moment;
 use crate::core::vote::{Vote, majority};
 
-/// The pauses before the further tries. They differ, so that they don't follow the rhythm of the rivals.
-const PAUSES_MS: [u64; 6] = [1, 2, 4, 8, 16, 32];
+/// The back-offs before the further tries. They differ, so that they don't follow the rhythm of the rivals.
+const BACK_OFFS_MS: [u64; 6] = [1, 2, 4, 8, 16, 32];
 
 /// The further tries of one extension, after its first round has failed.
 #[derive(Clone, Debug)]
@@ -39,15 +39,15 @@ impl CopyRetry {
             && counts.done + counts.unknown + counts.pending >= quorum;
         let others_replied =
             replies.votes().zip(&self.silent).all(|(vote, silent)| vote.is_some() || *silent);
-        let has_time = self.tries < PAUSES_MS.len() && now < self.until;
+        let has_time = self.tries < BACK_OFFS_MS.len() && now < self.until;
         has_time && is_open && others_replied && to_fill(replies).is_some()
     }
 
     /// Counts a further try, and returns its time. Until then, the silent nodes may still answer.
     pub(crate) fn next_try(&mut self, now: Moment) -> Moment {
-        let pause = PAUSES_MS.get(self.tries).copied().unwrap_or_default();
+        let back_off = BACK_OFFS_MS.get(self.tries).copied().unwrap_or_default();
         self.tries += 1;
-        self.until.min(now + Duration::from_millis(pause))
+        self.until.min(now + Duration::from_millis(back_off))
     }
 }
 

@@ -25,10 +25,10 @@ const COUNT_AGE: Duration = Duration::from_secs(2);
 const RELEASES_TO_COUNT: u32 = 2;
 /// A process with a count asks again when half of the crowd may have been served, but not within so many releases.
 const RELEASES_TO_RECOUNT: u32 = 16;
-/// A crowd above this size [takes single turns](Crowd::pause_after_release).
+/// A crowd above this size [takes single turns](Crowd::back_off_after_release).
 const LARGE: u32 = 32;
 /// Within this time, several processes of a large crowd try the lock.
-const TURN_PAUSE: Duration = Duration::from_millis(20);
+const TURN_BACK_OFF: Duration = Duration::from_millis(20);
 
 /// What one process knows of the processes that wait for one lock.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,8 +56,8 @@ impl Crowd {
 
     /// How long new requests of this process wait after its own release. Otherwise, it could take the lock for a whole
     /// [period](super::fairness), and the others would get a turn so seldom that some starve.
-    pub(crate) fn pause_after_release(&self) -> Option<Duration> {
-        (self.size > LARGE).then_some(TURN_PAUSE)
+    pub(crate) fn back_off_after_release(&self) -> Option<Duration> {
+        (self.size > LARGE).then_some(TURN_BACK_OFF)
     }
 
     /// Begins a back-off.

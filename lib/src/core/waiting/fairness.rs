@@ -1,8 +1,8 @@
 //! Shares a contended lock between processes whose requests don't use `fifo`.
 //!
 //! A process that releases a lock can always be the first to acquire it again, since the others learn of the
-//! release later. So it keeps the lock for its own waiters and new requests for a *period*, and then pauses, so that
-//! other processes can acquire the lock first. If the process gets the lock again after a pause, it doubles the pause,
+//! release later. So it keeps the lock for its own waiters and new requests for a *period*, and then backs off, so that
+//! other processes can acquire the lock first. If the process gets the lock again after a back-off, it doubles the back-off,
 //! since the round trips of the others may be longer.
 //!
 //! Invariant: after each period other processes get a chance, unless none is subscribed to the lock's
@@ -15,14 +15,14 @@ use crate::core::time::Moment;
 /// A period has at least this many holders, and lasts at least this long.
 const HOLDERS: u32 = 8;
 const PERIOD: Duration = Duration::from_millis(20);
-/// A period is at least this many times as long as the pause, since the pause is lost if no other process acquires
+/// A period is at least this many times as long as the back-off, since the back-off is lost if no other process acquires
 /// the lock.
-const PAUSES: u32 = 2;
+const BACK_OFFS: u32 = 2;
 /// The minimum time does not apply after this many releases on the nodes. With a longer round trip, it takes
 /// longer to reach them.
 const MAX_RELEASES: u32 = 16;
-const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+const SHORTEST_BACK_OFF: Duration = Duration::from_millis(2);
+const LONGEST_BACK_OFF: Duration = Duration::from_millis(50);
 
 /// How one process shares one lock with others.
 #[derive(Clone, Copy, Debug)]
@@ -33,9 +33,9 @@ pub(crate) struct Fairness {
     releases: u32,
     /// When the period began.
     since: Moment,
-    pause: Duration,
-    /// Whether the process has paused, and has not tried to acquire the lock since.
-    paused: bool,
+    back_off: Duration,
+    /// Whether the process has backed off, and has not tried to acquire the lock since.
+    has_backed_off: bool,
     /// Whether other processes are subscribed; `None` if no release was published since the last period.
     others: Option<bool>,
     /// Whether an attempt has failed in this period.
@@ -48,8 +48,8 @@ impl Default for Fairness {
             holders: 0,
             releases: 0,
             since: Moment::default(),
-            pause: SHORTEST_PAUSE,
-            paused: false,
+            back_off: SHORTEST_BACK_OFF,
+            has_backed_off: false,
             others: None,
             has_failed: false,
         }
@@ -59,7 +59,7 @@ impl Default for Fairness {
 impl Fairness {
     /// Whether the lock may go to the next waiter of this process at `now`, which continues the period.
     pub(crate) fn may_keep(&self, now: Moment) -> bool {
-        let period = PERIOD.max(self.pause * PAUSES);
+        let period = PERIOD.max(self.back_off * BACK_OFFS);
         let is_short = now < self.since + period && self.releases < MAX_RELEASES;
         self.holders < HOLDERS || is_short
     }
@@ -74,11 +74,11 @@ impl Fairness {
         self.releases += u32::from(is_released);
     }
 
-    /// Ends the period. Returns how long this process must pause.
+    /// Ends the period. Returns how long this process must back off.
     pub(crate) fn end_period(&mut self) -> Duration {
         (self.holders, self.has_failed) = (0, false);
-        self.paused = self.others.take() != Some(false);
-        if self.paused { self.pause } else { Duration::ZERO }
+        self.has_backed_off = self.others.take() != Some(false);
+        if self.has_backed_off { self.back_off } else { Duration::ZERO }
     }
 
     /// Records the number of subscribers to which a node has published a release. This process is one of
@@ -95,9 +95,9 @@ impl Fairness {
     /// Records that this process has tried to acquire the lock.
     pub(crate) fn tried(&mut self, acquired: bool) {
         self.has_failed |= !acquired;
-        if std::mem::take(&mut self.paused) && acquired {
-            // The pause was too short for the others.
-            self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        if std::mem::take(&mut self.has_backed_off) && acquired {
+            // The back-off was too short for the others.
+            self.back_off = (self.back_off * 2).min(LONGEST_BACK_OFF);
         }
     }
 }
@@ -124,15 +124,15 @@ mod tests {
     }
 
     #[test]
-    fn the_pause_grows_until_another_process_takes_the_lock() {
+    fn the_back_off_grows_until_another_process_takes_the_lock() {
         let mut fairness = Fairness::default();
         let reaction = ms(10);
         let mut periods = 0;
         loop {
             fairness.published_to(2);
-            let pause = fairness.end_period();
-            fairness.tried(pause < reaction);
-            if pause >= reaction {
+            let back_off = fairness.end_period();
+            fairness.tried(back_off < reaction);
+            if back_off >= reaction {
                 break;
             }
             periods += 1;
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_alone_does_not_pause() {
+    fn a_process_that_is_alone_does_not_back_off() {
         let mut fairness = Fairness::default();
         assert!(fairness.end_period() > Duration::ZERO, "others may be there");
         fairness.published_to(1);

@@ -36,13 +36,13 @@ const EXPIRY_SPREAD: Duration = Duration::from_millis(10);
 const SPLIT_SPREAD: Duration = Duration::from_millis(10);
 const LONGEST_SPLIT_SPREAD: Duration = Duration::from_millis(320);
 /// Split votes lengthen the delay up to this time. Keys of dead clients may cause them, and expire without a release.
-const LONGEST_BACKOFF: Duration = Duration::from_secs(2);
+const LONGEST_BACK_OFF: Duration = Duration::from_secs(2);
 /// The time between attempts while a quorum is missing.
 const OUTAGE_PROMPT: Duration = Duration::from_millis(100);
 
 /// The pause of a request without retries, whose attempt `took` this long and has collided with others for the nth
 /// time. It grows, so that they soon try one after the other.
-pub(crate) fn collision_pause(nth: u32, took: Duration, roll: f64) -> Duration {
+pub(crate) fn collision_back_off(nth: u32, took: Duration, roll: f64) -> Duration {
     let longest = took.max(SHORTEST_DELAY).saturating_mul(2 << nth.min(4));
     longest.min(LONGEST_SPLIT_SPREAD).mul_f64(roll)
 }
@@ -142,7 +142,7 @@ impl Schedule {
         self.splits = if is_split(reason) { self.splits.saturating_add(1) } else { 0 };
         // One split is no sign of a crowd. From the second on, this is 2, 6, 14 and 30.
         let attempts = (1 << self.splits.clamp(1, 5)) - 2;
-        self.backoff = at.saturating_since(self.sent).saturating_mul(attempts).min(LONGEST_BACKOFF);
+        self.backoff = at.saturating_since(self.sent).saturating_mul(attempts).min(LONGEST_BACK_OFF);
     }
 
     /// How soon to try before the delay is over, if there is a reason to.

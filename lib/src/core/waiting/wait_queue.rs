@@ -38,8 +38,8 @@ use crate::core::time::Moment;
 pub(crate) const CLAIM_TIMEOUT: Duration = Duration::from_millis(250);
 /// Tickets are renewed this often. Then the first waiter also tries this often.
 pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(1);
-/// The shortest [`WaitQueue::pause`].
-const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
+/// The shortest [`WaitQueue::interval`].
+const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The queue of one lock. `W` is the driver's handle of a waiter, and `L` an acquired lock.
 pub(crate) struct WaitQueue<W, L> {
@@ -55,8 +55,8 @@ pub(crate) struct WaitQueue<W, L> {
     /// that one request may have got the lock already. Zero if it is not known, or without a ticket.
     ahead: u32,
     /// The first waiter tries after this time even if no release wakes it, if it has a ticket. Requests with
-    /// earlier tickets can leave the queue without a release. The pause doubles with each attempt.
-    pause: Duration,
+    /// earlier tickets can leave the queue without a release. The interval doubles with each attempt.
+    interval: Duration,
     releases: ReleaseQuorum,
     /// The last release, as an event index.
     last_release: u64,
@@ -66,7 +66,7 @@ pub(crate) struct WaitQueue<W, L> {
     fairness: Fairness,
     crowd: Crowd,
     /// Until then, new requests leave the lock to other processes.
-    paused_until: Moment,
+    backs_off_until: Moment,
     /// When the last waiter left.
     idle_since: Moment,
 }
@@ -80,13 +80,13 @@ impl<W: Clone, L> WaitQueue<W, L> {
             try_at: None,
             last: None,
             ahead: 0,
-            pause: Duration::ZERO,
+            interval: Duration::ZERO,
             releases: ReleaseQuorum::new(quorum),
             last_release: 0,
             withheld: None,
             fairness: Fairness::default(),
             crowd: Crowd::new(quorum),
-            paused_until: Moment::default(),
+            backs_off_until: Moment::default(),
             idle_since: now,
         }
     }
@@ -129,10 +129,10 @@ impl<W: Clone, L> WaitQueue<W, L> {
             Event::PublishedTo { subscribers } => {
                 self.fairness.published_to(subscribers);
                 self.crowd.counted(subscribers, now);
-                if let Some(pause) =
-                    self.crowd.pause_after_release().filter(|_| !self.has_waiters())
+                if let Some(back_off) =
+                    self.crowd.back_off_after_release().filter(|_| !self.has_waiters())
                 {
-                    self.paused_until = self.paused_until.max(now + pause);
+                    self.backs_off_until = self.backs_off_until.max(now + back_off);
                 }
             }
             Event::Counted { subscribers } => self.crowd.counted(subscribers, now),
@@ -182,7 +182,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         self.waiters.insert(position, Waiter { handle, profile, phase: Phase::Waiting(progress) });
         if self.waiters.first() == Some(position) {
             self.ahead = ahead;
-            self.pause = self.pause_after_release();
+            self.interval = self.interval_after_release();
             // A release since its last attempt did not wake this request, so it tries now. So does a request that has
             // not tried yet.
             if self.last_release >= proposed {
@@ -317,9 +317,9 @@ impl<W: Clone, L> WaitQueue<W, L> {
         }
     }
 
-    /// Up to five requests that are ahead double the pause, so that distant waiters rarely try.
-    fn pause_after_release(&self) -> Duration {
-        SHORTEST_PAUSE * (1 << self.ahead.min(5))
+    /// Up to five requests that are ahead double the interval, so that distant waiters rarely try.
+    fn interval_after_release(&self) -> Duration {
+        SHORTEST_INTERVAL * (1 << self.ahead.min(5))
     }
 }
 

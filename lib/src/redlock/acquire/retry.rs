@@ -23,7 +23,7 @@ impl Request {
         if !inner.knows_time() {
             Box::pin(self.await_time()).await?;
         }
-        let left_to_others = waiting.pause(self);
+        let left_to_others = waiting.back_off(self);
         if options.most_retries() > 0 && !left_to_others.is_zero() {
             self.report_waiting();
             sleep(left_to_others.min(inner.remaining(self.end()))).await;
@@ -62,9 +62,9 @@ impl Request {
                 if let Some(acquired) = acquired {
                     return Ok(acquired);
                 }
-                if let Some(pause) = self.pause_after_collision(collisions, started) {
+                if let Some(back_off) = self.back_off_after_collision(collisions, started) {
                     collisions += 1;
-                    sleep(pause).await;
+                    sleep(back_off).await;
                     continue;
                 }
                 // This time has the delay and the jitter.

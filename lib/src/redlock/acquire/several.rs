@@ -20,9 +20,9 @@ use crate::error::{ConfigError, Error};
 use crate::redlock::attempt::Acquired;
 use crate::redlock::{Grant, Guard, Redlock, Tentative};
 
-/// Two requests may take each other's locks at the same time. Then each pauses for a random time, up to this many
+/// Two requests may take each other's locks at the same time. Then each backs off for a random time, up to this many
 /// times the duration of the attempt.
-const LONGEST_PAUSE: f64 = 8.0;
+const LONGEST_BACK_OFF: f64 = 8.0;
 /// After this many waits in vain, the request keeps its locks while it waits for the next ones.
 const WAITS_IN_VAIN: u32 = 2;
 /// It keeps them for this long at most, and for half of the lease.
@@ -154,9 +154,9 @@ impl Redlock {
             };
             drop(held);
             if has_waited {
-                let longest = clock.now().saturating_since(started).mul_f64(LONGEST_PAUSE);
-                let pause = longest.mul_f64(entropy::roll(&*self.inner.entropy));
-                tokio::time::sleep(pause.min(self.inner.remaining(deadline))).await;
+                let longest = clock.now().saturating_since(started).mul_f64(LONGEST_BACK_OFF);
+                let back_off = longest.mul_f64(entropy::roll(&*self.inner.entropy));
+                tokio::time::sleep(back_off.min(self.inner.remaining(deadline))).await;
             }
             let left = self.inner.remaining(deadline);
             let may_wait = matches!(error, Error::Contended { .. } | Error::Unavailable { .. });

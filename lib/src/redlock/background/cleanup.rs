@@ -2,7 +2,7 @@
 //!
 //! Each command is sent at once, so that it arrives after the command that it cancels and before later
 //! commands of the client. If the node does not respond, or responds with an error, one task for each node
-//! sends the command again. While the node fails, it gets one command at a time, after pauses that double.
+//! sends the command again. While the node fails, it gets one command at a time, after back-offs that double.
 //! The process may end first, so the other nodes get a tombstone for each release that has failed.
 //!
 //! Invariant: each command is executed or given up, and the observer receives one event for it.
@@ -39,11 +39,11 @@ const MAX_COMMANDS: usize = 65_536;
 /// A node replies within this time, with a fault if it has to. This limit is for other implementations of
 /// `Node`.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause doubles from the shortest to the longest. If the node can't be reached, the longest pause is
+/// The back-off doubles from the shortest to the longest. If the node can't be reached, the longest back-off is
 /// shorter, so that the node gets the commands soon after it is back.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE_UNREACHABLE: Duration = Duration::from_millis(250);
-const LONGEST_PAUSE_REFUSED: Duration = Duration::from_secs(2);
+const SHORTEST_BACK_OFF: Duration = Duration::from_millis(20);
+const LONGEST_BACK_OFF_UNREACHABLE: Duration = Duration::from_millis(250);
+const LONGEST_BACK_OFF_REFUSED: Duration = Duration::from_secs(2);
 
 /// The clean-up of one client.
 pub(crate) struct Cleanup {
@@ -75,8 +75,8 @@ struct State {
     /// Whether a task repeats the commands that have failed.
     repeats: bool,
     repeat_at: Moment,
-    /// The present pause; zero while the node responds.
-    pause: Duration,
+    /// The present back-off; zero while the node responds.
+    back_off: Duration,
     /// Whether the node could not be reached for the last command.
     is_down: bool,
 }
@@ -105,17 +105,17 @@ impl State {
         (self.last, oldest.map(|(_, pending)| pending))
     }
 
-    /// Begins the next pause after a failure. `roll` is a random number in `0.0..1.0`.
-    fn pause(&mut self, fault: FaultKind, now: Moment, roll: f64) {
+    /// Begins the next back-off after a failure. `roll` is a random number in `0.0..1.0`.
+    fn back_off(&mut self, fault: FaultKind, now: Moment, roll: f64) {
         if self.repeat_at <= now {
             let longest = if is_connection_fault(fault) {
-                LONGEST_PAUSE_UNREACHABLE
+                LONGEST_BACK_OFF_UNREACHABLE
             } else {
-                LONGEST_PAUSE_REFUSED
+                LONGEST_BACK_OFF_REFUSED
             };
-            self.pause = (self.pause * 2).clamp(SHORTEST_PAUSE, longest);
+            self.back_off = (self.back_off * 2).clamp(SHORTEST_BACK_OFF, longest);
             // The random part spreads the retries of clients that failed at the same time.
-            self.repeat_at = now + self.pause.mul_f64(f64::midpoint(1.0, roll));
+            self.repeat_at = now + self.back_off.mul_f64(f64::midpoint(1.0, roll));
         }
     }
 }
@@ -296,7 +296,7 @@ impl Queue {
         // Waiters may have found the lock held since.
         pending.op.publish();
         let (_, given_up) = state.add(pending);
-        state.pause(fault, self.environment.clock.now(), roll(&*self.environment.entropy));
+        state.back_off(fault, self.environment.clock.now(), roll(&*self.environment.entropy));
         let repeats = std::mem::replace(&mut state.repeats, true);
         drop(state);
         self.give_up(given_up);
@@ -325,7 +325,7 @@ impl Queue {
             for ((number, _), reply) in due.iter().zip(&replies) {
                 if !matches!(reply.vote, Vote::Failed(_)) {
                     let mut state = self.state.lock();
-                    (state.pause, state.repeat_at) = (Duration::ZERO, Moment::default());
+                    (state.back_off, state.repeat_at) = (Duration::ZERO, Moment::default());
                 }
                 self.replied(*number, reply);
             }
@@ -345,7 +345,7 @@ impl Queue {
         let mut state = self.state.lock();
         let over = state.commands.extract_if(.., |_, pending| pending.until <= now);
         let over: Vec<_> = over.collect();
-        let most = if state.pause.is_zero() { BATCH } else { 1 };
+        let most = if state.back_off.is_zero() { BATCH } else { 1 };
         let failed = state.commands.iter().filter(|(_, pending)| pending.has_failed);
         let due = failed.map(|(number, pending)| (*number, pending.op.clone()));
         let due = due.take(most).collect();

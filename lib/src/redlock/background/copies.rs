@@ -2,7 +2,7 @@
 //!
 //! A node lacks a lock if a rival tried at the same time, or if it did not answer. Such locks wait in one table,
 //! and one task copies them: it inspects the lock on all nodes (`core/holding/copies.rs`), and sends a copy to those
-//! that lack it. It tries again after pauses that grow, and when a node is back or has another server. Another process may release
+//! that lack it. It tries again after back-offs that grow, and when a node is back or has another server. Another process may release
 //! the lock while a copy is under way, so the task looks once more afterwards, and deletes such copies. If another owner's
 //! value stays in the way, the task deletes it (`copies/stale.rs`).
 //!
@@ -26,7 +26,7 @@ use self::table::{CopyAction, Sent, Table};
 use super::cleanup::RETRY_FOR;
 use crate::clock::Moment;
 use crate::core::holding::copies::{
-    FIRST_PAUSE, has_ended, is_later, is_own, may_be_held, stray_copies,
+    FIRST_BACK_OFF, has_ended, is_later, is_own, may_be_held, stray_copies,
 };
 use crate::core::holding::leftover::SuspectedLeftover;
 use crate::core::members::servers::Servers;
@@ -47,7 +47,7 @@ const MAX_INSPECTIONS: usize = 256;
 const TICK: Duration = Duration::from_millis(50);
 /// Locks whose validity has ended are removed this often.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// A check that too few nodes have answered is repeated this often, after this pause.
+/// A check that too few nodes have answered is repeated this often, after this back-off.
 const MAX_REPEATS: u32 = 8;
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
@@ -232,7 +232,7 @@ impl Inner {
         };
         if is_held == Some(true) && is_missing(&replies) {
             let now = self.clock.now();
-            driver.shorten(now + now.saturating_since(started).max(FIRST_PAUSE));
+            driver.shorten(now + now.saturating_since(started).max(FIRST_BACK_OFF));
             driver
                 .outcome(&*self.clock, &mut replies, |all| (!is_missing(all)).then_some(()))
                 .await;
@@ -341,7 +341,7 @@ async fn run(client: Weak<Inner>) {
                 table.doubt_copies();
             }
             if has_returned || were_up.as_ref().is_none_or(is_back) {
-                table.wake_all(now + FIRST_PAUSE);
+                table.wake_all(now + FIRST_BACK_OFF);
             }
             if swept + SWEEP_EVERY <= now {
                 table.sweep(now);

@@ -24,9 +24,9 @@ use crate::redlock::Inner;
 const MAX_LEFTOVERS: usize = 1_024;
 /// The most tries that are under way at once, apart from urgent ones. More would delay renewals on busy nodes.
 const TRIES_AT_ONCE: usize = 16;
-/// The pauses between the tries double. A node may be rebuilt meanwhile, or the owner may end another hold.
+/// The back-offs between the tries double. A node may be rebuilt meanwhile, or the owner may end another hold.
 const TRIES: u32 = 7;
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const FIRST_BACK_OFF: Duration = Duration::from_millis(50);
 
 /// The leftovers that one client looks for. Each has a task.
 pub(crate) struct Leftovers {
@@ -150,10 +150,10 @@ impl Inner {
 }
 
 /// While this waits, it does not keep the client alive.
-async fn run(client: Weak<Inner>, leftover: SuspectedLeftover, mut pause: Duration) {
+async fn run(client: Weak<Inner>, leftover: SuspectedLeftover, mut back_off: Duration) {
     let mut awaited = Vec::new();
     loop {
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(back_off).await;
         let turns = client.upgrade().and_then(|inner| inner.leftovers.turns_for(&leftover));
         let _turn = if let Some(turns) = &turns { turns.acquire().await.ok() } else { None };
         let Some(inner) = client.upgrade() else { return };
@@ -177,6 +177,6 @@ async fn run(client: Weak<Inner>, leftover: SuspectedLeftover, mut pause: Durati
             all.remove(&leftover);
             return;
         }
-        pause = FIRST_PAUSE * 2_u32.pow(tries);
+        back_off = FIRST_BACK_OFF * 2_u32.pow(tries);
     }
 }

@@ -12,14 +12,14 @@ use crate::core::members::recovery::Markers;
 use crate::redlock::Inner;
 
 /// The shortest time between two rounds.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(200);
-/// The additional pause while nothing gives a reason to check.
-const LONGEST_PAUSE: Duration = Duration::from_millis(4_800);
-/// The additional pause while a node waits. Its peers may return, or its rebuilder may die.
-const RECOVERY_PAUSE: Duration = Duration::from_millis(300);
-/// The pause after a rebuild that failed. It doubles with each failure, since the cause may be a permission.
-const SHORTEST_BACKOFF: Duration = Duration::from_millis(100);
-const LONGEST_BACKOFF: Duration = Duration::from_secs(10);
+const SHORTEST_INTERVAL: Duration = Duration::from_millis(200);
+/// The additional interval while nothing gives a reason to check.
+const LONGEST_INTERVAL: Duration = Duration::from_millis(4_800);
+/// The additional interval while a node waits. Its peers may return, or its rebuilder may die.
+const RECOVERY_INTERVAL: Duration = Duration::from_millis(300);
+/// The back-off after a rebuild that failed. It doubles with each failure, since the cause may be a permission.
+const SHORTEST_BACK_OFF: Duration = Duration::from_millis(100);
+const LONGEST_BACK_OFF: Duration = Duration::from_secs(10);
 
 #[cfg(feature = "test-util")]
 impl crate::redlock::Redlock {
@@ -32,12 +32,12 @@ impl crate::redlock::Redlock {
 
 pub(crate) async fn run(client: Weak<Inner>) {
     let mut rebuild = Box::pin(Fuse::terminated());
-    let (mut pause, mut backoff) = (LONGEST_PAUSE, SHORTEST_BACKOFF);
+    let (mut interval, mut backoff) = (LONGEST_INTERVAL, SHORTEST_BACK_OFF);
     // While the task sleeps, it must not keep the client or its nodes alive.
     while let Some(due) = client.upgrade().map(|inner| Arc::clone(&inner.maintenance_due)) {
-        let (client, longest) = (&client, pause);
+        let (client, longest) = (&client, interval);
         let mut round = std::pin::pin!(async move {
-            tokio::time::sleep(SHORTEST_PAUSE).await;
+            tokio::time::sleep(SHORTEST_INTERVAL).await;
             let _ = tokio::time::timeout(longest, due.notified()).await;
             let maintenance = Arc::clone(&client.upgrade()?.maintenance);
             Some((maintenance.round().await, maintenance))
@@ -46,14 +46,14 @@ pub(crate) async fn run(client: Weak<Inner>) {
             tokio::select! {
                 biased;
                 has_failed = &mut rebuild => {
-                    backoff = if has_failed { LONGEST_BACKOFF.min(backoff * 2) } else { SHORTEST_BACKOFF };
+                    backoff = if has_failed { LONGEST_BACK_OFF.min(backoff * 2) } else { SHORTEST_BACK_OFF };
                 }
                 round = &mut round => break round,
             }
         };
         let Some((markers, maintenance)) = round else { return };
         let all = Markers(&markers);
-        pause = if all.is_recovering() { RECOVERY_PAUSE } else { LONGEST_PAUSE };
+        interval = if all.is_recovering() { RECOVERY_INTERVAL } else { LONGEST_INTERVAL };
         if rebuild.is_terminated() && (0..markers.len()).any(|node| all.can_rebuild(node)) {
             let rebuilding = async move {
                 let has_failed = !maintenance.rebuild(markers).await.is_empty();

@@ -12,10 +12,10 @@ use crate::core::holding::leftover::SuspectedLeftover;
 use crate::core::vote::{Fault, Vote};
 use crate::redlock::{Inner, Redlock};
 
-/// A page needs all nodes. The sweep is given up after so many failures, with this pause after each.
+/// A page needs all nodes. The sweep is given up after so many failures, with this back-off after each.
 const MAX_FAILURES: u32 = 120;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// The pause after a page, as a multiple of its time.
+/// The back-off after a page, as a multiple of its time.
 const REST: u32 = 3;
 
 impl Redlock {
@@ -63,7 +63,7 @@ async fn run(client: Weak<Inner>, prefix: String, before: u64) {
         client.upgrade().filter(|it| node < it.nodes.len() && failures < MAX_FAILURES)
     {
         let started = inner.clock.now();
-        let pause = if let Ok(next) = inner.sweep_page((node, cursor), &prefix, before).await {
+        let back_off = if let Ok(next) = inner.sweep_page((node, cursor), &prefix, before).await {
             (node, cursor) = next.map_or((node + 1, 0), |next| (node, next));
             inner.clock.now().saturating_since(started) * REST
         } else {
@@ -71,6 +71,6 @@ async fn run(client: Weak<Inner>, prefix: String, before: u64) {
             RETRY_AFTER
         };
         drop(inner);
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(back_off).await;
     }
 }

@@ -41,8 +41,8 @@ use crate::redlock::{Inner, Redlock};
 
 /// `connect` waits for the nodes beyond a quorum for as long as the quorum took, plus this time.
 const EXTRA_TIME: Duration = Duration::from_millis(100);
-/// The pause between two checks while an address leads to a replica.
-const FAILOVER_PAUSE: Duration = Duration::from_millis(250);
+/// The time between two checks while an address leads to a replica.
+const FAILOVER_INTERVAL: Duration = Duration::from_millis(250);
 
 impl RedlockBuilder {
     /// Returns the nodes as a cluster, for its operator. Does not connect to them.
@@ -106,7 +106,7 @@ impl RedlockBuilder {
         let mut seen = cluster.check(EXTRA_TIME).await;
         let end = self.clock.now() + self.patience.unwrap_or_default();
         while seen.awaits_primary() && self.clock.now() < end {
-            tokio::time::sleep(FAILOVER_PAUSE).await;
+            tokio::time::sleep(FAILOVER_INTERVAL).await;
             seen = cluster.check(EXTRA_TIME).await;
         }
         let is_changed = match (options, seen.cluster()) {

@@ -25,7 +25,7 @@ use crate::redlock::{Inner, LockRef, Redlock};
 /// The releases are repeated at most this often, since holders may extend their locks meanwhile.
 const MAX_ROUNDS: u32 = 8;
 /// A release returns when a quorum has answered. The other nodes get this time for each round so far.
-const PAUSE: Duration = Duration::from_millis(20);
+const BACK_OFF: Duration = Duration::from_millis(20);
 /// The most owners that are released at once. A lock may have thousands of readers.
 const AT_ONCE: usize = 100;
 
@@ -122,7 +122,7 @@ impl Redlock {
                     join_all(all.map(|held| Box::pin(self.release_found(held, None)))).await;
                 }
             }
-            tokio::time::sleep(PAUSE * round).await;
+            tokio::time::sleep(BACK_OFF * round).await;
             reading = group.read_keys(reading.keys).await?;
             if reading.targets(&endings).iter().all(Vec::is_empty) {
                 if occupants.holders.len() > 1 {

@@ -16,7 +16,7 @@ use crate::core::stored::codes::Blocker;
 use crate::core::token::{FencingToken, TokenClock};
 use crate::core::vote::Vote;
 use crate::core::waiting::progress::FailedAttempt;
-use crate::core::waiting::schedule::collision_pause;
+use crate::core::waiting::schedule::collision_back_off;
 
 /// How often a request without retries tries again after it has collided with other attempts. Readers and permits
 /// try more often, since many of them must succeed at once. So do jobs with a minimum hold, or all machines could
@@ -155,9 +155,9 @@ impl Request {
         self.options.most_retries() == 0 && !self.options.fifo
     }
 
-    /// How long to pause before the attempt that has `started` then is repeated. `None` unless it may have failed
+    /// How long to back off before the attempt that has `started` then is repeated. `None` unless it may have failed
     /// only because of other attempts, and the request has no retries.
-    pub(in crate::redlock) fn pause_after_collision(
+    pub(in crate::redlock) fn back_off_after_collision(
         &self,
         earlier: u32,
         started: Moment,
@@ -177,6 +177,6 @@ impl Request {
             _ => false,
         };
         (has_collided && self.tries_once() && earlier < most)
-            .then(|| collision_pause(earlier, at.saturating_since(started), roll))
+            .then(|| collision_back_off(earlier, at.saturating_since(started), roll))
     }
 }

@@ -13,8 +13,8 @@ use crate::core::shared::{Access, MOST_PERMITS};
 const FEW: u16 = 10;
 /// An attempt for all permits that has had to wait leaves the nodes this many times as long as the last one took. So
 /// they have time for extensions, releases and other clients, and more of it when they are slow.
-const PAUSE_FACTOR: u32 = 4;
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const BACK_OFF_FACTOR: u32 = 4;
+const LONGEST_BACK_OFF: Duration = Duration::from_secs(1);
 
 pub(crate) struct Pace {
     permits: Semaphore,
@@ -38,8 +38,8 @@ impl Pace {
         // The box keeps the future of each request small.
         Box::pin(async {
             let turn = self.permits.acquire_many(count).await.ok();
-            let pause = (*self.took.lock() * PAUSE_FACTOR).min(LONGEST_PAUSE);
-            tokio::time::sleep(pause * count / u32::from(MOST_PERMITS)).await;
+            let back_off = (*self.took.lock() * BACK_OFF_FACTOR).min(LONGEST_BACK_OFF);
+            tokio::time::sleep(back_off * count / u32::from(MOST_PERMITS)).await;
             turn
         })
         .await

@@ -18,7 +18,7 @@ use super::place::SHORTEST_WAIT;
 use super::{ATTEMPTS, Failure, Options, Place};
 
 /// The pause between two attempts while no quorum of nodes answers.
-const OUTAGE_PAUSE: Duration = Duration::from_millis(200);
+const OUTAGE_BACK_OFF: Duration = Duration::from_millis(200);
 
 /// The next request for the lock.
 pub(super) struct Request {
@@ -167,8 +167,8 @@ impl<'a> Policy<'a> {
                     // The time without a proxy begins again. For example, proxies are restarted in turn.
                     self.slice.outage_since = None;
                 }
-                if let Some(pause) = self.pause_within_slice(&refused, now) {
-                    return Next::Retry(pause);
+                if let Some(back_off) = self.back_off_within_slice(&refused, now) {
+                    return Next::Retry(back_off);
                 }
                 refused.failure
             }
@@ -189,11 +189,11 @@ impl<'a> Policy<'a> {
     }
 
     /// The pause before another request in this slice; `None` if the slice ends.
-    fn pause_within_slice(&mut self, refused: &Refused, now: Duration) -> Option<Duration> {
+    fn back_off_within_slice(&mut self, refused: &Refused, now: Duration) -> Option<Duration> {
         if refused.has_next_proxy(&mut self.slice.proxy_failures, self.proxies) {
             return Some(Duration::ZERO);
         }
-        let Some(pause) = refused.retry_after else {
+        let Some(back_off) = refused.retry_after else {
             return self.adapt_to_limits(&refused.failure).then_some(Duration::ZERO);
         };
         let Options { wait, retry, .. } = self.options;
@@ -202,7 +202,7 @@ impl<'a> Policy<'a> {
             // Without --patience, an outage does not prolong a wait beyond the default patience in all.
             deadline = deadline.min(retry.patience().max(*wait));
         }
-        (now < deadline).then(|| pause.min(deadline.saturating_sub(now)))
+        (now < deadline).then(|| back_off.min(deadline.saturating_sub(now)))
     }
 
     /// Asks for less if the proxy has a lower `--max-wait` or maximum lease. Returns whether the request has changed.
@@ -236,7 +236,7 @@ impl<'a> Policy<'a> {
         self.attempts += failure.0[ATTEMPTS].as_u64().unwrap_or(0);
         if self.proxies == 0 && failure.is_outage() && now < retry.patience() {
             // The library's patience ends with the wait.
-            return Next::Retry(OUTAGE_PAUSE);
+            return Next::Retry(OUTAGE_BACK_OFF);
         }
         let outlasts_outage = failure.is_outage() && retry.patience.is_none();
         if !(failure.is_contended() || outlasts_outage) || left.is_zero() {
@@ -245,12 +245,12 @@ impl<'a> Policy<'a> {
         // The nodes keep a place for seconds only.
         let has_place = failure.code() == "contended" && self.place.is_kept();
         let delay = if has_place { Duration::ZERO } else { retry.retry_delay };
-        let pause = delay.max(SHORTEST_DELAY).min(left);
+        let back_off = delay.max(SHORTEST_DELAY).min(left);
         let had_warned = std::mem::replace(&mut self.has_warned, outlasts_outage);
         if outlasts_outage && !had_warned {
-            Next::WarnAndRetry(failure, pause)
+            Next::WarnAndRetry(failure, back_off)
         } else {
-            Next::Retry(pause)
+            Next::Retry(back_off)
         }
     }
 }

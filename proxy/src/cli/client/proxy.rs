@@ -41,7 +41,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The longest pause before a retry, also if `Retry-After` is longer.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The longest pause while no quorum votes. A rebuild or an operator may end a long wait at any time.
-const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
+const OUTAGE_BACK_OFF: Duration = Duration::from_secs(1);
 
 pub(in crate::cli) struct Proxy(pub(super) Endpoints);
 
@@ -265,7 +265,7 @@ impl Proxy {
             match refused.retry_after {
                 _ if refused.has_next_proxy(&mut failures, self.0.all().len())
                     && !left().is_zero() => {}
-                Some(pause) if pause < left() => tokio::time::sleep(pause).await,
+                Some(back_off) if back_off < left() => tokio::time::sleep(back_off).await,
                 // The last try may have had only a moment, and must not hide the cause.
                 _ if refused.failure.code() == "timeout" => {
                     return Err(outage.unwrap_or(refused.failure));
@@ -319,15 +319,15 @@ impl Proxy {
             self.0.avoid(proxy);
         }
         let is_temporary = is_of_proxy || failure.code() == "too_many_requests";
-        let pause = response.retry_after().unwrap_or(RETRY_AFTER);
+        let back_off = response.retry_after().unwrap_or(RETRY_AFTER);
         let most = match failure.code() {
             // A holder has only seconds to reclaim its lock.
             "unavailable" if operation == Operation::Extend => RETRY_AFTER,
-            "unavailable" => OUTAGE_PAUSE,
+            "unavailable" => OUTAGE_BACK_OFF,
             _ => MAX_RETRY_AFTER,
         };
-        let pause = pause.clamp(RETRY_AFTER, most);
-        let retry_after = is_temporary.then_some(pause);
+        let back_off = back_off.clamp(RETRY_AFTER, most);
+        let retry_after = is_temporary.then_some(back_off);
         Err(Refused {
             failure,
             retry_after,

@@ -34,8 +34,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const VALIDATIONS: NonZeroU32 = NonZeroU32::new(2).expect("it is not zero");
 const BURST: NonZeroU32 = NonZeroU32::new(20).expect("it is not zero");
 /// The pause after a 429 without `Retry-After`, and the longest one.
-const PAUSE: Duration = Duration::from_mins(1);
-const LONGEST_PAUSE: Duration = Duration::from_mins(10);
+const BACK_OFF: Duration = Duration::from_mins(1);
+const LONGEST_BACK_OFF: Duration = Duration::from_mins(10);
 /// The name of the events that report usage.
 const EVENT: &str = "lock_acquisition_attempts";
 
@@ -50,8 +50,8 @@ pub(crate) struct Polar {
     /// Whether a look-up with the token has found a licence.
     sees_licences: AtomicBool,
     validations: DefaultDirectRateLimiter,
-    validations_paused: Pause,
-    paused: Pause,
+    validations_back_off: BackOff,
+    back_off: BackOff,
 }
 
 /// A kind of request.
@@ -81,7 +81,7 @@ impl Request {
 
 /// The end of a pause after a response with status 429.
 #[derive(Default)]
-struct Pause(Mutex<Option<Moment>>);
+struct BackOff(Mutex<Option<Moment>>);
 
 /// A licence in a response of Polar. All fields but `user_id` are required, and some may be null.
 #[derive(Deserialize)]
@@ -134,14 +134,14 @@ impl Polar {
             organisation: auth.polar_organization.clone().unwrap_or_default(),
             sees_licences: AtomicBool::new(false),
             validations: RateLimiter::direct(Quota::per_second(VALIDATIONS).allow_burst(BURST)),
-            validations_paused: Pause::default(),
-            paused: Pause::default(),
+            validations_back_off: BackOff::default(),
+            back_off: BackOff::default(),
         })
     }
 
     /// The licence with this key.
     pub(crate) async fn validate(&self, key: &str) -> Result<Licence, Unlicensed> {
-        if self.validations_paused.is_on() || self.validations.check().is_err() {
+        if self.validations_back_off.is_on() || self.validations.check().is_err() {
             return Err(Unlicensed::Unavailable);
         }
         let body = json!({"key": key, "organization_id": self.organisation});
@@ -207,7 +207,7 @@ impl Polar {
         path: &str,
         body: Option<&Value>,
     ) -> Result<HttpResponse, Unlicensed> {
-        if self.paused.is_on() {
+        if self.back_off.is_on() {
             return Err(Unlicensed::Unavailable);
         }
         let response = self.client.request(method, path, body, TIMEOUT);
@@ -218,10 +218,10 @@ impl Polar {
         })?;
         let outcome = match response.status {
             StatusCode::TOO_MANY_REQUESTS => {
-                let time = response.retry_after().unwrap_or(PAUSE).min(LONGEST_PAUSE);
-                let pause =
-                    if request == VALIDATE { &self.validations_paused } else { &self.paused };
-                pause.begin(time);
+                let time = response.retry_after().unwrap_or(BACK_OFF).min(LONGEST_BACK_OFF);
+                let back_off =
+                    if request == VALIDATE { &self.validations_back_off } else { &self.back_off };
+                back_off.begin(time);
                 tracing::warn!(seconds = time.as_secs(), "Polar limits the rate: requests pause");
                 THROTTLED
             }
@@ -292,7 +292,7 @@ impl Polar {
     }
 }
 
-impl Pause {
+impl BackOff {
     fn begin(&self, time: Duration) {
         *self.0.lock() = Some(SystemClock.now() + time);
     }

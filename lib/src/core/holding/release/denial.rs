@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use crate::core::holding::copies::FIRST_PAUSE;
+use crate::core::holding::copies::FIRST_BACK_OFF;
 use crate::core::holding::step::UNKNOWN;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
 use crate::core::quorum::replies::Replies;
@@ -23,7 +23,7 @@ const MOST_APART: u64 = 1_000_000;
 
 /// A reply to a release is slow after this time. That is when the next holder may begin to delete values.
 pub(crate) fn slow_after(node_timeout: Duration) -> Duration {
-    FIRST_PAUSE.max(node_timeout / 60)
+    FIRST_BACK_OFF.max(node_timeout / 60)
 }
 
 /// Whether a node with this slow reply may have had the lock when its release was sent, and the next holder has deleted

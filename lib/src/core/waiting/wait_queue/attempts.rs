@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::waiters::Phase;
 use super::{
-    Action, Actions, CLAIM_TIMEOUT, Demand, Position, Profile, RENEW_EVERY, SHORTEST_PAUSE,
+    Action, Actions, CLAIM_TIMEOUT, Demand, Position, Profile, RENEW_EVERY, SHORTEST_INTERVAL,
     WaitQueue,
 };
 use crate::core::quorum::vote_count::Failure;
@@ -55,8 +55,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
                     continue;
                 };
                 let last = self.last.as_ref().filter(|_| profile.has_ticket);
-                let paused = last.map(|last| last.at + self.pause);
-                let next = self.try_at.into_iter().chain(paused).fold(planned, Ord::min);
+                let polled = last.map(|last| last.at + self.interval);
+                let next = self.try_at.into_iter().chain(polled).fold(planned, Ord::min);
                 if next > now {
                     return Some(next);
                 }
@@ -104,11 +104,11 @@ impl<W: Clone, L> WaitQueue<W, L> {
         self.fairness.tried(true);
         self.withheld = None;
         if demand.shares_with(demand) {
-            self.pause = SHORTEST_PAUSE;
+            self.interval = SHORTEST_INTERVAL;
             self.grant(position, lock, roll, now, out);
             self.try_beside(demand, free, now, out);
         } else {
-            self.pause = RENEW_EVERY;
+            self.interval = RENEW_EVERY;
             self.try_at = None;
             self.grant(position, lock, roll, now, out);
         }
@@ -126,8 +126,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
             return;
         }
         let is_permit = winner != Demand::Shared;
-        if is_permit && now < self.paused_until {
-            return self.try_by(Some(self.paused_until));
+        if is_permit && now < self.backs_off_until {
+            return self.try_by(Some(self.backs_off_until));
         }
         // Attempts that are under way may take some of the free permits.
         let asked = || self.attempts.values().map(|demand| demand.permits());
@@ -167,7 +167,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         }
         self.releases.count_own();
         self.ahead = ahead;
-        self.pause = (self.pause * 2).min(RENEW_EVERY);
+        self.interval = (self.interval * 2).min(RENEW_EVERY);
         self.last = Some(progress.last_failure.clone());
         let FailedAttempt { reason, roll, .. } = progress.last_failure;
         let backoff = progress.schedule.backoff(reason, roll);

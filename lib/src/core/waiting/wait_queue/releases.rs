@@ -13,8 +13,8 @@ use crate::core::time::Moment;
 
 impl<W: Clone, L> WaitQueue<W, L> {
     /// Until when a new request must leave the lock to other processes. Readers take it from none.
-    pub(crate) fn paused_until(&self, demand: Demand) -> Moment {
-        if demand == Demand::Shared { Moment::default() } else { self.paused_until }
+    pub(crate) fn backs_off_until(&self, demand: Demand) -> Moment {
+        if demand == Demand::Shared { Moment::default() } else { self.backs_off_until }
     }
 
     /// Whether the attempt behind a release of this process has no known rival, so that a quorum of nodes will do.
@@ -51,12 +51,12 @@ impl<W: Clone, L> WaitQueue<W, L> {
         if keeps {
             self.fairness.kept(now, true);
         } else if takes_turns {
-            self.paused_until = now + self.fairness.end_period();
-            try_at = self.paused_until;
+            self.backs_off_until = now + self.fairness.end_period();
+            try_at = self.backs_off_until;
         }
         if takes_turns && demand != Demand::Exclusive {
-            // The holders of other permits go on releasing them during the pause.
-            try_at = try_at.max(self.paused_until);
+            // The holders of other permits go on releasing them during the back-off.
+            try_at = try_at.max(self.backs_off_until);
         }
         let next = self.next_to_try().filter(|_| try_at <= now);
         if keeps && next.is_some() && demand == Demand::Exclusive {
@@ -96,8 +96,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
     fn record_release(&mut self, event_index: u64, now: Moment) -> Moment {
         self.last_release = self.last_release.max(event_index);
         self.ahead = self.ahead.saturating_sub(1);
-        self.pause = self.pause_after_release();
-        if self.ahead > 1 { now + self.pause } else { now }
+        self.interval = self.interval_after_release();
+        if self.ahead > 1 { now + self.interval } else { now }
     }
 
     pub(super) fn wake_first(&mut self, try_at: Moment, out: &mut Actions<W, L>) {

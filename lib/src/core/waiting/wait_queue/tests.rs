@@ -293,7 +293,7 @@ fn after_its_release_a_process_leaves_the_lock_to_a_large_crowd() {
         let (mut queue, now) =
             (WaitQueue::<u64, u64>::new(1, Moment::default()), Moment::default());
         queue.handle(Event::PublishedTo { subscribers }, now);
-        assert_eq!(queue.paused_until(Exclusive).saturating_since(now).as_millis(), millis);
-        assert_eq!(queue.paused_until(Shared), now);
+        assert_eq!(queue.backs_off_until(Exclusive).saturating_since(now).as_millis(), millis);
+        assert_eq!(queue.backs_off_until(Shared), now);
     }
 }

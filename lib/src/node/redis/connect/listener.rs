@@ -18,9 +18,9 @@ use crate::core::names::Resource;
 use crate::node::subscribers::{OnRelease, Subscribers};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause before the second connection is opened again. It doubles until a subscription succeeds.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// The back-off before the second connection is opened again. It doubles until a subscription succeeds.
+const SHORTEST_BACK_OFF: Duration = Duration::from_millis(50);
+const LONGEST_BACK_OFF: Duration = Duration::from_secs(10);
 /// It is closed after this time without a subscription.
 const KEEP_IDLE: Duration = Duration::from_secs(20);
 
@@ -121,7 +121,7 @@ impl Listener {
             let start = || {
                 let (sender, changed) = mpsc::unbounded_channel();
                 let (routes, is_sharded) = (self.routes.clone(), second.is_sharded);
-                let task = Task { routes, changed, is_sharded, pause: SHORTEST_PAUSE };
+                let task = Task { routes, changed, is_sharded, back_off: SHORTEST_BACK_OFF };
                 tokio::spawn(task.run(Arc::clone(&second.open)));
                 sender
             };
@@ -176,7 +176,7 @@ struct Task {
     routes: Routes,
     changed: mpsc::UnboundedReceiver<String>,
     is_sharded: bool,
-    pause: Duration,
+    back_off: Duration,
 }
 
 impl Task {
@@ -192,8 +192,8 @@ impl Task {
                 self.serve(feed).await?;
             }
             if !self.routes.is_empty() {
-                tokio::time::sleep(self.pause).await;
-                self.pause = LONGEST_PAUSE.min(self.pause * 2);
+                tokio::time::sleep(self.back_off).await;
+                self.back_off = LONGEST_BACK_OFF.min(self.back_off * 2);
             }
         }
     }
@@ -210,7 +210,7 @@ impl Task {
                     }
                     // The lock may have been released before, or on another server.
                     Some(Heard::Changed { channel }) => {
-                        self.pause = SHORTEST_PAUSE;
+                        self.back_off = SHORTEST_BACK_OFF;
                         self.routes.notify(&channel, None);
                     }
                     Some(Heard::Error(error)) => {

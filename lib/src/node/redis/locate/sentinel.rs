@@ -36,9 +36,9 @@ const LAST_CHANCE: Duration = Duration::from_millis(600);
 /// The Sentinel that leads a failover publishes the second event at once, and the first only when all replicas follow.
 const EVENTS: [&str; 2] = ["+switch-master", "+promoted-slave"];
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause between two attempts to subscribe.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(250);
-const LONGEST_PAUSE: Duration = Duration::from_secs(8);
+/// The back-off between two attempts to subscribe.
+const SHORTEST_BACK_OFF: Duration = Duration::from_millis(250);
+const LONGEST_BACK_OFF: Duration = Duration::from_secs(8);
 
 /// The client that asks the Sentinels.
 #[derive(Clone, Copy)]
@@ -226,7 +226,7 @@ impl Sentinel {
     }
 
     async fn watch(&self, name: &str, moves: &Moves) {
-        let (mut pause, mut is_first) = (SHORTEST_PAUSE, true);
+        let (mut back_off, mut is_first) = (SHORTEST_BACK_OFF, true);
         loop {
             let feed = timeout(SUBSCRIBE_TIMEOUT, self.dialer.feed(&self.address)).await;
             if let Ok(Some(mut feed)) = feed {
@@ -240,7 +240,7 @@ impl Sentinel {
                         }
                         // There may have been a failover since the last subscription.
                         Heard::Changed { .. } if !is_first => {
-                            pause = SHORTEST_PAUSE;
+                            back_off = SHORTEST_BACK_OFF;
                             moves.signal();
                         }
                         Heard::Error(_) => break,
@@ -249,8 +249,8 @@ impl Sentinel {
                 }
             }
             is_first = false;
-            sleep(pause).await;
-            pause = LONGEST_PAUSE.min(pause * 2);
+            sleep(back_off).await;
+            back_off = LONGEST_BACK_OFF.min(back_off * 2);
         }
     }
 }

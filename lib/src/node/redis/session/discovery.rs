@@ -24,7 +24,7 @@ use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
 use parking_lot::Mutex;
 
 use super::hints::Hints;
-use super::idle::IDLE_PAUSE;
+use super::idle::IDLE_INTERVAL;
 use super::waking::{TIME_FOR_REPLY, Waking};
 use crate::clock::Moment;
 use crate::core::members::confirmation::{Confirmation, Terms};
@@ -44,7 +44,7 @@ const FEW_USES: u32 = 20;
 /// Its look-up ends this long before the discovery time does, if it is as fast as the fastest one.
 const MARGIN: Duration = TIME_FOR_REPLY.saturating_add(Duration::from_millis(30));
 /// The least time between two look-ups that signals cause.
-const SIGNAL_PAUSE: Duration = Duration::from_millis(50);
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a look-up after a signal is tried. The new server may not take connections yet.
 const SIGNAL_TRIES: u32 = 5;
 
@@ -56,10 +56,10 @@ pub(crate) async fn until_moved(look_up: LookUp, run_id: Arc<str>, signals: &mut
             match look_up.run_id().await {
                 Ok(found) if found != run_id => return moved(),
                 Ok(_) => break,
-                Err(_) => tokio::time::sleep(SIGNAL_PAUSE * tried).await,
+                Err(_) => tokio::time::sleep(SIGNAL_INTERVAL * tried).await,
             }
         }
-        tokio::time::sleep(SIGNAL_PAUSE).await;
+        tokio::time::sleep(SIGNAL_INTERVAL).await;
     }
 }
 
@@ -128,12 +128,12 @@ impl Discovery {
             RETRY_AFTER + back_off
         } else if is_idle {
             // An idle client needs a confirmation only before its next vote.
-            IDLE_PAUSE
+            IDLE_INTERVAL
         } else if !has_format_4 {
             discovery_time * 2 / 3
         } else if self.uses == 0 {
             // A holder that only renews now and then would need too many look-ups to stay confirmed.
-            (recovery_wait / 20).clamp(discovery_time * 2, IDLE_PAUSE)
+            (recovery_wait / 20).clamp(discovery_time * 2, IDLE_INTERVAL)
         } else if self.is_seldom_used() {
             discovery_time.saturating_sub(self.fastest + MARGIN).max(discovery_time / 2)
         } else {

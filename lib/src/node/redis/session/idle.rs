@@ -18,7 +18,7 @@ use crate::core::vote::Vote;
 /// A session is idle after this time without a request for a lock, unless its client holds one.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
 /// An idle client stores a new baseline, and looks up the node's address, this often.
-pub(crate) const IDLE_PAUSE: Duration = Duration::from_mins(1);
+pub(crate) const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Whether the client uses a node. The count of its locks is an estimate, since other processes may release them.
 #[derive(Default)]
@@ -99,7 +99,7 @@ impl Shared {
             && update.step == ClockStep::Refresh
             && *marked.run.id == *run_id
             && marked.marker()?.clock.baseline == Some(stored)
-            && update.baseline.at.saturating_since(stored.at) < IDLE_PAUSE;
+            && update.baseline.at.saturating_since(stored.at) < IDLE_INTERVAL;
         may_wait.then(|| {
             self.unwritten = Some(Unwritten { stored, newer: update.baseline });
             marked.clone()

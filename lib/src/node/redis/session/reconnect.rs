@@ -21,12 +21,12 @@ use crate::node::redis::inspect::first;
 use crate::node::redis::locate::moves::Signals;
 use crate::observer::Event;
 
-/// The pause between two attempts to connect. It is short, so that a node that is back is used soon.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(25);
-pub(crate) const LONGEST_PAUSE: Duration = Duration::from_millis(200);
-/// With Sentinel, each attempt also asks all Sentinels, and their signal of a failover ends the pause. A restart has
+/// The back-off between two attempts to connect. It is short, so that a node that is back is used soon.
+const SHORTEST_BACK_OFF: Duration = Duration::from_millis(25);
+pub(crate) const LONGEST_BACK_OFF: Duration = Duration::from_millis(200);
+/// With Sentinel, each attempt also asks all Sentinels, and their signal of a failover ends the back-off. A restart has
 /// no signal, and holders must reclaim their locks soon after it.
-pub(crate) const LONGEST_WATCHED_PAUSE: Duration = Duration::from_millis(400);
+pub(crate) const LONGEST_WATCHED_BACK_OFF: Duration = Duration::from_millis(400);
 
 type Opened = (Connection, Option<FirstAnswers>);
 
@@ -35,11 +35,11 @@ impl NodeTask {
     pub(crate) async fn run(&mut self) {
         self.status.send_modify(|status| status.connection = None);
         let mut last_fault = None;
-        let (mut pause, mut signals) = (Duration::ZERO, self.moves.watch());
+        let (mut back_off, mut signals) = (Duration::ZERO, self.moves.watch());
         loop {
             // The process may be paused after it has looked up the address.
             let started = self.context.environment.clock.now();
-            let Some(connected) = self.connect(pause, last_fault.as_ref(), &mut signals).await
+            let Some(connected) = self.connect(back_off, last_fault.as_ref(), &mut signals).await
             else {
                 return;
             };
@@ -53,7 +53,7 @@ impl NodeTask {
                     let ended = self.serve((connection, first), started, &mut signals).await;
                     // Otherwise the first check has failed, and will probably fail again.
                     if !matches!(self.status.borrow().admission, Some(Admission::Unreachable(_))) {
-                        pause = Duration::ZERO;
+                        back_off = Duration::ZERO;
                     }
                     ended
                 }
@@ -80,7 +80,7 @@ impl NodeTask {
                 request.sender.fail(fault.clone());
             }
             last_fault = Some(fault);
-            pause = (pause * 2).clamp(SHORTEST_PAUSE, self.longest_pause);
+            back_off = (back_off * 2).clamp(SHORTEST_BACK_OFF, self.longest_back_off);
         }
     }
 
@@ -101,22 +101,22 @@ impl NodeTask {
         }
     }
 
-    /// Connects after a pause, or at once after a signal. After a failure, it answers requests meanwhile. `None` once
+    /// Connects after a back-off, or at once after a signal. After a failure, it answers requests meanwhile. `None` once
     /// the node was dropped.
     async fn connect(
         &mut self,
-        pause: Duration,
+        back_off: Duration,
         last_fault: Option<&Fault>,
         signals: &mut Signals,
     ) -> Option<Result<Opened, Fault>> {
-        let (back_off, is_urgent) = (self.back_off.time(), Notify::new());
+        let (tls_back_off, is_urgent) = (self.back_off.time(), Notify::new());
         let connecting = async {
             let questions = last_fault.is_none().then(|| first::questions(&self.keys));
             let questions = questions.as_ref().map(|it| (it, &*self.context.environment.clock));
             let attempt = async {
-                tokio::time::sleep(pause).await;
-                if !back_off.is_zero() {
-                    _ = tokio::time::timeout(back_off, is_urgent.notified()).await;
+                tokio::time::sleep(back_off).await;
+                if !tls_back_off.is_zero() {
+                    _ = tokio::time::timeout(tls_back_off, is_urgent.notified()).await;
                 }
                 self.connector.connect_asking(questions).await
             };

@@ -15,9 +15,9 @@ use crate::node::Purpose;
 use crate::node::redis::codec::keys::Keys;
 use crate::node::redis::ops::{KnownState, commands, replies};
 
-/// The holder is not read after so many free locks, unless there is such a pause between two attempts.
+/// The holder is not read after so many free locks, unless there is such an interval between two attempts.
 const FREE_IN_A_ROW: u32 = 16;
-const PAUSE: Duration = Duration::from_millis(50);
+const INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(super) struct Refusals {
@@ -47,7 +47,7 @@ impl Refusals {
         now: Moment,
     ) -> usize {
         let before = write.len();
-        if self.free < FREE_IN_A_ROW || self.last_at + PAUSE < now {
+        if self.free < FREE_IN_A_ROW || self.last_at + INTERVAL < now {
             for op in requests.iter().filter_map(inspection) {
                 commands::add(write, keys, &op, KnownState::default());
             }

@@ -50,7 +50,7 @@ pub(crate) struct NodeTask {
     pub(crate) keys: Keys,
     pub(crate) moves: Moves,
     pub(crate) data: DataNode,
-    pub(crate) longest_pause: Duration,
+    pub(crate) longest_back_off: Duration,
     pub(crate) back_off: BackOff,
     /// Whether the URL rules out that clients write to an old primary.
     pub(crate) is_fenced: bool,

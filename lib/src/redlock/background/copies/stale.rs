@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::HeldLock;
 use crate::clock::{Moment, WallTime};
-use crate::core::holding::copies::FIRST_PAUSE;
+use crate::core::holding::copies::FIRST_BACK_OFF;
 use crate::core::holding::release::slow_after;
 use crate::core::holding::stale_writer::Blocked;
 use crate::core::op::Op;
@@ -31,8 +31,8 @@ impl Inner {
         if !(blocked.is_empty() || self.has_format_2()) {
             // A release that is under way would be denied if it found its values gone before it counts as slow.
             let slow = slow_after(self.settings.node_timeout).min(LONGEST_WAIT);
-            let rest = if slow > FIRST_PAUSE {
-                slow.saturating_sub(self.age(lock.acquired_at).max(FIRST_PAUSE))
+            let rest = if slow > FIRST_BACK_OFF {
+                slow.saturating_sub(self.age(lock.acquired_at).max(FIRST_BACK_OFF))
             } else {
                 Duration::ZERO
             };

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use super::{Gap, HeldLock};
 use crate::clock::Moment;
-use crate::core::holding::copies::{FIRST_PAUSE, next_pause};
+use crate::core::holding::copies::{FIRST_BACK_OFF, next_back_off};
 use crate::core::names::Resource;
 use crate::core::op::Hold;
 use crate::core::vote::Vote;
 
 /// The most locks that wait for nodes that are down. Others get their copies with their next extension.
 const MAX_LOCKS: usize = 65_536;
-/// `drained` waits for the tries before the pause is this long.
-const LONG_PAUSE: Duration = Duration::from_millis(30);
+/// `drained` waits for the tries before the back-off is this long.
+const LONG_BACK_OFF: Duration = Duration::from_millis(30);
 /// Copies are checked twice. The first check comes before a rebuild would keep them, and the second one after a
 /// slow release has reached the other nodes.
 const FIRST_CHECK: Duration = Duration::from_millis(150);
@@ -38,7 +38,7 @@ struct Entry {
     sent: Option<Sent>,
     /// The last node that has refused a copy for its sequence number.
     refused_by: Option<usize>,
-    pause: Duration,
+    back_off: Duration,
     phase: Phase,
 }
 
@@ -111,7 +111,7 @@ impl Table {
 
     /// Whether any lock is in its first tries.
     pub(super) fn is_busy(&self) -> bool {
-        let is_busy = |it: &Entry| it.phase != Phase::Parked && it.pause < LONG_PAUSE;
+        let is_busy = |it: &Entry| it.phase != Phase::Parked && it.back_off < LONG_BACK_OFF;
         self.locks.values().any(|entry| is_busy(entry) && !entry.lacking.is_empty())
     }
 
@@ -127,14 +127,14 @@ impl Table {
         if lock.remaining(now).is_zero() || self.locks.len() >= most {
             return false;
         }
-        let (key, soon) = (id(lock.hold()), now + FIRST_PAUSE);
+        let (key, soon) = (id(lock.hold()), now + FIRST_BACK_OFF);
         let entry = self.locks.entry(key.clone()).or_insert_with(|| Entry {
             lock: lock.clone(),
             lacking: BTreeSet::new(),
             blocked: BTreeSet::new(),
             sent: None,
             refused_by: None,
-            pause: FIRST_PAUSE,
+            back_off: FIRST_BACK_OFF,
             phase: Phase::Parked,
         });
         if entry.lock.owner != lock.owner {
@@ -147,7 +147,7 @@ impl Table {
         if gap.is_blocked && lock.share.is_none() {
             entry.blocked.insert(gap.node);
         }
-        (entry.lock, entry.pause, entry.refused_by) = (lock, FIRST_PAUSE, None);
+        (entry.lock, entry.back_off, entry.refused_by) = (lock, FIRST_BACK_OFF, None);
         let is_later = match entry.phase {
             Phase::Parked => true,
             Phase::Due(at) => at > soon,
@@ -177,7 +177,7 @@ impl Table {
     /// Makes all locks due at this time.
     pub(super) fn wake_all(&mut self, at: Moment) {
         for entry in self.locks.values_mut() {
-            (entry.phase, entry.pause) = (Phase::Due(at), FIRST_PAUSE);
+            (entry.phase, entry.back_off) = (Phase::Due(at), FIRST_BACK_OFF);
         }
         self.due = self.locks.keys().map(|key| (at, key.clone())).collect();
     }
@@ -216,7 +216,7 @@ impl Table {
     /// Plans the next step of a lock that no reachable node lacks.
     fn rest(&mut self, key: &Resource) {
         let Some(entry) = self.locks.get_mut(key) else { return };
-        entry.pause = entry.pause.max(LONG_PAUSE);
+        entry.back_off = entry.back_off.max(LONG_BACK_OFF);
         let check = entry.sent.as_ref().map(|sent| Phase::Due(sent.check_at));
         let is_done = check.is_none() && entry.lacking.is_empty();
         self.set_phase(key, check.unwrap_or(Phase::Parked));
@@ -244,10 +244,10 @@ impl Table {
         }
         let lacking = entry.lacking.iter().copied().filter(|_| is_held == Some(true)).collect();
         // The key in the way may expire shortly before the validity ends, when a copy can still save the lock.
-        let longest = LONG_PAUSE.max(lock.remaining(now) / 4);
+        let longest = LONG_BACK_OFF.max(lock.remaining(now) / 4);
         // The replies to the copies take as long as those to the inspection.
-        let next = now + entry.pause.min(longest).max(took);
-        entry.pause = next_pause(entry.pause).min(longest);
+        let next = now + entry.back_off.min(longest).max(took);
+        entry.back_off = next_back_off(entry.back_off).min(longest);
         self.set_phase(&id(lock.hold()), Phase::Due(next));
         lacking
     }

@@ -74,10 +74,10 @@ fn play(policy: &mut Policy<'_>, respond: impl Fn(&Request) -> Response) -> Play
         let (took, failed) = respond(&request);
         now += Duration::from_millis(took);
         match policy.after(&request, failed, now) {
-            Next::Retry(pause) => now += pause,
-            Next::WarnAndRetry(_, pause) => {
+            Next::Retry(back_off) => now += back_off,
+            Next::WarnAndRetry(_, back_off) => {
                 played.warned_at.push(millis(now));
-                now += pause;
+                now += back_off;
             }
             Next::GiveUp(failure) => {
                 return Played { ended_at: millis(now), code: failure.code().to_owned(), ..played };
