@@ -206,9 +206,9 @@ impl Config {
 
     fn replace(self, state: &mut State, node: usize) {
         let waiting = state.nodes.iter().filter(|it| it.waits > Some(0) && !self.stale_again);
-        let stale = waiting.map(|it| it.stale).fold(self.stale, u8::min);
+        let left = waiting.map(|it| it.stale).fold(self.stale, u8::min);
         let own = &mut state.nodes[node];
-        (own.waits, own.stale) = (Some(PAUSE), stale);
+        (own.waits, own.stale) = (Some(PAUSE), left);
         // Its floor is above all tokens from the past.
         own.new.refuses_token = state.held.is_some();
     }
