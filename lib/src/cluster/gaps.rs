@@ -17,7 +17,7 @@ use crate::core::vote::Fault;
 use crate::error::ConfigError;
 
 /// A request reaches the nodes at different times, so a gap counts only if it is still there after this time.
-const SETTLE_TIME: Duration = Duration::from_millis(450);
+const SETTLE_TIME: Duration = crate::core::rebuild::SETTLE_TIME;
 /// The number of locks in one request.
 const PAGE: usize = 500;
 /// The most locks with gaps that are remembered for one node.

@@ -19,6 +19,7 @@ use futures_util::future::{join_all, try_join_all};
 use super::STEP_TIMEOUT;
 use super::maintenance::Maintenance;
 use crate::clock::Moment;
+use crate::config::DEFAULT_NODE_TIMEOUT;
 use crate::core::clocks::Agreement;
 use crate::core::members::clock_monitor::ClockSample;
 use crate::core::members::marker::change::{CLAIM_LIFE, Change};
@@ -28,14 +29,17 @@ use crate::core::names::Resource;
 use crate::core::op::Op;
 use crate::core::rebuild::conversions::has_converted;
 use crate::core::rebuild::witness::Witness;
-use crate::core::rebuild::{Candidate, StoredLock, copy, remaining, shares};
+use crate::core::rebuild::{Candidate, SETTLE_TIME, StoredLock, copy, remaining, shares};
 use crate::core::token::FencingToken;
 use crate::core::vote::{Fault, FaultKind, majority};
 use crate::node::RecoveryClient;
 use crate::observer::Event;
 
-/// The time between the two passes. Attempts that fail, also by a timeout, are undone within it, so their copies can be deleted.
-pub(super) const SETTLE_TIME: Duration = Duration::from_millis(450);
+// Attempts that fail by a timeout must be undone before the second pass.
+const _: () = assert!(DEFAULT_NODE_TIMEOUT.as_millis() < SETTLE_TIME.as_millis());
+// The claim is renewed after a quarter of its life, but not between the passes.
+const _: () = assert!(SETTLE_TIME.as_millis() < CLAIM_LIFE.as_millis() / 2);
+
 /// Locks with several owners are read again this often, after this interval. Then they keep their placeholders.
 const CONFLICT_ROUNDS: u32 = 8;
 const CONFLICT_INTERVAL: Duration = Duration::from_millis(100);

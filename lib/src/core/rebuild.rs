@@ -19,6 +19,9 @@ use super::stored::heir::Heir;
 use super::vote::majority;
 use crate::core::stored::codes::{Blocker, StoredOwner};
 
+/// The time between the two passes of a rebuild. Attempts that fail are undone within it, so their copies can be deleted.
+pub(crate) const SETTLE_TIME: Duration = Duration::from_millis(450);
+
 /// The value of a lock's key on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoredLock {

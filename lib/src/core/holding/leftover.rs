@@ -25,14 +25,14 @@ use std::time::Duration;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{Hold, Op};
 use crate::core::quorum::hold_outcome::Counts;
-use crate::core::rebuild::StoredLock;
 use crate::core::rebuild::tombstone::holders;
+use crate::core::rebuild::{SETTLE_TIME, StoredLock};
 use crate::core::stored::codes::StoredOwner;
 use crate::core::time::Moment;
 use crate::core::vote::{Reply, Vote, majority};
 
 /// A rebuild keeps no copy of a value that is deleted within this time: its passes are further apart.
-const SOON: Duration = Duration::from_millis(400);
+const SOON: Duration = SETTLE_TIME.saturating_sub(Duration::from_millis(50));
 
 /// Whether a rebuild may have kept a copy of the value of a round that `began` then, and is deleted `now`.
 pub(crate) fn may_be_copied(began: Moment, now: Moment) -> bool {
@@ -69,6 +69,28 @@ pub(crate) fn for_all_nodes(end: &Op, undone: Undone) -> Option<Op> {
     }
     op.publish();
     Some(op)
+}
+
+/// Why a client suspects a leftover. That decides when its search begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Suspicion {
+    /// A node has kept a value with this sequence number, which was too high for its release. The search begins at once.
+    Kept(u64),
+    /// A node has deleted the value so late that a rebuild may have copied it. The search begins at once.
+    DeletedLate,
+    /// The value may still be in use, or another client may be releasing it. The search leaves time for that release.
+    Unexplained,
+}
+
+impl Suspicion {
+    /// By a node's vote on a release or an undo.
+    pub(crate) const fn after(vote: &Vote) -> Self {
+        match vote {
+            Vote::Newer { number } => Self::Kept(*number),
+            Vote::Released { .. } | Vote::Undone { deleted: true } => Self::DeletedLate,
+            _ => Self::Unexplained,
+        }
+    }
 }
 
 /// Whether a node's vote on a release or an undo is a reason to look for leftovers.

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::leftover::SuspectedLeftover;
+use super::leftover::{SuspectedLeftover, Suspicion};
 use super::missed::Missed;
 use super::receipt::ReceiptPart;
 use crate::core::op::{Hold, Op};
@@ -143,7 +143,7 @@ pub(crate) enum Effect {
     CheckNodes,
 
     /// Looks for a leftover because of this vote, and deletes it.
-    FindLeftover(SuspectedLeftover, Vote),
+    FindLeftover(SuspectedLeftover, Suspicion),
     /// The same for a value whose sequence number the operation [may have raised](super::leftover::may_be_raised).
     FindRaised,
     /// Sends nodes the releases that they have missed.

@@ -24,7 +24,7 @@ use self::denial::{may_have_had_it, on_voters};
 pub(crate) use self::denial::{slow_after, wait_for_release};
 use self::found::{Found, deleted_acquired_at};
 use self::later::{Later, Verdict};
-use super::leftover::{SuspectedLeftover, Undone, for_all_nodes, may_be_raised};
+use super::leftover::{SuspectedLeftover, Suspicion, Undone, for_all_nodes, may_be_raised};
 use super::machine::{Client, Effect, Late, Machine, Request, Wait};
 use super::step::{UNKNOWN, is_recorded, newer};
 use crate::core::op::Op;
@@ -222,7 +222,7 @@ impl Release {
         }
         if let Some(number) = newer {
             let leftover = SuspectedLeftover::of(client.hold());
-            self.effects.push(Effect::FindLeftover(leftover, Vote::Newer { number }));
+            self.effects.push(Effect::FindLeftover(leftover, Suspicion::Kept(number)));
         } else if !client.hold().min_hold.is_zero() && may_be_raised(self.deletion.votes()) {
             self.effects.push(Effect::FindRaised);
         }
@@ -410,7 +410,7 @@ impl Machine for Release {
         self.unanswered -= 1;
         let is_last = matches!(self.state, State::Abandoned) && up_to == self.up_to;
         let highest = if is_last { up_to.max(self.bounds.at_once) } else { up_to };
-        let doubt = |leftover| Effect::FindLeftover(leftover, vote.clone());
+        let doubt = |leftover| Effect::FindLeftover(leftover, Suspicion::after(vote));
         match *vote {
             Vote::Released { since: acquired_at } => {
                 self.note_deleted(client, node, acquired_at, up_to);

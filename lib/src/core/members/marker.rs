@@ -108,7 +108,7 @@ pub(crate) const KEEP_TOKENS: Duration = Duration::from_hours(1);
 /// Clients raise a marker's highest time this far above the node's clock.
 pub const HEADROOM: Duration = Duration::from_secs(10);
 /// They raise it when it is less than this far above the node's clock.
-const ENOUGH_HEADROOM: Duration = Duration::from_millis(7_500);
+const ENOUGH_HEADROOM: Duration = HEADROOM.saturating_sub(Duration::from_millis(2_500));
 /// The tolerance for clocks that seem to have stepped back. A clock has stepped back if it is behind the
 /// highest time by more than [`HEADROOM`] and this. The same holds if a guard has more than the maximum lease
 /// and this left, since guards are set to end a little later than needed.

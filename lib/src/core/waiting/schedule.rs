@@ -142,7 +142,8 @@ impl Schedule {
         self.splits = if is_split(reason) { self.splits.saturating_add(1) } else { 0 };
         // One split is no sign of a crowd. From the second on, this is 2, 6, 14 and 30.
         let attempts = (1 << self.splits.clamp(1, 5)) - 2;
-        self.backoff = at.saturating_since(self.sent).saturating_mul(attempts).min(LONGEST_BACK_OFF);
+        self.backoff =
+            at.saturating_since(self.sent).saturating_mul(attempts).min(LONGEST_BACK_OFF);
     }
 
     /// How soon to try before the delay is over, if there is a reason to.

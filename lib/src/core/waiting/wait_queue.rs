@@ -30,14 +30,15 @@ use super::crowd::Crowd;
 use super::fairness::Fairness;
 use super::progress::{FailedAttempt, Progress};
 use super::release_quorum::ReleaseQuorum;
+use crate::core::node_state::ticket_queue::TICKET_LIFE;
 use crate::core::op::Op;
 use crate::core::time::Moment;
 
 /// A caller must take its lock within this time. Even on a busy machine, a future that is polled needs far
 /// less.
 pub(crate) const CLAIM_TIMEOUT: Duration = Duration::from_millis(250);
-/// Tickets are renewed this often. Then the first waiter also tries this often.
-pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(1);
+/// Tickets are renewed this often, so one renewal may fail. Then the first waiter also tries this often.
+pub(crate) const RENEW_EVERY: Duration = TICKET_LIFE.checked_div(3).expect("3 is not zero");
 /// The shortest [`WaitQueue::interval`].
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
 

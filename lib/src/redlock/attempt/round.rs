@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::ticket::Ticket;
 use super::undo::Undo;
 use crate::clock::Moment;
-use crate::core::holding::leftover::SuspectedLeftover;
+use crate::core::holding::leftover::{SuspectedLeftover, Suspicion};
 use crate::core::op::{AcquireMode, Op};
 use crate::core::quorum::adoption::Adoption;
 use crate::core::quorum::replies::{Confirmed, Replies};
@@ -328,7 +328,7 @@ impl Round {
         }
         if replies.votes().flatten().any(|vote| matches!(vote, Vote::Newer { .. })) {
             // Beside this round's values, a leftover may have looked like a held lock to the client that searches for it.
-            inner.delete_leftover(SuspectedLeftover::of(self.undo.hold()), &Vote::Absent);
+            inner.delete_leftover(SuspectedLeftover::of(self.undo.hold()), Suspicion::Unexplained);
         }
         if replies.needs_check() {
             inner.maintenance_due.notify_one();

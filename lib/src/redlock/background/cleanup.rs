@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 use crate::clock::Moment;
 use crate::core::holding::leftover::{
-    SuspectedLeftover, Undone, for_all_nodes, is_doubtful, may_be_copied,
+    SuspectedLeftover, Suspicion, Undone, for_all_nodes, is_doubtful, may_be_copied,
 };
 use crate::core::op::Op;
 use crate::core::rebuild::tombstone::tombstone_for;
@@ -394,7 +394,7 @@ impl Queue {
                 client.cleanup.send_to_all(&again);
             }
             if let Some(leftover) = SuspectedLeftover::of_end(&pending.op).filter(|_| is_doubtful) {
-                client.delete_leftover(leftover, vote);
+                client.delete_leftover(leftover, Suspicion::after(vote));
             }
         }
         self.environment.event(&Event::CleanedUp {

@@ -28,7 +28,7 @@ use crate::clock::Moment;
 use crate::core::holding::copies::{
     FIRST_BACK_OFF, has_ended, is_later, is_own, may_be_held, stray_copies,
 };
-use crate::core::holding::leftover::SuspectedLeftover;
+use crate::core::holding::leftover::{SuspectedLeftover, Suspicion};
 use crate::core::members::servers::Servers;
 use crate::core::names::{OwnerId, Resource};
 use crate::core::op::{Hold, Op};
@@ -242,7 +242,7 @@ impl Inner {
             is_held == Some(false) || has_ended(replies.votes(), &lock.owner, lock.confirmed);
         if is_doubtful && replies.votes().flatten().any(has_lock) {
             is_held = self.is_held_on_voters(lock, &replies).await.or(is_held.filter(|it| *it));
-            self.delete_leftover(SuspectedLeftover::of(lock.hold()), &Vote::Absent);
+            self.delete_leftover(SuspectedLeftover::of(lock.hold()), Suspicion::Unexplained);
         }
         let now = self.clock.now();
         let took = now.saturating_since(started);
@@ -294,7 +294,7 @@ impl Inner {
         }
         let own = replies.iter().filter(|reply| is_own(&reply.vote, &lock.owner)).count();
         if left.is_empty() && (1..self.quorum()).contains(&own) {
-            self.delete_leftover(SuspectedLeftover::of(lock.hold()), &Vote::Absent);
+            self.delete_leftover(SuspectedLeftover::of(lock.hold()), Suspicion::Unexplained);
         }
         let has_failed = replies.iter().any(|reply| matches!(reply.vote, Vote::Failed(_)));
         if own >= self.quorum() {

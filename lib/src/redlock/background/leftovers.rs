@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::cleanup::RETRY_FOR;
-use crate::core::holding::leftover::SuspectedLeftover;
+use crate::core::holding::leftover::{SuspectedLeftover, Suspicion};
 use crate::core::holding::release::{slow_after, wait_for_release};
 use crate::core::op::Hold;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome};
@@ -64,15 +64,13 @@ impl Leftovers {
 }
 
 impl Inner {
-    /// Looks for a leftover, and deletes it. `vote` is the reason for the doubt.
-    pub(crate) fn delete_leftover(self: &Arc<Self>, leftover: SuspectedLeftover, vote: &Vote) {
-        let is_ended = matches!(
-            vote,
-            Vote::Newer { .. } | Vote::Released { .. } | Vote::Undone { deleted: true }
-        );
-        let delay =
-            if is_ended { Duration::ZERO } else { wait_for_release(self.settings.node_timeout) };
-        let newer = if let Vote::Newer { number } = vote { *number } else { 0 };
+    /// Looks for a leftover, and deletes it.
+    pub(crate) fn delete_leftover(self: &Arc<Self>, leftover: SuspectedLeftover, why: Suspicion) {
+        let (newer, delay) = match why {
+            Suspicion::Kept(number) => (number, Duration::ZERO),
+            Suspicion::DeletedLate => (0, Duration::ZERO),
+            Suspicion::Unexplained => (0, wait_for_release(self.settings.node_timeout)),
+        };
         self.search(leftover, Search { newer, ..Search::default() }, delay);
     }
 

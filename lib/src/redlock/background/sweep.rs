@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 
-use crate::core::holding::leftover::SuspectedLeftover;
-use crate::core::vote::{Fault, Vote};
+use crate::core::holding::leftover::{SuspectedLeftover, Suspicion};
+use crate::core::vote::Fault;
 use crate::redlock::{Inner, Redlock};
 
 /// A page needs all nodes. The sweep is given up after so many failures, with this back-off after each.
@@ -49,7 +49,7 @@ impl Inner {
         for (index, key) in keys.iter().enumerate() {
             let values: Vec<_> = all.iter().map(|locks| locks[index].as_ref()).collect();
             for leftover in SuspectedLeftover::among(key, &values, before) {
-                self.delete_leftover(leftover, &Vote::Absent);
+                self.delete_leftover(leftover, Suspicion::Unexplained);
             }
         }
         Ok(next)

@@ -149,7 +149,7 @@ impl<M: Machine + Send + 'static> Operation<M> {
                 }
                 Effect::NoteGuard(vote) => inner.maintenance.note(&vote),
                 Effect::CheckNodes => inner.maintenance_due.notify_one(),
-                Effect::FindLeftover(leftover, vote) => inner.delete_leftover(leftover, &vote),
+                Effect::FindLeftover(leftover, why) => inner.delete_leftover(leftover, why),
                 Effect::FindRaised => inner.delete_raised(held.hold()),
                 Effect::PassOnReleases(missed) => {
                     inner.pass_on_releases_later(held.resource.clone(), missed);

@@ -56,15 +56,23 @@ const fn is_of_connection(kind: FaultKind) -> bool {
     )
 }
 
+/// What is known of the lock's deletion on one node.
+#[derive(Clone, Copy)]
+pub(crate) struct Deletion {
+    /// The node has deleted the lock by now.
+    pub(super) is_done: bool,
+    /// Its reply does not show whether it had the lock, such as a late one that has found a later value.
+    pub(super) is_open: bool,
+}
+
 /// The outcome of a release whose `replies` say that the lock is not held, without the nodes that don't vote by the
-/// `pings` that followed it. `None` if that is not known yet. `found` says for each node whether it has deleted the lock
-/// by now, and whether its reply leaves that open, such as a late one that has shown a later value.
+/// `pings` that followed it. `None` if that is not known yet.
 ///
 /// N2 has restarted empty. Its reply to the release does not show that, so the client pings all nodes. N2 does not vote,
 /// and so counts as unknown instead of absent. With N1's deletion, A may have had a quorum, and the release succeeds.
 pub(crate) fn on_voters(
     (replies, up_to): (&Replies, u64),
-    found: impl Iterator<Item = (bool, bool)>,
+    found: impl Iterator<Item = Deletion>,
     pings: &Replies,
 ) -> Option<HoldOutcome> {
     let (mut counts, mut is_any_unclear) = (Counts::default(), false);
@@ -75,19 +83,19 @@ pub(crate) fn on_voters(
         up_to != UNKNOWN && pings.number_of(node).is_some_and(|floor_base| floor_base >= up_to)
     };
     let voting = pings.voting().enumerate().map(|(node, votes)| votes && !is_rebuilt(node));
-    for (((vote, (has_deleted, has_later)), ping), votes) in
+    for (((vote, Deletion { is_done, is_open }), ping), votes) in
         replies.votes().zip(found).zip(pings.votes()).zip(voting)
     {
         let has_failed = |vote| matches!(vote, Some(&Vote::Failed(_)));
         // A rebuild may have stored a placeholder in place of A's value. So the node counts as unknown, although it votes.
         let is_hidden = vote.and_then(Vote::blocker) == Some(Blocker::Placeholder);
         let is_unclear =
-            has_later || is_hidden || has_failed(vote) || vote.is_none() && has_failed(ping);
+            is_open || is_hidden || has_failed(vote) || vote.is_none() && has_failed(ping);
         // A ping is a write, which a full server refuses. A failure of the connection shows nothing.
         let has_refused =
             matches!(ping, Some(Vote::Failed(fault)) if !is_of_connection(fault.kind));
         is_any_unclear |= is_unclear;
-        *if has_deleted {
+        *if is_done {
             &mut counts.done
         } else if ping.is_none() && !is_unclear {
             &mut counts.pending
@@ -126,7 +134,7 @@ mod tests {
                 Details { number: (node == 2).then_some(floor_base), ..Details::default() };
             pings.record_with(node, Reply::without_clock(Vote::Pong), details, now);
         }
-        let found = [(true, false), (false, false), (false, false)];
+        let found = [true, false, false].map(|is_done| Deletion { is_done, is_open: false });
         on_voters((&replies, 10), found.into_iter(), &pings)
     }
 

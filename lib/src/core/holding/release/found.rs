@@ -2,6 +2,7 @@
 
 use smallvec::{SmallVec, smallvec};
 
+use super::denial::Deletion;
 use crate::core::quorum::hold_outcome::{Counts, HoldOutcome, unless_not_a_lock};
 use crate::core::quorum::replies::Replies;
 use crate::core::vote::Vote;
@@ -64,11 +65,13 @@ impl Found {
         &self,
         replies: &Replies,
         up_to: u64,
-    ) -> impl Iterator<Item = (bool, bool)> {
+    ) -> impl Iterator<Item = Deletion> {
         // If the reply to a deletion was lost, the next holder may have deleted the lock on the slow nodes.
         let is_reply_lost = replies.votes().flatten().any(Vote::is_cut_short);
         let is_open = move |node: &OnNode| node.kept > up_to || is_reply_lost && node.was_slow;
-        self.freed().zip(self.0.iter().map(is_open))
+        self.freed()
+            .zip(&self.0)
+            .map(move |(is_done, node)| Deletion { is_done, is_open: is_open(node) })
     }
 }
 

@@ -15,7 +15,7 @@ use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::values;
 
 /// The shortest time for a connection, its TLS handshake and the first commands.
-const SHORTEST_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const SHORTEST_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The shortest time after which a connection without an answer is closed.
 const SHORTEST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -22,7 +22,7 @@ use crate::config::{Credentials, NodeTls};
 use crate::core::members::look_up_faults::of_sentinels;
 use crate::core::vote::{Fault, FaultKind, majority};
 use crate::node::redis::codec::errors;
-use crate::node::redis::connect::connector::connect_timeout;
+use crate::node::redis::connect::connector::{SHORTEST_CONNECT_TIMEOUT, connect_timeout};
 use crate::node::redis::connect::dialer::Dialer;
 use crate::node::redis::connect::feed::Heard;
 use crate::node::redis::connect::login::Login;
@@ -33,6 +33,8 @@ const GRACE: Duration = Duration::from_millis(100);
 /// If that gives no result, they have this much more. It is less than the time for a connection, so that the reason is
 /// reported instead of a timeout.
 const LAST_CHANCE: Duration = Duration::from_millis(600);
+const _: () =
+    assert!(GRACE.as_millis() + LAST_CHANCE.as_millis() < SHORTEST_CONNECT_TIMEOUT.as_millis());
 /// The Sentinel that leads a failover publishes the second event at once, and the first only when all replicas follow.
 const EVENTS: [&str; 2] = ["+switch-master", "+promoted-slave"];
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);

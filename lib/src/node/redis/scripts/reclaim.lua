@@ -22,6 +22,10 @@
 --include holders.lua
 local field, asked, lease, total, permits = ARGV[1], entry(ARGV[2]), ARGV[3] + 0, tonumber(ARGV[4]), ARGV[5]
 local owner = sub(field, 2)
+-- There are three kinds of holders. A whole lock has the lock's key, and no total. The writer of an upgrade has an entry
+-- with the total 0. Both exclude all others. A reader or a holder of permits has an entry with a higher total.
+local has_entry = total ~= nil
+local is_writer = not has_entry or total == 0
 local floor, votes_from = string.match(call('GET', KEYS[5]) or '', '^4 %d+ %d+ (%d+) (%d+)')
 -- Only during the wait. Suppose that A's reclaim is delayed, the wait ends, and B is granted the lock. B's value is
 -- unpinned, so the reclaim would replace it, and C could follow while B still relies on the lock.
@@ -35,13 +39,13 @@ if state == 'not-a-lock' then return value end
 -- later acquisition of A has a token above 210, and can be reclaimed.
 -- Over HTTP, the writer of an upgrade is released like a whole lock.
 local function is_released(holder) return released_up_to(TOKENS, LOCK, holder) >= asked.acquired_at end
-if total and is_released(field) or (total or 0) == 0 and is_released('w' .. owner) then return {'absent'} end
+if has_entry and is_released(field) or is_writer and is_released('w' .. owner) then return {'absent'} end
 local refusal = value and {'held', call('PTTL', LOCK), call('GET', LOCK)}
 if state == 'placeholder' then return refusal end
 
 -- Whether an entry of a shared lock conflicts with the reclaimed one. The holders of other permits may be alive, and stay.
 local function excludes(other)
-  if not total or total == 0 or other.total == 0 then return true end
+  if is_writer or other.total == 0 then return true end
   local own = {}
   for _, permit in ipairs(numbers_of(permits)) do
     if permit > other.total then return true end
@@ -62,7 +66,7 @@ if state == 'exclusive' then
   found[1].expiry = now_ms + call('PTTL', LOCK)
 elseif state == 'shared' then
   remove_expired()
-  local is_alone = total and total > 0 and not conflicts(field, total, permits, read(field))
+  local is_alone = not is_writer and not conflicts(field, total, permits, read(field))
   local all = is_alone and {field} or call('HGETALL', HOLDERS)
   for i = 1, #all, 2 do
     local name = all[i]
@@ -102,7 +106,7 @@ if is_revoked(TOKENS, LOCK, owner, earliest) then return {'held', 0, REFUSAL} en
 -- A full server only lets scripts write that have written before.
 call('ZREM', INDEX, '')
 local head = number .. '+' .. acquired_at .. ' '
-if total then
+if has_entry then
   if state ~= 'shared' then begin() end
   for _, other in ipairs(found) do
     if other.field then remove(other.field, other) end

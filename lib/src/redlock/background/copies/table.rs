@@ -10,6 +10,7 @@ use crate::clock::Moment;
 use crate::core::holding::copies::{FIRST_BACK_OFF, next_back_off};
 use crate::core::names::Resource;
 use crate::core::op::Hold;
+use crate::core::rebuild::SETTLE_TIME;
 use crate::core::vote::Vote;
 
 /// The most locks that wait for nodes that are down. Others get their copies with their next extension.
@@ -18,7 +19,7 @@ const MAX_LOCKS: usize = 65_536;
 const LONG_BACK_OFF: Duration = Duration::from_millis(30);
 /// Copies are checked twice. The first check comes before a rebuild would keep them, and the second one after a
 /// slow release has reached the other nodes.
-const FIRST_CHECK: Duration = Duration::from_millis(150);
+const FIRST_CHECK: Duration = SETTLE_TIME.checked_div(3).expect("3 is not zero");
 const SECOND_CHECK: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
