@@ -122,6 +122,32 @@ async fn each_kind_of_lock_outlives_restarts_and_an_eviction() {
 }
 
 #[tokio::test]
+async fn holders_reclaim_their_locks_on_a_server_that_stays_full() {
+    let server = RedisServer::start();
+    let (client, rival) = (connect(server.url(), 4).await, connect(server.url(), 4).await);
+    // Only the second permit and the second reader find nothing to delete before they write.
+    let kinds = [("whole", held()), ("permits", held().permits(2)), ("readers", held().shared())];
+    let mut grants = Vec::new();
+    for (name, options) in kinds.iter().chain(&kinds[1..]) {
+        grants.push(client.acquire(*name, options.clone()).await.unwrap());
+    }
+    server.command(&["CONFIG", "SET", "maxmemory", "1"]);
+    server.command(&["FLUSHALL"]);
+    let renew_all = async || join_all(grants.iter().map(|grant| reclaim(&client, grant))).await;
+    renew_all().await;
+
+    server.command(&["CONFIG", "SET", "maxmemory", "0"]);
+    while missing_votes(&rival).await > 0 {
+        renew_all().await;
+        sleep(ms(200)).await;
+    }
+    for (name, options) in [("whole", held()), ("permits", held().permits(2)), ("readers", held())]
+    {
+        assert_contended(&rival.acquire(name, options).await);
+    }
+}
+
+#[tokio::test]
 async fn a_new_client_reclaims_after_an_eviction_only_if_the_last_failover_was_over() {
     let evict_after_promotion = async |has_voted: bool| {
         let server = RedisServer::builder().config("maxmemory-policy", "volatile-lru").start();

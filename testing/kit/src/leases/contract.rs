@@ -123,7 +123,8 @@ const SOON: Duration = Duration::from_secs(8);
 /// The interval between two attempts to acquire.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// Runs all rules at once, except those that inspect the whole runtime. Panics at the first broken rule.
+/// Runs all rules at once, except those that inspect the whole runtime or need exact times.
+/// Panics at the first broken rule.
 pub async fn run(subject: &dyn Subject) {
     futures_util::future::join_all(crate::lease_contract!(@rules all [subject])).await;
 }
@@ -301,6 +302,7 @@ macro_rules! lease_contract {
     ($($make:tt)+) => {
         $crate::lease_contract! { @rules tests [$($make)+] }
         $crate::lease_contract! { @tests [$($make)+]
+            losing::the_deadline_counts_from_the_request_and_is_reported_at_once
             timers::a_dropped_lease_leaves_no_task
             timers::repeated_acquires_leave_no_task
         }

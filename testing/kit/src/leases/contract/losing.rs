@@ -42,26 +42,40 @@ pub async fn a_rejected_renewal_is_a_loss(subject: &dyn Subject) {
 
 pub async fn a_disconnected_lease_is_lost_at_its_deadline(subject: &dyn Subject) {
     let bench = Bench::of(subject);
-    // The loss must be reported at the deadline. The next failed renewal would be later. Real servers on busy
-    // machines need additional time.
-    let late = if subject.crowd() >= 200 { Duration::from_millis(500) } else { SOON };
     for weather in [Weather::Silent, Weather::Deaf] {
         let holder = bench.contender("holder");
-        let asked = Instant::now();
         assert!(holder.acquire().await);
         if !bench.weather("holder", weather) {
             return;
         }
-        while holder.is_alive() {
-            assert!(asked.elapsed() <= bench.ttl, "alive past its ttl");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        holder.is_lost_within(late).await;
+        tokio::time::sleep(bench.ttl).await;
+        assert!(!holder.is_alive(), "alive past its ttl");
+        holder.is_lost_within(SOON).await;
         assert_eq!(holder.losses(), [LossReason::Expired]);
         bench.weather("holder", Weather::Fine);
         tokio::time::sleep(bench.ttl).await;
         assert!(!holder.is_alive(), "the lease stays lost");
         assert_eq!(holder.losses(), [LossReason::Expired]);
+    }
+}
+
+/// The exact times of the rule above. They hold only in simulated time, since a busy machine may send the request late.
+pub async fn the_deadline_counts_from_the_request_and_is_reported_at_once(subject: &dyn Subject) {
+    let bench = Bench::of(subject);
+    for weather in [Weather::Silent, Weather::Deaf] {
+        let holder = bench.contender("holder");
+        if !bench.weather("holder", Weather::Lagging(bench.ttl / 20)) {
+            return;
+        }
+        let asked = Instant::now();
+        assert!(holder.acquire().await);
+        bench.weather("holder", weather);
+        tokio::time::sleep_until(asked + bench.ttl).await;
+        assert!(!holder.is_alive(), "alive past its ttl");
+        // The next failed renewal would be later.
+        holder.is_lost_within(Duration::from_millis(400)).await;
+        bench.weather("holder", Weather::Fine);
+        tokio::time::sleep(bench.ttl).await;
     }
 }
 
