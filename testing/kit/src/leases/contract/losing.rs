@@ -64,11 +64,13 @@ pub async fn the_deadline_counts_from_the_request_and_is_reported_at_once(subjec
     let bench = Bench::of(subject);
     for weather in [Weather::Silent, Weather::Deaf] {
         let holder = bench.contender("holder");
-        if !bench.weather("holder", Weather::Lagging(bench.ttl / 20)) {
+        let lag = bench.ttl / 20;
+        if !bench.weather("holder", Weather::Lagging(lag)) {
             return;
         }
-        let asked = Instant::now();
         assert!(holder.acquire().await);
+        // A backend may read before it writes. Only its last request counts.
+        let asked = Instant::now() - lag;
         bench.weather("holder", weather);
         tokio::time::sleep_until(asked + bench.ttl).await;
         assert!(!holder.is_alive(), "alive past its ttl");
