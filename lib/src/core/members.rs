@@ -2,7 +2,6 @@
 
 pub(crate) mod admission;
 pub(crate) mod clock_monitor;
-pub(crate) mod confirmation;
 pub(crate) mod generation;
 pub(crate) mod groups;
 pub(crate) mod init;

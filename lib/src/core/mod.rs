@@ -10,6 +10,7 @@
 
 pub(crate) mod attachment;
 pub(crate) mod clocks;
+pub(crate) mod confirmation;
 pub(crate) mod holding;
 pub(crate) mod members;
 pub(crate) mod names;

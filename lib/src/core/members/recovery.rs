@@ -70,7 +70,7 @@ impl<'a> Markers<'a> {
     }
 
     /// Whether all other nodes vote, and know no successor of this server. They may have been replaced themselves, so
-    /// this counts only for [a limited time](super::confirmation).
+    /// this counts only for a limited time: see `core/confirmation.rs`.
     pub(crate) fn confirm(self, node: usize) -> bool {
         let has_format_3 =
             |node: usize| self.0[node].as_ref().and_then(Marked::generations).is_some();

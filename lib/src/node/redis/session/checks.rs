@@ -8,7 +8,7 @@ use futures_util::future::{FusedFuture, FutureExt};
 use super::Session;
 use super::task::QueuedOp;
 use crate::clock::Moment;
-use crate::core::members::confirmation::Terms;
+use crate::core::confirmation::Terms;
 use crate::core::members::init::unprotected;
 use crate::core::members::marker::NotVoting;
 use crate::core::members::marker::stored::{Marked, StoredMarker};

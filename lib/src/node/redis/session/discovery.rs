@@ -9,7 +9,7 @@
 //!
 //! So A makes *look-ups*: it opens a new connection to the address, and compares the run ids. S1 counts for the
 //! *discovery time* after the start of a look-up that has found it, such as 2 s. S2 waits for that time, and then for the
-//! recovery wait, in which the leases on S1 end. `core/members/confirmation.rs` has the rule, and this file decides when
+//! recovery wait, in which the leases on S1 end. `core/confirmation.rs` has the rule, and this file decides when
 //! to look up.
 //!
 //! With several nodes, S2 may be rebuilt instead of waiting. Its generation is first announced on the other nodes, whose
@@ -27,7 +27,7 @@ use super::hints::Hints;
 use super::idle::IDLE_INTERVAL;
 use super::waking::{TIME_FOR_REPLY, Waking};
 use crate::clock::Moment;
-use crate::core::members::confirmation::{Confirmation, Terms};
+use crate::core::confirmation::{Confirmation, Terms};
 use crate::core::members::look_up_faults;
 use crate::core::members::settings::SHORT_DISCOVERY;
 use crate::core::op::Op;

@@ -7,7 +7,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::clock::Moment;
-use crate::core::members::confirmation::Confirmation;
+use crate::core::confirmation::Confirmation;
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::connector::connect_timeout;

@@ -13,8 +13,8 @@
 
 use std::time::Duration;
 
-use super::marker::stored::StoredMarker;
-use super::settings::discovery_time;
+use crate::core::members::marker::stored::StoredMarker;
+use crate::core::members::settings::discovery_time;
 use crate::core::op::Op;
 use crate::core::time::Moment;
 use crate::core::validity::Drift;
