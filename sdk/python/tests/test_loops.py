@@ -29,7 +29,7 @@ def printed(nodes, name, module):
 
 
 @each_loop
-def test_a_loop_watches_its_socket_once_and_keeps_no_context(printed):
+def test_only_asyncio_keeps_watching_its_socket_and_no_loop_keeps_a_context(printed, module):
     code = """
         class Loop(type(new_event_loop())):
             def add_reader(self, *arguments):
@@ -44,7 +44,7 @@ def test_a_loop_watches_its_socket_once_and_keeps_no_context(printed):
         gc.collect()
         print(users[0]())
     """
-    assert printed(code) == ["watch", "None"]
+    assert printed(code) == ["watch"] * (1 if module == "asyncio" else 6) + ["None"]
 
 
 @each_loop
@@ -95,6 +95,25 @@ def test_a_loop_works_after_a_child_has_closed_it(printed):
             loop.close()
             os._exit(run(turn()) <= first)
         print(os.wait()[1], loop.run_until_complete(turn()) > first)
+    """
+    assert printed(code) == ["0", "True"]
+
+
+@each_loop
+@pytest.mark.parametrize("in_child", ["gc.collect()", "reference().close()"])
+def test_an_idle_loop_works_after_another_thread_has_forked(printed, in_child):
+    code = f"""
+        from concurrent.futures import ThreadPoolExecutor
+        gc.disable()
+        worker, local = ThreadPoolExecutor(1), threading.local()
+        def begin():
+            local.loop = new_event_loop()
+            return weakref.ref(local.loop), local.loop.run_until_complete(turn())
+        reference, first = worker.submit(begin).result()
+        if os.fork() == 0:
+            {in_child}
+            os._exit(0)
+        print(os.wait()[1], worker.submit(lambda: local.loop.run_until_complete(turn())).result() > first)
     """
     assert printed(code) == ["0", "True"]
 

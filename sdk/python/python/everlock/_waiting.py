@@ -73,7 +73,8 @@ async def suspend(call: _native.Call[T]) -> T:
 
         loop, number = asyncio.get_running_loop(), next(_numbers)
         done: Future[None] = loop.create_future()
-        if listener := _kept_listener(loop):
+        # If the child of a fork closes or collects a uvloop, that unwatches its sockets in the parent, too.
+        if isinstance(loop, asyncio.BaseEventLoop) and (listener := _kept_listener(loop)):
             try:
                 listener.waiters[number] = wake
                 call.notify(listener.bell, number)
@@ -83,12 +84,20 @@ async def suspend(call: _native.Call[T]) -> T:
                 # A traceback would keep it, and so its socket.
                 del listener
         else:
-            with _listening(loop, partial(_watch_in_thread, call_soon=loop.call_soon_threadsafe), call, wake):
+            with _listening(loop, partial(_watch_in_loop, loop), call, wake):
                 await done
         return call.result()
     except BaseException:
         call.cancel()
         raise
+
+
+def _watch_in_loop(loop: AbstractEventLoop, descriptor: int, callback: Callback) -> Callback:
+    try:
+        loop.add_reader(descriptor, callback)
+    except NotImplementedError:
+        return _watch_in_thread(descriptor, callback, loop.call_soon_threadsafe)
+    return lambda: loop.remove_reader(descriptor)
 
 
 def _watch_in_thread(descriptor: int, callback: Callback, call_soon: Callable[[Callback], object]) -> Callback:
