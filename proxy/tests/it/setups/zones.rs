@@ -174,6 +174,12 @@ async fn one_sentinel_that_promotes_three_replicas_begins_no_pause() {
     // A pause that the clients beside this Sentinel had begun would be over.
     sleep(PAUSE + LEASE).await;
     new.assert_cut_off(&history).await;
+    // After the healing, the holder may reach the successors before its rival, which would hide a missing pause.
+    for servers in nodes.iter().map(Sentinels::servers) {
+        let marker = servers[REPLICA].get("everlock~marker").unwrap();
+        let is_untouched = marker.contains(&servers[PRIMARY].info("run_id").unwrap());
+        assert!(is_untouched, "a client has begun the pause: {marker}");
+    }
     history.until_served(&old.idle).await;
     at_once(&nodes, Sentinels::reunite);
     at_once(&nodes, |node| _ = node.wait_for_failover(PRIMARY));
