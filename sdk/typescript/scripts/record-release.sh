@@ -14,7 +14,7 @@ git archive "$release" . | tar -x -C "$source"
 npx tsc -p "$source" --outDir "$into" --emitDeclarationOnly --removeComments --stripInternal --declarationMap false
 # Only the declarations that the entry point refers to are public.
 public=$(npx tsc --listFilesOnly --module nodenext "$into/index.d.ts")
-for file in "$into"/*.d.ts; do
+find "$into" -name '*.d.ts' | while read -r file; do
     case $public in
         *"$file"*) sed -i.bak '/#private;/d' "$file" && rm "$file.bak" ;;
         *) rm "$file" ;;

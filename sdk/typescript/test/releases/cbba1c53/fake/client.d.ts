@@ -1,7 +1,6 @@
 import { Everlock } from "../client.js";
 import type { ClientOptions } from "../types.js";
 export declare class FakeEverlock extends Everlock {
-    #private;
     constructor(options?: Partial<ClientOptions>);
     static fromEnv(options?: Partial<ClientOptions>): FakeEverlock;
     setBusy(key: string, isBusy?: boolean): void;
