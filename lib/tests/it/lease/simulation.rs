@@ -5,8 +5,11 @@
 //! nodes are down or lose their data. At most one owner may be alive, tokens must rise, and no lock may be
 //! left.
 //!
-//! To print the trace of one schedule: `EVERLOCK_LEASE_SEED=7 cargo test -p everlock --test it
-//! lease_simulation::one_seed -- --nocapture`. `EVERLOCK_LEASE_SEEDS` sets the number of schedules.
+//! `EVERLOCK_LEASE_SEEDS` sets the number of schedules. To print the trace of one:
+//!
+//! ```console
+//! EVERLOCK_LEASE_SEED=7 cargo nextest run --workspace --all-features --test it lease::simulation::one_seed --no-capture
+//! ```
 
 use everlock_testkit::schedules::{Tally, number_in, search};
 
