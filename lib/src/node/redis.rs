@@ -36,6 +36,8 @@ use self::codec::keys::Keys;
 use self::connect::connection::Connection;
 use self::connect::connector::{Connector, LookUp};
 pub(crate) use self::connect::link::{Connect, from_function};
+#[cfg(feature = "test-util")]
+pub(crate) use self::connect::listener::Listener;
 #[doc(hidden)]
 pub use self::data::DataNode;
 pub(crate) use self::locate::endpoint::{Endpoint, Located};
