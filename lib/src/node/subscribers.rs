@@ -52,9 +52,11 @@ impl Subscribers {
         callbacks.len()
     }
 
-    /// The locks that have subscribers.
+    /// The locks that have subscribers. They are sorted, so that a simulation sends the same commands in each run.
     pub(crate) fn locks(&self) -> Vec<Resource> {
-        self.0.lock().keys().cloned().collect()
+        let mut locks: Vec<_> = self.0.lock().keys().cloned().collect();
+        locks.sort_unstable();
+        locks
     }
 
     pub(crate) fn count(&self, resource: &Resource) -> u32 {

@@ -2,6 +2,8 @@
 
 mod connecting;
 mod first_round;
+#[cfg(feature = "test-util")]
+mod simulated;
 mod sources;
 
 use std::sync::Arc;
@@ -35,7 +37,7 @@ pub struct RedlockBuilder {
     credentials: Option<Provider>,
     /// Opens the connections of all URLs in a simulation.
     #[setters(skip)]
-    network: Option<crate::node::redis::Connect>,
+    network: Option<sources::Network>,
     /// The timeout for each node's response: [`MIN_NODE_TIMEOUT`](crate::config::MIN_NODE_TIMEOUT) to
     /// [`MAX_NODE_TIMEOUT`](crate::config::MAX_NODE_TIMEOUT).
     node_timeout: Duration,

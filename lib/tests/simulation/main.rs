@@ -1,11 +1,10 @@
-//! Simulations: random schedules of the real client, on in-memory nodes and on a simulated network.
+//! The fast simulation: random schedules of the real client on nodes in memory.
+//!
+//! It has no Redis sessions and no Lua. `proxy/tests/deployment/` runs those.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic if something that it needs is missing")]
 
-mod commands;
-mod looking;
 mod schedules;
-mod wire;
 
 mod support {
     pub(crate) mod holds;
@@ -28,9 +27,4 @@ mod support {
     pub(crate) mod sim_terms;
     pub(crate) mod sim_weather;
     pub(crate) mod sim_world;
-    pub(crate) mod wire_clock;
-    pub(crate) mod wire_data;
-    pub(crate) mod wire_scripts;
-    pub(crate) mod wire_server;
-    pub(crate) mod wire_world;
 }

@@ -88,7 +88,7 @@ fn a_broken_rule_shows_within_a_thousand_schedules() {
 }
 
 /// A hash of these lines.
-pub(crate) fn hash(lines: impl IntoIterator<Item = impl AsRef<str>>) -> u64 {
+fn hash(lines: impl IntoIterator<Item = impl AsRef<str>>) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for line in lines {
         for byte in line.as_ref().bytes() {

@@ -20,33 +20,39 @@ const BATCH: u64 = 16;
 const SUCCESSES: &str = "acquire to write, acquire to read, acquire to upgrade, acquire a permit, \
     acquire permits, acquire several, acquire in a queue, acquire with a minimum, repeat, upgrade, \
     downgrade, extend, renew, release, release by step, status, list, revoke";
+/// Each of these must happen in a run with all kinds of plans.
+const UNEVEN: &str = "zone cut off, majority replaced, failed look-up, half-open connection, stuck connection, \
+    single message lost, guard dropped, guard released, guard held for several leases, cancelled acquire";
 
 type Draw = fn(u64) -> Plan;
 
 /// The values of `EVERLOCK_FAULTS`. A seed has one plan for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::Display, strum::EnumString)]
 #[strum(serialize_all = "kebab-case")]
-enum Faults {
+pub(crate) enum Faults {
     None,
     OneAtATime,
     Random,
     Many,
+    Zones,
 }
 
 impl Faults {
     fn chosen() -> Option<Self> {
         let name = std::env::var("EVERLOCK_FAULTS").ok()?;
-        let wrong =
-            |_| panic!("EVERLOCK_FAULTS is {name:?}: use none, one-at-a-time, random or many");
+        let wrong = |_| {
+            panic!("EVERLOCK_FAULTS is {name:?}: use none, one-at-a-time, random, many or zones")
+        };
         Some(name.parse().unwrap_or_else(wrong))
     }
 
-    fn apply(self, plan: Plan) -> Plan {
+    pub(crate) fn apply(self, plan: Plan) -> Plan {
         match self {
-            Self::None => Plan { faults: Vec::new(), ..plan },
-            Self::OneAtATime => plan.with_one_fault_at_a_time(),
-            Self::Random => plan,
-            Self::Many => plan.with_many_faults(),
+            Self::None => Plan { faults: Vec::new(), ..plan }.sometimes_uneven(),
+            Self::OneAtATime => plan.with_one_fault_at_a_time().sometimes_uneven(),
+            Self::Random => plan.sometimes_uneven(),
+            Self::Many => plan.with_many_faults().sometimes_uneven(),
+            Self::Zones => plan.with_zone_event(),
         }
     }
 }
@@ -71,7 +77,7 @@ impl Results {
         while made < least {
             let one = |index| {
                 let plan = faults.apply(draw(next + index));
-                let outcome = std::panic::catch_unwind(|| run(&plan, false));
+                let outcome = std::panic::catch_unwind(|| run(&plan));
                 let outcome = outcome.unwrap_or_else(|_| panic!("{faults}, seed {}", plan.seed));
                 let findings = outcome
                     .findings
@@ -135,11 +141,18 @@ pub(crate) fn explore(draw: Draw, variable: &str, (events, often): (&str, u64)) 
     if let Some(faults) = chosen {
         results.add(draw, faults, least);
     } else {
-        let half = results.add(draw, Faults::Random, least.div_ceil(2));
+        let half = results.add(draw, Faults::Random, least * 2 / 5)
+            + results.add(draw, Faults::Zones, least.div_ceil(10));
         results.add(draw, Faults::OneAtATime, half);
     }
     results.judge();
-    let events = events.split(", ").chain([RENEWED]).filter(|_| chosen != Some(Faults::None));
+    let events = events
+        .split(", ")
+        .chain([RENEWED])
+        .filter(|_| !matches!(chosen, Some(Faults::None | Faults::Zones)));
+    for name in UNEVEN.split(", ").filter(|_| chosen.is_none()) {
+        assert!(results.counts.contains_key(name), "none of: {name}");
+    }
     for name in SUCCESSES.split(", ").chain(events) {
         assert!(
             results.counts.get(name).is_some_and(|times| *times >= often),
@@ -149,8 +162,8 @@ pub(crate) fn explore(draw: Draw, variable: &str, (events, often): (&str, u64)) 
 }
 
 /// Runs one plan, and prints a history for each rule that it breaks.
-fn replay(plan: &Plan) {
-    let (outcome, schedule) = (run(plan, false), plan.schedule());
+pub(crate) fn replay(plan: &Plan) {
+    let (outcome, schedule) = (run(plan), plan.schedule());
     println!("{schedule}, excused: {:?}", outcome.excused);
     let rules: BTreeSet<_> = outcome.findings.iter().map(|finding| finding.rule).collect();
     for rule in &rules {
@@ -161,5 +174,6 @@ fn replay(plan: &Plan) {
 
 fn print_history(plan: &Plan, rule: Rule) {
     let plan = if number_in("EVERLOCK_WHOLE").is_some() { plan } else { &shrink(plan, rule) };
-    println!("{rule:?} with {}", describe(plan, number_in("EVERLOCK_TRACE").is_some()));
+    let is_traced = number_in("EVERLOCK_TRACE").is_some();
+    println!("{rule:?} with {}", describe(&Plan { is_traced, ..plan.clone() }));
 }

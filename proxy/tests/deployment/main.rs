@@ -1,19 +1,27 @@
-//! Simulates a deployment: the workload of the test kit goes through the handlers of several proxies, and the
-//! specification checks what its clients see. One test has three or five nodes, and one a single node.
+//! Simulates a deployment: the proxies' handlers, the library's Redis sessions and the Lua scripts, on one, three or five
+//! servers. The workload of the test kit goes through them, and the specification checks what its clients see.
+//!
+//! A seed draws a `Plan`, and `run` plays it in a `World`. The tests in `stories.rs` drive such a world step by step.
 //!
 //! - `EVERLOCK_OPERATIONS` is the least number of requests on a quorum, and `EVERLOCK_SINGLE_OPERATIONS` that on a
 //!   single node. `EVERLOCK_FIRST_SEED` is the first seed.
-//! - `EVERLOCK_FAULTS` is `none`, `one-at-a-time`, `random` or `many`. By default, half of the requests get the second,
-//!   and half the third.
+//! - `EVERLOCK_FAULTS` is `none`, `one-at-a-time`, `random`, `many` or `zones`. By default, half of the requests get
+//!   `one-at-a-time`, a tenth `zones`, and the others `random`.
 //! - `EVERLOCK_SEED` runs one seed, and prints a short history for each kind of finding.
 //! - `EVERLOCK_TRACE=1` adds the commands to the nodes to these histories, and `EVERLOCK_WHOLE=1` does not
 //!   shrink them.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic if something that it needs is missing")]
 
-mod connection;
+mod address;
+mod applications;
+mod broken_rules;
+mod contests;
 mod counts;
 mod explore;
+mod faults;
+mod guards;
+mod http;
 mod notes;
 mod one_at_a_time;
 mod plan;
@@ -22,23 +30,35 @@ mod run;
 mod servers;
 mod shrink;
 mod single;
+mod stories;
+mod time;
+mod uneven;
 mod wire;
 mod world;
+mod zone_event;
+mod zones;
 
 use std::collections::BTreeMap;
 
 use everlock_testkit::history::{Event, Excuse, Kind, Rule, Schedule};
+use everlock_testkit::schedules::number_in;
 use everlock_testkit::workload::{Action, Turn, Verb, Wish};
 
-use explore::explore;
+use explore::{Faults, explore};
 use plan::{Fault, Harm, Link, Message, Plan, Planned, Stall};
 use run::run;
 use shrink::{describe, shrink};
+use wire::Trouble;
+
+/// With the allocator of glibc, a run spends about a sixth of its time there.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Each of these must happen.
 const EVENTS: &str = "stall after a command, stall after a response, late disconnect, handler dropped, \
     message delayed, message lost, restart, error: no response, error: contended, error: revoked, \
-    grant after a wait, grant of several after a wait, free after a restart, grant in a burst";
+    grant after a wait, grant of several after a wait, free after a restart, grant in a burst, \
+    crash, rebuild with a lock";
 /// The same on a single node, at least once.
 const SINGLE_EVENTS: &str = "restart, flush, evictions, promotion with a fence, promotion with two primaries, \
     stale look-ups that then fail, start with a wrong clock, evicted marker, \
@@ -68,7 +88,7 @@ fn one_holder() -> Plan {
         aborts: 0,
         seed: 2,
     };
-    let is_small = |plan: &Plan| (plan.nodes.len(), plan.proxies.len()) == (3, 2);
+    let is_small = |plan: &Plan| (plan.nodes.len(), plan.proxies()) == (3, 2);
     let turns = vec![Planned { client: 0, at: 0, turn }];
     Plan { turns, ..(0..50).map(Plan::draw).find(is_small).unwrap() }
 }
@@ -78,12 +98,12 @@ fn a_client_that_stops_renewing_fails_the_run_in_spite_of_pauses() {
     let stall = Stall { after: Message::Other, during: None, closes: false, is_due: true };
     let harms = [
         Harm::Stall { proxy: 0, stall },
-        Harm::Delay(Link::Node { proxy: 1, node: 0 }),
+        Harm::Link(Link::Node { proxy: 1, node: 0 }, Trouble::Delay),
         Harm::NoRenewals { client: 0 },
     ];
     for (count, expected) in [(2, &[][..]), (3, &[Rule::LostHolder])] {
         let faults = harms[..count].iter().map(|&harm| Fault { at: 200, length: 3_000, harm });
-        let outcome = run(&Plan { faults: faults.collect(), ..one_holder() }, false);
+        let outcome = run(&Plan { faults: faults.collect(), ..one_holder() });
         assert_eq!(outcome.findings.iter().map(|it| it.rule).collect::<Vec<_>>(), expected);
         assert_eq!(outcome.excused, BTreeMap::new());
     }
@@ -91,14 +111,13 @@ fn a_client_that_stops_renewing_fails_the_run_in_spite_of_pauses() {
 
 #[test]
 fn a_holder_outlasts_three_faults_unless_all_of_them_overlap() {
-    let cut = |proxy| Harm::Cut(Link::Node { proxy, node: 1 });
+    let cut = |proxy| Harm::Link(Link::Node { proxy, node: 1 }, Trouble::Cut);
     let harms = [Harm::Restart { node: 0 }, cut(0), cut(1)];
     for (count, separates_faults, outlasts) in
         [(2, false, true), (3, false, false), (3, true, true)]
     {
         let faults = harms[..count].iter().map(|&harm| Fault { at: 200, length: 3_000, harm });
-        let outcome =
-            run(&Plan { faults: faults.collect(), separates_faults, ..one_holder() }, false);
+        let outcome = run(&Plan { faults: faults.collect(), separates_faults, ..one_holder() });
         assert_eq!(outcome.findings, []);
         let has_renewed =
             |it: &Event| matches!(it, Event::Held(held) if held.until - held.from >= 3_000_000);
@@ -122,9 +141,15 @@ fn a_plan_with_one_fault_and_any_load_has_no_overlapping_faults() {
 
 #[test]
 fn a_seed_always_has_the_same_history() {
-    let others = [Plan::draw_single(0), Plan::draw(0).with_one_fault_at_a_time()];
-    for plan in (0..6).map(Plan::draw).chain(others) {
-        assert!(run(&plan, true) == run(&plan, true), "seed {}", plan.seed);
+    for seed in 0..number_in("EVERLOCK_REPLAYS").unwrap_or(6) {
+        for faults in [Faults::Random, Faults::OneAtATime, Faults::Zones] {
+            for draw in [Plan::draw, Plan::draw_single] {
+                let plan = Plan { is_traced: true, ..faults.apply(draw(seed)) };
+                let (first, second) = (run(&plan), run(&plan));
+                let difference = first.lines.iter().zip(&second.lines).find(|(a, b)| a != b);
+                assert!(first == second, "{faults}, seed {seed}: {difference:#?}");
+            }
+        }
     }
 }
 
@@ -133,12 +158,11 @@ fn a_failing_plan_shrinks_to_a_short_history() {
     // On such clocks, leases end long before their validity.
     let wrong = |seed| {
         let mut plan = Plan::draw(seed);
-        plan.nodes.iter_mut().for_each(|skew| skew.fast = 20_000_000);
+        plan.nodes.iter_mut().for_each(|place| place.fast = 20_000_000);
         Plan { faults: Vec::new(), looks_for_leftovers: false, ..plan }
     };
-    let overlaps =
-        |plan: &Plan| run(plan, false).findings.iter().any(|it| it.rule == Rule::Exclusion);
+    let overlaps = |plan: &Plan| run(plan).findings.iter().any(|it| it.rule == Rule::Exclusion);
     let plan = shrink(&(0..50).map(wrong).find(overlaps).unwrap(), Rule::Exclusion);
-    let history = describe(&plan, false);
+    let history = describe(&plan);
     assert!(plan.turns.len() <= 4 && history.contains("FOUND: Exclusion"), "{history}");
 }

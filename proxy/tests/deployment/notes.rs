@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::plan::Fault;
+use crate::time::{micros, sleep_until};
 
 #[derive(Debug)]
 pub(crate) struct Notes {
@@ -16,7 +17,7 @@ pub(crate) struct Notes {
     pub(crate) events: Mutex<Vec<Event>>,
     /// The number of faults of each kind that had an effect.
     pub(crate) faults: Mutex<BTreeMap<&'static str, u64>>,
-    /// The stalls that have begun, as faults that begin just before.
+    /// The stalls that have begun, as faults that begin just before. Their times count from the origin.
     pub(crate) stalls: Mutex<Vec<Fault>>,
     /// Lines for people, each with its time.
     pub(crate) lines: Mutex<Vec<(u64, String)>>,
@@ -32,13 +33,13 @@ impl Notes {
 
     /// The true time in microseconds.
     pub(crate) fn now(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_micros()).unwrap()
+        micros(self.origin.elapsed())
     }
 
     /// Waits until a time, which may become later meanwhile.
     pub(crate) async fn wait_until(&self, time: impl Fn() -> u64) {
         while time() > self.now() {
-            tokio::time::sleep_until(self.origin + Duration::from_micros(time())).await;
+            sleep_until(self.origin + Duration::from_micros(time())).await;
         }
     }
 

@@ -7,6 +7,7 @@ use everlock_testkit::history::Schedule;
 use everlock_testkit::workload::single::{Incident, PAUSE};
 
 use crate::plan::{Fault, Harm, Message, Plan, Stall, pick};
+use crate::wire::Trouble;
 
 const FAULTS: usize = 4;
 /// Each client with short turns takes this many around each fault.
@@ -63,9 +64,9 @@ impl Plan {
     }
 
     fn draw_one_fault(&self, dice: &Dice) -> Fault {
-        let proxy = dice.index(self.proxies.len());
-        let harm = match dice.below(12) {
-            0..3 if self.nodes.len() == 1 => {
+        let proxy = dice.index(self.proxies());
+        let harm = match dice.below(15) {
+            0..3 | 14 if self.nodes.len() == 1 => {
                 let incident = pick(dice, &Incident::ALL);
                 return Fault {
                     at: 0,
@@ -74,9 +75,11 @@ impl Plan {
                 };
             }
             0..3 => Harm::Restart { node: dice.index(self.nodes.len()) },
-            3..5 => Harm::Cut(self.draw_link(dice)),
-            5..7 => Harm::Delay(self.draw_link(dice)),
+            3..5 => Harm::Link(self.draw_link(dice), Trouble::Cut),
+            5..7 => Harm::Link(self.draw_link(dice), Trouble::Delay),
             7 => Harm::LateDisconnects { proxy },
+            12..14 => self.draw_connection_fault(dice),
+            14 => Harm::Crash { node: dice.index(self.nodes.len()) },
             _ => {
                 let ((after, during), closes) = (pick(dice, &STALL_POINTS), dice.one_in(2));
                 Harm::Stall { proxy, stall: Stall { after, during, closes, is_due: false } }

@@ -5,14 +5,19 @@
 use everlock::entropy::Entropy as _;
 use everlock_testkit::Dice;
 use everlock_testkit::history::Schedule;
-use everlock_testkit::workload::single::Incident;
+use everlock_testkit::simulated::Flaw;
+use everlock_testkit::workload::single::{Incident, MAX_LEASE};
 use everlock_testkit::workload::{Mix, Planner, Turn};
 
-/// The proxies have connected by then. The times of turns and faults count from it.
-pub(crate) const START: u64 = 1_000;
+use crate::wire::Trouble;
+use crate::zone_event::ZoneEvent;
+
+/// Near processes have connected by then.
+const START: u64 = 1_000;
 /// The length of a plan with a quorum.
 const LENGTH: u64 = 4_000;
 pub(crate) const CLIENTS: [&str; 7] = ["p", "q", "r", "s", "t", "v", "w"];
+pub(crate) const APPLICATIONS: [&str; 2] = ["x", "y"];
 pub(crate) const LONGEST_LEASE: u64 = 3_600_000;
 /// In a plan with long turns, the first clients take these.
 const LONG_CLIENTS: usize = 3;
@@ -20,7 +25,7 @@ const MOST_TURNS: usize = 30;
 /// One of this many plans has a burst, since that takes as long as several others.
 const BURST_EVERY: u64 = 50;
 
-/// The link from a client to a proxy, or from a proxy to a node.
+/// The link from a client to a proxy, or from a proxy or an application to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Link {
     Client { client: usize, proxy: usize },
@@ -41,7 +46,7 @@ pub(crate) enum Message {
 pub(crate) struct Stall {
     /// It begins right after the next message of this kind.
     pub(crate) after: Message,
-    /// The path of the request whose handler sends that message. `None` for the background.
+    /// The path of the request that is being served then. With `None`, there need not be one.
     pub(crate) during: Option<&'static str>,
     /// Whether that request loses its connection, as after a timeout of a load balancer.
     pub(crate) closes: bool,
@@ -55,12 +60,14 @@ pub(crate) enum Harm {
     Stall { proxy: usize, stall: Stall },
     /// The proxy learns of disconnects only at the end.
     LateDisconnects { proxy: usize },
-    /// The messages on the link arrive only at the end.
-    Delay(Link),
-    /// The link loses its messages, and refuses new ones.
-    Cut(Link),
+    /// A link has this trouble.
+    Link(Link, Trouble),
     /// The node is down, and then empty. That begins only when all nodes vote.
     Restart { node: usize },
+    /// The node is down, and then back with its data. Durable nodes may crash together, since they vote at once.
+    Crash { node: usize },
+    /// A zone is cut off, servers are replaced, or DNS fails.
+    Zones(ZoneEvent),
     /// Something happens to the only node, after the previous incident.
     Incident(Incident),
     /// The proxy gets this many acquires of free names at once.
@@ -83,7 +90,9 @@ impl Fault {
 
     pub(crate) fn draw(dice: &Dice, longest: u64, harm: Harm) -> Self {
         let length = u64::try_from(dice.mostly_short(5, longest).as_millis()).unwrap();
-        Self { at: dice.below(LENGTH), length, harm }
+        // A client gives up a connection after 2 s without a reply.
+        let least = if matches!(harm, Harm::Link(_, Trouble::Stuck)) { 2_000 } else { 0 };
+        Self { at: dice.below(LENGTH), length: least + length, harm }
     }
 }
 
@@ -97,33 +106,60 @@ pub(crate) struct Planned {
 }
 
 impl Planned {
-    /// The keys change each second, since a lease of an hour may block one. Those of long turns stay.
+    /// The keys change each second, since a lease of an hour may block one. Those of turns with a home stay.
     pub(crate) fn keys(&self) -> Vec<String> {
-        let second = if self.turn.home.is_some() { 0 } else { self.at / 1_000 };
-        self.turn.keys.iter().map(|key| format!("{key}.{second}")).collect()
+        if self.turn.home.is_some() {
+            return self.turn.keys.clone();
+        }
+        self.turn.keys.iter().map(|key| format!("{key}.{}", self.at / 1_000)).collect()
     }
 }
 
-/// The error of a clock.
+/// Where a server or a process runs.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Skew {
-    /// In microseconds.
+pub(crate) struct Place {
+    pub(crate) zone: usize,
+    /// The error of its clock, in microseconds.
     pub(crate) ahead: i64,
-    /// In parts per million.
+    /// The drift of its clock, in parts per million.
     pub(crate) fast: i64,
+    /// Each new connection of a process takes this much longer.
+    pub(crate) login: u64,
 }
 
-#[derive(Clone, Debug)]
+impl Place {
+    /// A place in zone 0, whose clock has up to this error and this drift.
+    pub(crate) fn draw(dice: &Dice, ahead: i64, fast: i64) -> Self {
+        Self { ahead: dice.either_way(ahead), fast: dice.either_way(fast), ..Self::default() }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they don't depend on each other")]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
+    /// The processes connect, and are idle until then. The times of turns and faults count from it.
+    pub(crate) start: u64,
     /// Turns and faults begin within this time.
     pub(crate) length: u64,
+    /// The longest lease that clients ask for. The maximum of the nodes, and their recovery wait, are twice as long.
     pub(crate) max_lease: u64,
     /// Whether the URL of a single node says that no client can write to an old primary.
     pub(crate) is_fenced: bool,
-    pub(crate) nodes: Vec<Skew>,
-    pub(crate) proxies: Vec<Skew>,
-    /// The delay of each link, one way.
+    pub(crate) nodes: Vec<Place>,
+    /// Whether the servers of a quorum sync each write.
+    pub(crate) is_durable: bool,
+    /// Otherwise a quorum has format 3, and a single node format 4.
+    pub(crate) has_format_2: bool,
+    /// No plan draws this: it must fail a run.
+    pub(crate) flaw: Option<Flaw>,
+    /// The proxies, and then the applications. Each has its own client of the library.
+    pub(crate) processes: Vec<Place>,
+    /// The number of applications. A turn whose home is one of them holds its lock by a guard.
+    pub(crate) applications: usize,
+    /// The delays between the zones, one way and in microseconds.
+    pub(crate) distances: [u64; 3],
+    /// The same for each link, in addition to the distance of its zones.
     pub(crate) delays: Vec<(Link, u64)>,
     pub(crate) turns: Vec<Planned>,
     pub(crate) faults: Vec<Fault>,
@@ -131,6 +167,8 @@ pub(crate) struct Plan {
     pub(crate) separates_faults: bool,
     /// Whether released locks are checked at the end.
     pub(crate) looks_for_leftovers: bool,
+    /// Whether the history includes the commands to the nodes.
+    pub(crate) is_traced: bool,
 }
 
 pub(crate) fn pick<T: Copy>(dice: &Dice, all: &[T]) -> T {
@@ -138,14 +176,32 @@ pub(crate) fn pick<T: Copy>(dice: &Dice, all: &[T]) -> T {
 }
 
 impl Plan {
+    /// The world of a story: nodes and proxies in these zones, without turns or faults. Each link takes 1 ms one way, and
+    /// the recovery wait is 30 s.
+    pub(crate) fn quiet(nodes: &[usize], proxies: &[usize]) -> Self {
+        let places = |zones: &[usize]| {
+            zones.iter().map(|&zone| Place { zone, ..Place::default() }).collect()
+        };
+        let links = (0..proxies.len()).flat_map(|proxy| {
+            let to_nodes = (0..nodes.len()).map(move |node| Link::Node { proxy, node });
+            to_nodes.chain([Link::Client { client: 0, proxy }])
+        });
+        Self {
+            start: START,
+            max_lease: MAX_LEASE,
+            nodes: places(nodes),
+            processes: places(proxies),
+            delays: links.map(|link| (link, 1_000)).collect(),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn draw(seed: u64) -> Self {
         let dice = &Dice::new(seed);
         let (nodes, proxies) = (pick(dice, &[3, 3, 3, 5]), pick(dice, &[2, 3]));
         let clients = 3 + dice.index(CLIENTS.len() - 2);
-        let skews = |count, ahead, fast| -> Vec<_> {
-            let skew = |_| Skew { ahead: dice.either_way(ahead), fast: dice.either_way(fast) };
-            (0..count).map(skew).collect()
-        };
+        let places =
+            |count, ahead, fast| (0..count).map(|_| Place::draw(dice, ahead, fast)).collect();
         let (far, near) = (pick(dice, &[0, 2, 3, 6, 12]), pick(dice, &[0, 0, 1, 4]));
         let mut delays = Vec::new();
         for proxy in 0..proxies {
@@ -171,14 +227,14 @@ impl Plan {
             seed,
             length: LENGTH,
             max_lease: LONGEST_LEASE,
-            is_fenced: false,
-            nodes: skews(nodes, pick(dice, &[200, 2_000, 30_000, 300_000]), 200),
-            proxies: skews(proxies, 1_000_000, 4_000),
-            delays,
+            start: START,
+            is_durable: Dice::stream(seed, 9).one_in(2),
+            nodes: places(nodes, pick(dice, &[200, 2_000, 30_000, 300_000]), 200),
+            processes: places(proxies, 1_000_000, 4_000),
+            delays: delays.into_iter().map(|(link, millis)| (link, millis * 1_000)).collect(),
             turns,
-            faults: Vec::new(),
-            separates_faults: false,
             looks_for_leftovers: true,
+            ..Self::default()
         };
         if !dice.one_in(5) {
             plan.faults = plan.draw_faults(dice);
@@ -193,9 +249,24 @@ impl Plan {
         plan
     }
 
+    /// The number of proxies.
+    pub(crate) const fn proxies(&self) -> usize {
+        self.processes.len() - self.applications
+    }
+
+    /// Each client is in the zone of some proxy.
+    pub(crate) fn zone_of_client(&self, client: usize) -> usize {
+        self.processes[client % self.proxies()].zone
+    }
+
+    pub(crate) fn has_zone_event(&self) -> bool {
+        self.faults.iter().any(|fault| matches!(fault.harm, Harm::Zones(_)))
+    }
+
     pub(crate) fn schedule(&self) -> Schedule {
         match self.faults.iter().filter(|fault| !fault.is_load()).count() {
             0 => Schedule::NoFault,
+            1 if self.has_zone_event() => Schedule::OneEvent,
             2.. if !self.separates_faults => Schedule::Overlapping,
             _ => Schedule::OneAtATime,
         }
@@ -204,8 +275,8 @@ impl Plan {
     /// Draws new links to the proxies, for all [`CLIENTS`].
     pub(crate) fn connect_all_clients(&mut self, dice: &Dice) {
         self.delays.retain(|(link, _)| matches!(link, Link::Node { .. }));
-        for proxy in 0..self.proxies.len() {
-            let from_client = |client| (Link::Client { client, proxy }, dice.below(3));
+        for proxy in 0..self.proxies() {
+            let from_client = |client| (Link::Client { client, proxy }, dice.below(3) * 1_000);
             self.delays.extend((0..CLIENTS.len()).map(from_client));
         }
     }
@@ -219,7 +290,7 @@ impl Plan {
             if client < LONG_CLIENTS {
                 for at in (0..self.length).step_by(3_000) {
                     let key = ["long", "long", "other"][dice.index(3)];
-                    let turn = planner.long_turn(key, dice.index(self.proxies.len()));
+                    let turn = planner.long_turn(key, dice.index(self.proxies()));
                     self.turns.push(Planned { client, at, turn });
                 }
             } else {
@@ -237,8 +308,15 @@ impl Plan {
     pub(crate) fn with_many_faults(mut self) -> Self {
         let dice = &Dice::stream(self.seed, 1);
         let mut more = Vec::new();
-        more.extend((0..5).map(|_| Fault::draw(dice, 1_280, Harm::Delay(self.draw_link(dice)))));
-        more.extend((0..4).map(|_| Fault::draw(dice, 2_560, Harm::Cut(self.draw_link(dice)))));
+        more.extend(
+            (0..5).map(|_| {
+                Fault::draw(dice, 1_280, Harm::Link(self.draw_link(dice), Trouble::Delay))
+            }),
+        );
+        more.extend(
+            (0..4)
+                .map(|_| Fault::draw(dice, 2_560, Harm::Link(self.draw_link(dice), Trouble::Cut))),
+        );
         let restart = || Harm::Restart { node: dice.index(self.nodes.len()) };
         more.extend((0..4).map(|_| Fault::draw(dice, 320, restart())));
         self.faults
@@ -252,19 +330,26 @@ impl Plan {
 
     pub(crate) fn draw_link(&self, dice: &Dice) -> Link {
         match pick(dice, &self.delays).0 {
-            _ if dice.one_in(2) => Link::Node {
-                proxy: dice.index(self.proxies.len()),
-                node: dice.index(self.nodes.len()),
-            },
+            _ if dice.one_in(2) => {
+                Link::Node { proxy: dice.index(self.proxies()), node: dice.index(self.nodes.len()) }
+            }
             link => link,
         }
+    }
+
+    /// A fault that only the lasting connections to a node can have.
+    pub(crate) fn draw_connection_fault(&self, dice: &Dice) -> Harm {
+        let (proxy, node) = (dice.index(self.proxies()), dice.index(self.nodes.len()));
+        let (requests, replies) = pick(dice, &[(true, true), (true, false), (false, true)]);
+        let troubles = [Trouble::Loss, Trouble::Stuck, Trouble::Silence { requests, replies }];
+        Harm::Link(Link::Node { proxy, node }, pick(dice, &troubles))
     }
 
     /// Most plans lack some kinds of faults.
     fn draw_faults(&self, dice: &Dice) -> Vec<Fault> {
         use Message::{Acquire, Extend, Other, Release, Response};
 
-        let proxy = || dice.index(self.proxies.len());
+        let proxy = || dice.index(self.proxies());
         let node = || dice.index(self.nodes.len());
         let link = || self.draw_link(dice);
         // Each point of the code is equally likely, so a proxy mostly stalls at those that it seldom reaches.
@@ -286,9 +371,11 @@ impl Plan {
         add(&[0, 60, 200, 200], 40, &stall);
         add(&[0, 0, 3, 10], 2_560, &stall);
         add(&[0, 0, 3, 10], 2_000, &|| Harm::LateDisconnects { proxy: proxy() });
-        add(&[0, 0, 3, 20], 1_280, &|| Harm::Delay(link()));
-        add(&[0, 0, 3, 10], 2_560, &|| Harm::Cut(link()));
+        add(&[0, 0, 3, 20], 1_280, &|| Harm::Link(link(), Trouble::Delay));
+        add(&[0, 0, 3, 10], 2_560, &|| Harm::Link(link(), Trouble::Cut));
         add(&[0, 0, 1, 4], 320, &|| Harm::Restart { node: node() });
+        add(&[0, 0, 2, 5], 2_560, &|| self.draw_connection_fault(dice));
+        add(&[0, 0, 0, 2], 2_560, &|| Harm::Crash { node: node() });
         faults.sort_by_key(|fault| fault.at);
         faults
     }

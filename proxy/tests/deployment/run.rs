@@ -1,18 +1,20 @@
-//! Runs one plan. Time is tokio's, and paused.
+//! Runs one plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use everlock_testkit::history::{Event, Excuse, Finding, Review, review};
+use everlock_testkit::history::{Event, Excuse, Finding, Review, Stopped, review};
 use everlock_testkit::workload::single::PAUSE;
 use everlock_testkit::workload::{Client, keys_of, probe};
-use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::plan::{CLIENTS, Fault, Plan, Planned, START};
-use crate::world::{View, World};
+use crate::guards;
+use crate::http::View;
+use crate::plan::{APPLICATIONS, CLIENTS, Fault, Plan, Planned};
+use crate::time::simulate;
+use crate::world::World;
 
 /// After the last fault, proxies have this time for their clean-ups.
 const CLEAN_UP: Duration = Duration::from_secs(15);
@@ -32,19 +34,17 @@ pub(crate) struct Outcome {
     pub(crate) began: BTreeMap<usize, u64>,
 }
 
-/// With `is_traced`, the lines include the commands to the nodes.
-pub(crate) fn run(plan: &Plan, is_traced: bool) -> Outcome {
-    let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(play(plan, is_traced))
+pub(crate) fn run(plan: &Plan) -> Outcome {
+    simulate(play(plan))
 }
 
-async fn play(plan: &Plan, is_traced: bool) -> Outcome {
-    let world = World::open(plan, is_traced).await;
-    let errors = plan.nodes.iter().map(|skew| skew.ahead);
+async fn play(plan: &Plan) -> Outcome {
+    let world = World::open(plan).await;
+    let errors = plan.nodes.iter().map(|place| place.ahead);
     let spread = errors.clone().max().unwrap().abs_diff(errors.min().unwrap());
     world.notes.record(Event::Clocks { spread });
     world.notes.record(Event::Nodes { count: plan.nodes.len() });
-    world.notes.record(Event::Proxies { count: plan.proxies.len(), balanced: Vec::new() });
+    world.notes.record(Event::Proxies { count: plan.processes.len(), balanced: Vec::new() });
     let (mut clients, mut weather) = (JoinSet::new(), JoinSet::new());
     for client in plan.turns.iter().map(|planned| planned.client).collect::<BTreeSet<_>>() {
         let turns = plan.turns.iter().cloned().enumerate();
@@ -55,7 +55,7 @@ async fn play(plan: &Plan, is_traced: bool) -> Outcome {
     for &fault in &plan.faults {
         let (world, is_alone) = (Arc::clone(&world), plan.separates_faults && !fault.is_load());
         weather.spawn(async move {
-            world.notes.wait_until(|| (START + fault.at) * 1_000).await;
+            world.wait_until(fault.at).await;
             if is_alone {
                 world.suffer_alone(fault).await;
             } else {
@@ -72,18 +72,35 @@ async fn play(plan: &Plan, is_traced: bool) -> Outcome {
         look_for_leftovers(&world, plan).await;
     }
     let notes = &world.notes;
-    let events = std::mem::take(&mut *notes.events.lock());
+    let mut events = std::mem::take(&mut *notes.events.lock());
+    if !plan.faults.is_empty() {
+        events.extend(missing_ways(plan));
+    }
     let (faults, lines) = (notes.faults.lock().clone(), notes.lines.lock().clone());
     let stalls = notes.stalls.lock().clone();
     let Review { findings, excused, .. } = review(&events);
     Outcome { events, findings, excused, faults, stalls, lines, began }
 }
 
+/// An application can use no other process, and no HTTP client can use an application.
+fn missing_ways(plan: &Plan) -> impl Iterator<Item = Event> {
+    let (first, all) = (plan.proxies(), plan.processes.len());
+    let of_clients = (first..all).flat_map(|process| CLIENTS.map(|name| (name, process)));
+    let of_applications = (first..all).zip(APPLICATIONS).flat_map(move |(own, name)| {
+        (0..all).filter(move |other| *other != own).map(move |other| (name, other))
+    });
+    of_clients.chain(of_applications).map(|(client, proxy)| Event::Pause {
+        of: Stopped::ClientLink { client: client.into(), proxy },
+        from: 0,
+        until: u64::MAX,
+    })
+}
+
 async fn take_turns(view: View, turns: Vec<(usize, Planned)>, length: u64) -> Vec<(usize, u64)> {
     let (notes, mut client, mut began) = (&view.world.notes, Client::default(), Vec::new());
     for (index, mut planned) in turns {
-        notes.wait_until(|| (START + planned.at) * 1_000).await;
-        planned.at = notes.now() / 1_000 - START;
+        view.world.wait_until(planned.at).await;
+        planned.at = notes.now() / 1_000 - view.world.plan.start;
         if planned.at >= length {
             break;
         }
@@ -94,7 +111,10 @@ async fn take_turns(view: View, turns: Vec<(usize, Planned)>, length: u64) -> Ve
         }
         began.push((index, planned.at));
         planned.turn.keys = planned.keys();
-        client.take(&view, &planned.turn).await;
+        match planned.turn.home.filter(|home| *home >= view.world.plan.proxies()) {
+            Some(application) => guards::take_turn(&view.world, application, &planned.turn).await,
+            None => client.take(&view, &planned.turn).await,
+        }
     }
     began
 }
@@ -108,7 +128,9 @@ async fn look_for_leftovers(world: &Arc<World>, plan: &Plan) {
         }
     }
     probe(&view, &keys, false).await;
-    world.restart(usize::try_from(plan.seed).unwrap() % plan.nodes.len(), 10).await;
+    if plan.nodes.len() > 1 {
+        world.restart(usize::try_from(plan.seed).unwrap() % plan.nodes.len(), 10).await;
+    }
     // A rebuilt node accepts tokens a moment later.
     sleep(Duration::from_secs(2)).await;
     probe(&view, &keys, true).await;

@@ -6,13 +6,13 @@ use everlock_testkit::Dice;
 use everlock_testkit::history::{Event, Response, Rule};
 use serde_json::Value;
 
-use crate::plan::{Harm, Link, Plan, Planned, START, Skew};
+use crate::plan::{Harm, Link, Place, Plan, Planned};
 use crate::run::{Outcome, run};
 
 /// The number of turns that all attempts may have together.
 const BUDGET: usize = 15_000;
-/// A run on a single node takes as long as this many turns more.
-const SINGLE_NODE: usize = 60;
+/// A run without turns takes as long as this many turns.
+const EMPTY_RUN: usize = 60;
 /// Random cuts end after this many in a row have failed.
 const PATIENCE: u32 = 120;
 
@@ -50,8 +50,9 @@ pub(crate) fn shrink(plan: &Plan, rule: Rule) -> Plan {
         }
     }
     it.attempt(|plan| plan.turns.iter_mut().for_each(|planned| planned.turn.aborts = 0));
-    it.attempt(|plan| plan.nodes.fill(Skew::default()));
-    it.attempt(|plan| plan.proxies.fill(Skew::default()));
+    let set_clock = |place: &mut Place| (place.ahead, place.fast) = (0, 0);
+    it.attempt(|plan| plan.nodes.iter_mut().for_each(set_clock));
+    it.attempt(|plan| plan.processes.iter_mut().for_each(set_clock));
     it.plan
 }
 
@@ -83,26 +84,27 @@ impl Shrinker {
     fn attempt(&mut self, change: impl FnOnce(&mut Plan)) -> bool {
         let mut plan = self.plan.clone();
         change(&mut plan);
-        let cost = plan.turns.len() + if plan.nodes.len() == 1 { SINGLE_NODE } else { 0 };
+        let cost = plan.turns.len() + EMPTY_RUN;
         let Some(budget) = self.budget.checked_sub(cost) else { return false };
         self.budget = budget;
-        let findings = run(&plan, false).findings;
+        let findings = run(&plan).findings;
         let Some(finding) = findings.into_iter().find(|it| it.rule == self.rule) else {
             return false;
         };
-        (self.plan, self.found) = (plan, (finding.key, finding.at / 1_000 - START));
+        (self.plan, self.found) = (plan, (finding.key, finding.at / 1_000 - self.plan.start));
         true
     }
 
     /// Gives turns and stalls the times at which they began, so that they keep them when others are removed.
     fn fix_times(&mut self) {
-        let Outcome { began, mut stalls, .. } = run(&self.plan, false);
+        let Outcome { began, mut stalls, .. } = run(&self.plan);
         self.attempt(|plan| {
             let at =
                 |(index, at): (&usize, &u64)| Planned { at: *at, ..plan.turns[*index].clone() };
             plan.turns = began.iter().map(at).collect();
         });
         for fault in &mut stalls {
+            fault.at = fault.at.saturating_sub(self.plan.start);
             if let Harm::Stall { stall, .. } = &mut fault.harm {
                 stall.is_due = !stall.closes;
             }
@@ -153,8 +155,8 @@ fn result(response: Option<&Response>) -> String {
 }
 
 /// The requests, the faults and the findings of a plan, with times in milliseconds.
-pub(crate) fn describe(plan: &Plan, is_traced: bool) -> String {
-    let outcome = run(plan, is_traced);
+pub(crate) fn describe(plan: &Plan) -> String {
+    let outcome = run(plan);
     let mut lines = outcome.lines;
     for event in &outcome.events {
         if let Event::Call { owner, proxy, path, request, response, sent, ended, .. } = event {
@@ -169,18 +171,20 @@ pub(crate) fn describe(plan: &Plan, is_traced: bool) -> String {
     }
     lines.extend(outcome.findings.iter().map(|finding| (finding.at, format!("FOUND: {finding}"))));
     lines.sort_by_key(|(at, _)| *at);
-    let ahead: Vec<_> = plan.nodes.iter().map(|skew| skew.ahead).collect();
-    let mut text = format!("seed {}: the nodes' clocks are {ahead:?} µs ahead\n", plan.seed);
+    let mut text = format!("seed {}: the zones are {:?} µs apart\n", plan.seed, plan.distances);
+    for (node, Place { zone, ahead, .. }) in plan.nodes.iter().enumerate() {
+        writeln!(text, "node {node} is in zone {zone}, and its clock is {ahead} µs ahead").unwrap();
+    }
     if plan.is_fenced {
         text.push_str("the URL has ?failover=fenced\n");
     }
-    for proxy in 0..plan.proxies.len() {
+    for (proxy, Place { zone, login, .. }) in plan.processes.iter().enumerate() {
         let to_nodes = plan
             .delays
             .iter()
             .filter(|(link, _)| matches!(link, Link::Node { proxy: of, .. } if *of == proxy));
         let delays: Vec<_> = to_nodes.map(|(_, delay)| delay).collect();
-        writeln!(text, "proxy {proxy} is {delays:?} ms from the nodes").unwrap();
+        writeln!(text, "process {proxy} is in zone {zone}, with links of {delays:?} µs and logins of {login} ms").unwrap();
     }
     for (at, line) in lines {
         writeln!(text, "{:>6} {line}", at / 1_000).unwrap();

@@ -4,6 +4,7 @@
 //!   pause, kill and restart them, change their clocks and cut their power. They end with the test process.
 //!   The servers of a [`RedisCluster`] are independent.
 //! - [`ClusterMode`] and [`Sentinels`]: a Redis Cluster and a Sentinel deployment of such processes.
+//! - [`simulated`]: a Redis server in memory, which executes the Lua scripts under paused time.
 //! - [`PostgresServer`]: a real Postgres server, as storage that checks fencing tokens.
 //! - [`TlsFiles`]: certificates for these servers.
 //! - [`FaultProxy`]: a TCP proxy for one address that can lose, delay, stall, cut or refuse traffic.
@@ -43,6 +44,7 @@ mod redis;
 pub mod scenarios;
 pub mod schedules;
 mod seeds;
+pub mod simulated;
 mod temp_dir;
 mod terminal;
 mod tls;

@@ -14,7 +14,10 @@ use crate::core::names::NodeId;
 use crate::core::vote::majority;
 use crate::error::ConfigError;
 use crate::node::Node;
-use crate::node::redis::{Asker, Endpoint, Located, Target, from_function};
+use crate::node::redis::{Asker, Connect, Endpoint, Located, Target, from_function};
+
+/// Gives each node a simulated way to its server.
+pub(super) type Network = Arc<dyn Fn(NodeId) -> Connect + Send + Sync>;
 
 /// Where one node comes from.
 pub(super) enum Source {
@@ -189,18 +192,6 @@ impl RedlockBuilder {
         self
     }
 
-    /// Opens the connections of each URL of one server with `connect`. This is for the simulation, and not part of the
-    /// stable interface.
-    #[cfg(feature = "test-util")]
-    #[doc(hidden)]
-    pub fn simulated_network<F>(mut self, connect: impl Fn() -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = redis::RedisResult<MultiplexedConnection>> + Send + 'static,
-    {
-        self.network = Some(from_function(connect));
-        self
-    }
-
     /// Checks the nodes' URLs, certificates and password file without connecting, and returns all problems. Nodes are
     /// counted from 1. The errors contain no part of a URL.
     pub fn node_problems(&self) -> Vec<ConfigError> {
@@ -296,8 +287,8 @@ impl RedlockBuilder {
         let locate =
             |target: Target| target.locate(&self.node_tls, self.credentials.as_ref(), asker);
         let mut located = target.clone().and_then(locate);
-        if let (Ok(Located::Node(endpoint)), Some(connect)) = (&mut located, &self.network) {
-            (endpoint.connect, endpoint.can_subscribe) = (Arc::clone(connect), false);
+        if let (Ok(Located::Node(endpoint)), Some(network)) = (&mut located, &self.network) {
+            endpoint.connect = network(endpoint.id.clone());
         }
         located.map_err(|problem| ConfigError::BadUrl { index: index + 1, problem })
     }

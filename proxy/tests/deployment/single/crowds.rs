@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::short_pause::{Deployment, by_receipt};
+use crate::time::simulate;
 
 const LEASE: Duration = Duration::from_secs(10);
 
@@ -28,30 +29,34 @@ async fn outlives(proxy: &Redlock, name: String, time: Instant) -> bool {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn two_thousand_distant_holders_with_short_leases_outlive_a_flush() {
-    let deployment = Deployment::open("init=30s", Limits::new()).await;
-    let proxy = deployment.client(50).await;
-    let (flush, mut holders) = (Instant::now() + LEASE / 2, JoinSet::new());
-    for number in 0..2_000 {
-        let proxy = proxy.clone();
-        holders.spawn(async move {
-            sleep(LEASE / 3 * number / 2_000).await;
-            outlives(&proxy, format!("lock-{number}"), flush + LEASE).await
-        });
-    }
-    sleep(LEASE / 2).await;
-    deployment.flush();
-    assert_eq!(holders.join_all().await.into_iter().filter(|is_held| !is_held).count(), 0);
+#[test]
+fn two_thousand_distant_holders_with_short_leases_outlive_a_flush() {
+    simulate(async {
+        let deployment = Deployment::open("init=30s", Limits::new()).await;
+        let proxy = deployment.client(50).await;
+        let (flush, mut holders) = (Instant::now() + LEASE / 2, JoinSet::new());
+        for number in 0..2_000 {
+            let proxy = proxy.clone();
+            holders.spawn(async move {
+                sleep(LEASE / 3 * number / 2_000).await;
+                outlives(&proxy, format!("lock-{number}"), flush + LEASE).await
+            });
+        }
+        sleep(LEASE / 2).await;
+        deployment.flush();
+        assert_eq!(holders.join_all().await.into_iter().filter(|is_held| !is_held).count(), 0);
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn ten_thousand_guards_are_released_at_once() {
-    let deployment = Deployment::open("init=30s", Limits::new()).await;
-    let client = deployment.client(1).await;
-    let lock = |number| client.lock(format!("lock-{number}"), AcquireOptions::new());
-    let guards = join_all((0..10_000).map(lock)).await.into_iter().map(Result::unwrap);
-    let results = guards.map(Guard::release).collect::<JoinSet<_>>().join_all().await;
-    let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
-    assert!(errors.is_empty(), "{} errors, such as: {}", errors.len(), errors[0]);
+#[test]
+fn ten_thousand_guards_are_released_at_once() {
+    simulate(async {
+        let deployment = Deployment::open("init=30s", Limits::new()).await;
+        let client = deployment.client(1).await;
+        let lock = |number| client.lock(format!("lock-{number}"), AcquireOptions::new());
+        let guards = join_all((0..10_000).map(lock)).await.into_iter().map(Result::unwrap);
+        let results = guards.map(Guard::release).collect::<JoinSet<_>>().join_all().await;
+        let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+        assert!(errors.is_empty(), "{} errors, such as: {}", errors.len(), errors[0]);
+    });
 }

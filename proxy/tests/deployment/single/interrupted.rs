@@ -61,7 +61,7 @@ impl Plan {
             owner: format!("{}0{client}", CLIENTS[client % CLIENTS.len()]),
             is_single_use: true,
             names_steps: true,
-            home: Some(dice.index(self.proxies.len())),
+            home: Some(dice.index(self.proxies())),
             keys: vec![key],
             wish: Some(Wish { kind, lease: MAX_LEASE, wait: 0, fifo: false, min_hold }),
             actions: verbs.iter().map(|&verb| Action { verb, seed: dice.bits() }).collect(),

@@ -6,8 +6,7 @@ use everlock_testkit::Dice;
 use everlock_testkit::workload::Verb;
 use everlock_testkit::workload::single::{Incident, MAX_LEASE};
 
-use super::host::Setup;
-use crate::plan::{Fault, Harm, LONGEST_LEASE, Link, Message, Plan};
+use crate::plan::{Fault, Harm, LONGEST_LEASE, Link, Plan};
 
 const LENGTH: u64 = 52_000;
 /// Incidents begin within this time.
@@ -19,7 +18,7 @@ impl Plan {
     pub(crate) fn draw_single(seed: u64) -> Self {
         let (dice, mut plan) = (&Dice::stream(seed, 2), Self::draw(seed));
         plan.nodes.truncate(1);
-        (plan.length, plan.is_fenced) = (LENGTH, dice.one_in(2));
+        (plan.length, plan.is_fenced, plan.is_durable) = (LENGTH, dice.one_in(2), false);
         plan.delays.retain(|(link, _)| matches!(link, Link::Node { node: 0, .. }));
         plan.connect_all_clients(dice);
         let incident = |_| {
@@ -49,17 +48,11 @@ impl Plan {
 
     /// Adapts the faults and the leases that were drawn for a quorum.
     pub(crate) fn fit_to_one_node(&mut self) {
-        self.faults.retain(|fault| !matches!(fault.harm, Harm::Restart { .. }));
+        self.faults
+            .retain(|fault| !matches!(fault.harm, Harm::Restart { .. } | Harm::Crash { .. }));
         for fault in &mut self.faults {
-            match &mut fault.harm {
-                Harm::Cut(Link::Node { node, .. }) | Harm::Delay(Link::Node { node, .. }) => {
-                    *node = 0;
-                }
-                // The Redis client sends all commands from its own task.
-                Harm::Stall { stall, .. } if stall.after != Message::Response => {
-                    (stall.after, stall.during) = (Message::Other, None);
-                }
-                _ => {}
+            if let Harm::Link(Link::Node { node, .. }, _) = &mut fault.harm {
+                *node = 0;
             }
         }
         self.faults.sort_by_key(|fault| fault.at);
@@ -73,13 +66,19 @@ impl Plan {
         self.nodes.len() == 1 && !self.seed.is_multiple_of(3)
     }
 
-    pub(super) fn setup(&self) -> Setup {
-        let policy = match self.has(Incident::Evictions) {
+    /// The parameters of the nodes' URLs.
+    pub(crate) fn query(&self) -> String {
+        let fence = self.is_fenced.then(|| "failover=fenced".to_owned());
+        let init = self.has_init().then(|| format!("init={}ms", 2 * self.max_lease));
+        fence.into_iter().chain(init).collect::<Vec<_>>().join("&")
+    }
+
+    pub(crate) fn eviction_policy(&self) -> &'static str {
+        match self.has(Incident::Evictions) {
             true if self.has_init() && !self.has(Incident::Move) => "allkeys-random",
             true => "volatile-lru",
             false => "noeviction",
-        };
-        Setup { policy, has_replica: self.has(Incident::Promotion) }
+        }
     }
 
     pub(crate) fn has(&self, incident: Incident) -> bool {

@@ -10,21 +10,20 @@ use everlock::cluster::{InitOptions, Limits};
 use everlock::lease::{Lease as _, LeaseOptions};
 use everlock::{AcquireOptions, Error, FencingToken, Grant, LockRef, Redlock, RedlockBuilder};
 use everlock_testkit::schedules::number_in;
+use everlock_testkit::simulated::{Data, Server, Setup};
 use everlock_testkit::{Dice, TokioClock};
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::host::{Host, Setup};
-use super::socket::Address;
-use super::wire_data::Data;
 use crate::notes::Notes;
-use crate::plan::Skew;
+use crate::plan::Place;
 use crate::process::Process;
+use crate::servers::Servers;
+use crate::time::{SECOND, simulate};
 use crate::wire::Wire;
+use crate::zones::Zones;
 
-const SECOND: Duration = Duration::from_secs(1);
 const LEASE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(5);
 const SHORT: &str = "init=30s&pause=5s";
@@ -35,45 +34,35 @@ fn once() -> AcquireOptions {
 
 /// One primary, and the addresses by which its clients reach it.
 pub(super) struct Deployment {
-    query: &'static str,
-    notes: Arc<Notes>,
     clock: Arc<TokioClock>,
-    primary: Mutex<Arc<Host>>,
-    addresses: Mutex<Vec<Arc<Address>>>,
+    servers: Arc<Servers>,
 }
 
 impl Deployment {
     pub(super) async fn open(query: &'static str, limits: Limits) -> Self {
         let notes = Arc::new(Notes::new(false));
         let clock = Arc::new(TokioClock::new(notes.origin));
-        let setup = Setup { policy: "volatile-lru", has_replica: true };
-        let primary = Mutex::new(Host::start(0, Arc::clone(&clock), setup));
-        let deployment = Self { query, notes, clock, primary, addresses: Mutex::default() };
+        let setup = Setup {
+            policy: "volatile-lru",
+            has_replica: true,
+            ..Setup::new("server", clock.clone())
+        };
+        let servers = Servers::start(vec![setup], query, &Zones::new([0; 3], &notes), &notes);
+        let deployment = Self { clock, servers };
         let operator = deployment.builder(1).cluster().unwrap();
         operator.init_with(InitOptions::new().format(4).limits(limits)).await.unwrap();
         deployment
     }
 
-    fn primary(&self) -> Arc<Host> {
-        Arc::clone(&self.primary.lock())
+    fn primary(&self) -> Arc<Server> {
+        self.servers.of(0)
     }
 
     /// A client whose messages take this many milliseconds each way.
     fn builder(&self, delay: u64) -> RedlockBuilder {
-        let mut addresses = self.addresses.lock();
-        let process = Process::new(addresses.len(), Skew::default(), &self.notes);
-        let address = Arc::new(Address {
-            process: Arc::clone(&process),
-            wire: Wire::new(delay, &self.notes),
-            host: Mutex::new(self.primary()),
-            unreachable_until: 0.into(),
-        });
-        addresses.push(Arc::clone(&address));
-        Redlock::builder()
-            .clock(process.clone())
-            .entropy(process)
-            .node_urls([format!("redis://server.invalid/?{}", self.query)])
-            .simulated_network(move || Arc::clone(&address).connect())
+        let (number, notes) = (self.servers.addresses.lock().len(), &self.servers.notes);
+        let process = Process::new(number, Place::default(), notes);
+        self.servers.client(&process, |_| Wire::new(delay * 1_000, notes))
     }
 
     pub(super) async fn client(&self, delay: u64) -> Redlock {
@@ -81,17 +70,13 @@ impl Deployment {
     }
 
     pub(super) fn flush(&self) {
-        self.primary().state.lock().data = Data::default();
+        self.primary().flush();
     }
 
     /// Leads all clients to a new server with this data.
     fn replace(&self, data: Data, is_promoted: bool) {
-        let host = self.primary().successor(data);
-        host.state.lock().is_promoted = is_promoted;
-        for address in self.addresses.lock().iter() {
-            *address.host.lock() = Arc::clone(&host);
-        }
-        *self.primary.lock() = host;
+        self.servers.set(0, self.primary().successor(data, |it| it.is_promoted = is_promoted));
+        self.servers.announce(|_| true);
     }
 
     /// Loses data in the way that this number chooses. Returns a client that has started during the fault.
@@ -102,7 +87,7 @@ impl Deployment {
             // The old primary keeps answering.
             2 => self.replace(snapshot, true),
             _ => {
-                self.primary().end.cancel();
+                self.primary().kill();
                 let newcomer = self.client(1).await;
                 sleep(dice.millis(0, 8_000)).await;
                 self.replace(if kind == 3 { Data::default() } else { snapshot }, kind == 5);
@@ -130,7 +115,6 @@ async fn assert_held(rival: &Redlock, name: &str, case: &str) {
     assert!(matches!(result, Err(Error::Contended { .. })), "{name}, {case}: {result:?}");
 }
 
-#[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn holders_outlive_two_faults(seed: u64) {
     let (dice, case) = (&Dice::new(seed), &format!("seed {seed}"));
     let deployment = Deployment::open(SHORT, Limits::new()).await;
@@ -175,55 +159,65 @@ async fn holders_outlive_two_faults(seed: u64) {
 
 #[test]
 fn each_kind_of_holder_keeps_its_lock_and_new_locks_return_after_the_pause() {
-    (0..number_in("EVERLOCK_PAUSE_SEEDS").unwrap_or(12)).for_each(holders_outlive_two_faults);
+    (0..number_in("EVERLOCK_PAUSE_SEEDS").unwrap_or(12))
+        .map(holders_outlive_two_faults)
+        .for_each(simulate);
 }
 
-#[tokio::test(start_paused = true)]
-async fn sections_that_pass_a_lock_on_renew_it_in_the_pause() {
-    let deployment = Deployment::open(SHORT, Limits::new()).await;
-    let (client, rival) = (deployment.client(1).await, deployment.client(1).await);
-    let first = rival.lock("lock", once()).await.unwrap();
-    let section = async |_| {
-        let options = AcquireOptions::new().lease(LEASE).wait(2 * LEASE);
-        let work = async |held: everlock::Held| {
-            sleep(SECOND).await;
-            held.owner().clone()
+#[test]
+fn sections_that_pass_a_lock_on_renew_it_in_the_pause() {
+    simulate(async {
+        let deployment = Deployment::open(SHORT, Limits::new()).await;
+        let (client, rival) = (deployment.client(1).await, deployment.client(1).await);
+        let first = rival.lock("lock", once()).await.unwrap();
+        let section = async |_| {
+            let options = AcquireOptions::new().lease(LEASE).wait(2 * LEASE);
+            let work = async |held: everlock::Held| {
+                sleep(SECOND).await;
+                held.owner().clone()
+            };
+            let outcome = client.with_lock("lock", options, work).await.unwrap();
+            assert!(outcome.valid_to_the_end);
+            outcome.value
         };
-        let outcome = client.with_lock("lock", options, work).await.unwrap();
-        assert!(outcome.valid_to_the_end);
-        outcome.value
-    };
-    let fault = async {
-        sleep(SECOND).await;
-        first.release().await.unwrap();
-        sleep(SECOND).await;
+        let fault = async {
+            sleep(SECOND).await;
+            first.release().await.unwrap();
+            sleep(SECOND).await;
+            deployment.flush();
+            new_lock(&rival).await;
+            assert_held(&rival, "lock", "sections").await;
+        };
+        let (mut owners, ()) = tokio::join!(join_all((0..8).map(section)), fault);
+        owners.dedup();
+        assert_eq!(
+            owners.len(),
+            1,
+            "a waiter has got the lock from the node, and not from a section"
+        );
+    });
+}
+
+#[test]
+fn a_holder_that_has_started_in_an_outage_follows_a_short_recovery_wait() {
+    simulate(async {
+        let deployment = Deployment::open("", Limits::new().recovery_wait(SECOND)).await;
+        let rival = deployment.client(1).await;
+        deployment.primary().set_refusing(true);
+        let client = deployment.client(1).await;
+        deployment.primary().set_refusing(false);
+        let guard = client.lock("lock", AcquireOptions::new().lease(LEASE)).await.unwrap();
+        assert_eq!([client.renew_within(LEASE), client.renew_within(SECOND)], [Some(SECOND), None]);
         deployment.flush();
         new_lock(&rival).await;
-        assert_held(&rival, "lock", "sections").await;
-    };
-    let (mut owners, ()) = tokio::join!(join_all((0..8).map(section)), fault);
-    owners.dedup();
-    assert_eq!(owners.len(), 1, "a waiter has got the lock from the node, and not from a section");
-}
+        assert_held(&rival, "lock", "flush").await;
 
-#[tokio::test(start_paused = true)]
-async fn a_holder_that_has_started_in_an_outage_follows_a_short_recovery_wait() {
-    let deployment = Deployment::open("", Limits::new().recovery_wait(SECOND)).await;
-    let rival = deployment.client(1).await;
-    deployment.primary().state.lock().is_refusing = true;
-    let client = deployment.client(1).await;
-    deployment.primary().state.lock().is_refusing = false;
-    let guard = client.lock("lock", AcquireOptions::new().lease(LEASE)).await.unwrap();
-    assert_eq!([client.renew_within(LEASE), client.renew_within(SECOND)], [Some(SECOND), None]);
-    deployment.flush();
-    new_lock(&rival).await;
-    assert_held(&rival, "lock", "flush").await;
-
-    // Only `pause` in the URL accepts the risk of an old primary.
-    deployment.replace(deployment.primary().snapshot(), true);
-    sleep(2 * SECOND + SECOND / 2).await;
-    let error = client.extend(&**guard, LEASE).await.unwrap_err();
-    assert!(error.to_string().contains("failover=fenced"), "{error}");
+        // Only `pause` in the URL accepts the risk of an old primary.
+        deployment.replace(deployment.primary().snapshot(), true);
+        sleep(2 * SECOND + SECOND / 2).await;
+        let error = client.extend(&**guard, LEASE).await.unwrap_err();
+        assert!(error.to_string().contains("failover=fenced"), "{error}");
+    });
 }
 
 /// An extension as a proxy sends it for a client.
@@ -231,71 +225,83 @@ pub(super) fn by_receipt(grant: &Grant) -> LockRef {
     LockRef::from((grant.resource(), grant.owner())).with_receipt(&grant.receipt().unwrap())
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_successor_whose_clock_is_behind_waits_for_the_maximum_lease() {
-    let long = Limits::new().max_lease(86_400 * SECOND).recovery_wait(SECOND);
-    for (query, limits, seconds_behind, pause) in [
-        (SHORT, Limits::new(), 0, 5),
-        (SHORT, Limits::new(), 15, 32),
-        ("failover=fenced", long, 15, 302),
-    ] {
-        let deployment = Deployment::open(query, limits).await;
-        let grant = deployment.client(1).await.acquire("lock", once()).await.unwrap();
-        deployment.primary().end.cancel();
-        sleep(SECOND).await;
-        deployment.clock.jump(-seconds_behind * 1_000_000);
-        deployment.replace(deployment.primary().snapshot(), true);
-        let (back, client) = (Instant::now(), deployment.client(1).await);
-        sleep(3 * SECOND).await;
-        client.extend(by_receipt(&grant).valid_until(grant.valid_until()), LEASE).await.unwrap();
-        assert!(new_lock(&client).await > grant.token());
-        assert_eq!(back.elapsed().as_secs(), pause);
-    }
+#[test]
+fn a_successor_whose_clock_is_behind_waits_for_the_maximum_lease() {
+    simulate(async {
+        let long = Limits::new().max_lease(86_400 * SECOND).recovery_wait(SECOND);
+        for (query, limits, seconds_behind, pause) in [
+            (SHORT, Limits::new(), 0, 5),
+            (SHORT, Limits::new(), 15, 32),
+            ("failover=fenced", long, 15, 302),
+        ] {
+            let deployment = Deployment::open(query, limits).await;
+            let grant = deployment.client(1).await.acquire("lock", once()).await.unwrap();
+            deployment.primary().kill();
+            sleep(SECOND).await;
+            deployment.clock.jump(-seconds_behind * 1_000_000);
+            deployment.replace(deployment.primary().snapshot(), true);
+            let (back, client) = (Instant::now(), deployment.client(1).await);
+            sleep(3 * SECOND).await;
+            client
+                .extend(by_receipt(&grant).valid_until(grant.valid_until()), LEASE)
+                .await
+                .unwrap();
+            assert!(new_lock(&client).await > grant.token());
+            assert_eq!(back.elapsed().as_secs(), pause);
+        }
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn two_thousand_distant_holders_reclaim_their_locks_through_one_proxy() {
-    let deployment = Deployment::open(SHORT, Limits::new()).await;
-    let proxy = deployment.client(50).await;
-    let (start, every) = (Instant::now(), proxy.renew_within(LEASE).unwrap());
-    let mut holders = JoinSet::new();
-    for number in 0..2_000 {
-        let proxy = proxy.clone();
-        holders.spawn(async move {
-            sleep(every * number / 2_000).await;
-            let grant = proxy.acquire(format!("lock-{number}"), once()).await.unwrap();
-            let (mut end, mut last) = (grant.valid_until(), Instant::now());
-            loop {
-                sleep_until(last + every).await;
-                last = Instant::now();
-                match proxy.extend(by_receipt(&grant).valid_until(end), LEASE).await {
-                    Ok(_) if last > start + 3 * SECOND => return last.elapsed(),
-                    Ok(extension) => end = extension.valid_until(),
-                    Err(error) => assert!(matches!(error, Error::Unavailable { .. }), "{error}"),
+#[test]
+fn two_thousand_distant_holders_reclaim_their_locks_through_one_proxy() {
+    simulate(async {
+        let deployment = Deployment::open(SHORT, Limits::new()).await;
+        let proxy = deployment.client(50).await;
+        let (start, every) = (Instant::now(), proxy.renew_within(LEASE).unwrap());
+        let mut holders = JoinSet::new();
+        for number in 0..2_000 {
+            let proxy = proxy.clone();
+            holders.spawn(async move {
+                sleep(every * number / 2_000).await;
+                let grant = proxy.acquire(format!("lock-{number}"), once()).await.unwrap();
+                let (mut end, mut last) = (grant.valid_until(), Instant::now());
+                loop {
+                    sleep_until(last + every).await;
+                    last = Instant::now();
+                    match proxy.extend(by_receipt(&grant).valid_until(end), LEASE).await {
+                        Ok(_) if last > start + 3 * SECOND => return last.elapsed(),
+                        Ok(extension) => end = extension.valid_until(),
+                        Err(error) => {
+                            assert!(matches!(error, Error::Unavailable { .. }), "{error}");
+                        }
+                    }
                 }
-            }
-        });
-    }
-    sleep(3 * SECOND).await;
-    deployment.flush();
-    let slowest = holders.join_all().await.into_iter().max().unwrap();
-    assert!(slowest < SECOND / 2, "a reclaim has waited in the proxy: {slowest:?}");
+            });
+        }
+        sleep(3 * SECOND).await;
+        deployment.flush();
+        let slowest = holders.join_all().await.into_iter().max().unwrap();
+        assert!(slowest < SECOND / 2, "a reclaim has waited in the proxy: {slowest:?}");
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_reclaim_overtakes_extensions_without_a_receipt() {
-    let deployment = Deployment::open(SHORT, Limits::new()).await;
-    let proxy = deployment.client(5).await;
-    let grant = proxy.acquire("lock", once()).await.unwrap();
-    deployment.flush();
-    sleep(4 * SECOND).await;
-    let mut others = JoinSet::new();
-    for _ in 0..8_000 {
-        let (proxy, by_name) = (proxy.clone(), LockRef::from((grant.resource(), grant.owner())));
-        others.spawn(async move { proxy.extend(by_name, LEASE).await });
-    }
-    sleep(SECOND / 1_000).await;
-    proxy.extend(by_receipt(&grant).valid_until(grant.valid_until()), LEASE).await.unwrap();
-    let before = std::iter::from_fn(|| others.try_join_next()).count();
-    assert!(before < 6_000, "{before} extensions came first");
+#[test]
+fn a_reclaim_overtakes_extensions_without_a_receipt() {
+    simulate(async {
+        let deployment = Deployment::open(SHORT, Limits::new()).await;
+        let proxy = deployment.client(5).await;
+        let grant = proxy.acquire("lock", once()).await.unwrap();
+        deployment.flush();
+        sleep(4 * SECOND).await;
+        let mut others = JoinSet::new();
+        for _ in 0..8_000 {
+            let (proxy, by_name) =
+                (proxy.clone(), LockRef::from((grant.resource(), grant.owner())));
+            others.spawn(async move { proxy.extend(by_name, LEASE).await });
+        }
+        sleep(SECOND / 1_000).await;
+        proxy.extend(by_receipt(&grant).valid_until(grant.valid_until()), LEASE).await.unwrap();
+        let before = std::iter::from_fn(|| others.try_join_next()).count();
+        assert!(before < 6_000, "{before} extensions came first");
+    });
 }

@@ -12,8 +12,11 @@ use crate::support::{Proxy, run, words};
 const SOURCES: [&str; 6] =
     ["proxy/src", "sdk/typescript/src", "scripts", "deploy", "Dockerfile", "docker-compose.yml"];
 /// Variables that only scripts and tests for development use.
-const OF_DEVELOPMENT: [&str; 13] = [
+const OF_DEVELOPMENT: [&str; 15] = [
+    "EVERLOCK_APPLICATION_SEEDS",
     "EVERLOCK_CLUSTER_PORT",
+    "EVERLOCK_CONTESTS",
+    "EVERLOCK_FIRST_SEED",
     "EVERLOCK_IMAGE_PORT",
     "EVERLOCK_IMAGE_TARGET",
     "EVERLOCK_LEASE_SEEDS",
@@ -25,7 +28,6 @@ const OF_DEVELOPMENT: [&str; 13] = [
     "EVERLOCK_SCRIPT_SEEDS",
     "EVERLOCK_SEEDS",
     "EVERLOCK_SINGLE_OPERATIONS",
-    "EVERLOCK_WIRE_SEEDS",
 ];
 
 fn root() -> PathBuf {

@@ -150,8 +150,8 @@ pub enum Event {
     LinkDown { proxy: usize, node: usize, from: u64, until: u64 },
     /// A node has lost its data, and did not vote until it was rebuilt.
     NodeLost { node: usize, from: u64, until: u64 },
-    /// The only node has lost data. From `back` on, all proxies were led to one primary, whose pause lasted about
-    /// `until` then.
+    /// The only node has lost data, or a majority has at once. From `back` on, all proxies were led to the same servers,
+    /// whose pause lasted about `until` then.
     DataLost { from: u64, back: u64, until: u64, has_reclaims: bool },
     /// The only node may have lost what it was sent in this time, such as the writes after its snapshot.
     WritesLost { from: u64, until: u64 },

@@ -1,12 +1,14 @@
 //! The locks that clients held, as input for the checker.
 //!
 //! [`check`] is the specification. [`judge_order`] adds the order of waiters, for runs that can see the nodes' queues.
+//! [`starved_by_turns`] and [`starved_by_time`] find waiters that starve.
 //!
 //! All times are true times in microseconds, not the times of the clients' clocks.
 
 mod event;
 mod excuse;
 mod exposure;
+mod fairness;
 mod finding;
 mod forgotten;
 mod leftovers;
@@ -22,6 +24,7 @@ use std::fmt;
 pub use event::{Event, Held, Kind, Response, Stopped};
 pub use excuse::Excuse;
 pub use exposure::{Exposure, faults_of};
+pub use fairness::{Starvation, Wait, longest_fair_wait, starved_by_time, starved_by_turns};
 pub use finding::{Finding, Review, Rule};
 pub use schedule::{Ceiling, Schedule};
 pub use specification::{check, review};

@@ -12,6 +12,8 @@ pub enum Schedule {
     NoFault,
     /// The next fault begins when all nodes vote again, and [`Schedule::REST`] has passed.
     OneAtATime,
+    /// There is one event, which may hit a majority of the nodes, or all look-ups.
+    OneEvent,
     /// A fault may begin at any time.
     Overlapping,
 }
@@ -31,6 +33,7 @@ impl fmt::Display for Schedule {
         f.write_str(match self {
             Self::NoFault => "no fault",
             Self::OneAtATime => "one fault at a time",
+            Self::OneEvent => "one event in the zones",
             Self::Overlapping => "overlapping faults",
         })
     }

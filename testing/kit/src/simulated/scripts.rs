@@ -1,11 +1,11 @@
 //! Runs the scripts that the client loads, in Lua 5.1 as Redis does.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use everlock::clock::WallTime;
 use mlua::{Function, Lua, RegistryKey, Value, Variadic};
 
-use super::wire_data::{Answer, Data};
+use super::Answer;
 
 /// The part of Redis's API that needs no data.
 const API: &str = "
@@ -16,10 +16,10 @@ const API: &str = "
       return reply
     end";
 
-pub(crate) struct Scripts {
+pub(super) struct Scripts {
     lua: Lua,
-    /// The code of each script and its function, by its hash.
-    loaded: BTreeMap<String, (String, RegistryKey)>,
+    /// The first line of each script and its function, by its hash.
+    loaded: BTreeMap<String, (Arc<str>, RegistryKey)>,
 }
 
 impl Default for Scripts {
@@ -39,37 +39,37 @@ impl Default for Scripts {
 
 impl Scripts {
     /// Returns the script's hash.
-    pub(crate) fn load(&mut self, code: &str) -> String {
+    pub(super) fn load(&mut self, code: &str) -> String {
         let hash = sha1(code);
         self.loaded.entry(hash.clone()).or_insert_with(|| {
-            let chunk = self.lua.load(code).set_name(code.lines().next().unwrap());
+            let title = code.lines().next().unwrap();
+            let chunk = self.lua.load(code).set_name(title);
             let function = self.lua.create_registry_value(chunk.into_function().unwrap());
-            (code.to_owned(), function.unwrap())
+            (title.into(), function.unwrap())
         });
         hash
     }
 
-    pub(crate) fn code(&self, hash: &str) -> Option<&str> {
-        self.loaded.get(hash).map(|(code, _)| code.as_str())
+    pub(super) fn title(&self, hash: &str) -> Option<&Arc<str>> {
+        self.loaded.get(hash).map(|(title, _)| title)
     }
 
     /// Runs a script that is loaded. Panics if it fails, since no other application writes to these servers.
-    pub(crate) fn run(
+    pub(super) fn run(
         &self,
         hash: &str,
         (keys, args): (&[&str], &[&str]),
-        data: &mut Data,
-        now: WallTime,
+        mut execute: impl FnMut(&[&str]) -> Answer,
     ) -> Answer {
         let (lua, globals) = (&self.lua, self.lua.globals());
         let answer = lua.scope(|scope| {
             // Numbers become texts as in Redis: Lua itself would keep only 14 digits.
-            let execute = scope.create_function_mut(|lua, words: Variadic<Value<'_>>| {
+            let call = scope.create_function_mut(|lua, words: Variadic<Value<'_>>| {
                 let words: Vec<_> = words.iter().map(word).collect();
                 let words: Vec<_> = words.iter().map(String::as_str).collect();
-                to_lua(lua, data.execute(&words, now))
+                to_lua(lua, execute(&words))
             })?;
-            globals.get::<_, mlua::Table<'_>>("redis")?.set("pcall", execute)?;
+            globals.get::<_, mlua::Table<'_>>("redis")?.set("pcall", call)?;
             globals.set("KEYS", keys.to_vec())?;
             globals.set("ARGV", args.to_vec())?;
             let script: Function<'_> = lua.registry_value(&self.loaded[hash].1)?;
@@ -79,7 +79,7 @@ impl Scripts {
     }
 }
 
-fn sha1(text: &str) -> String {
+pub(super) fn sha1(text: &str) -> String {
     sha1_smol::Sha1::from(text).digest().to_string()
 }
 
@@ -99,9 +99,13 @@ fn to_lua(lua: &Lua, answer: Answer) -> mlua::Result<Value<'_>> {
         Answer::Text(text) => Value::String(lua.create_string(text)?),
         Answer::Status(status) => Value::Table(lua.create_table_from([("ok", status)])?),
         Answer::Error(error) => Value::Table(lua.create_table_from([("err", error)])?),
-        Answer::All(all) => {
-            let all: mlua::Result<Vec<_>> = all.into_iter().map(|it| to_lua(lua, it)).collect();
-            Value::Table(lua.create_sequence_from(all?)?)
+        Answer::All(all) | Answer::Push(all) => {
+            // One by one, since Rust can refer to only 8,000 values of Lua at a time.
+            let table = lua.create_table()?;
+            for answer in all {
+                table.raw_push(to_lua(lua, answer)?)?;
+            }
+            Value::Table(table)
         }
     })
 }

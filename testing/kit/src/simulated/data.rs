@@ -1,63 +1,13 @@
 //! The data of a simulated server, and the Redis commands that the client and its scripts use.
 //!
-//! It knows nothing about locks. `commands.rs` compares it with a real server. The proxy's simulation uses it, too.
+//! It knows nothing about locks.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::ops::Bound;
 
 use everlock::clock::WallTime;
 
-/// The reply of a server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
-    Status(String),
-    Nil,
-    Int(i64),
-    Text(String),
-    All(Vec<Answer>),
-    Error(String),
-}
-
-impl Answer {
-    pub(crate) fn ok() -> Self {
-        Self::Status("OK".to_owned())
-    }
-
-    pub(crate) fn text(text: impl Into<String>) -> Self {
-        Self::Text(text.into())
-    }
-
-    fn count(count: usize) -> Self {
-        Self::Int(count.try_into().unwrap())
-    }
-
-    fn texts(texts: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        Self::All(texts.into_iter().map(Self::text).collect())
-    }
-
-    /// The only page of a scan.
-    fn page(found: Self) -> Self {
-        Self::All(vec![Self::text("0"), found])
-    }
-
-    /// Appends the reply to the bytes that are sent.
-    pub(crate) fn write(&self, to: &mut String) {
-        match self {
-            Self::Status(status) => write!(to, "+{status}\r\n").unwrap(),
-            Self::Nil => to.push_str("$-1\r\n"),
-            Self::Int(number) => write!(to, ":{number}\r\n").unwrap(),
-            Self::Text(text) => write!(to, "${}\r\n{text}\r\n", text.len()).unwrap(),
-            Self::Error(error) => write!(to, "-{error}\r\n").unwrap(),
-            Self::All(answers) => {
-                write!(to, "*{}\r\n", answers.len()).unwrap();
-                for answer in answers {
-                    answer.write(to);
-                }
-            }
-        }
-    }
-}
+use super::Answer;
 
 type Hash = BTreeMap<String, String>;
 type Scores = BTreeMap<String, f64>;
@@ -103,11 +53,11 @@ impl Stored {
 
 /// The data of one server.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Data(BTreeMap<String, Stored>);
+pub struct Data(BTreeMap<String, Stored>);
 
 impl Data {
     /// The value of a string key.
-    pub(crate) fn text(&self, key: &str, now: WallTime) -> Option<&str> {
+    pub(super) fn text(&self, key: &str, now: WallTime) -> Option<&str> {
         match &self.0.get(key).filter(|stored| stored.exists(millis(now)))?.value {
             Value::Text(text) => Some(text),
             _ => None,
@@ -115,7 +65,7 @@ impl Data {
     }
 
     /// Executes a command. Panics if it is unknown.
-    pub(crate) fn execute(&mut self, words: &[&str], time: WallTime) -> Answer {
+    pub(super) fn execute(&mut self, words: &[&str], time: WallTime) -> Answer {
         let now = millis(time);
         // Any word may be a key.
         for word in &words[1..] {
@@ -127,12 +77,6 @@ impl Data {
             ["TIME"] => {
                 let micros = time.as_micros();
                 Answer::texts([micros / 1_000_000, micros % 1_000_000].map(|it| it.to_string()))
-            }
-            // Clients of this server don't subscribe.
-            ["PUBLISH" | "SPUBLISH", _, _] => Answer::Int(0),
-            ["PUBSUB", "NUMSUB" | "SHARDNUMSUB", channels @ ..] => {
-                let counts = channels.iter().map(|name| [Answer::text(*name), Answer::Int(0)]);
-                Answer::All(counts.flatten().collect())
             }
             ["DEL", keys @ ..] => {
                 Answer::count(keys.iter().filter_map(|key| self.0.remove(*key)).count())
@@ -239,7 +183,7 @@ fn on_sorted_set(scores: &mut Scores, name: &str, args: &[&str]) -> Answer {
             scores.get(*member).map_or(Answer::Nil, |score| Answer::text(score.to_string()))
         }
         ("ZRANK", [member]) => {
-            let rank = in_order(scores).iter().position(|(other, _)| other == member);
+            let rank = in_order(scores.iter()).iter().position(|(other, _)| other == member);
             rank.map_or(Answer::Nil, Answer::count)
         }
         ("ZCOUNT", [low, high]) => Answer::count(by_score(scores, low, high).len()),
@@ -254,7 +198,7 @@ fn on_sorted_set(scores: &mut Scores, name: &str, args: &[&str]) -> Answer {
             list(by_rank(scores, first, last).into_iter(), options)
         }
         ("ZSCAN", ["0", options @ ..]) => {
-            let found = in_order(scores).into_iter().filter(|(it, _)| is_found(it, options));
+            let found = in_order(scores.iter()).into_iter().filter(|(it, _)| is_found(it, options));
             Answer::page(list(found, &["WITHSCORES"]))
         }
         ("ZREM", members) => {
@@ -290,8 +234,8 @@ fn remove(members: &[(String, f64)], scores: &mut Scores) -> Answer {
 }
 
 /// Members with the same score are in the order of their names.
-fn in_order(scores: &Scores) -> Vec<(String, f64)> {
-    let mut members: Vec<_> = scores.clone().into_iter().collect();
+fn in_order<'a>(scores: impl Iterator<Item = (&'a String, &'a f64)>) -> Vec<(String, f64)> {
+    let mut members: Vec<_> = scores.map(|(member, score)| (member.clone(), *score)).collect();
     members.sort_by(|one, other| one.1.partial_cmp(&other.1).unwrap());
     members
 }
@@ -303,14 +247,15 @@ fn by_score(scores: &Scores, low: &str, high: &str) -> Vec<(String, f64)> {
         None => Bound::Included(text.parse().unwrap()),
     };
     let range = (bound(low), bound(high));
-    in_order(scores).into_iter().filter(|(_, score)| range.contains(score)).collect()
+    in_order(scores.iter().filter(|(_, score)| range.contains(*score)))
 }
 
 /// Negative ranks count from the end.
 fn by_rank(scores: &Scores, first: &str, last: &str) -> Vec<(String, f64)> {
     let length = i64::try_from(scores.len()).unwrap();
     let [first, last] = [first, last].map(integer).map(|it| if it < 0 { it + length } else { it });
-    let members = (0..).zip(in_order(scores)).filter(|(rank, _)| (first..=last).contains(rank));
+    let members =
+        (0..).zip(in_order(scores.iter())).filter(|(rank, _)| (first..=last).contains(rank));
     members.map(|(_, member)| member).collect()
 }
 
@@ -353,28 +298,4 @@ fn integer(text: &str) -> i64 {
 
 fn millis(time: WallTime) -> i64 {
     (time.as_micros() / 1_000).try_into().unwrap()
-}
-
-/// The first request in these bytes, and its length. Requests are arrays of strings.
-pub(crate) fn parse(read: &[u8]) -> Option<(Vec<String>, usize)> {
-    let mut at = 0;
-    let count = header(read, &mut at, b'*')?;
-    let mut words = Vec::new();
-    for _ in 0..count {
-        let length = header(read, &mut at, b'$')?;
-        let word = read.get(at..at + length)?;
-        read.get(at + length + 1)?;
-        words.push(String::from_utf8(word.to_vec()).unwrap());
-        at += length + 2;
-    }
-    Some((words, at))
-}
-
-/// The number on a line that begins with this sign.
-fn header(read: &[u8], at: &mut usize, sign: u8) -> Option<usize> {
-    let line = read.get(*at..)?;
-    let end = line.iter().position(|byte| *byte == b'\n')?;
-    assert_eq!(line[0], sign, "{:?}", String::from_utf8_lossy(line));
-    *at += end + 1;
-    std::str::from_utf8(&line[1..end]).unwrap().trim_end().parse().ok()
 }

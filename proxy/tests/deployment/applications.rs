@@ -1,0 +1,53 @@
+//! Hazard: the library fails under faults of its connections, on nodes that the other plans don't have.
+//!
+//! These nodes have clocks that drift by up to 0.4 %, and every other seed has format 2. That format lacks a part of the
+//! API, so only applications take turns. `EVERLOCK_APPLICATION_SEEDS` is the number of seeds.
+
+use everlock_testkit::Dice;
+use everlock_testkit::history::{Ceiling, Kind};
+use everlock_testkit::schedules::{number_in, search};
+
+use crate::explore::replay;
+use crate::plan::Plan;
+use crate::run::run;
+
+const SEEDS: u64 = 8;
+
+fn draw(seed: u64) -> Plan {
+    let (dice, mut plan) = (&Dice::stream(seed, 8), Plan::draw(seed));
+    if seed.is_multiple_of(2) {
+        // No client rebuilds such a node, so it waits for the maximum lease after a restart.
+        (plan.has_format_2, plan.max_lease) = (true, 20_000);
+    }
+    plan.nodes.iter_mut().for_each(|place| place.fast = dice.either_way(4_000));
+    plan.faults.retain(|fault| !fault.is_load());
+    plan.add_applications(dice);
+    plan.turns.retain(|it| it.turn.home.is_some());
+    plan.turns.iter_mut().for_each(|it| it.turn.wish.as_mut().unwrap().kind = Kind::Write);
+    plan
+}
+
+#[test]
+fn guards_keep_their_promises_on_drifting_clocks_and_in_format_2() {
+    match number_in("EVERLOCK_SEED") {
+        Some(seed) => replay(&draw(seed)),
+        None => explore(number_in("EVERLOCK_APPLICATION_SEEDS").unwrap_or(SEEDS)),
+    }
+}
+
+fn explore(seeds: u64) {
+    let (found, tally) = search(seeds, false, |seed| {
+        let outcome = run(&draw(seed));
+        (Some(outcome.findings).filter(|it| !it.is_empty()), outcome.faults)
+    });
+    println!("{tally}");
+    for (seed, findings) in &found {
+        for finding in findings {
+            println!("EVERLOCK_SEED={seed}: {finding}");
+            // Only a loss may be counted. No application dies, so each must clean up after itself.
+            assert!(finding.rule.is_loss() && draw(*seed).schedule().only_counts(finding.rule));
+        }
+    }
+    assert!(found.len() as u64 <= Ceiling::SEEDS.allowed(seeds), "too many seeds lose a lock");
+    tally.assert_has("guard released, guard dropped", seeds / 2);
+}

@@ -1,0 +1,105 @@
+//! Directed runs. Each tells one order of events, such as that of a bug.
+
+use std::time::Duration;
+
+use everlock::{AcquireOptions, Error};
+use tokio::time::{Instant, sleep};
+
+use crate::plan::Plan;
+use crate::servers::Successor;
+use crate::time::{SECOND, simulate};
+use crate::world::World;
+use crate::zones::{EAST, WEST};
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+fn once() -> AcquireOptions {
+    AcquireOptions::new().lease(10 * SECOND).retries(0)
+}
+
+#[test]
+fn a_cut_between_two_zones_gives_no_second_holder() {
+    simulate(async {
+        // Three servers are in the west, and each zone has a client.
+        let world = World::open(&Plan::quiet(&[WEST; 3], &[WEST, EAST])).await;
+        let (west, east) = (world.client(0), world.client(1));
+        let first = west.lock("job", once()).await.unwrap();
+
+        // The east promotes its replicas. The west keeps its connections to the old servers.
+        world.zones.cut_off(WEST, 120 * SECOND);
+        for node in 0..3 {
+            world.servers.replace(node, EAST, Successor::Replica);
+        }
+        world.servers.announce(|_| true);
+
+        // The replicas grant the lock after their pause. By then, the west must have stopped.
+        sleep(50 * SECOND).await;
+        let second = east.lock("job", once()).await.unwrap();
+        assert!(!first.is_valid(), "both zones hold the lock");
+        assert!(second.token() > first.token());
+        assert!(matches!(west.lock("other", once()).await, Err(Error::Unavailable { .. })));
+
+        // After the cut, both zones use the new servers.
+        sleep(80 * SECOND).await;
+        assert!(matches!(west.lock("job", once()).await, Err(Error::Contended { .. })));
+        second.release().await.unwrap();
+        assert!(west.lock("job", once()).await.is_ok());
+    });
+}
+
+#[test]
+fn contributing_shows_the_first_story() {
+    let shown = include_str!("../../../CONTRIBUTING.md").split("```rust\n").nth(1).unwrap();
+    assert!(include_str!("stories.rs").contains(shown.split("```").next().unwrap()));
+}
+
+/// Random events excuse a holder as soon as its look-ups fail, since their recovery wait is short.
+#[test]
+fn a_quorum_with_the_default_wait_keeps_and_grants_locks_through_a_minute_without_dns() {
+    simulate(async {
+        let world =
+            World::open(&Plan { max_lease: 150_000, ..Plan::quiet(&[WEST; 3], &[WEST]) }).await;
+        let client = world.client(0);
+        let guard = client.lock("job", once()).await.unwrap();
+        world.servers.fail_look_ups(|_| true, 60 * SECOND);
+        for second in 0..60 {
+            sleep(SECOND).await;
+            _ = client.acquire(format!("lock-{second}"), once()).await.unwrap();
+        }
+        assert!(world.notes.faults.lock()["failed look-up"] > 10);
+        guard.release().await.unwrap();
+    });
+}
+
+#[test]
+fn checks_of_the_nodes_do_not_delay_requests() {
+    simulate(async {
+        let plan = Plan { distances: [49_000; 3], ..Plan::quiet(&[WEST; 3], &[EAST]) };
+        let client = World::open(&plan).await.client(0);
+        // The client checks its nodes and looks up their addresses every five seconds.
+        let end = Instant::now() + 14 * SECOND;
+        while Instant::now() < end {
+            let asked = Instant::now();
+            let grant = client.acquire("lock", once()).await.unwrap();
+            let took = asked.elapsed().as_millis();
+            assert!((100..150).contains(&took), "a round trip takes 100 ms, and this took {took}");
+            client.release(&grant).await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_release_wakes_a_waiter_in_another_process() {
+    simulate(async {
+        let world = World::open(&Plan::quiet(&[WEST; 3], &[WEST, EAST])).await;
+        let guard = world.client(0).lock("job", once()).await.unwrap();
+        let (waiter, asked) = (world.client(1), Instant::now());
+        let releasing = async {
+            sleep(SECOND).await;
+            guard.release().await.unwrap();
+        };
+        let waiting = waiter.acquire("job", once().retries(9).delay(5 * SECOND));
+        _ = tokio::join!(waiting, releasing).0.unwrap();
+        assert!(asked.elapsed() < SECOND + 20 * MILLISECOND, "{:?}", asked.elapsed());
+    });
+}
