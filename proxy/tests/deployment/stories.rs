@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use everlock::{AcquireOptions, Error};
+use everlock::config::MAX_PERMITS;
+use everlock::{AcquireOptions, Error, LockRef};
 use tokio::time::{Instant, sleep};
 
-use crate::plan::Plan;
+use crate::plan::{Link, Plan};
 use crate::servers::Successor;
 use crate::time::{SECOND, simulate};
+use crate::wire::Trouble;
 use crate::world::World;
 use crate::zones::{EAST, WEST};
 
@@ -102,4 +104,38 @@ fn a_release_wakes_a_waiter_in_another_process() {
         _ = tokio::join!(waiting, releasing).0.unwrap();
         assert!(asked.elapsed() < SECOND + 20 * MILLISECOND, "{:?}", asked.elapsed());
     });
+}
+
+/// Such a client does not know the node's format yet, so it first looks for a reader of format 2. A second outage then
+/// keeps it from looking for the entry. After `NotHeld`, its caller would not repeat the release.
+#[test]
+fn a_client_that_has_started_in_an_outage_does_not_deny_a_reader() {
+    let release_with_cut_after = async |millis: u32| {
+        let world = World::open(&Plan::quiet(&[WEST], &[WEST, EAST])).await;
+        let grant = world.client(0).acquire("lock", once().shared()).await.unwrap();
+        let wire = world.wire(Link::Node { proxy: 1, node: 0 });
+        wire.suffer(Trouble::Cut, world.notes.now() + 20_000);
+        world.start(1).await;
+        let (client, reader) = (
+            world.client(1),
+            LockRef::from((grant.resource(), grant.owner())).permits(MAX_PERMITS),
+        );
+        let cutting = async {
+            sleep(millis * MILLISECOND).await;
+            wire.suffer(Trouble::Cut, world.notes.now() + 100_000);
+        };
+        let releasing = async {
+            while matches!(client.release(reader.clone()).await, Err(Error::Unavailable { .. })) {
+                sleep(MILLISECOND).await;
+            }
+        };
+        tokio::join!(cutting, releasing);
+        world.client(0).acquire("lock", once()).await.is_ok()
+    };
+    for millis in 20..70 {
+        assert!(
+            simulate(release_with_cut_after(millis)),
+            "the reader stays, with a cut at {millis} ms"
+        );
+    }
 }

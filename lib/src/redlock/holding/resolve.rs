@@ -79,7 +79,7 @@ impl Redlock {
         purpose: Purpose,
         request: impl FnOnce(LockRef) -> F,
     ) -> Result<T, Error> {
-        let Some(other) = self.find_elsewhere(named.clone(), tried, &error, purpose).await else {
+        let Some(other) = self.find_elsewhere(named.clone(), tried, &error, purpose).await? else {
             return Err(self.error_of_permit(named, error).await);
         };
         let stated = Stated { valid_until: named.stated.valid_until, receipt: None };
@@ -88,15 +88,18 @@ impl Redlock {
 
     /// Looks for a lock that was given by its name, and that the nodes don't have as it was `tried`. Its owner may
     /// have upgraded it, or have got it in the other format.
+    ///
+    /// Fails if no node tells its format. For example, a client that has started in an outage has looked for a reader of
+    /// format 2, and then loses its connection. The reader may have an entry, so its release must not be denied.
     pub(super) async fn find_elsewhere(
         &self,
         named: LockRef,
         tried: &LockRef,
         error: &Error,
         purpose: Purpose,
-    ) -> Option<LockRef> {
+    ) -> Result<Option<LockRef>, Error> {
         let (token, follows) = (named.token, named.follows);
-        let held = named.with_key(&self.inner.namespace).ok()?;
+        let held = named.with_key(&self.inner.namespace)?;
         let key = &held.resource;
         let (group, writer) = (self.group(key), held.entry(Access::Upgrade));
         let may_be_upgraded = held.permits == Some(MAX_PERMITS) && tried.share.is_some();
@@ -106,24 +109,29 @@ impl Redlock {
             && group.has_upgraded(&writer, error).await
         {
             // The response to the upgrade may have been lost. The write lock began after the reader's step.
-            return Some(writer);
+            return Ok(Some(writer));
         }
         if !matches!(error, Error::NotHeld { .. } | Error::HeldByAnother { .. }) {
-            return None;
+            return Ok(None);
         }
         let other = if held.permits.is_none() {
-            error.shows_shared_lock().then_some(writer)?
+            error.shows_shared_lock().then_some(writer)
         } else if tried.share.is_none() {
-            group.require_format_3().await.ok()?;
-            held.entry(Access::Read)
+            match group.require_format_3().await {
+                Err(error @ Error::Unavailable { .. }) => return Err(error),
+                format => format.ok().map(|()| held.entry(Access::Read)),
+            }
+        } else if let Some(count) = self.old_permits(&(key.clone(), key.clone()), 0).total().await {
+            self.find_old_permit(held, count, purpose.is_release()).await.ok()
         } else {
-            let count = self.old_permits(&(key.clone(), key.clone()), 0).total().await?;
-            self.find_old_permit(held, count, purpose.is_release()).await.ok()?
+            None
         };
-        if let Some(token) = token {
-            self.check_token(&other, token, purpose).await.ok()?;
+        if let (Some(other), Some(token)) = (&other, token)
+            && self.check_token(other, token, purpose).await.is_err()
+        {
+            return Ok(None);
         }
-        Some(other.following(follows))
+        Ok(other.map(|other| other.following(follows)))
     }
 
     /// The error for a permit that was given by its name. Nodes only report that the owner has no entry. If others have

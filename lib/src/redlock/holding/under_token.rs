@@ -92,7 +92,7 @@ impl Redlock {
         self.check_token(&found, named.token.unwrap_or_default(), Purpose::Release).await?;
         let released = self.release_found(found.clone().up_to(number), age).await;
         if let Err(error) = &released
-            && let Some(other) = self.find_elsewhere(named, &found, error, Purpose::Release).await
+            && let Some(other) = self.find_elsewhere(named, &found, error, Purpose::Release).await?
             && let ended @ Ok(_) = self.release_found(other.up_to(number), age).await
         {
             return ended;
