@@ -92,13 +92,19 @@ impl Confirmation {
     /// On a quorum it is always half, since empty servers may replace those that are cut off. The other nodes must also
     /// agree, and only a look-up that has failed is a reason to ask them.
     pub(crate) fn longest_lease(&self, now: Moment) -> Duration {
-        let Terms { discovery_time, recovery_wait, has_peers, .. } = self.terms;
+        let Terms { discovery_time, has_peers, .. } = self.terms;
         let peers_agree = || self.peers_agreed_at.is_some_and(|at| now < at + discovery_time);
         if has_peers && !(self.is_failing && peers_agree()) {
             return Duration::ZERO;
         }
+        self.successor_votes_at().saturating_since(now)
+    }
+
+    /// The earliest time at which a successor votes without a rebuild. [`Self::longest_lease`] explains it.
+    pub(crate) fn successor_votes_at(&self) -> Moment {
+        let Terms { discovery_time, recovery_wait, has_peers, .. } = self.terms;
         let wait = if self.replicates || has_peers { recovery_wait / 2 } else { recovery_wait };
-        (self.found_at + discovery_time + wait).saturating_since(now)
+        self.found_at + discovery_time + wait
     }
 
     /// Whether the vote on this operation counts without a recent look-up.

@@ -139,3 +139,25 @@ fn a_client_that_has_started_in_an_outage_does_not_deny_a_reader() {
         );
     }
 }
+
+/// A holder may send its release to any proxy, also to one that is idle or has no DNS.
+#[test]
+fn a_client_on_replaced_servers_does_not_deny_a_lock_of_their_successors() {
+    for (nodes, outage) in [(1, 0), (1, 55), (3, 0), (3, 55)] {
+        simulate(async {
+            let world = World::open(&Plan::quiet(&vec![WEST; nodes], &[WEST, EAST])).await;
+            (0..nodes).for_each(|node| world.servers.replace(node, EAST, Successor::Replica));
+            world.servers.announce(|_| true);
+            world.servers.fail_look_ups(|it| it.place.zone == WEST, outage * SECOND);
+            world.start(1).await;
+            let (west, east) = (world.client(0), world.client(1));
+            sleep(50 * SECOND).await;
+            let grant = east.acquire("job", once()).await.unwrap();
+            let result = west.release((grant.resource(), grant.owner())).await;
+            assert!(matches!(result, Ok(_) | Err(Error::Unavailable { .. })), "{result:?}");
+            // The client repeats the release once it has found the successors.
+            sleep(9 * SECOND).await;
+            assert!(east.acquire("job", once()).await.is_ok(), "{nodes} nodes, {outage} s");
+        });
+    }
+}

@@ -193,6 +193,11 @@ impl Discovery {
         self.confirmation.is_recent(now)
     }
 
+    /// Whether a successor may have granted locks by now, of which this server knows nothing.
+    pub(crate) fn may_lack_locks(&self, now: Moment) -> bool {
+        self.confirmation.successor_votes_at() <= now
+    }
+
     /// The confirmation with the latest word of the other nodes.
     fn with_peers(&self) -> Confirmation {
         let agreed = self.failure.as_ref().and_then(|_| self.hints.lock().confirmed.clone());

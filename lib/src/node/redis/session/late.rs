@@ -1,7 +1,8 @@
 //! Keeps confirmations that have arrived after the discovery time, until a look-up has shown the same server.
 //!
 //! A request may be under way for any time. Meanwhile the address may move, and the holder may reclaim its lock on the
-//! new server, so that its key expires on this one.
+//! new server, so that its key expires on this one. The denial of a release waits in the same way, once a successor may
+//! have granted that lock.
 //!
 //! Invariant: each reply is passed on, or fails when the look-up does or the session ends.
 

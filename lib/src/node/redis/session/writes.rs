@@ -232,6 +232,11 @@ impl Session<'_> {
             self.discovery.limit(vote, now);
             return false;
         }
+        if is_late && retirement::is_release(op) {
+            // Another proxy may have got the lock from a successor. After a denial, its holder would not try again.
+            let is_denial = matches!(vote, Vote::Absent | Vote::Held { .. });
+            return is_denial && self.discovery.may_lack_locks(now);
+        }
         is_late && op.can_grant() && vote.is_confirmation()
     }
 
