@@ -161,3 +161,32 @@ fn a_client_on_replaced_servers_does_not_deny_a_lock_of_their_successors() {
         });
     }
 }
+
+/// This is a limit of the protocol. The release needs 50 ms to the node in the east. An extension from a zone that is near
+/// all nodes gets there first, so that node keeps its value. The rebuild copies it before a client can delete it.
+#[test]
+fn an_extension_that_crosses_its_release_in_a_rebuild_leaves_the_lock_for_one_lease() {
+    simulate(async {
+        let plan =
+            Plan { distances: [49_000, 0, 0], ..Plan::quiet(&[WEST, WEST, EAST], &[WEST, 2]) };
+        let world = World::open(&plan).await;
+        let (west, near) = (world.client(0), world.client(1));
+        let grant = near.acquire("job", once()).await.unwrap();
+        let by_name = || (grant.resource(), grant.owner());
+        sleep(2 * SECOND).await;
+        let extending = async {
+            sleep(40 * MILLISECOND).await;
+            near.extend(by_name(), 10 * SECOND).await
+        };
+        let restarting = async {
+            sleep(5 * MILLISECOND).await;
+            world.restart(1, 10).await;
+        };
+        let (released, extended, ()) = tokio::join!(west.release(by_name()), extending, restarting);
+        assert!(released.is_ok() && extended.is_err(), "{released:?}, {extended:?}");
+        sleep(2 * SECOND).await;
+        assert!(matches!(west.acquire("job", once()).await, Err(Error::Contended { .. })));
+        sleep(9 * SECOND).await;
+        assert!(west.acquire("job", once()).await.is_ok());
+    });
+}

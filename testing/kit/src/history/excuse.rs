@@ -18,6 +18,7 @@ pub enum Excuse {
     UnansweredRelease,
     UnansweredAcquire,
     ReusedUuid,
+    CrossedRelease,
     NotReleased,
     UnknownOwner,
 }
@@ -37,6 +38,7 @@ impl fmt::Display for Excuse {
             Self::UnansweredRelease => "held after an unanswered release without a step",
             Self::UnansweredAcquire => "left by an unanswered acquire",
             Self::ReusedUuid => "left by a uuid that was used again after an unanswered request",
+            Self::CrossedRelease => "left by an extension that crossed its release in a rebuild",
             Self::NotReleased => "left, since it was not released for certain",
             Self::UnknownOwner => "left without a known owner, beside a value that may stay",
         })

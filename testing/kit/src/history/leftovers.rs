@@ -7,6 +7,8 @@ use super::{Event, Excuse, Held};
 const LATEST: u64 = 60_000_000;
 /// In a run in which the only node loses data, a lease ends within this many microseconds, also after a late request.
 const LEASES_END: u64 = 25_000_000;
+/// A release can overtake an extension that was sent up to this many microseconds earlier.
+const CROSSES_WITHIN: u64 = 200_000;
 
 /// The owner of each value that a lock has at this time, with its excuse. The name of an unknown owner is empty.
 pub(super) fn values<'a>(
@@ -34,6 +36,8 @@ pub(super) fn values<'a>(
         });
         let stays = stays
             .or_else(|| is_reused(of, (end, was_granted), events).then_some(Excuse::ReusedUuid));
+        let stays =
+            stays.or_else(|| is_crossed(of, end, events, faults).then_some(Excuse::CrossedRelease));
         // A lease may outlast a release in the pause. A long minimum hold may only if the node has lost that release.
         let is_lease =
             |it: &&Held| may_forget(it.until, it.until, faults) && end <= it.until + LATEST;
@@ -59,6 +63,27 @@ pub(super) fn is_alone(of: &str, at: u64, (holds, events): (&[&Held], &[&Event])
         _ => None,
     });
     holds.chain(attempts).all(|until| until + LEASES_END < at)
+}
+
+/// Whether this owner has released its lock right after an extension without `step` that got no response, while a node
+/// was lost. The extension may raise the value on one node above the release, and the rebuild then copies that value.
+fn is_crossed(of: &str, end: u64, events: &[&Event], faults: &[&Event]) -> bool {
+    let is_in_rebuild = |at: &u64| {
+        faults.iter().any(
+            |it| matches!(it, Event::NodeLost { from, until, .. } if (from..until).contains(&at)),
+        )
+    };
+    let is_released_after = |sent: u64| {
+        events.iter().any(|it| {
+            matches!(it, Event::Releasing { owner, from, .. }
+                if owner == of && (sent..sent + CROSSES_WITHIN).contains(from) && is_in_rebuild(from))
+        })
+    };
+    // With `extendBy`, the extension adds its lease to the one that is left.
+    events.iter().any(|it| {
+        matches!(it, Event::UnansweredExtension { owner, at, lease, .. }
+            if owner == of && end <= at + 2 * lease && is_released_after(*at))
+    })
 }
 
 /// The fields of [`Event::Acquiring`].
@@ -93,4 +118,28 @@ fn is_reused(of: &str, (end, was_granted): (u64, bool), events: &[&Event]) -> bo
                 && end <= next.until + LATEST + next.lease.max(lease)
         })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crossed_release_needs_the_same_owner_a_rebuild_and_little_time() {
+        let (key, owner) = (String::new, || "a".to_owned());
+        let extension =
+            Event::UnansweredExtension { key: key(), owner: owner(), at: 0, lease: 1_000_000 };
+        for (of, from, rebuilt, end, expected) in [
+            ("a", 30_000, 900_000, 1_000_000, true),
+            ("b", 30_000, 900_000, 1_000_000, false),
+            ("a", 300_000, 900_000, 1_000_000, false),
+            ("a", 30_000, 20_000, 1_000_000, false),
+            ("a", 30_000, 900_000, 3_000_000, false),
+        ] {
+            let release =
+                Event::Releasing { key: key(), owner: owner(), proxy: None, from, until: from };
+            let rebuild = Event::NodeLost { node: 0, from: 0, until: rebuilt };
+            assert_eq!(is_crossed(of, end, &[&extension, &release], &[&rebuild]), expected);
+        }
+    }
 }
