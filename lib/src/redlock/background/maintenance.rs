@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use futures_util::future::{Fuse, FusedFuture, FutureExt};
 
+use crate::core::clocks::SHIFT_ALLOWANCE;
 use crate::core::members::recovery::Markers;
+use crate::core::time::median;
 use crate::redlock::Inner;
 
 /// The shortest time between two rounds.
@@ -27,6 +29,24 @@ impl crate::redlock::Redlock {
     #[doc(hidden)]
     pub fn check_nodes_soon(&self) {
         self.groups.iter().for_each(|group| group.maintenance_due.notify_one());
+    }
+}
+
+impl Inner {
+    /// Sets the token clock forward if it is behind the times in these answers.
+    ///
+    /// Acquires align that clock, but an idle client makes none. If its own clock is 0.5 % slow, its first lock after ten
+    /// minutes would be dated 3 s too early, and a minimum hold would end that much too soon.
+    fn catch_up_with(&self, all: Markers<'_>) {
+        let voting = all.0.iter().enumerate().filter(|(node, _)| all.votes(*node));
+        let times: Vec<_> = voting.filter_map(|(_, it)| Some(it.as_ref()?.time)).collect();
+        let (mut tokens, now) = (self.tokens.lock(), self.clock.now());
+        if times.len() >= self.quorum()
+            && let Some(median) = median(times)
+            && tokens.nodes_time(now).is_some_and(|own| own.plus(SHIFT_ALLOWANCE) < median)
+        {
+            tokens.align(now, median);
+        }
     }
 }
 
@@ -53,6 +73,9 @@ pub(crate) async fn run(client: Weak<Inner>) {
         };
         let Some((markers, maintenance)) = round else { return };
         let all = Markers(&markers);
+        if let Some(inner) = client.upgrade() {
+            inner.catch_up_with(all);
+        }
         interval = if all.is_recovering() { RECOVERY_INTERVAL } else { LONGEST_INTERVAL };
         if rebuild.is_terminated() && (0..markers.len()).any(|node| all.can_rebuild(node)) {
             let rebuilding = async move {

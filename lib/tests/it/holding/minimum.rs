@@ -275,3 +275,16 @@ async fn a_number_that_is_ahead_of_the_nodes_does_not_shorten_the_minimum() {
     let holder = client.status("r").await.unwrap().holder.unwrap();
     assert!(holder.finished && holder.remaining > Some(ms(59_900)), "{holder:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_job_of_an_idle_client_with_a_slow_clock_keeps_its_minimum() {
+    let (world, rival) = in_format_3(3).await;
+    let slow = Arc::new(TokioClock::drifting(Instant::now(), -5_000));
+    let client = world.builder().clock(slow).connect().await.unwrap();
+    sleep(10 * MINUTE).await;
+    client.lock("r", job(5 * SECOND)).await.unwrap().release().await.unwrap();
+    sleep(ms(4_900)).await;
+    assert_contended(&rival.acquire("r", once()).await);
+    sleep(ms(200)).await;
+    assert!(rival.acquire("r", once()).await.is_ok());
+}
