@@ -174,14 +174,14 @@ impl Discovery {
             self.confirmation.found_at = self.confirmation.found_at.max(self.started);
             self.fastest = self.fastest.min(now.saturating_since(self.started));
         }
-        self.waking.confirmation.send_replace(Some(self.confirmation));
+        self.waking.publish(Some(self.confirmation));
         Ok(())
     }
 
     /// Follows the server's marker, and whether the server has or had a replica.
     pub(crate) fn follow(&mut self, terms: Terms, replicates: bool) {
         (self.confirmation.terms, self.confirmation.replicates) = (terms, replicates);
-        self.waking.confirmation.send_replace(Some(self.confirmation));
+        self.waking.publish(Some(self.confirmation));
     }
 
     pub(crate) const fn has_format_4(&self) -> bool {
@@ -262,7 +262,7 @@ impl Discovery {
 
 impl Drop for Discovery {
     fn drop(&mut self) {
-        self.waking.confirmation.send_replace(None);
+        self.waking.publish(None);
     }
 }
 

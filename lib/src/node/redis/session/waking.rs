@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use redis::Pipeline;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::clock::Moment;
@@ -19,15 +20,22 @@ pub(super) const TIME_FOR_REPLY: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub(crate) struct Waking {
     /// That of the present session. `None` between sessions.
-    pub(super) confirmation: watch::Sender<Option<Confirmation>>,
+    confirmation: Mutex<Option<Confirmation>>,
+    /// A `watch` channel would wake the requests in a random order, so a simulation could not be replayed.
+    changed: Notify,
     pub(super) asked: Notify,
 }
 
 impl Waking {
+    pub(super) fn publish(&self, confirmation: Option<Confirmation>) {
+        *self.confirmation.lock() = confirmation;
+        self.changed.notify_waiters();
+    }
+
     /// Whether an acquire needs a look-up now, or a renewal for this lease.
     pub(crate) fn is_due(&self, now: Moment, renews_for: Option<Duration>) -> bool {
         let then = now + TIME_FOR_REPLY;
-        self.confirmation.borrow().as_ref().is_some_and(|it| {
+        self.confirmation.lock().as_ref().is_some_and(|it| {
             it.needs_look_up(then) && renews_for.is_none_or(|lease| lease >= it.longest_lease(then))
         })
     }
@@ -39,12 +47,16 @@ impl Waking {
         mut connection: Connection,
         node_timeout: Duration,
     ) -> Result<(), Fault> {
-        let (began, mut changes) = (connection.clock.now(), self.confirmation.subscribe());
+        let began = connection.clock.now();
         let ended = async {
             // A look-up from before a freeze of the process is too old, so another one may follow.
-            while self.is_due(began, None) {
+            loop {
+                let changed = self.changed.notified();
+                if !self.is_due(began, None) {
+                    return;
+                }
                 self.asked.notify_one();
-                _ = changes.changed().await;
+                changed.await;
             }
         };
         let given_up = async {
