@@ -190,3 +190,22 @@ fn an_extension_that_crosses_its_release_in_a_rebuild_leaves_the_lock_for_one_le
         assert!(west.acquire("job", once()).await.is_ok());
     });
 }
+
+/// This is a limit of the protocol: a release waits for no look-up. An ordinary lease would end within the pause.
+#[test]
+fn a_release_on_an_old_primary_leaves_the_minimum_hold_on_its_successor() {
+    simulate(async {
+        let world = World::open(&Plan::quiet(&[WEST], &[WEST])).await;
+        let client = world.client(0);
+        let grant = client.acquire("job", once().min_hold(120 * SECOND)).await.unwrap();
+        world.servers.replace(0, WEST, Successor::Replica);
+        world.servers.announce(|_| true);
+        client.release((grant.resource(), grant.owner())).await.unwrap();
+        sleep(10 * SECOND).await;
+        assert!(matches!(client.acquire("job", once()).await, Err(Error::Unavailable { .. })));
+        sleep(50 * SECOND).await;
+        assert!(matches!(client.acquire("job", once()).await, Err(Error::Contended { .. })));
+        sleep(65 * SECOND).await;
+        assert!(client.acquire("job", once()).await.is_ok());
+    });
+}

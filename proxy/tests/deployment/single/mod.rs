@@ -22,6 +22,8 @@ use crate::servers::{MARKER, Servers};
 
 /// The pause is longer by this many milliseconds if a new proxy initialises the server.
 const OLD_DISCOVERY: u64 = 7_500;
+/// The milliseconds between two look-ups of a proxy that only renews and releases.
+const LOOK_UP_INTERVAL: u64 = 2 * DISCOVERY;
 
 pub(crate) struct Single {
     notes: Arc<Notes>,
@@ -94,8 +96,8 @@ impl Single {
             Incident::Move => self.move_away(new_proxies).await,
         }
         if incident.loses_data() {
-            // A proxy uses an old primary that still runs until its next look-up.
-            let stale = if self.deposed.lock().is_some() { DISCOVERY * 1_000 } else { 0 };
+            // A proxy uses an old primary that still runs until its next look-up. Releases wait for none.
+            let stale = if self.deposed.lock().is_some() { LOOK_UP_INTERVAL * 1_000 } else { 0 };
             notes.record(Event::WritesLost { from, until: notes.now() + stale });
         }
     }
