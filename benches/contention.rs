@@ -1,8 +1,8 @@
 //! Tasks compete for locks on five nodes: every kind of lock on one key and on skewed keys, through the library
 //! and through a proxy, and one key against rslock. On one node, the same with 64 tasks. On one node and on three, 2, 20
-//! and 200 separate clients compete for one key.
+//! and 200 separate clients compete for one key. So do unequal clients, with longer holds.
 //!
-//! Build the proxy first: `cargo build --release -p everlock-proxy`. A whole run takes about nine minutes. A filter
+//! Build the proxy first: `cargo build --release -p everlock-proxy`. A whole run takes about ten minutes. A filter
 //! such as `'proxy, skewed keys/permits'` selects a part.
 
 use std::time::Duration;
@@ -13,8 +13,8 @@ use criterion::{
     criterion_main,
 };
 use everlock_benches::{
-    Contention, Keys, Kind, Locker, Mix, Route, Server, Way, connect, contended, contended_among,
-    nothing_left, runtime,
+    Contention, Keys, Kind, Locker, Mix, Relay, Route, Server, Way, connect, contended,
+    contended_among, nothing_left, runtime,
 };
 use everlock_testkit::RedisCluster;
 
@@ -133,12 +133,39 @@ fn separate_clients(criterion: &mut Criterion) {
     }
 }
 
+/// One of four clients is farther from the server. A high rate is worthless if that one starves, so each sample checks it.
+fn unequal_clients(criterion: &mut Criterion) {
+    let (runtime, nodes) = (runtime(1), RedisCluster::start(1));
+    let mut group = group(criterion, "unequal clients");
+    for (distance, hold) in [(2, 5), (2, 50), (20, 5), (20, 50)] {
+        let relay = Relay::start(nodes[0].addr(), Duration::from_millis(distance));
+        for (name, way) in [("plain", Way::Handles), ("FIFO", Way::InTurn)] {
+            let urls = [nodes.urls(), nodes.urls(), nodes.urls(), vec![relay.url()]];
+            let lockers = &urls.map(|urls| Locker::Everlock(runtime.block_on(connect(urls)), way));
+            let id = BenchmarkId::new(name, format!("{distance} ms away, holds of {hold} ms"));
+            group.bench_function(id, |bencher| {
+                bencher.to_async(&runtime).iter_custom(|asked| async move {
+                    let cycles = asked.max(16 + 16 * distance / hold);
+                    let (hold, delay) = (Duration::from_millis(hold), Duration::from_millis(200));
+                    let terms = Contention { tasks: 4, hold, delay, time: Duration::MAX, cycles };
+                    let seen = contended_among(lockers, terms).await;
+                    assert!(seen.shares.iter().all(|locks| *locks > 1), "{:?}", seen.shares);
+                    #[allow(clippy::cast_precision_loss, reason = "numbers of cycles")]
+                    seen.took.mul_f64(asked as f64 / cycles as f64)
+                });
+            });
+        }
+    }
+    group.finish();
+    runtime.block_on(nothing_left(&nodes));
+}
+
 criterion_group! {
     name = benches;
     config = Criterion::default()
         .sample_size(10)
         .warm_up_time(Duration::from_millis(300))
         .measurement_time(Duration::from_millis(1_500));
-    targets = kinds, against_rslock, separate_clients
+    targets = kinds, against_rslock, separate_clients, unequal_clients
 }
 criterion_main!(benches);

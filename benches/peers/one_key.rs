@@ -57,8 +57,10 @@ async fn measure(locker: &Locker, nodes: &RedisCluster, terms: Contention) -> Fi
     let commands = (commands(nodes) - before) as f64;
     vec![
         ("locks/s", sections / seen.took.as_secs_f64()),
+        ("held, %", 100.0 * seen.held.div_duration_f64(seen.took)),
         ("wait p50, ms", wait(0.5)),
         ("p99, ms", wait(0.99)),
+        ("longest, ms", wait(1.0)),
         ("fewest per task", share(seen.shares.iter().min())),
         ("most per task", share(seen.shares.iter().max())),
         ("Redis commands per lock", commands / sections),

@@ -132,7 +132,7 @@ fn evaluate(mut sections: Vec<Section>) -> Figures {
     let both_until = both_until.min().unwrap_or_default();
     let (mut hand_overs, mut across) = (histogram(), histogram());
     let mut waits = histogram();
-    let mut counts = [0u64; 2];
+    let (mut counts, mut held) = ([0u64; 2], 0);
     for pair in sections.windows(2) {
         let [before, after] = [pair[0], pair[1]];
         assert!(after.acquired >= before.released, "two holders at once");
@@ -141,6 +141,7 @@ fn evaluate(mut sections: Vec<Section>) -> Figures {
             continue;
         }
         counts[after.process] += 1;
+        held += after.released - after.acquired;
         waits += after.acquired - after.asked;
         if after.asked <= before.released {
             hand_overs += after.acquired - before.released;
@@ -154,10 +155,12 @@ fn evaluate(mut sections: Vec<Section>) -> Figures {
     let ms = |of: &Histogram<u64>, quantile| of.value_at_quantile(quantile) as f64 / 1_000.0;
     vec![
         ("locks/s", (fewer + more) as f64 / seconds),
+        ("held, %", held as f64 / seconds / 1e4),
         ("hand-over p50, ms", ms(&hand_overs, 0.5)),
         ("p99, ms", ms(&hand_overs, 0.99)),
         ("to the other process p50, ms", ms(&across, 0.5)),
         ("wait p99, ms", ms(&waits, 0.99)),
+        ("longest, ms", ms(&waits, 1.0)),
         ("fewer / more", fewer as f64 / more.max(1) as f64),
     ]
 }

@@ -7,6 +7,7 @@
 
 mod connection;
 mod cost;
+mod etcd;
 mod load;
 mod locker;
 mod mix;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 pub use connection::{Connection, ProxyLock};
 pub use cost::{Meter, calls, commands, cpu_nanos, memory_of};
+pub use etcd::Etcd;
 pub use load::{
     Contention, Seen, apart, contended, contended_among, histogram, nothing_left, on_own_keys,
     uncontended,

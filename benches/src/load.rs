@@ -2,7 +2,7 @@
 
 use std::slice::from_ref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use everlock_testkit::{RedisCluster, eventually};
@@ -21,6 +21,8 @@ pub struct Seen {
     pub waits: Histogram<u64>,
     /// The number of cycles of each task.
     pub shares: Vec<u64>,
+    /// For how long the lock was held. For a semaphore, this is the average of its permits.
+    pub held: Duration,
 }
 
 /// The tasks of a run, and its end.
@@ -54,23 +56,26 @@ impl Contention {
 /// Checks that the critical sections of one key don't overlap, and that tokens rise.
 #[derive(Debug, Default)]
 struct Witness {
-    inside: AtomicUsize,
+    inside: AtomicU32,
     last_token: AtomicU64,
 }
 
 impl Witness {
-    /// Runs a critical section for `hold`. `token` is `None` for clients without tokens.
-    async fn section(&self, token: Option<u64>, hold: Duration) {
+    /// Runs a critical section for `hold`. `token` is `None` for clients without tokens. Returns the time that it
+    /// has slept.
+    async fn section(&self, token: Option<u64>, hold: Duration, holders: u32) -> Duration {
         let inside = self.inside.fetch_add(1, Ordering::SeqCst);
-        assert_eq!(inside, 0, "two holders at once");
+        assert!(inside < holders, "too many holders at once");
         if let Some(token) = token {
             let last = self.last_token.swap(token, Ordering::SeqCst);
             assert!(token > last, "token {token} after {last}");
         }
-        if !hold.is_zero() {
+        let began = (!hold.is_zero()).then(Instant::now);
+        if began.is_some() {
             tokio::time::sleep(hold).await;
         }
         self.inside.fetch_sub(1, Ordering::SeqCst);
+        began.map_or(Duration::ZERO, |began| began.elapsed())
     }
 }
 
@@ -120,25 +125,27 @@ async fn run(
         let keys = keys(task);
         let (locker, left) = (lockers[task % lockers.len()].clone(), Arc::clone(&left));
         running.spawn(async move {
-            let mut waits = histogram();
+            let (mut waits, mut held, holders) = (histogram(), Duration::ZERO, locker.holders());
             for (key, witness) in keys.iter().cycle() {
                 if started.elapsed() >= terms.time || !take(&left) {
                     break;
                 }
-                let section = async |token| witness.section(token, terms.hold).await;
+                let section =
+                    async |token| held += witness.section(token, terms.hold, holders).await;
                 let wait = locker.cycle(key, terms.delay, section).await;
                 waits += u64::try_from(wait.as_micros()).unwrap_or(u64::MAX);
             }
-            waits
+            (waits, held / holders)
         });
     }
-    let (mut waits, mut shares) = (histogram(), Vec::new());
+    let (mut waits, mut shares, mut held) = (histogram(), Vec::new(), Duration::ZERO);
     while let Some(done) = running.join_next().await {
-        let of_task = done.expect("a task does not fail");
+        let (of_task, time) = done.expect("a task does not fail");
+        held += time;
         shares.push(of_task.len());
         waits += of_task;
     }
-    Seen { took: started.elapsed(), waits, shares }
+    Seen { took: started.elapsed(), waits, shares, held }
 }
 
 fn take(left: &AtomicU64) -> bool {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::{LEASE, Naive, Raw};
+use crate::{Etcd, LEASE, Naive, Raw};
 
 /// More than any benchmark needs, so that no client gives up.
 const ATTEMPTS: u32 = 100_000;
@@ -24,6 +24,8 @@ pub enum Way {
     InTurn,
     /// With `with_lock`, which passes the lock on within the process.
     Sections,
+    /// With the guard of a semaphore that has so many permits.
+    Permits(u32),
 }
 
 /// A lock client.
@@ -33,6 +35,8 @@ pub enum Locker {
     Everlock(Redlock, Way),
     /// rslock.
     Rslock(LockManager),
+    /// etcd's mutex, for one task.
+    Etcd(Etcd),
     /// A client that takes a connection from a pool for each command. Only for free locks.
     Naive(Naive),
     /// A minimal client. Only for free locks.
@@ -64,6 +68,11 @@ impl Locker {
         Self::Rslock(manager)
     }
 
+    /// How many may hold one of its locks at once.
+    pub(crate) const fn holders(&self) -> u32 {
+        if let Self::Everlock(_, Way::Permits(permits)) = self { *permits } else { 1 }
+    }
+
     /// Acquires the lock, runs the section with the fencing token, and releases the lock. Returns the
     /// duration of the acquire.
     pub async fn cycle(
@@ -79,6 +88,14 @@ impl Locker {
                 let took = asked.elapsed();
                 section(Some(guard.token().as_u64())).await;
                 guard.release().await.expect("the lock can be released");
+                took
+            }
+            Self::Everlock(redlock, Way::Permits(permits)) => {
+                let guard =
+                    redlock.semaphore(key, *permits).acquire().await.expect("a permit is acquired");
+                let took = asked.elapsed();
+                section(None).await;
+                guard.release().await.expect("the permit can be released");
                 took
             }
             Self::Everlock(redlock, way) => {
@@ -113,6 +130,13 @@ impl Locker {
                 let took = asked.elapsed();
                 section(None).await;
                 manager.unlock(&lock).await;
+                took
+            }
+            Self::Etcd(etcd) => {
+                let release = etcd.acquire(key).await;
+                let took = asked.elapsed();
+                section(None).await;
+                etcd.release(&release).await;
                 took
             }
             Self::Naive(naive) => {

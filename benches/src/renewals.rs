@@ -30,7 +30,9 @@ impl Held {
                 let lock = client.lock(key.as_bytes(), LEASE).await;
                 Self::Rslock(client.clone(), lock.expect("the lock is free"))
             }
-            Locker::Naive(_) | Locker::Raw(_) => panic!("this client has no renewals"),
+            Locker::Naive(_) | Locker::Raw(_) | Locker::Etcd(_) => {
+                panic!("this client has no renewals")
+            }
         }
     }
 

@@ -137,7 +137,13 @@ pub trait Node: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Direct access to the server, for upgrades and to count waiters. Only Redis nodes have it. Other nodes keep their format.
+    /// Whether its server keeps the waiting lists of locks, and can call this client.
+    #[doc(hidden)]
+    fn has_waiting_lists(&self) -> bool {
+        false
+    }
+
+    /// Direct access to the server, for upgrades and waiting lists. Only Redis nodes have it. Other nodes keep their format.
     #[doc(hidden)]
     fn server(&self) -> NodeFuture<'_, Option<crate::node::redis::format::Server>> {
         Box::pin(async { Ok(None) })

@@ -95,6 +95,11 @@ impl Resource {
         )
     }
 
+    /// The name under which a process subscribes to the calls of this lock's waiting list.
+    pub(crate) fn of_calls(&self, process: u64) -> Self {
+        Self(format!("{}~{process:016x}", self.0).into(), Attached::default())
+    }
+
     /// The key of a permit of format 2, or that of their number.
     pub(crate) fn old_permit(&self, number: Option<u16>) -> Result<Self, InvalidName> {
         let suffix = number.map_or_else(|| "~permits".to_owned(), |it| format!("~permit{it}"));

@@ -215,6 +215,10 @@ impl Node for ClientNode {
         self.0.node.forbids_reclaims()
     }
 
+    fn has_waiting_lists(&self) -> bool {
+        self.0.node.has_waiting_lists()
+    }
+
     fn facts(&self) -> NodeFuture<'_, ServerFacts> {
         self.0.node.facts()
     }

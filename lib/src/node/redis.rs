@@ -249,6 +249,10 @@ impl Node for RedisNode {
         self.context.forbids_reclaims()
     }
 
+    fn has_waiting_lists(&self) -> bool {
+        self.subscriptions.is_some()
+    }
+
     fn facts(&self) -> NodeFuture<'_, ServerFacts> {
         Box::pin(async move { self.connection().await?.facts().await })
     }

@@ -127,7 +127,7 @@ impl Request {
         let progress = &mut *self.progress.lock();
         // The time of the attempt uses up no retries.
         progress.schedule.after(reason, at, roll);
-        progress.may_back_off = self.may_back_off();
+        progress.blocks_others |= self.limit_for_others.get().is_some();
         let last = &mut progress.last_failure;
         let is_away = reason == Failure::Unavailable && last.reason == reason;
         let since = if is_away { last.since } else { at };

@@ -3,6 +3,7 @@
 //! Invariant: a request knows the last attempt that failed, also if another waiter of this process made it. So its
 //! error is up to date.
 
+mod giving_way;
 mod passes;
 mod sharing;
 
@@ -56,6 +57,8 @@ pub(super) struct Request {
     pub(super) is_revoked: AtomicBool,
     /// Whether an attempt has got no turn on the nodes in time.
     pub(super) has_missed_turn: AtomicBool,
+    /// Whether it has only read the lock in place of its first attempt.
+    has_looked: AtomicBool,
     /// Whether it has ended, and leaves its reservation to the next request of its waiter.
     pub(super) leaves_reservation: AtomicBool,
     /// Notified when the request may have the lock, or has left the queue.
@@ -110,10 +113,11 @@ impl Request {
                     ..FailedAttempt::behind_others(None, Moment::default())
                 },
                 patience: inner.settings.patience,
-                may_back_off: false,
+                blocks_others: options.holds_part || options.conversion.is_some(),
             }),
             is_revoked: AtomicBool::new(false),
             has_missed_turn: AtomicBool::new(false),
+            has_looked: AtomicBool::new(false),
             leaves_reservation: AtomicBool::new(false),
             changed: Notify::new(),
             priority: OnceLock::new(),
@@ -145,7 +149,7 @@ impl Request {
     pub(super) fn attempts(&self) -> u32 {
         let made = self.progress.lock().schedule.attempts();
         let retries = self.options.reported_retries.unwrap_or(u32::MAX);
-        made.min(retries.saturating_add(1))
+        made.max(self.has_looked.load(Ordering::Relaxed).into()).min(retries.saturating_add(1))
     }
 
     /// When the last attempt is due.
@@ -167,13 +171,6 @@ impl Request {
                 Demand::Permits { count: count.into(), total: total.into() }
             }
         }
-    }
-
-    /// See [`Progress::may_back_off`].
-    pub(super) fn may_back_off(&self) -> bool {
-        !self.options.fifo
-            && self.demand() != Demand::Shared
-            && self.limit_for_others.get().is_none()
     }
 
     /// The length of the queue, if the last attempt has found it full.

@@ -7,21 +7,24 @@
 //!
 //! Invariant: a waiter's future always uses a timeout when it waits for the task.
 //!
-//! An uncontended lock has no queue. With FIFO, each node has another queue of tickets (`core/node_state/ticket_queue.rs`),
-//! which decides the order between processes. The queue here has the same order, and only decides which request of
+//! An uncontended lock has no queue. Between processes, each Redis node keeps a waiting list (`core/waiting/list.rs`).
+//! With FIFO, each node also has a queue of tickets (`core/node_state/ticket_queue.rs`),
+//! whose order it enforces. The queue here has the same order, and only decides which request of
 //! this process tries next.
 
+mod list;
 mod queue;
 mod reservation;
 mod task;
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use self::list::Way;
 pub(super) use self::queue::AfterRelease;
 use self::queue::{Action, Event, WaitQueue};
 pub(super) use self::reservation::EarlierReservation;
@@ -38,6 +41,18 @@ use crate::error::Error;
 #[derive(Default)]
 pub(super) struct Waiting {
     queues: Mutex<HashMap<Resource, Arc<WaitQueue>>>,
+    ways: OnceLock<Vec<Arc<Way>>>,
+}
+
+impl Inner {
+    fn ways(&self) -> &[Arc<Way>] {
+        self.waiting.ways.get_or_init(|| Way::to_all(&self.nodes))
+    }
+
+    /// Records how many subscribers have received a release of this client from a node.
+    pub(super) fn published_to(self: &Arc<Self>, key: &Resource, node: usize, subscribers: u32) {
+        with_queue(self, key, Arc::clone).published_to(node, subscribers);
+    }
 }
 
 impl Waiting {
@@ -51,17 +66,21 @@ impl Waiting {
         self.queue(key).is_some_and(|queue| queue.state.lock().has_waiters())
     }
 
-    /// How long a new request must leave the lock to other processes. Tickets have their own order.
-    pub(super) fn back_off(&self, request: &Request) -> Duration {
-        let queue = self.queue(&request.key).filter(|_| !request.options.fifo);
-        let until = queue.map(|queue| queue.state.lock().backs_off_until(request.demand()));
-        request.inner.remaining(until.unwrap_or_default())
+    /// How long a new request must leave the lock to other processes, and whether it must then ask the waiting list.
+    pub(super) fn before_request(&self, request: &Request) -> (Duration, bool) {
+        let Some(queue) = self.queue(&request.key) else { return (Duration::ZERO, false) };
+        let (state, now) = (queue.state.lock(), request.inner.clock.now());
+        // Tickets have their own order. But a lone waiter with `fifo` would always overtake those without one.
+        let backs_off = !request.options.fifo || state.has_rivals(now) && !state.has_waiters();
+        let until = if backs_off { state.backs_off_until(request.demand()) } else { now };
+        (until.saturating_since(now), state.gives_way(now) && request.may_give_way())
     }
 
     /// Records an attempt that was made without the queue's task.
-    pub(super) fn tried(&self, request: &Request, acquired: bool) {
-        if let Some(queue) = self.queue(&request.key).filter(|_| !request.options.fifo) {
-            queue.handle(Event::TriedAlone { acquired });
+    pub(super) fn tried(&self, request: &Request, acquired: Option<&Acquired>) {
+        if let Some(queue) = self.queue(&request.key) {
+            acquired.inspect(|lock| queue.note_holder(lock));
+            queue.handle(Event::TriedAlone { acquired: acquired.is_some() });
         }
     }
 
@@ -78,7 +97,7 @@ struct Place {
 }
 
 /// Uses the queue of a lock. It is created if there is none.
-pub(super) fn with_queue<T>(
+fn with_queue<T>(
     inner: &Arc<Inner>,
     key: &Resource,
     use_queue: impl FnOnce(&Arc<WaitQueue>) -> T,

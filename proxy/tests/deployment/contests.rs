@@ -1,7 +1,6 @@
 //! Hazard: a process starves, since it is farther from the nodes than its rivals, or ends its holds in another way.
 //!
 //! In a *contest*, processes take one lock in a loop, without faults. `history/fairness.rs` of the test kit has the rule.
-//! The library does not keep that rule yet, so a process that starves is only printed, unless `EVERLOCK_FAIRNESS=1`.
 //! `EVERLOCK_CONTESTS` is the number of seeds, and `EVERLOCK_SEED` runs one of them.
 
 use std::sync::Arc;
@@ -47,12 +46,16 @@ enum Lock {
     Semaphore,
     /// The first process writes, and the others read.
     ReadWrite,
+    /// The first process reads, and the others write.
+    OneReader,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Contest {
     nodes: usize,
     processes: usize,
+    /// The loops of each process but the first, which has one.
+    tasks: usize,
     lock: Lock,
     way: Way,
     fifo: bool,
@@ -73,7 +76,7 @@ impl Contest {
             (Lock::Mutex, pick(dice, &[2, 2, 3, 11]))
         };
         let near = pick(dice, &[100, 500, 2_000]);
-        Self {
+        let mut contest = Self {
             nodes: pick(dice, &[1, 1, 3, 3, 5]),
             processes,
             lock,
@@ -82,7 +85,12 @@ impl Contest {
             hold: pick(dice, &HOLDS),
             far: near + pick(dice, &[0, 2_000, 2_000, 20_000, 98_000]),
             near,
+            tasks: pick(dice, &[1, 1, 3]),
+        };
+        if lock == Lock::ReadWrite && dice.one_in(3) {
+            contest.lock = Lock::OneReader;
         }
+        contest
     }
 
     const fn round_trip(self, process: usize) -> u64 {
@@ -110,7 +118,10 @@ impl Contest {
             };
         }
         let world = World::open(&plan).await;
-        let loops = (0..self.processes).map(|it| self.contend(Arc::clone(&world), it));
+        let loops = (1..self.processes)
+            .flat_map(|process| (0..self.tasks).map(move |task| (process, task)));
+        let loops =
+            [(0, 0)].into_iter().chain(loops).map(|it| self.contend(Arc::clone(&world), it));
         let waits = loops.collect::<JoinSet<_>>().join_all().await.concat();
         let mut holds = world.notes.events.lock();
         holds.retain(|it| matches!(it, Event::Held(_) | Event::Lost { .. } | Event::Denied { .. }));
@@ -118,17 +129,18 @@ impl Contest {
         waits
     }
 
-    /// The loop of one process.
-    async fn contend(self, world: Arc<World>, process: usize) -> Vec<Wait> {
+    /// One loop of one process.
+    async fn contend(self, world: Arc<World>, (process, task): (usize, usize)) -> Vec<Wait> {
         let kind = match self.lock {
             Lock::Semaphore => Kind::Permits { of: 2, take: 1 },
             Lock::ReadWrite if process > 0 => Kind::Read,
+            Lock::OneReader if process == 0 => Kind::Read,
             _ => Kind::Write,
         };
         let (notes, mut waits) = (&world.notes, Vec::new());
         let end = notes.now() + self.length();
         while notes.now() < end {
-            let (asked, owner) = (notes.now(), format!("p{process}-{}", waits.len()));
+            let (asked, owner) = (notes.now(), format!("p{process}-{task}-{}", waits.len()));
             // A proxy lets a request wait for five minutes.
             let wait = (end - asked).div_ceil(1_000).min(300_000);
             let wish = Wish { kind, lease: LEASE, wait, fifo: self.fifo, min_hold: 0 };
@@ -151,7 +163,7 @@ impl Contest {
         wish: &Wish,
     ) -> Option<Held> {
         let (notes, asked, kind) = (&world.notes, world.notes.now(), wish.kind);
-        let is_writer = (self.lock, kind) == (Lock::ReadWrite, Kind::Write);
+        let is_writer = self.lock != Lock::Mutex && kind == Kind::Write;
         let options = if is_writer { options(wish).exclusive() } else { options(wish) };
         let guard = match world.client(process).lock(stored_name(KEY), options).await {
             Err(Error::Contended { .. }) => return None,
@@ -194,6 +206,13 @@ impl Contest {
         })
     }
 
+    /// The number of locks of each process.
+    fn locks(self, waits: &[Wait]) -> Vec<u64> {
+        let mut locks = vec![0; self.processes];
+        waits.iter().filter(|it| it.released.is_some()).for_each(|it| locks[it.process] += 1);
+        locks
+    }
+
     fn longest_starvation(self, waits: &[Wait]) -> Option<Starvation> {
         let all = match self.lock {
             Lock::Mutex => starved_by_turns(waits),
@@ -209,8 +228,9 @@ fn unequal_processes_contend_for_one_lock() {
     let (first, seeds) = number_in("EVERLOCK_SEED").map_or(all, |seed| (seed, 1));
     let (starved, _) = search(seeds, false, |index| {
         let contest = Contest::draw(first + index);
-        let (waits, mut locks) = (simulate(contest.play()), vec![0; contest.processes]);
-        waits.iter().filter(|it| it.released.is_some()).for_each(|it| locks[it.process] += 1);
+        let waits = simulate(contest.play());
+        let locks = contest.locks(&waits);
+        println!("{}: {contest:?} has {locks:?} locks", first + index);
         // The lock is busy: a hand-over takes no more than five round trips and 20 ms on average.
         let least = contest.length() / (contest.hold * 1_000 + 5 * contest.far + 20_000);
         assert!(locks.iter().sum::<u64>() >= least, "{contest:?} has only {locks:?} locks");
@@ -221,7 +241,47 @@ fn unequal_processes_contend_for_one_lock() {
         println!("EVERLOCK_SEED={}: {text}", first + index);
     }
     println!("a process starves in {} of {seeds} contests", starved.len());
-    assert!(starved.is_empty() || number_in("EVERLOCK_FAIRNESS") != Some(1));
+    assert!(starved.is_empty());
+}
+
+/// Two processes take a mutex, and one of them is 2 ms farther away.
+const PAIR: Contest = Contest {
+    nodes: 1,
+    processes: 2,
+    tasks: 1,
+    lock: Lock::Mutex,
+    way: Way::DroppedGuard,
+    fifo: false,
+    hold: 50,
+    far: 2_100,
+    near: 100,
+};
+
+/// The longest hold outlasts the five seconds for which a client keeps an idle queue.
+#[test]
+fn a_farther_process_gets_half_of_the_average_however_a_hold_ends_and_however_long_it_is() {
+    for way in [Way::DroppedGuard, Way::ReleasedGuard, Way::Proxy] {
+        for contest in [
+            Contest { way, ..PAIR },
+            Contest { way, hold: 1_000, nodes: 3, ..PAIR },
+            Contest { way, hold: 8_000, ..PAIR },
+            Contest { way, hold: 200, lock: Lock::Semaphore, processes: 3, ..PAIR },
+            Contest { way, hold: 200, lock: Lock::ReadWrite, ..PAIR },
+            Contest { way, hold: 200, lock: Lock::OneReader, ..PAIR },
+        ] {
+            let locks = contest.locks(&simulate(contest.play()));
+            let least = locks.iter().sum::<u64>() / (2 * locks.len() as u64);
+            assert!(least >= 2 && locks.iter().all(|it| *it >= least), "{contest:?}: {locks:?}");
+        }
+    }
+}
+
+#[test]
+fn a_distant_waiter_with_fifo_joins_a_busy_queue() {
+    let contest = Contest { processes: 11, fifo: true, hold: 5, far: 20_000, ..PAIR };
+    let waits = simulate(contest.play());
+    assert_eq!(contest.longest_starvation(&waits), None);
+    assert!(contest.locks(&waits)[0] >= 30, "{:?}", contest.locks(&waits));
 }
 
 #[test]

@@ -33,6 +33,7 @@ mod single;
 mod stories;
 mod time;
 mod uneven;
+mod waiters;
 mod wire;
 mod world;
 mod zone_event;

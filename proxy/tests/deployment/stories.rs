@@ -197,14 +197,15 @@ fn a_release_on_an_old_primary_leaves_the_minimum_hold_on_its_successor() {
     simulate(async {
         let world = World::open(&Plan::quiet(&[WEST], &[WEST])).await;
         let client = world.client(0);
-        let grant = client.acquire("job", once().min_hold(120 * SECOND)).await.unwrap();
+        let grant = client.acquire("job", once().kept_by_nodes(120 * SECOND)).await.unwrap();
         world.servers.replace(0, WEST, Successor::Replica);
         world.servers.announce(|_| true);
         client.release((grant.resource(), grant.owner())).await.unwrap();
-        sleep(10 * SECOND).await;
-        assert!(matches!(client.acquire("job", once()).await, Err(Error::Unavailable { .. })));
-        sleep(50 * SECOND).await;
-        assert!(matches!(client.acquire("job", once()).await, Err(Error::Contended { .. })));
+        world.start(0).await;
+        let client = world.client(0);
+        sleep(60 * SECOND).await;
+        let result = client.acquire("job", once()).await;
+        assert!(matches!(result, Err(Error::Contended { .. })), "{result:?}");
         sleep(65 * SECOND).await;
         assert!(client.acquire("job", once()).await.is_ok());
     });

@@ -68,6 +68,12 @@ impl NodeState {
     pub(crate) fn number_of(&self, op: &Op) -> Option<u64> {
         let entry = match op {
             Op::Ping => return Some(self.marker()?.floor_base.as_u64()),
+            Op::Acquire { lock, turn: Some(turn), .. }
+            | Op::AcquireShare { lock, turn: Some(turn), .. } => {
+                let highest = Some(self.tickets.highest(lock))
+                    .filter(|it| !turn.accepted && *it > turn.ticket);
+                return Some(highest?.as_u64());
+            }
             Op::Extend { lock, .. }
             | Op::Inspect { lock }
             | Op::Reclaim { lock, permits: None, .. } => self.locks.get(lock)?.entry,

@@ -31,6 +31,7 @@ pub(crate) struct Details {
     /// The permits of the owner's entry, after an acquire or an extension.
     pub(crate) permits: Option<Arc<PermitNumbers>>,
     /// The sequence number of the value that an extension or an inspection has found. For a ping, it is the floor base.
+    /// For an acquire with a new ticket, it is the node's highest ticket, if that is higher.
     pub(crate) number: Option<u64>,
 }
 

@@ -1,18 +1,22 @@
-//! Shares a contended lock between processes whose requests don't use `fifo`.
+//! Limits how long a process keeps a contended lock for its own requests, unless they use `fifo`.
 //!
 //! A process that releases a lock can always be the first to acquire it again, since the others learn of the
 //! release later. So it keeps the lock for its own waiters and new requests for a *period*, and then backs off, so that
 //! other processes can acquire the lock first. If the process gets the lock again after a back-off, it doubles the back-off,
 //! since the round trips of the others may be longer.
 //!
+//! The back-off is for rivals that are on no [waiting list](super::list): those of release 0.7.0, those without pub/sub, and
+//! those on custom nodes. It ends as soon as the list shows a rival.
+//!
 //! Invariant: after each period other processes get a chance, unless none is subscribed to the lock's
 //! releases.
 
 use std::time::Duration;
 
+use super::standing::TURN;
 use crate::core::time::Moment;
 
-/// A period has at least this many holders, and lasts at least this long.
+/// A period has at least this many holders, and lasts at least this long. But it lasts no longer than a [`TURN`].
 const HOLDERS: u32 = 8;
 const PERIOD: Duration = Duration::from_millis(20);
 /// A period is at least this many times as long as the back-off, since the back-off is lost if no other process acquires
@@ -61,7 +65,7 @@ impl Fairness {
     pub(crate) fn may_keep(&self, now: Moment) -> bool {
         let period = PERIOD.max(self.back_off * BACK_OFFS);
         let is_short = now < self.since + period && self.releases < MAX_RELEASES;
-        self.holders < HOLDERS || is_short
+        self.holders == 0 || self.holders < HOLDERS && now < self.since + TURN || is_short
     }
 
     /// Records that the lock goes to the next waiter of this process. `is_released` is true if it was
@@ -79,6 +83,11 @@ impl Fairness {
         (self.holders, self.has_failed) = (0, false);
         self.has_backed_off = self.others.take() != Some(false);
         if self.has_backed_off { self.back_off } else { Duration::ZERO }
+    }
+
+    /// Records that the waiting list lets another process go first, so that no back-off is needed.
+    pub(crate) fn gave_way(&mut self) {
+        *self = Self { others: Some(true), ..Self::default() };
     }
 
     /// Records the number of subscribers to which a node has published a release. This process is one of

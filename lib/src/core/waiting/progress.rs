@@ -15,9 +15,9 @@ pub(crate) struct Progress {
     pub(crate) last_failure: FailedAttempt,
     /// How long the request goes on without a quorum of nodes.
     pub(crate) patience: Duration,
-    /// Whether the request may skip releases in a [crowd](super::crowd). Readers don't compete with each other, and other
-    /// processes must wait for a request with a ticket or a reservation.
-    pub(crate) may_back_off: bool,
+    /// Whether others may wait for this request, since it has a reservation or holds a lock already. So it must not wait for
+    /// them on the [waiting list](super::list).
+    pub(crate) blocks_others: bool,
 }
 
 /// The last attempt that failed, or the reason why none was made.

@@ -2,11 +2,8 @@
 //!
 //! It is a state machine: an [`Event`] and the time go in, and [`Action`]s come out. `redlock/waiting.rs` drives it.
 //!
-//! While others hold the lock, only the first waiter tries, and the rest learn of its result. It tries
-//!
-//! - when this process releases the lock, or a quorum of nodes has published another release (`releases.rs`). If many
-//!   processes wait, it skips most of their releases (`crowd.rs`);
-//! - when the holder's lease ends, and by the retry plans, after the shortest delay of all waiters (`attempts.rs`).
+//! While others hold the lock, only the first waiter tries, and the rest learn of its result. `next_attempt.rs` says when.
+//! Among processes, the order is that of the lock's waiting list on the nodes (`rivals.rs`).
 //!
 //! When a reader or a permit has won, all waiters that fit beside it try at once.
 //!
@@ -18,18 +15,21 @@
 
 mod attempts;
 mod events;
+mod next_attempt;
 mod releases;
+mod rivals;
 mod waiters;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(crate) use self::events::{Action, Actions, Deadline, Demand, Event, Exit, Position, Profile};
+use self::rivals::Entry;
 use self::waiters::{Phase, Waiter, Waiters};
-use super::crowd::Crowd;
 use super::fairness::Fairness;
 use super::progress::{FailedAttempt, Progress};
 use super::release_quorum::ReleaseQuorum;
+use super::standing::Standing;
 use crate::core::node_state::ticket_queue::TICKET_LIFE;
 use crate::core::op::Op;
 use crate::core::time::Moment;
@@ -47,8 +47,10 @@ pub(crate) struct WaitQueue<W, L> {
     waiters: Waiters<W, L>,
     /// The attempts that are under way, also for waiters that have left.
     attempts: BTreeMap<Position, Demand>,
-    /// The first waiter tries at this time, even if that is before the time of its retry plan.
-    try_at: Option<Moment>,
+    /// The earliest reason for an attempt since the last one, such as a release.
+    prompted_at: Option<Moment>,
+    /// Whether the first waiter has skipped an attempt for the sake of other processes.
+    has_skipped: bool,
     /// The last attempt that failed, or the last waiter that was given the lock.
     last: Option<FailedAttempt>,
     /// The number of requests with earlier tickets than that of the first waiter, as a quorum of nodes
@@ -65,7 +67,10 @@ pub(crate) struct WaitQueue<W, L> {
     /// release is sent again, with `PUBLISH`.
     withheld: Option<Op>,
     fairness: Fairness,
-    crowd: Crowd,
+    standing: Standing,
+    entry: Entry,
+    /// When the subscriptions to releases end; `None` while they are needed.
+    listens_until: Option<Moment>,
     /// Until then, new requests leave the lock to other processes.
     backs_off_until: Moment,
     /// When the last waiter left.
@@ -74,11 +79,12 @@ pub(crate) struct WaitQueue<W, L> {
 
 impl<W: Clone, L> WaitQueue<W, L> {
     /// An empty queue, for nodes with this quorum.
-    pub(crate) fn new(quorum: usize, now: Moment) -> Self {
+    pub(crate) fn new(quorum: usize, standing: Standing, now: Moment) -> Self {
         Self {
             waiters: Waiters::new(),
             attempts: BTreeMap::new(),
-            try_at: None,
+            prompted_at: None,
+            has_skipped: false,
             last: None,
             ahead: 0,
             interval: Duration::ZERO,
@@ -86,7 +92,9 @@ impl<W: Clone, L> WaitQueue<W, L> {
             last_release: 0,
             withheld: None,
             fairness: Fairness::default(),
-            crowd: Crowd::new(quorum),
+            standing,
+            entry: Entry::Again,
+            listens_until: Some(now + rivals::LISTEN),
             backs_off_until: Moment::default(),
             idle_since: now,
         }
@@ -98,7 +106,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         let out = &mut actions;
         match event {
             Event::Joined { position, waiter, profile, progress, ahead } => {
-                self.join(position, waiter, profile, progress, ahead);
+                self.join(position, waiter, profile, progress, ahead, now);
                 out.push(Action::WakeTask);
             }
             Event::Polled { position, deadline } => self.poll(position, deadline, now, out),
@@ -112,10 +120,15 @@ impl<W: Clone, L> WaitQueue<W, L> {
                 self.fail(position, progress, ahead, now, out);
             }
             Event::Abandoned { position, progress } => self.abandon(position, progress, now, out),
-            Event::TriedAlone { acquired } => self.fairness.tried(acquired),
+            Event::TriedAlone { acquired } => {
+                self.fairness.tried(acquired);
+                if acquired {
+                    self.begin_turn(now);
+                }
+            }
             Event::PassedOn { position, lock, roll } => {
                 self.fairness.kept(now, false);
-                self.try_at = None;
+                self.prompted_at = None;
                 self.grant(position, lock, roll, now, out);
             }
             Event::Releasing { number, release, event_index } => {
@@ -124,19 +137,15 @@ impl<W: Clone, L> WaitQueue<W, L> {
             Event::Released { try_at } => self.wake_first(try_at, out),
             Event::Published { node, release, event_index } => {
                 if self.releases.record(node, release) {
-                    self.released_by_another(node, event_index, now, out);
+                    self.released_by_another(release.is_some(), event_index, now, out);
                 }
             }
-            Event::PublishedTo { subscribers } => {
-                self.fairness.published_to(subscribers);
-                self.crowd.counted(subscribers, now);
-                if let Some(back_off) =
-                    self.crowd.back_off_after_release().filter(|_| !self.has_waiters())
-                {
-                    self.backs_off_until = self.backs_off_until.max(now + back_off);
-                }
-            }
-            Event::Counted { subscribers } => self.crowd.counted(subscribers, now),
+            Event::PublishedTo { subscribers } => self.published_to(subscribers),
+            Event::Called { node, call } => self.called(node, call, now, out),
+        }
+        self.update_place(now);
+        if self.standing.has_news() {
+            actions.insert(0, Action::WakeTask);
         }
         actions
     }
@@ -168,6 +177,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         profile: Profile,
         mut progress: Progress,
         ahead: u32,
+        now: Moment,
     ) {
         let FailedAttempt { at, proposed, .. } = progress.last_failure;
         if self.last.as_ref().is_none_or(|last| last.at < at) {
@@ -177,8 +187,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
             progress.learn(self.last.as_ref(), profile.has_ticket);
         }
         self.try_by(progress.next_attempt());
-        if proposed > 0 && self.waiters.first().is_none_or(|first| position < first) {
-            self.back_off(&progress);
+        if !self.has_waiters() {
+            self.entry = Entry::of(proposed > 0, self.standing.gives_way(now));
         }
         self.waiters.insert(position, Waiter { handle, profile, phase: Phase::Waiting(progress) });
         if self.waiters.first() == Some(position) {
@@ -187,7 +197,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             // A release since its last attempt did not wake this request, so it tries now. So does a request that has
             // not tried yet.
             if self.last_release >= proposed {
-                self.try_at = Some(at);
+                self.try_by(Some(at));
             }
         }
     }
@@ -247,8 +257,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
         Some(phase)
     }
 
-    /// Ends the turn of a waiter that is waiting or trying, and wakes it in its new phase.
-    fn end_turn(
+    /// Ends the wait of a request that is waiting or trying, and wakes it in its new phase.
+    fn end_wait(
         &mut self,
         position: Position,
         phase: Phase<L>,
@@ -265,7 +275,6 @@ impl<W: Clone, L> WaitQueue<W, L> {
     fn advance(&mut self, was_first: bool, now: Moment) {
         if was_first {
             self.ahead = 0;
-            self.crowd.end_back_off();
         }
         let Some(first) = self.waiters.first() else {
             self.idle_since = now;
@@ -290,32 +299,17 @@ impl<W: Clone, L> WaitQueue<W, L> {
         };
         let behind = FailedAttempt::behind_others(Some(waiter.profile.lease), now);
         self.last = Some(FailedAttempt { roll, ..behind });
-        self.end_turn(position, Phase::Granted { lock, until: now + CLAIM_TIMEOUT }, now, out);
+        self.end_wait(position, Phase::Granted { lock, until: now + CLAIM_TIMEOUT }, now, out);
     }
 
     /// Gives a lock back. The first waiter tries right after that.
     fn undo(&mut self, lock: L, now: Moment, out: &mut Actions<W, L>) {
-        self.try_at = Some(now);
+        self.try_by(Some(now));
         out.push(Action::Undo(lock));
     }
 
     fn wake(&self, position: Position, out: &mut Actions<W, L>) {
         out.extend(self.waiters.get(position).map(|waiter| Action::Wake(waiter.handle.clone())));
-    }
-
-    /// Lets the first waiter try at this time, even if another attempt fails later, or its own delay is longer.
-    fn try_by(&mut self, at: Option<Moment>) {
-        self.try_at = self.try_at.into_iter().chain(at).min();
-    }
-
-    /// Begins a back-off after this attempt of a waiter, unless the lock would be unused meanwhile.
-    fn back_off(&mut self, progress: &Progress) {
-        let failure = &progress.last_failure;
-        if progress.may_back_off && failure.is_contended() {
-            self.crowd.refused(failure.at, failure.roll);
-        } else {
-            self.crowd.end_back_off();
-        }
     }
 
     /// Up to five requests that are ahead double the interval, so that distant waiters rarely try.

@@ -21,6 +21,7 @@ mod mutation;
 mod pair;
 mod server;
 mod steps;
+mod waiting_list;
 
 use std::collections::BTreeMap;
 

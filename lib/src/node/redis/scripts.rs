@@ -15,6 +15,7 @@ use crate::core::shared::UPGRADABLE_PERMIT;
 use crate::core::stored::codes::{Blocker, StoredOwner};
 use crate::core::stored::stale::{GREATEST_AGE, MOST_AHEAD};
 use crate::core::stored::{entry, heir, revocation};
+use crate::core::waiting::list;
 
 /// The prefix of the members of `everlock~tokens` that are no locks. Earlier releases store the sequence number of a
 /// lock's last release under it.
@@ -81,7 +82,7 @@ const POSITIONS: [(&str, &str); 10] = [
 ];
 
 /// The values that the scripts share with the Rust code, by their names in the scripts.
-static CONSTANTS: LazyLock<[(&str, String); 21]> = LazyLock::new(|| {
+static CONSTANTS: LazyLock<[(&str, String); 25]> = LazyLock::new(|| {
     [
         ("TOMBSTONE_KEY", tombstone::KEY_PREFIX.to_owned()),
         ("TOMBSTONE_LIFE", tombstone::LIFE.as_millis().to_string()),
@@ -98,6 +99,10 @@ static CONSTANTS: LazyLock<[(&str, String); 21]> = LazyLock::new(|| {
         ("FINISHED", StoredOwner::Finished("").to_string()),
         ("MAX_QUEUE", MAX_QUEUE.to_string()),
         ("TICKET_LIFE", TICKET_LIFE.as_millis().to_string()),
+        ("LIST_FRONT", list::FRONT.to_string()),
+        ("LIST_MOST_ROOM", list::MOST_ROOM.to_string()),
+        ("LIST_ROLL_CALL", list::ROLL_CALL.to_string()),
+        ("LIST_EXPIRIES", (list::HIGHEST_ORDER + 1).to_string()),
         ("CHANNEL", CHANNEL.to_owned()),
         ("SHARED_VALUE", shared_value()),
         ("UPGRADABLE_PERMIT", UPGRADABLE_PERMIT.to_string()),
@@ -142,6 +147,7 @@ scripts! {
     HOLDER = "holder.lua";
     RELEASE_SHARE = "release_share.lua";
     WAITER = "waiter.lua";
+    WAITING_LIST = "waiting_list.lua";
     STALE = "stale.lua";
     COPY_SHARES = "copy_shares.lua";
     LACKING = "lacking.lua";
@@ -153,7 +159,7 @@ scripts! {
 }
 
 /// The scripts that each connection loads. The others are loaded when they are needed.
-pub(super) static ALL: [&LazyLock<Script>; 16] = [
+pub(super) static ALL: [&LazyLock<Script>; 17] = [
     &ACQUIRE,
     &EXTEND,
     &RECLAIM,
@@ -169,11 +175,12 @@ pub(super) static ALL: [&LazyLock<Script>; 16] = [
     &HOLDER,
     &RELEASE_SHARE,
     &WAITER,
+    &WAITING_LIST,
     &STALE,
 ];
 
 /// The scripts that publish, each with its variant for a Redis Cluster.
-static SHARDED: LazyLock<[(&Script, Script); 6]> = LazyLock::new(|| {
+static SHARDED: LazyLock<[(&Script, Script); 7]> = LazyLock::new(|| {
     let with_shards = |name| Script::new(&assemble_with_shards(name, FILES));
     [
         (&*RELEASE, with_shards("release.lua")),
@@ -182,6 +189,7 @@ static SHARDED: LazyLock<[(&Script, Script); 6]> = LazyLock::new(|| {
         (&*LEAVE_QUEUE, with_shards("leave_queue.lua")),
         (&*RELEASE_SHARE, with_shards("release_share.lua")),
         (&*WAITER, with_shards("waiter.lua")),
+        (&*WAITING_LIST, with_shards("waiting_list.lua")),
     ]
 });
 

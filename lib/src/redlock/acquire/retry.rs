@@ -1,8 +1,8 @@
 //! The retries of a request: another [attempt](Request::attempt) after the delay and a random part of the jitter, as
 //! `core/waiting/schedule.rs` plans them.
 //!
-//! The first attempt is made in the caller's future, unless other requests of this client wait for the lock
-//! already. If it fails, the request joins the lock's queue, which makes the attempts from then on (see
+//! The first attempt is made in the caller's future, unless other requests or processes are known to wait for the
+//! lock. If it fails, the request joins the lock's queue, which makes the attempts from then on (see
 //! `waiting.rs`). With FIFO, it joins the queue only once a quorum of nodes has accepted its ticket.
 //! Each attempt needs a pass of the client's gate (`gate.rs`).
 
@@ -23,22 +23,24 @@ impl Request {
         if !inner.knows_time() {
             Box::pin(self.await_time()).await?;
         }
-        let left_to_others = waiting.back_off(self);
+        let (left_to_others, mut gives_way) = waiting.before_request(self);
         if options.most_retries() > 0 && !left_to_others.is_zero() {
             self.report_waiting();
             sleep(left_to_others.min(inner.remaining(self.end()))).await;
         }
-        // A request with a given owner id may hold the lock already, so it must try first.
+        // A request with a given owner id may hold the lock already, so it must ask the nodes first.
         let may_join = options.owner.is_none() && !options.fifo && options.most_retries() > 0;
         let must_join = || may_join && waiting.has_waiters(&self.key);
-        let (mut must_try, mut ticket, mut collisions) = (!must_join(), None, 0);
+        let (mut must_try, mut ticket, mut collisions) =
+            (!(must_join() || may_join && gives_way), None, 0);
+        gives_way &= !may_join;
         loop {
             if must_try {
                 if let Some(look_ups) = inner.due_look_ups(None) {
                     look_ups.await;
                 }
                 let turn = inner.pace.turn(options.access).await;
-                let pass = match self.enter() {
+                let mut pass = match self.enter() {
                     Ok(pass) => pass,
                     Err(place) => match Box::pin(self.await_pass(place)).await {
                         None => return Err(self.give_up()),
@@ -49,6 +51,10 @@ impl Request {
                         Some(pass) => pass,
                     },
                 };
+                if std::mem::take(&mut gives_way) && Box::pin(self.holds_nothing(&mut pass)).await {
+                    must_try = false;
+                    continue;
+                }
                 if options.fifo && ticket.is_none() {
                     ticket = Some(Ticket::new(self));
                 }
@@ -58,7 +64,7 @@ impl Request {
                 if let Some(turn) = turn {
                     inner.pace.end(turn, inner.clock.now().saturating_since(started));
                 }
-                waiting.tried(self, acquired.is_some());
+                waiting.tried(self, acquired.as_ref());
                 if let Some(acquired) = acquired {
                     return Ok(acquired);
                 }

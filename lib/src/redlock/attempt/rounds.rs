@@ -1,7 +1,7 @@
 //! What follows a round that has not acquired the lock: another round of the same attempt, or its end.
 //!
-//! An attempt has more rounds if plain commands are not enough, if the token was too low, or if the owner has the lock
-//! already.
+//! An attempt has more rounds if plain commands are not enough, if the token or the ticket was too low, or if the owner
+//! has the lock already.
 
 use std::sync::Arc;
 
@@ -61,9 +61,8 @@ impl Rounds {
         has_left: impl FnOnce() -> bool,
     ) -> Next {
         let replies = round.votes.replies();
-        if let Some(ticket) = &round.ticket {
-            ticket.record(&round.votes);
-        }
+        let has_low_ticket =
+            round.ticket.as_ref().is_some_and(|ticket| ticket.record(&round.votes));
         request.learn(replies, reason);
         let must_adopt = !round.adopts && adoption::is_needed(replies) == Some(true);
         if must_adopt {
@@ -77,6 +76,13 @@ impl Rounds {
         let counts = !is_repeated && !must_adopt;
         let floor = match reason {
             Failure::AskAgain { floor } if self.count < MAX_ROUNDS || !counts => floor,
+            Failure::Contended { .. }
+                if has_low_ticket
+                    && self.count < MAX_ROUNDS
+                    && request.options.most_retries() > 0 =>
+            {
+                None
+            }
             reason => return Next::Fail(of_attempt(round, reason)),
         };
         let adopts = round.adopts || must_adopt;

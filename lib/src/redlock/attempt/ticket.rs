@@ -15,6 +15,7 @@ use crate::config::QueuePlace;
 use crate::core::names::Resource;
 use crate::core::op::{Op, Turn};
 use crate::core::quorum::vote_count::VoteCount;
+use crate::core::time::micros;
 use crate::core::token::FencingToken;
 use crate::core::vote::{Vote, majority};
 use crate::error::Error;
@@ -26,6 +27,8 @@ use crate::redlock::{Redlock, quorum};
 
 /// A ticket is at most this far ahead of the token clock, in microseconds.
 const MOST_AHEAD: u64 = 1_000_000;
+/// Waiters that have seen the same highest ticket choose among this many above it.
+const SPREAD: u64 = 64;
 
 /// The ticket of one request. When the last reference is dropped, the request leaves the queue on all nodes. Each
 /// round has one, since its commands could add the ticket again.
@@ -55,22 +58,24 @@ impl Ticket {
         Some(*self.turn.lock()).filter(|turn| turn.accepted)
     }
 
-    /// The ticket for the next round: the accepted one, or one that is higher than the last. Other requests
-    /// may have proposed tickets since, so it is ahead of the token clock by the time since then. A node's floor
-    /// for tokens also applies to tickets.
+    /// The ticket for the next round: the accepted one, or one that is higher than the last. A node's floor for tokens also
+    /// applies to tickets.
+    ///
+    /// Suppose that the nodes are 20 ms away, and near waiters take a ticket every 5 ms. A reading of the token clock is then
+    /// always too low when it arrives. So a ticket is ahead of that clock by as long as its earlier rounds have taken.
     pub(crate) fn propose(&self, floor: Option<FencingToken>) -> Turn {
-        let mut turn = self.turn.lock();
+        let (inner, mut turn) = (&self.request.inner, self.turn.lock());
         if !turn.accepted {
-            let number = self.request.inner.number();
-            let took = number.saturating_sub(turn.ticket.as_u64()).min(MOST_AHEAD);
-            turn.ticket = turn.ticket.next().max(FencingToken::new(number.saturating_add(took)));
+            let took = micros(inner.clock.now().saturating_since(self.asked)).min(MOST_AHEAD);
+            turn.ticket =
+                turn.ticket.next().max(FencingToken::new(inner.number().saturating_add(took)));
             turn.ticket = turn.ticket.max(floor.unwrap_or_default().next());
         }
         *turn
     }
 
-    /// Records whether a quorum accepted the ticket with this round.
-    pub(crate) fn record(&self, count: &VoteCount) {
+    /// Records whether a quorum accepted the ticket with this round. Returns whether a higher ticket has prevented that.
+    pub(crate) fn record(&self, count: &VoteCount) -> bool {
         let inner = &self.request.inner;
         let mut turn = self.turn.lock();
         if !turn.accepted && count.accepted() >= inner.quorum() {
@@ -81,6 +86,12 @@ impl Ticket {
             let took = inner.clock.now().saturating_since(self.asked);
             inner.event(&Event::Queued { took });
         }
+        let highest =
+            (0..inner.nodes.len()).filter_map(|node| count.replies().number_of(node)).max();
+        let Some(highest) = highest.filter(|_| !turn.accepted) else { return false };
+        let above = highest.min(inner.number() + MOST_AHEAD) + inner.entropy.bits() % SPREAD;
+        turn.ticket = turn.ticket.max(FencingToken::new(above));
+        true
     }
 
     /// Renews the ticket on all nodes.

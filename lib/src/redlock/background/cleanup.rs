@@ -275,10 +275,24 @@ impl Queue {
             state.is_down = false;
             state.ending += 1;
             drop(state);
+            self.note_subscribers(&pending.op, reply);
             self.end(&pending, &reply.vote);
             let mut state = self.state.lock();
             state.ending -= 1;
             self.notify_if_idle(state);
+        }
+    }
+
+    /// Lets the client know of waiters, also if it has released its lock by dropping a guard.
+    fn note_subscribers(&self, op: &Op, reply: &Reply) {
+        if let Some(count @ 1..) = reply.subscribers
+            && let Op::Release { lock, .. }
+            | Op::Finish { lock, .. }
+            | Op::ReleaseShare { lock, .. } = op
+            && let Some(client) = self.client.upgrade()
+            && let Some(node) = client.nodes.iter().position(|it| Arc::ptr_eq(it, &self.node))
+        {
+            client.published_to(lock, node, count);
         }
     }
 

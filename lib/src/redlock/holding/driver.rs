@@ -17,7 +17,6 @@ use crate::redlock::background::cleanup::RETRY_FOR;
 use crate::redlock::background::copies::{Gap, HeldLock};
 use crate::redlock::background::overdue::Unanswered;
 use crate::redlock::quorum::Driver;
-use crate::redlock::waiting::with_queue;
 use crate::redlock::{Inner, LockRef};
 
 /// One extension or release. It exists until the last node has replied.
@@ -134,7 +133,7 @@ impl<M: Machine + Send + 'static> Operation<M> {
                     inner.release_in_background(&held.entry(Access::Read).following(Some(up_to)));
                 }
                 Effect::NoteSubscribers { node, count } => {
-                    with_queue(inner, &held.resource, Arc::clone).published_to(node, count);
+                    inner.published_to(&held.resource, node, count);
                 }
                 Effect::ValidUntil(end) => {
                     if let Some(validity) = held.validity() {

@@ -13,6 +13,7 @@ use crate::core::names::Resource;
 use crate::core::op::Op;
 use crate::core::token::FencingToken;
 use crate::core::waiting::progress::Progress;
+use crate::core::waiting::standing::{Standing, Update};
 use crate::core::waiting::wait_queue;
 use crate::core::waiting::wait_queue::{Position, Profile};
 use crate::entropy::roll;
@@ -39,8 +40,10 @@ pub(in crate::redlock) struct WaitQueue {
     pub(super) state: Mutex<wait_queue::WaitQueue<Waiter, Acquired>>,
     /// Attempts that have begun, and that the task has not taken yet.
     pub(super) sent: Mutex<Vec<Attempt>>,
-    /// The node that the task is to ask for the number of subscribers.
-    pub(super) to_count: Mutex<Option<usize>>,
+    /// The update of the waiting list that the task has not taken yet.
+    pub(super) update: Mutex<Option<Update>>,
+    /// The last lock that this client has won while others waited.
+    contested: Mutex<Option<Grant>>,
     subscriptions: Mutex<Subscriptions>,
     /// Wakes the queue's task.
     pub(super) changed: Arc<Notify>,
@@ -79,13 +82,20 @@ impl Waiter {
 
 impl WaitQueue {
     pub(super) fn new(inner: &Inner, key: &Resource) -> Self {
+        let nodes = inner.ways().len();
+        let standing = Standing::new(nodes, if nodes > 0 { roll(&*inner.entropy) } else { 0.0 });
         Self {
             key: key.clone(),
             clock: Arc::clone(&inner.clock),
             gate: Arc::clone(&inner.attempts),
-            state: Mutex::new(wait_queue::WaitQueue::new(inner.quorum(), inner.clock.now())),
+            state: Mutex::new(wait_queue::WaitQueue::new(
+                inner.quorum(),
+                standing,
+                inner.clock.now(),
+            )),
             sent: Mutex::default(),
-            to_count: Mutex::default(),
+            update: Mutex::default(),
+            contested: Mutex::default(),
             subscriptions: Mutex::default(),
             changed: Arc::default(),
         }
@@ -123,10 +133,7 @@ impl WaitQueue {
                 }
                 Action::Wake(waiter) => waiter.request.changed.notify_one(),
                 Action::WakeTask => self.changed.notify_one(),
-                Action::CountSubscribers { node } => {
-                    *self.to_count.lock() = Some(node);
-                    self.changed.notify_one();
-                }
+                Action::UpdateList(update) => *self.update.lock() = Some(update),
                 Action::Undo(acquired) => drop(acquired),
                 Action::ReportRelease { try_at } => drop(self.handle(Event::Released { try_at })),
                 Action::Withhold
@@ -137,6 +144,18 @@ impl WaitQueue {
             }
         }
         answer
+    }
+
+    pub(super) fn note_holder(&self, lock: &Acquired) {
+        if self.state.lock().has_rivals(self.clock.now()) {
+            *self.contested.lock() = Some(lock.grant().clone());
+        }
+    }
+
+    /// Whether the queue must stay without waiters. After a dropped guard, the next request can come before the reply to the
+    /// release, and only the queue knows that it must give way.
+    pub(super) fn has_holder_with_rivals(&self) -> bool {
+        self.contested.lock().as_ref().is_some_and(Grant::is_valid)
     }
 
     /// Adds a waiter.
@@ -207,10 +226,10 @@ impl WaitQueue {
     }
 
     /// Records how many subscribers received a release of this client from a node.
-    pub(in crate::redlock) fn published_to(self: &Arc<Self>, node: usize, subscribers: u32) {
+    pub(super) fn published_to(self: &Arc<Self>, node: usize, subscribers: u32) {
         let own = self.subscriptions.lock();
         // If this process can't subscribe, others may wait without a subscription, too.
-        if own.are_supported.get(node) == Some(&true) {
+        if own.are_supported.get(node) != Some(&false) {
             // The event counts this process.
             let subscribers = subscribers.saturating_add(own.present.is_empty().into());
             drop(own);
@@ -324,6 +343,7 @@ impl Attempt {
         let (position, request) = (report.position, &report.waiter.request);
         let inner = &request.inner;
         let event = if let Some(lock) = acquired {
+            queue.note_holder(&lock);
             Event::Won { position, free: None, lock, roll: roll(&*inner.entropy) }
         } else {
             let progress = request.progress.lock().clone();

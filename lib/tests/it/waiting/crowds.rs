@@ -1,64 +1,150 @@
-//! Hazard: many processes that all try after each release, or that back off until one of them starves.
+//! Hazard: on real servers, a process starves among nearer rivals, or a waiter leaves its place behind.
+//!
+//! The tests count locks and measure no time. The deployment simulation checks the order and the idle time.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use everlock_testkit::{ClusterMode, Flow};
 
 use crate::support::prelude::*;
 
-#[tokio::test(start_paused = true)]
-async fn a_crowd_makes_few_attempts_and_each_client_gets_the_lock() {
-    const CLIENTS: u64 = 60;
-    for (nodes, dead) in [(1, 0), (3, 1)] {
-        let world = World::of(nodes).await;
-        let clients = join_all((0..CLIENTS).map(|seed| world.client(seed))).await;
-        let attempts = Arc::new(AtomicU64::new(0));
-        let counted = Arc::clone(&attempts);
-        world.faulty[0].plan(move |command| {
-            counted.fetch_add(is_acquire(command).into(), Ordering::Relaxed);
-            None
-        });
-        for node in &world.faulty[1..][..dead] {
-            node.always(Mishap::Refused(FaultKind::Refused));
+async fn connect(urls: impl IntoIterator<Item = String>) -> Redlock {
+    bare()
+        .node_urls(urls)
+        .node_timeout(SLOW_STEP)
+        .initialise(Some(MAX_LEASE))
+        .connect()
+        .await
+        .unwrap()
+}
+
+/// The first of these clients is farther from the servers by `distance`.
+async fn unequal(
+    cluster: &RedisCluster,
+    count: usize,
+    distance: Duration,
+) -> (Vec<FaultProxy>, Vec<Redlock>) {
+    let links = join_all(cluster.servers().iter().map(FaultProxy::in_front_of)).await;
+    let mut clients = vec![connect(links.iter().map(FaultProxy::url)).await];
+    for link in &links {
+        link.requests(Flow::Delay(distance));
+    }
+    clients.extend(join_all((1..count).map(|_| connect(cluster.urls()))).await);
+    (links, clients)
+}
+
+/// The locks of each client, if all ask again and again until they have got `total` together.
+async fn shares(
+    clients: &[Redlock],
+    options: &AcquireOptions,
+    (total, hold): (usize, Duration),
+    drops: bool,
+) -> Vec<usize> {
+    let taken = AtomicUsize::new(0);
+    let contend = async |client: &Redlock| {
+        let mut own = 0;
+        loop {
+            let guard = client.lock("r", options.clone()).await.unwrap();
+            if taken.fetch_add(1, Ordering::Relaxed) >= total {
+                guard.release().await.unwrap();
+                return own;
+            }
+            own += 1;
+            sleep(hold).await;
+            if !drops {
+                guard.release().await.unwrap();
+            }
         }
-        let each_locks_once = || {
-            join_all(clients.iter().map(async |client| {
-                let grant = client.acquire("r", patient()).await.unwrap();
-                sleep(ms(5)).await;
-                client.release(&grant).await.unwrap();
-            }))
-        };
-        // Simulated nodes report their subscribers only with a release.
-        each_locks_once().await;
-        let without_count = attempts.swap(0, Ordering::Relaxed);
-        timeout(SECOND, each_locks_once()).await.unwrap();
-        let with_count = attempts.load(Ordering::Relaxed);
-        assert!(with_count < without_count / 3, "{with_count} of {without_count}");
+    };
+    join_all(clients.iter().map(contend)).await
+}
+
+/// The number of places on a server's waiting lists.
+fn places(server: &RedisServer) -> usize {
+    let count = |key: &String| server.command(&["ZCARD", key]).trim().parse::<usize>().unwrap() / 2;
+    server.keys().iter().filter(|key| key.contains("~waiting")).map(count).sum()
+}
+
+#[tokio::test]
+async fn a_farther_client_gets_half_of_the_average_of_a_mutex_of_permits_and_of_a_writer() {
+    let cluster = RedisCluster::start(1);
+    for (options, count) in [(patient(), 2), (patient().permits(2), 3), (patient().exclusive(), 2)]
+    {
+        for drops in [true, false] {
+            let (_links, clients) = unequal(&cluster, count, ms(2)).await;
+            let shares = shares(&clients, &options, (24 * count, ms(50)), drops).await;
+            assert!(shares.iter().all(|it| *it >= 12), "{options:?}, dropped: {drops}: {shares:?}");
+        }
     }
 }
 
 #[tokio::test]
-async fn a_new_waiter_counts_the_crowd_and_skips_most_releases() {
-    let (cluster, holder) = real_for_a_crowd(1).await;
-    let attempts = Counter::of(|event| matches!(event, Event::Attempted { .. }));
-    let waiter = builder(&cluster).node_timeout(3 * SECOND).observer(attempts.clone());
-    let held = holder.acquire("r", once()).await.unwrap();
-    let waiting = acquiring(&waiter.connect().await.unwrap(), patient());
-    assert!(listened_for(&cluster, 1).await);
-    let channel = cluster[0].command(&["PUBSUB", "CHANNELS"]);
-    let _others = [(); 200].map(|()| {
-        let mut stream = TcpStream::connect(cluster[0].addr()).unwrap();
-        stream.write_all(format!("SUBSCRIBE {}\r\n", channel.trim()).as_bytes()).unwrap();
-        stream.read_exact(&mut [0]).unwrap();
-        stream
-    });
-    let started = Instant::now();
-    for release in 1..=100 {
-        cluster[0].command(&["PUBLISH", channel.trim(), &release.to_string()]);
-        sleep(ms(5)).await;
+async fn clients_with_long_holds_take_turns() {
+    let cluster = RedisCluster::start(3);
+    let (_links, clients) = unequal(&cluster, 2, ms(2)).await;
+    let shares = shares(&clients, &patient(), (10, SECOND), true).await;
+    assert!(shares.iter().all(|it| *it >= 3), "{shares:?}");
+}
+
+#[tokio::test]
+async fn a_distant_waiter_with_fifo_gets_its_turns_among_ten_near_ones() {
+    let cluster = RedisCluster::start(1);
+    let (_links, clients) = unequal(&cluster, 11, ms(20)).await;
+    let shares = shares(&clients, &patient().fifo(true), (330, ms(5)), false).await;
+    assert!(shares[0] >= 5, "{shares:?}");
+}
+
+#[tokio::test]
+async fn waiters_are_served_beside_those_without_pub_sub_and_with_a_dead_node() {
+    let (cluster, holder) = real_for_a_crowd(3).await;
+    for server in cluster.servers() {
+        server.command(&["ACL", "SETUSER", "deaf", "on", ">secret", "~*", "+@all", "-@pubsub"]);
     }
-    // The mean back-off is 200 ms.
-    let most = 10 + started.elapsed().as_millis() / 50;
-    assert!(attempts.count() as u128 <= most, "{} of {most}", attempts.count());
+    let urls = |login| cluster.urls().into_iter().map(move |url| url.replace("//", login));
+    let clients =
+        join_all(["//", "//deaf:secret@"].repeat(5).into_iter().map(urls).map(connect)).await;
+    cluster.kill(2);
+    let held = holder.acquire("r", once()).await.unwrap();
+    let options = patient().retries(1_000).delay(ms(100));
+    let releasing = async {
+        assert!(eventually(SLOW_STEP, async || places(&cluster[0]) == 5).await);
+        holder.release(&held).await.unwrap();
+    };
+    let served =
+        clients.iter().map(async |client| client.lock("r", options.clone()).await.map(drop));
+    assert!(tokio::join!(join_all(served), releasing).0.iter().all(Result::is_ok));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiters_in_a_redis_cluster_are_listed_and_called() {
+    let redis = ClusterMode::start(3, 0);
+    let holder = connect([redis.url()]).await;
+    let held = holder.acquire("r", once()).await.unwrap();
+    let mut waiting = JoinSet::new();
+    for _ in 0..5 {
+        let client = connect([redis.url()]).await;
+        waiting.spawn(async move { client.lock("r", patient()).await.unwrap().release().await });
+    }
+    assert!(eventually(SLOW_STEP, async || redis.servers().iter().all(|it| places(it) == 5)).await);
     holder.release(&held).await.unwrap();
-    let _grant = woken(waiting).await;
+    assert!(timeout(SLOW_STEP, waiting.join_all()).await.unwrap().iter().all(Result::is_ok));
+}
+
+#[tokio::test]
+async fn waiters_that_are_killed_frozen_or_cancelled_leave_nothing_behind() {
+    let (cluster, holder) = real_for_a_crowd(1).await;
+    let held = holder.acquire("r", once()).await.unwrap();
+    let mut waiters = Vec::new();
+    for count in 1..=4 {
+        let (links, clients) = unequal(&cluster, 1, Duration::ZERO).await;
+        waiters.push((acquiring(&clients[0], patient()), links, clients));
+        assert!(eventually(SLOW_STEP, async || places(&cluster[0]) == count).await);
+    }
+    let (last, _links, clients) = waiters.pop().unwrap();
+    waiters[0].1[0].both(Flow::Swallow);
+    waiters[0].1[0].reset_connections();
+    waiters[1].1[0].both(Flow::Stall);
+    waiters[2].0.abort();
+    holder.release(&held).await.unwrap();
+    clients[0].release(&woken(last).await).await.unwrap();
+    assert!(eventually(SLOW_STEP, async || places(&cluster[0]) == 0).await);
+    nothing_left(&cluster).await;
 }

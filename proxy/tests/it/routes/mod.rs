@@ -3,6 +3,7 @@
 mod acquire;
 mod disconnect;
 mod extend;
+mod fairness;
 mod fencing;
 mod health;
 mod jobs;

@@ -150,6 +150,11 @@ impl Server {
         }
     }
 
+    /// The number of commands so far, with those of scripts.
+    pub fn commands(&self) -> u64 {
+        self.state.lock().commands
+    }
+
     /// The value of a string key.
     pub fn get(&self, key: &str) -> Option<String> {
         self.state.lock().data.text(key, self.setup.clock.wall()).map(str::to_owned)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::next_attempt::NextAttempt;
 use super::waiters::Phase;
 use super::{
     Action, Actions, CLAIM_TIMEOUT, Demand, Position, Profile, RENEW_EVERY, SHORTEST_INTERVAL,
@@ -13,15 +14,8 @@ use crate::core::waiting::progress::{FailedAttempt, Progress};
 
 /// A queue without waiters is kept for this long, in case a request waits again.
 const LINGER: Duration = Duration::from_secs(5);
-/// It keeps its subscriptions only for this long, since lists count each subscriber as a waiter.
-const LISTEN: Duration = Duration::from_millis(100);
 
 impl<W: Clone, L> WaitQueue<W, L> {
-    /// When the subscriptions to releases end; `None` while requests wait.
-    pub(crate) fn listens_until(&self) -> Option<Moment> {
-        (!self.has_waiters()).then(|| self.idle_since + LISTEN)
-    }
-
     pub(super) fn tick(&mut self, now: Moment, out: &mut Actions<W, L>) {
         while let Some((_, position)) = self.waiters.first_granted().filter(|it| it.0 <= now) {
             let phase = self.waiters.set_phase(position, Phase::Dismissed(None));
@@ -29,7 +23,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
                 self.undo(lock, now, out);
             }
         }
-        let next = self.try_if_due(now, out);
+        out.extend(self.standing.tick(now).map(Action::UpdateList));
+        let next = self.try_if_due(now, out).into_iter().chain(self.standing.due_at()).min();
         if self.is_idle() && self.idle_since + LINGER <= now {
             return out.push(Action::End);
         }
@@ -42,27 +37,18 @@ impl<W: Clone, L> WaitQueue<W, L> {
     /// due, if that is known.
     fn try_if_due(&mut self, now: Moment, out: &mut Actions<W, L>) -> Option<Moment> {
         while let Some((position, profile)) = self.next_to_try() {
-            if self.try_at.is_none_or(|at| at > now) {
-                if !self.attempts.is_empty() {
-                    // The retry plan needs their results.
-                    return self.try_at;
+            match self.next_attempt(position, profile, now) {
+                NextAttempt::At(at) if at > now => return Some(at),
+                NextAttempt::At(_) => {
+                    self.begin_attempt(position, profile, out);
+                    break;
                 }
-                let progress = self.waiters.progress(position)?;
-                progress.learn(self.last.as_ref(), profile.has_ticket);
-                let Some(planned) = progress.next_attempt() else {
-                    let dismissed = Phase::Dismissed(Some(progress.clone()));
-                    self.end_turn(position, dismissed, now, out);
-                    continue;
-                };
-                let last = self.last.as_ref().filter(|_| profile.has_ticket);
-                let polled = last.map(|last| last.at + self.interval);
-                let next = self.try_at.into_iter().chain(polled).fold(planned, Ord::min);
-                if next > now {
-                    return Some(next);
+                NextAttempt::Unknown => break,
+                NextAttempt::Never => {
+                    let progress = self.waiters.progress(position).cloned();
+                    self.end_wait(position, Phase::Dismissed(progress), now, out);
                 }
             }
-            self.begin_attempt(position, profile, out);
-            break;
         }
         None
     }
@@ -83,9 +69,14 @@ impl<W: Clone, L> WaitQueue<W, L> {
         out: &mut Actions<W, L>,
     ) {
         let phase = self.waiters.set_phase(position, Phase::Trying);
-        if let (Some(Phase::Waiting(progress)), Some(waiter)) = (phase, self.waiters.get(position))
+        if let (Some(Phase::Waiting(mut progress)), Some(waiter)) =
+            (phase, self.waiters.get(position))
         {
-            self.try_at = None;
+            self.prompted_at = None;
+            if std::mem::take(&mut self.has_skipped) {
+                // An attempt that is late would lengthen the retry plan.
+                progress.schedule.begin_turn();
+            }
             self.attempts.insert(position, profile.demand);
             out.push(Action::Attempt { position, waiter: waiter.handle.clone(), progress });
         }
@@ -102,6 +93,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
     ) {
         let demand = self.attempts.remove(&position).unwrap_or(Demand::Exclusive);
         self.fairness.tried(true);
+        self.begin_turn(now);
         self.withheld = None;
         if demand.shares_with(demand) {
             self.interval = SHORTEST_INTERVAL;
@@ -109,7 +101,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
             self.try_beside(demand, free, now, out);
         } else {
             self.interval = RENEW_EVERY;
-            self.try_at = None;
+            self.prompted_at = None;
+            self.entry.must_wait();
             self.grant(position, lock, roll, now, out);
         }
     }
@@ -126,8 +119,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
             return;
         }
         let is_permit = winner != Demand::Shared;
-        if is_permit && now < self.backs_off_until {
-            return self.try_by(Some(self.backs_off_until));
+        if is_permit && (now < self.backs_off_until || self.standing.gives_way(now)) {
+            return self.try_by(Some(now));
         }
         // Attempts that are under way may take some of the free permits.
         let asked = || self.attempts.values().map(|demand| demand.permits());
@@ -160,11 +153,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
     ) {
         self.attempts.remove(&position);
         self.fairness.tried(false);
-        self.back_off(&progress);
-        if let Some(end) = self.crowd.backs_off_until(now) {
-            // A release during this attempt may have asked for the next one.
-            self.try_at = self.try_at.map(|at| at.max(end));
-        }
+        self.standing.refused();
+        self.entry.must_wait();
         self.releases.count_own();
         self.ahead = ahead;
         self.interval = (self.interval * 2).min(RENEW_EVERY);
@@ -174,7 +164,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         // A lease that is too short for the distance to the nodes must not hold up the other waiters, and neither must a
         // conversion of a lock that has ended.
         if matches!(reason, Failure::Late | Failure::NotALock) && self.waiters.len() > 1 {
-            self.end_turn(position, Phase::Dismissed(None), now, out);
+            self.end_wait(position, Phase::Dismissed(None), now, out);
             self.try_by(Some(now));
         } else {
             self.try_by(progress.next_attempt());
@@ -199,7 +189,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
     ) {
         self.attempts.remove(&position);
         self.waiters.set_phase(position, Phase::Waiting(progress));
-        self.try_at = Some(now);
+        self.try_by(Some(now));
         out.push(Action::WakeTask);
     }
 }

@@ -8,7 +8,9 @@ use smallvec::SmallVec;
 
 use crate::core::op::Op;
 use crate::core::time::Moment;
+use crate::core::waiting::list::Call;
 use crate::core::waiting::progress::Progress;
+use crate::core::waiting::standing::Update;
 
 /// The order of waiters: the ticket, or the token clock when the waiter joined, and the request id.
 pub(crate) type Position = (u64, u64);
@@ -34,6 +36,11 @@ impl Demand {
             }
             _ => false,
         }
+    }
+
+    /// The total of a semaphore, or 1.
+    pub(super) const fn total(self) -> u32 {
+        if let Self::Permits { total, .. } = self { total } else { 1 }
     }
 
     /// The number of permits.
@@ -99,8 +106,8 @@ pub(crate) enum Event<W, L> {
     Published { node: usize, release: Option<u64>, event_index: u64 },
     /// A node has published a release of this process to this many subscribers, including this process.
     PublishedTo { subscribers: u32 },
-    /// The answer to [`Action::CountSubscribers`].
-    Counted { subscribers: u32 },
+    /// A node has told the process of its place on the waiting list.
+    Called { node: usize, call: Call },
 }
 
 /// Something that the driver must do. The order of actions matters.
@@ -119,8 +126,8 @@ pub(crate) enum Action<W, L> {
     Publish(Op),
     /// Send [`Event::Released`] with this time once the release was sent.
     ReportRelease { try_at: Moment },
-    /// Ask this node for the number of subscribers, and send [`Event::Counted`] if it answers.
-    CountSubscribers { node: usize },
+    /// Take, renew or leave the place on the waiting list of each node.
+    UpdateList(Update),
     /// End the wait of the future that was polled. It has left the queue.
     Return(Exit<L>),
     /// Send the next [`Event::Tick`] at this time at the latest.

@@ -27,7 +27,9 @@ impl<W: Clone, L> WaitQueue<W, L> {
     pub(crate) fn next_section(&self, now: Moment) -> Option<(Position, &W, u64)> {
         let (position, waiter) = self.waiters.waiting().next()?;
         let Profile { demand, joined, .. } = waiter.profile;
-        let may_keep = self.attempts.is_empty() && self.fairness.may_keep(now);
+        let may_keep = self.attempts.is_empty()
+            && self.fairness.may_keep(now)
+            && !self.standing.gives_way(now);
         let asked = joined.max(self.last_release);
         (may_keep && demand == Demand::Exclusive).then_some((position, &waiter.handle, asked))
     }
@@ -40,31 +42,40 @@ impl<W: Clone, L> WaitQueue<W, L> {
         now: Moment,
         out: &mut Actions<W, L>,
     ) {
-        let mut try_at = self.record_release(event_index, now);
+        let try_at = self.record_release(event_index, now);
         let first = self.waiters.first().and_then(|first| self.waiters.get(first));
         let first = first.map(|waiter| waiter.profile);
         let demand = first.map_or(Demand::Exclusive, |first| first.demand);
         // With tickets, the nodes decide which process is next.
         let has_ticket = first.is_some_and(|first| first.has_ticket);
         let takes_turns = !has_ticket && demand != Demand::Shared;
-        let keeps = takes_turns && self.fairness.may_keep(now);
-        if keeps {
+        let is_in_period = takes_turns && self.fairness.may_keep(now);
+        if is_in_period {
             self.fairness.kept(now, true);
         } else if takes_turns {
             self.backs_off_until = now + self.fairness.end_period();
-            try_at = self.backs_off_until;
         }
-        if takes_turns && demand != Demand::Exclusive {
-            // The holders of other permits go on releasing them during the back-off.
-            try_at = try_at.max(self.backs_off_until);
+        if first.is_none() || takes_turns && !is_in_period && self.standing.has_rivals(now) {
+            self.standing.end_turn();
         }
-        let next = self.next_to_try().filter(|_| try_at <= now);
+        let (keeps, next) = (is_in_period && !self.standing.gives_way(now), self.next_to_try());
         if keeps && next.is_some() && demand == Demand::Exclusive {
             self.withheld = Some(release);
             out.push(Action::Withhold);
         } else {
             self.releases.record_own(number);
+            self.standing.released(now);
+            // The replies show whether any still listen.
+            self.standing.doubt_rivals(now);
+            self.update_place(now);
         }
+        let not_before = |profile| match demand {
+            Demand::Exclusive if keeps => now,
+            // The holders of other permits go on releasing them during the back-off.
+            _ if keeps => self.backs_off_until,
+            _ => self.others_go_first_until(profile, now),
+        };
+        let next = next.filter(|(_, profile)| try_at.max(not_before(*profile)) <= now);
         if let Some((position, profile)) = next {
             self.begin_attempt(position, profile, out);
         } else if first.is_some() {
@@ -72,24 +83,23 @@ impl<W: Clone, L> WaitQueue<W, L> {
         }
     }
 
-    /// Handles a release that a quorum has published. `node` was the last of them.
+    /// Handles a release that a quorum has published. It is not certain if a subscription has only just begun.
     pub(super) fn released_by_another(
         &mut self,
-        node: usize,
+        is_certain: bool,
         event_index: u64,
         now: Moment,
         out: &mut Actions<W, L>,
     ) {
         let try_at = self.record_release(event_index, now);
-        match self.crowd.backs_off_until(now) {
-            None => self.wake_first(try_at, out),
-            Some(end) if self.try_at.is_none_or(|at| at > end) => self.wake_first(end, out),
-            // The task has a timer for an attempt by then.
-            Some(_) => {}
+        self.standing.released(now);
+        if is_certain && let Some((_, first)) = self.waiters.waiting().next() {
+            self.backs_off_until = Moment::default();
+            if first.profile.demand == Demand::Exclusive {
+                self.standing.end_turn();
+            }
         }
-        if self.crowd.record_release(now) {
-            out.push(Action::CountSubscribers { node });
-        }
+        self.wake_first(try_at, out);
     }
 
     /// Records a release. Returns when the first waiter should try.
@@ -102,7 +112,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
 
     pub(super) fn wake_first(&mut self, try_at: Moment, out: &mut Actions<W, L>) {
         if self.has_waiters() {
-            self.try_at = Some(try_at);
+            self.try_by(Some(try_at));
             out.push(Action::WakeTask);
         }
     }

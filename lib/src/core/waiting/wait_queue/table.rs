@@ -10,8 +10,10 @@ use crate::core::names::Resource;
 use crate::core::op::Op;
 use crate::core::quorum::vote_count::Failure;
 use crate::core::time::Moment;
+use crate::core::waiting::list::Call;
 use crate::core::waiting::progress::{FailedAttempt, Progress};
 use crate::core::waiting::schedule::{Plan, Schedule};
+use crate::core::waiting::standing::{Standing, Update};
 
 /// The delay of each waiter.
 const DELAY: Duration = Duration::from_millis(200);
@@ -40,10 +42,10 @@ pub(super) enum Input {
     Release(u64),
     /// A node publishes the release with this number. Two nodes are a quorum.
     Publish(usize, u64),
-    /// A node reports this many subscribers.
-    Count(u32),
-    /// The attempt of this waiter finds the lock held, and its random number is one half.
-    Refuse(u64),
+    /// A node has published a release of this process to this many subscribers.
+    Heard(u32),
+    /// A node calls the present place, with its rank and the room of the lock.
+    Call(usize, u32, u32),
 }
 
 /// The time in milliseconds, the event, and the actions.
@@ -54,17 +56,26 @@ struct Driver {
     /// The progress of the waiters that are trying.
     trying: BTreeMap<u64, Progress>,
     event_index: u64,
+    serial: u32,
+}
+
+/// For nodes that keep no waiting lists.
+#[track_caller]
+pub(super) fn check(rows: &[Row]) {
+    check_with(Standing::new(0, 0.0), rows);
 }
 
 #[track_caller]
-pub(super) fn check(rows: &[Row]) {
-    let queue = WaitQueue::new(2, Moment::default());
-    let mut driver = Driver { queue, trying: BTreeMap::new(), event_index: 0 };
+pub(super) fn check_with(standing: Standing, rows: &[Row]) {
+    let queue = WaitQueue::new(2, standing, Moment::default());
+    let mut driver = Driver { queue, trying: BTreeMap::new(), event_index: 0, serial: 0 };
     for (index, &(millis, input, expected)) in rows.iter().enumerate() {
         let now = Moment::from_origin(Duration::from_millis(millis));
         let actions = driver.event(input, now).map(|event| driver.queue.handle(event, now));
         let actions = actions.into_iter().flatten().map(|action| driver.perform(action, now));
-        assert_eq!(actions.collect::<Vec<_>>().join(", "), expected, "row {index}: {input:?}");
+        let mut actions: Vec<_> = actions.collect();
+        actions.dedup();
+        assert_eq!(actions.join(", "), expected, "row {index}: {input:?}");
     }
 }
 
@@ -89,12 +100,12 @@ impl Driver {
                 progress.last_failure = self.failure(reason, now);
                 Event::Failed { position: (id, 0), progress, ahead: 0 }
             }
-            Input::Refuse(id) => {
-                let mut progress = self.trying.remove(&id).unwrap();
-                progress.last_failure = FailedAttempt { roll: 0.5, ..self.failure(HELD, now) };
-                Event::Failed { position: (id, 0), progress, ahead: 0 }
+            Input::Heard(subscribers) => Event::PublishedTo { subscribers },
+            Input::Call(node, rank, room) => {
+                let call =
+                    Call { serial: self.serial, rank, room, has_rivals: true, is_roll_call: false };
+                Event::Called { node, call }
             }
-            Input::Count(subscribers) => Event::Counted { subscribers },
             Input::Abandon(id) => {
                 Event::Abandoned { position: (id, 0), progress: self.trying.remove(&id).unwrap() }
             }
@@ -134,8 +145,7 @@ impl Driver {
             lease: Duration::from_secs(10),
             longest_delay: DELAY,
         };
-        let progress =
-            Progress { schedule, last_failure, patience: WAIT, may_back_off: ahead.is_none() };
+        let progress = Progress { schedule, last_failure, patience: WAIT, blocks_others: false };
         let ahead = ahead.unwrap_or(0);
         Event::Joined { position: (id, 0), waiter: id, profile, progress, ahead }
     }
@@ -160,7 +170,12 @@ impl Driver {
             Action::Return(Exit::Acquired(lock)) => format!("take {lock}"),
             Action::Return(Exit::Refused(_)) => "refused".to_owned(),
             Action::Return(Exit::Dismissed(_)) => "dismissed".to_owned(),
-            Action::CountSubscribers { node } => format!("count on {node}"),
+            Action::UpdateList(Update { place: None, .. }) => "leave list".to_owned(),
+            Action::UpdateList(Update { roll_call: Some(_), .. }) => "roll call".to_owned(),
+            Action::UpdateList(Update { place: Some((serial, order)), .. }) => {
+                let is_new = std::mem::replace(&mut self.serial, serial) != serial;
+                if is_new { format!("line up {order:?}") } else { "renew".to_owned() }
+            }
             Action::Sleep(until) => format!("sleep {}", millis(until)),
             Action::End => "end".to_owned(),
         }

@@ -3,13 +3,12 @@
 use super::Deadline::{Ahead, Overdue, Reached};
 use super::Demand::{self, Exclusive, Shared};
 use super::table::Input::{
-    Abandon, Count, Fail, Join, JoinWithTicket, Leave, PassOn, Poll, Publish, Refuse, Release,
-    Tick, Win, WinLeaving,
+    Abandon, Call, Fail, Heard, Join, JoinWithTicket, Leave, PassOn, Poll, Publish, Release, Tick,
+    Win, WinLeaving,
 };
-use super::table::{HELD, Row, check};
-use super::{Event, WaitQueue};
+use super::table::{HELD, Row, check, check_with};
 use crate::core::quorum::vote_count::Failure;
-use crate::core::time::Moment;
+use crate::core::waiting::standing::Standing;
 
 const fn permits(count: u32) -> Demand {
     Demand::Permits { count, total: 7 }
@@ -101,7 +100,7 @@ fn other_processes_get_a_chance_after_eight_holders() {
     let mut rows: Vec<_> = (1..).zip(wakes).map(|(id, wake)| (id * 10, PassOn, wake)).collect();
     rows.extend([
         (90, PassOn, ""),
-        (90, Release(7), "next at 92"),
+        (90, Release(7), "next at 90"),
         (90, Tick, "sleep 92"),
         (92, Tick, "try 9, sleep 260"),
     ]);
@@ -249,51 +248,75 @@ fn an_idle_queue_ends_after_five_seconds() {
     with_waiters(&[Exclusive], &rows);
 }
 
-#[test]
-fn in_a_crowd_a_release_waits_for_the_back_off_but_a_retry_does_not() {
-    for (subscribers, on_release, on_tick) in [
-        (2, "task", "try 1, sleep 270"),
-        (4, "task", "try 1, sleep 270"),
-        (54, "task", "sleep 110"),
-        (1_000, "", "sleep 210"),
-    ] {
-        let rows = [
-            (1, Publish(0, 7), ""),
-            (1, Publish(1, 7), "task"),
-            (1, Tick, "try 1, sleep 251"),
-            (2, Count(subscribers), ""),
-            (10, Refuse(1), "wake 1"),
-            (20, Publish(0, 8), ""),
-            (20, Publish(1, 8), on_release),
-            (20, Tick, on_tick),
-        ];
-        with_waiters(&[Exclusive], &rows);
-    }
-}
-
-#[test]
-fn the_second_release_has_the_crowd_counted_and_is_tried_after_the_back_off() {
-    let rows = [
-        (1, Publish(0, 7), ""),
-        (1, Publish(1, 7), "task"),
-        (1, Tick, "try 1, sleep 251"),
-        (5, Publish(0, 8), ""),
-        (5, Publish(2, 8), "task, count on 2"),
-        (6, Count(54), ""),
-        (10, Refuse(1), "wake 1"),
-        (10, Tick, "sleep 110"),
-        (110, Tick, "try 1, sleep 360"),
+/// Checks rows that follow after a waiter has got this rank on the waiting lists of two of three nodes.
+#[track_caller]
+fn with_rank(demand: Demand, rank: u32, rows: &[Row]) {
+    let first = [
+        (0, Join(1, demand), "task"),
+        (0, Tick, "line up Since(1), sleep 200"),
+        (1, Call(0, rank, 0), "task"),
+        (1, Call(1, rank, 0), "task"),
     ];
-    with_waiters(&[Exclusive], &rows);
+    check_with(Standing::new(3, 0.0), &[&first, rows].concat());
 }
 
 #[test]
-fn after_its_release_a_process_leaves_the_lock_to_a_large_crowd() {
-    for (subscribers, millis) in [(2, 0), (32, 0), (33, 20)] {
-        let (mut queue, now) =
-            (WaitQueue::<u64, u64>::new(1, Moment::default()), Moment::default());
-        queue.handle(Event::PublishedTo { subscribers }, now);
-        assert_eq!(queue.backs_off_until(Exclusive).saturating_since(now).as_millis(), millis);
-        assert_eq!(queue.backs_off_until(Shared), now);
-    }
+fn a_process_behind_others_makes_only_the_last_attempt_of_its_plan() {
+    let rows = [
+        (300, Tick, "sleep 500"),
+        (500, Tick, "renew, sleep 750"),
+        (501, Call(0, 1, 0), "task"),
+        (1_000, Tick, "renew, try 1, sleep 1250"),
+        (1_001, Fail(1, HELD), "wake 1"),
+        (1_001, Tick, "task, wake 1, sleep 1251"),
+        (1_001, Tick, "leave list, sleep 1251"),
+    ];
+    with_rank(Exclusive, 1, &rows);
+    with_rank(Shared, 1, &[(300, Tick, "try 1, sleep 500")]);
+}
+
+#[test]
+fn the_second_process_asks_for_a_roll_call_and_tries_when_it_is_first() {
+    let rows = [
+        (10, Publish(0, 7), ""),
+        (10, Publish(1, 7), "task"),
+        (10, Tick, "sleep 35"),
+        (35, Tick, "roll call, sleep 60"),
+        (40, Call(0, 0, 1), "task"),
+        (40, Tick, "try 1, sleep 290"),
+    ];
+    with_rank(Exclusive, 1, &rows);
+}
+
+#[test]
+fn a_key_that_one_node_lacks_causes_no_roll_call() {
+    with_rank(Exclusive, 1, &[(2, Call(2, 1, 1), "task"), (100, Tick, "sleep 350")]);
+}
+
+#[test]
+fn a_process_tries_if_permits_are_free_for_it_and_all_ahead() {
+    with_rank(permits(1), 4, &[(5, Call(0, 3, 3), "task"), (5, Tick, "sleep 255")]);
+    with_rank(permits(1), 4, &[(5, Call(0, 3, 4), "task"), (5, Tick, "try 1, sleep 255")]);
+}
+
+#[test]
+fn a_process_that_reaches_no_quorum_leaves_the_list() {
+    let rows = [
+        (200, Tick, "try 1, sleep 450"),
+        (201, Fail(1, Failure::Unavailable), "task, wake 1"),
+        (201, Tick, "leave list, sleep 301"),
+    ];
+    with_rank(Exclusive, 0, &rows);
+}
+
+#[test]
+fn a_process_that_gets_no_call_ignores_the_list() {
+    let rows = [
+        (0, Heard(2), ""),
+        (0, Join(1, Exclusive), "task"),
+        (0, Tick, "line up Since(1), sleep 250"),
+        (500, Tick, "renew, sleep 600"),
+        (600, Tick, "try 1, sleep 850"),
+    ];
+    check_with(Standing::new(3, 0.0), &rows);
 }

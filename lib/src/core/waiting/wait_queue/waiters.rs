@@ -35,6 +35,8 @@ pub(super) struct Waiter<W, L> {
 pub(super) struct Waiters<W, L> {
     all: BTreeMap<Position, Waiter<W, L>>,
     index: Index,
+    /// The number of waiters with a ticket.
+    tickets: usize,
 }
 
 /// Finds the first waiter of a phase without a search, since thousands of readers may be in each.
@@ -43,10 +45,17 @@ struct Index {
     waiting: BTreeSet<Position>,
     trying: BTreeSet<Position>,
     granted: BTreeSet<(Moment, Position)>,
+    /// Those that [block others](Progress::blocks_others) while they wait or try.
+    blocking: BTreeSet<Position>,
 }
 
 impl Index {
     fn add<L>(&mut self, position: Position, phase: &Phase<L>) {
+        match phase {
+            Phase::Waiting(progress) if progress.blocks_others => self.blocking.insert(position),
+            Phase::Trying => false,
+            _ => self.blocking.remove(&position),
+        };
         match phase {
             Phase::Waiting(_) => self.waiting.insert(position),
             Phase::Trying => self.trying.insert(position),
@@ -67,11 +76,12 @@ impl Index {
 
 impl<W, L> Waiters<W, L> {
     pub(super) fn new() -> Self {
-        Self { all: BTreeMap::new(), index: Index::default() }
+        Self { all: BTreeMap::new(), index: Index::default(), tickets: 0 }
     }
 
     pub(super) fn insert(&mut self, position: Position, waiter: Waiter<W, L>) {
         self.index.add(position, &waiter.phase);
+        self.tickets += usize::from(waiter.profile.has_ticket);
         self.all.insert(position, waiter);
     }
 
@@ -86,7 +96,21 @@ impl<W, L> Waiters<W, L> {
     pub(super) fn remove(&mut self, position: Position) -> Option<Waiter<W, L>> {
         let waiter = self.all.remove(&position)?;
         self.index.remove(position, &waiter.phase);
+        self.index.blocking.remove(&position);
+        self.tickets -= usize::from(waiter.profile.has_ticket);
         Some(waiter)
+    }
+
+    pub(super) const fn any_has_ticket(&self) -> bool {
+        self.tickets > 0
+    }
+
+    pub(super) fn any_blocks_others(&self) -> bool {
+        !self.index.blocking.is_empty()
+    }
+
+    pub(super) fn blocks_others(&self, position: Position) -> bool {
+        self.index.blocking.contains(&position)
     }
 
     pub(super) fn get(&self, position: Position) -> Option<&Waiter<W, L>> {

@@ -18,7 +18,7 @@ use everlock_testkit::schedules::number_in;
 
 use super::mutants::{self, Mutant};
 use super::server::Server;
-use super::{assemble, compare, compare_cases, files, seeds};
+use super::{assemble, compare, compare_cases, files, seeds, waiting_list};
 use crate::node::redis::scripts::File;
 
 const TRIES: u64 = 8;
@@ -68,7 +68,7 @@ async fn any_differs(server: &mut Server, seeds: &[u64]) -> bool {
             return true;
         }
     }
-    compare_cases(server).await.is_some()
+    waiting_list::first_difference(server).await.is_some() || compare_cases(server).await.is_some()
 }
 
 #[tokio::test]

@@ -394,7 +394,8 @@ fn essence(op: &Op, (reply, details): (Reply, Details)) -> impl PartialEq + std:
     }
     // The vote of a guarded node in memory does not show whether it has extended the entry.
     let is_hidden = matches!((op, &vote), (Op::ExtendShare { .. }, Vote::Guarded { .. }));
-    let has_found = matches!(vote, Vote::Extended { .. } | Vote::Holder { .. });
+    let has_found = matches!(vote, Vote::Extended { .. } | Vote::Holder { .. })
+        || op.acquires() && matches!(vote, Vote::Queued { .. } | Vote::Held { .. });
     // A server gives the sequence number before an extension, and a node in memory the one after it.
     let number =
         details.number.filter(|_| has_found).map(|it| it.max(op.confirms().unwrap_or_default()));

@@ -225,6 +225,13 @@ impl Server {
         }
     }
 
+    /// The numbers that were published since the last call.
+    pub(super) async fn messages(&mut self) -> Vec<u64> {
+        self.prepare(redis::pipe().cmd("PING")).await;
+        let pushes = std::iter::from_fn(|| self.published.try_recv().ok());
+        pushes.filter_map(|push| redis::Msg::from_push_info(push)?.get_payload().ok()).collect()
+    }
+
     /// The data as lines (`dump.lua`), and a line for each release that was published since the last call.
     pub(super) async fn lines(&mut self, format: u32) -> Vec<String> {
         let mut dump = redis::cmd("EVALSHA");

@@ -3,7 +3,6 @@
 //! Invariant: an answer that can't be read is a fault. It never stands for a free lock.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::time::Duration;
 
 use redis::{Pipeline, Value};
@@ -18,7 +17,6 @@ use crate::node::recovery::Response;
 use crate::node::redis::codec::values;
 use crate::node::redis::codec::values::number;
 use crate::node::redis::connect::connection::Connection;
-use crate::node::redis::format::Server;
 use crate::node::redis::scripts::{LACKING, SCAN, SHORTEN, SURVEY, script};
 
 /// The most locks of one script call. Lua limits the arguments of a command.
@@ -74,16 +72,6 @@ impl Connection {
     /// The subcommand of `PUBSUB` that counts subscribers.
     const fn numsub(&self) -> &'static str {
         if self.keys.is_sharded { "SHARDNUMSUB" } else { "NUMSUB" }
-    }
-}
-
-impl Server {
-    /// The number of connections that are subscribed to a lock's releases. `None` if the server does not tell.
-    pub(crate) async fn subscribers(self, lock: &Resource) -> Option<u32> {
-        let (Self(mut connection), mut write) = (self, Pipeline::new());
-        write.cmd("PUBSUB").arg(connection.numsub()).arg(connection.keys.channel(lock));
-        let answer = connection.send(&write).await.ok()?.pop()?;
-        redis::from_redis_value::<HashMap<String, u32>>(answer).ok()?.into_values().next()
     }
 }
 

@@ -97,8 +97,12 @@ pub(crate) fn for_each_lock<'a>(
     }
 }
 
-/// The sequence number of the value that an extension or an inspection has found.
+/// The sequence number of the value that an extension or an inspection has found, or the ticket above a new one.
 pub(crate) fn number_of(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<u64> {
+    if let Op::Acquire { turn: Some(turn), .. } | Op::AcquireShare { turn: Some(turn), .. } = op {
+        let highest = number(values.first()?.as_sequence()?.last()?);
+        return highest.filter(|highest| *highest > turn.ticket.as_u64());
+    }
     if matches!(op, Op::Ping) {
         return Some(reading?.marker?.marker.floor_base.as_u64());
     }

@@ -5,7 +5,7 @@
 --          0 to wait only   ARGV[3]  the token   ARGV[4]  1 to adopt the value of another request of the owner
 -- ARGV[5]  the request that waits, if it does   ARGV[6]  its ticket   ARGV[7]  1 if the ticket is new
 -- Replies  granted | unfenced floor | newer number | held ttl value | not-a-lock | queued position length |
---          queue-full length; and last, whether a new ticket is higher than all before it
+--          queue-full length; and last, for a new ticket: 1 if it is higher than all before it, or else the highest
 --
 -- A request's first round usually sends SET NX and ZADD instead. This script also sees who has the key:
 --

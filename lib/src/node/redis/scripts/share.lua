@@ -11,7 +11,7 @@
 -- ARGV[10…12]  see tickets.lua
 -- Replies  permit (granted by join.lua); or granted total permits | unfenced total permits floor | held ttl value |
 --          refused ttl acquired_at | old-permits | newer number | absent | not-a-lock | queued position length |
---          queue-full length, and last, whether a new ticket is higher than all before it
+--          queue-full length, and last, for a new ticket: 1 if it is higher than all before it, or else the highest
 
 --include join.lua
 --include entry.lua

@@ -35,18 +35,22 @@ local function add_entries(lock, key)
   lock[1] = math.max(lock[1], call('ZCOUNT', companion(key, '~marks'), string.format('%d', now), '+inf'))
 end
 
-local channels, queues, locks = {}, {}, {}
+local channels, queues, lists, locks = {}, {}, {}, {}
 for i = 2, #KEYS do
   queues[i - 1], channels[i - 1] = companion(KEYS[i], '~queue'), 'CHANNEL' .. KEYS[i]
+  lists[i - 1] = companion(KEYS[i], '~waiting')
 end
 -- Few locks have a queue, so one command looks at all. Without a permission, only the waiters are missing.
 local has_queues = redis.pcall('EXISTS', unpack(queues)) ~= 0
+local has_lists = redis.pcall('EXISTS', unpack(lists)) ~= 0
 local subscribers = redis.pcall('PUBSUB', ARGV[2], unpack(channels))
 
 for i = 2, #KEYS do
   local key = KEYS[i]
   local queued = has_queues and tonumber(redis.pcall('ZCARD', queues[i - 1])) or 0
-  local lock, value = {math.max(queued, subscribers[2 * i - 2] or 0)}, redis.pcall('GET', key)
+  -- A waiting list has two members for each process.
+  local listed = has_lists and tonumber(redis.pcall('ZCARD', lists[i - 1])) or 0
+  local lock, value = {math.max(queued, listed / 2, subscribers[2 * i - 2] or 0)}, redis.pcall('GET', key)
   if value == 'SHARED_VALUE' then
     add_entries(lock, key)
   elseif type(value) == 'string' then

@@ -15,8 +15,8 @@ local function raise(tokens, marker, now, member, number)
 end
 
 -- Adds a waiter to the queue, or renews its ticket. `is_new` is 1 if no quorum has accepted that yet. Returns the
--- number of waiters ahead, or nil if the queue is full; its length, which may be nil for the first waiter; and whether
--- a new ticket is the highest one.
+-- number of waiters ahead, or nil if the queue is full; its length, which may be nil for the first waiter; and for a new
+-- ticket, 1 if it is the highest one, or else the one that is.
 local function join(tokens, marker, queue, expiries, now, waiter, ticket, is_new)
   local call, accepted, length = redis.call, 0, nil
   -- One of the two keys was evicted. A ticket without its expiry would block the queue for as long as others wait.
@@ -29,7 +29,9 @@ local function join(tokens, marker, queue, expiries, now, waiter, ticket, is_new
   if is_new == '1' then
     length = call('ZCARD', queue)
     if length >= MAX_QUEUE and not call('ZSCORE', queue, waiter) then return nil, length end
-    accepted = raise(tokens, marker, now, queue, ticket)
+    local is_highest, highest = raise(tokens, marker, now, queue, ticket)
+    -- A highest ticket of 1 must not look like a success.
+    accepted = is_highest == 1 and 1 or math.max(highest, 2)
   end
   local added = call('ZADD', queue, 'GT', ticket, waiter)
   -- Redis converts numbers to text more slowly.

@@ -8,7 +8,8 @@ fn listening(redis: &ClusterMode) -> Vec<(usize, String)> {
         let both = ["SHARDCHANNELS", "CHANNELS"].map(|kind| server.command(&["PUBSUB", kind]));
         let both = both.join("\n");
         let keys = both.lines().filter_map(|line| line.strip_prefix("everlock~free:"));
-        keys.map(|key| (index, key.to_owned())).collect::<Vec<_>>()
+        // The other channels are for the calls of waiting lists.
+        keys.filter(|key| !key.contains('~')).map(|key| (index, key.to_owned())).collect::<Vec<_>>()
     };
     redis.servers().iter().enumerate().flat_map(channels).collect()
 }

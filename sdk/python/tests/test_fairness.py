@@ -1,0 +1,57 @@
+"""Hazard: a client starves, since its rivals are nearer to the server."""
+
+import asyncio
+import itertools
+from contextlib import closing, suppress
+
+import pytest
+
+import everlock
+from servers import Server
+
+
+async def relay(server, delay):
+    async def copy(reader, writer, delay):
+        with closing(writer), suppress(ConnectionError):
+            while data := await reader.read(1 << 16):
+                await asyncio.sleep(delay)
+                writer.write(data)
+
+    async def serve(reader, writer):
+        replies, requests = await asyncio.open_connection(*server.address)
+        with suppress(asyncio.CancelledError):
+            await asyncio.gather(copy(reader, requests, delay), copy(replies, writer, 0))
+
+    return await asyncio.start_server(serve, "127.0.0.1", 0)
+
+
+@pytest.mark.parametrize(
+    "case",
+    [(0.002, 1, 0.05, False, 48, 12), (0.002, 1, 1, False, 8, 3), (0.02, 10, 0.005, True, 330, 5)],
+    ids=["short holds", "long holds", "fifo"],
+)
+def test_a_farther_client_gets_its_turns(case):
+    distance, rivals, hold, fifo, total, least = case
+    taken = itertools.count()
+
+    async def connect(url):
+        client = await asyncio.to_thread(everlock.Client, f"{url}?init=test", node_timeout=10)
+        async with client.lock("first"):
+            return client
+
+    async def contend(client):
+        own = 0
+        while True:
+            async with client.lock("job", fifo=fifo):
+                if next(taken) >= total:
+                    return own
+                own += 1
+                await asyncio.sleep(hold)
+
+    async def shares(server):
+        with closing(await relay(server, distance)) as link:
+            urls = ["redis://{}:{}".format(*link.sockets[0].getsockname()), *[server.url] * rivals]
+            return await asyncio.gather(*map(contend, [await connect(url) for url in urls]))
+
+    with Server() as server:
+        assert min(asyncio.run(shares(server))) >= least
