@@ -9,13 +9,20 @@ import (
 	"time"
 )
 
+const (
+	// Real tokens are about the microseconds since 1970, and have gaps.
+	firstToken, tokenGap = 1_800_000_000_000_000, 64
+	// No deployment allows more than these.
+	longestLease, longestMinHold, maxAlso = 12 * time.Hour, 31 * 24 * time.Hour, 99
+)
+
 // A Fake keeps locks in memory, for the unit tests of a program. It opens no socket and keeps no goroutine, so it
 // also works in a bubble of testing/synctest. The zero value is ready to use, by any number of goroutines.
 type Fake struct {
 	mu            sync.Mutex // It is locked before that of a Lock.
 	busy          map[string]bool
 	isUnavailable bool
-	token         uint64
+	tokens        uint64
 	holders       []*fakeHolder
 	waiters       []*wish
 	changed       chan struct{} // It is closed when waiters should try again, and nil without waiters.
@@ -61,6 +68,9 @@ func (f *Fake) Lose(name string) bool {
 }
 
 func (f *Fake) lock(ctx context.Context, c *Client, w *wish) (*Lock, error) {
+	if err := w.checkAsProxy(); err != nil {
+		return nil, err
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.waiters = append(f.waiters, w)
@@ -74,7 +84,7 @@ func (f *Fake) lock(ctx context.Context, c *Client, w *wish) (*Lock, error) {
 			return nil, err
 		}
 		others := f.holdersOf(w.names()...)
-		if permits, fits := fitsBeside(w, others); fits && f.hasTurn(w) {
+		if permits, fits := fitsBeside(w, others); fits && f.hasTurn(w, len(others) > 0) {
 			return f.grant(ctx, c, w, permits), nil
 		}
 		if held = fmt.Errorf("%w: %q", ErrHeld, w.Key); time.Since(began) >= w.wait {
@@ -125,6 +135,10 @@ func (f *Fake) status(ctx context.Context, name string) (Status, error) {
 			s.Holders = append(s.Holders, one)
 		}
 	}
+	isWriter := func(w *wish) bool { return w.limit() == 0 && slices.Contains(w.names(), name) }
+	if len(s.Holders) > 0 && slices.ContainsFunc(f.waiters, isWriter) {
+		s.WritersWaiting = 1
+	}
 	return s, nil
 }
 
@@ -153,16 +167,16 @@ func (f *Fake) queue(name string) []*wish {
 	return slices.DeleteFunc(slices.Clone(f.waiters), func(w *wish) bool { return !w.FIFO || w.Key != name })
 }
 
-func (f *Fake) hasTurn(w *wish) bool {
+func (f *Fake) hasTurn(w *wish, isHeld bool) bool {
 	isBusy := slices.ContainsFunc(w.names(), func(name string) bool { return f.busy[name] })
-	return !isBusy && (!w.FIFO || f.queue(w.Key)[0] == w)
+	precedes := func(earlier *wish) bool { return w.waitsBehind(earlier, isHeld) }
+	return !isBusy && !slices.ContainsFunc(f.waiters[:slices.Index(f.waiters, w)], precedes)
 }
 
 func (f *Fake) grant(ctx context.Context, c *Client, w *wish, permits []int) *Lock {
-	f.token++
-	grant := &reply{body: body{FencingToken: f.token, FencingTokens: map[string]uint64{}}}
+	grant := &reply{body: body{FencingToken: f.nextToken(), FencingTokens: map[string]uint64{}}}
 	for _, name := range w.Also {
-		grant.FencingTokens[name] = f.token
+		grant.FencingTokens[name] = f.nextToken()
 	}
 	grant.PermitNumbers = permits
 	h := &fakeHolder{Lock: newUnrenewedLock(ctx, c, w, grant)}
@@ -178,6 +192,11 @@ func (f *Fake) grant(ctx context.Context, c *Client, w *wish, permits []int) *Lo
 	}
 	f.holders = append(f.holders, h)
 	return h.Lock
+}
+
+func (f *Fake) nextToken() uint64 {
+	f.tokens++
+	return firstToken + f.tokens*tokenGap
 }
 
 func (f *Fake) lose(h *fakeHolder, why string, minHold time.Duration) {
@@ -212,6 +231,25 @@ func (f *Fake) wake() {
 		close(f.changed)
 		f.changed = nil
 	}
+}
+
+// checkAsProxy refuses what a client leaves to the proxy, and every proxy refuses.
+func (w *wish) checkAsProxy() error {
+	switch {
+	case millis(w.Lease) > longestLease:
+		return invalid("Lease is %v, and must be at most %v", w.lease, longestLease)
+	case millis(w.MinHold) > longestMinHold:
+		return invalid("MinHold is %v, and must be at most %v", w.minHold, longestMinHold)
+	case len(w.Also) > maxAlso:
+		return invalid("Also has %d names, and takes up to %d", len(w.Also), maxAlso)
+	}
+	return nil
+}
+
+// waitsBehind reports whether a request must wait for as long as an earlier one does. Several names reserve no free one.
+func (w *wish) waitsBehind(earlier *wish, isHeld bool) bool {
+	reserves := earlier.limit() == 0 && (isHeld || len(earlier.Also) == 0) || earlier.Take > 1
+	return slices.Contains(earlier.names(), w.Key) && (w.FIFO && earlier.FIFO || reserves && w.limit() > 0)
 }
 
 // limit returns how many permits all holders may have together, or 0 for a mutex.

@@ -26,10 +26,10 @@ func statusOf(t testing.TB, client *everlock.Client, name string) everlock.Statu
 	return found
 }
 
-// withBoth runs a test with a proxy, and with the test double.
+// withBoth runs a test with a proxy that has the highest maximum lease, and with the test double.
 func withBoth(t *testing.T, test func(*testing.T, *everlock.Client)) {
 	t.Parallel()
-	t.Run("proxy", func(t *testing.T) { test(t, connect(t, startCluster(t, 1).startProxy(t).url())) })
+	t.Run("proxy", func(t *testing.T) { test(t, connect(t, startCluster(t, 1, "--max-lease=12h").startProxy(t).url())) })
 	t.Run("fake", func(t *testing.T) { test(t, new(everlock.Fake).Client()) })
 }
 
