@@ -5,9 +5,9 @@ import java.time.Duration;
 /**
  * Locks in memory, for the unit tests of an application. Pass {@link #client} to the code under test.
  *
- * <p>It opens no socket and starts no thread. Its time stands still until {@link #advance} is called. Waiters get a
- * lock in no fixed order, and the limits of a deployment, such as the maximum lease, are not checked. All threads may
- * share an instance.
+ * <p>It opens no socket and starts no thread. Its time stands still, except in {@link #advance}, and in a wait that
+ * outlasts a minimum or maximum hold. It refuses what every proxy refuses, but does not know the limits of your
+ * deployment, such as the maximum lease. All threads may share an instance.
  */
 public final class FakeEverlock {
     private final FakeService service = new FakeService();

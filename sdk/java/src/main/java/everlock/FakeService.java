@@ -4,6 +4,7 @@ import com.google.gson.JsonArray;
 import com.google.gson.JsonObject;
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -18,13 +19,19 @@ import java.util.stream.IntStream;
  * so that these run outside the monitor.
  */
 final class FakeService implements Service {
+    /** Real tokens are about the microseconds since 1970, and have gaps. */
+    private static final long FIRST_TOKEN = 1_800_000_000_000_000L;
+    private static final long TOKEN_GAP = 64;
+
+    /** The requests that wait, the oldest first. */
+    private final List<FakeRequest> waiters = new ArrayList<>();
     /** The locks that are held or kept for a minimum, the oldest first. */
     private final List<Grant> grants = new ArrayList<>();
     private final Set<String> busy = new HashSet<>();
     private final Holders holders = new Holders();
     private boolean isUnavailable;
     private long now;
-    private long lastToken;
+    private long nextToken = FIRST_TOKEN;
 
     synchronized void setBusy(String name, boolean isBusy) {
         if (isBusy) {
@@ -55,39 +62,19 @@ final class FakeService implements Service {
     }
 
     @Override
-    public synchronized Grant acquire(JsonObject request, long wait, long maxHold) throws InterruptedException {
-        Set<String> names = Json.names(request);
-        Moment realStart = Moment.now();
-        long start = now;
-        while (!Thread.interrupted()) {
-            requireAvailable(Json.text(request, "key"));
-            boolean isBusy = !Collections.disjoint(busy, names);
-            List<Grant> others = grantsOf(names);
-            if (!isBusy && fits(request, others)) {
-                var grant = new Grant(request, freePermits(request, others), maxHold);
-                grants.add(grant);
-                holders.add(grant);
-                return grant;
-            }
-            // Real time is spent only on a holder that may still release the lock.
-            boolean needsTheTest = isBusy || others.stream().anyMatch(Grant::isOver);
-            long left = wait - Math.max(realStart.elapsed(), now - start);
-            if (left <= 0 || needsTheTest && wait != Arguments.FOREVER) {
-                throw new ContendedException(request.get("key") + ": the lock is busy");
-            }
-            holders.warnIfNested(request);
-            wait(left);
+    public Grant acquire(JsonObject request, long wait, long maxHold) throws InterruptedException {
+        try (var waiter = new Waiter(new FakeRequest(request, maxHold), wait)) {
+            return waiter.await();
         }
-        throw new InterruptedException();
     }
 
     @Override
     public Holding acquireUninterruptibly(JsonObject request, long wait, long maxHold) {
         boolean interrupted = false;
-        try {
+        try (var waiter = new Waiter(new FakeRequest(request, maxHold), wait)) {
             while (true) {
                 try {
-                    return acquire(request, wait, maxHold);
+                    return waiter.await();
                 } catch (InterruptedException e) {
                     interrupted = true;
                 }
@@ -107,13 +94,19 @@ final class FakeService implements Service {
     }
 
     @Override
-    public synchronized LockStatus status(String name) {
+    public synchronized LockStatus status(String name) throws InterruptedException {
+        if (Thread.interrupted()) {
+            throw new InterruptedException();
+        }
         requireAvailable(name);
         List<Grant> held = grantsOf(Set.of(name));
-        boolean isMutex = !held.isEmpty() && capacity(held.get(0).request) == 0;
+        boolean isMutex = !held.isEmpty() && held.get(0).request.isMutex();
         JsonObject status = isMutex ? held.get(0).describe() : new JsonObject();
         status.addProperty("locked", isMutex || busy.contains(name));
-        if (!isMutex) {
+        List<FakeRequest> waiting = waiters.stream().filter(request -> request.names().contains(name)).toList();
+        status.addProperty("queueLength", waiting.stream().filter(FakeRequest::isFifo).count());
+        if (!isMutex && !held.isEmpty()) {
+            status.addProperty("writersWaiting", waiting.stream().anyMatch(FakeRequest::isMutex) ? 1 : 0);
             var sharing = new JsonArray();
             held.forEach(grant -> sharing.add(grant.describe()));
             status.add("holders", sharing);
@@ -143,68 +136,137 @@ final class FakeService implements Service {
         return grants.stream().filter(grant -> !Collections.disjoint(grant.names, names)).toList();
     }
 
-    /** The number of permits that a request allows. A mutex shares its name with nobody, and has none. */
-    private static long capacity(JsonObject request) {
-        return request.has("shared") ? Lock.MAX_PERMITS : Json.number(request, "permits");
+    private static boolean fits(FakeRequest request, List<Grant> others) {
+        long needed = request.take() + others.stream().mapToLong(other -> other.request.take()).sum();
+        return others.stream().allMatch(other -> needed <= Math.min(request.capacity(), other.request.capacity()));
     }
 
-    private static long take(JsonObject request) {
-        return Math.max(Json.number(request, "take"), 1);
-    }
-
-    private static boolean fits(JsonObject request, List<Grant> others) {
-        long needed = take(request) + others.stream().mapToLong(other -> take(other.request)).sum();
-        return others.stream().allMatch(other -> needed <= Math.min(capacity(request), capacity(other.request)));
-    }
-
-    private static List<Integer> freePermits(JsonObject request, List<Grant> others) {
+    private static List<Integer> freePermits(FakeRequest request, List<Grant> others) {
         Set<Integer> taken = others.stream().flatMap(other -> other.numbers.stream()).collect(Collectors.toSet());
-        return IntStream.rangeClosed(1, (int) capacity(request)).filter(number -> !taken.contains(number))
-                .limit(take(request)).boxed().toList();
+        return IntStream.rangeClosed(1, (int) request.capacity()).filter(number -> !taken.contains(number))
+                .limit(request.take()).boxed().toList();
+    }
+
+    /** A request from its arrival to its result. */
+    private final class Waiter implements AutoCloseable {
+        private final FakeRequest request;
+        private final long limit;
+        private final Thread thread = Thread.currentThread();
+        private final Moment realStart = Moment.now();
+        private final long start;
+
+        Waiter(FakeRequest request, long limit) {
+            this.request = request;
+            this.limit = limit;
+            synchronized (FakeService.this) {
+                start = grantsOf(request.names()).stream().map(other -> other.awaitedUntil.getOrDefault(thread, now))
+                        .reduce(now, Math::max);
+                waiters.add(request);
+            }
+        }
+
+        Grant await() throws InterruptedException {
+            while (!Thread.interrupted()) {
+                List<Runnable> actions;
+                synchronized (FakeService.this) {
+                    requireAvailable(Json.text(request.fields(), "key"));
+                    List<Grant> others = grantsOf(request.names());
+                    if (!isBusy() && hasTurn(!others.isEmpty()) && fits(request, others)) {
+                        var grant = new Grant(request, freePermits(request, others));
+                        grants.add(grant);
+                        holders.add(grant);
+                        return grant;
+                    }
+                    actions = passTime(others);
+                }
+                actions.forEach(Runnable::run);
+            }
+            throw new InterruptedException();
+        }
+
+        @Override
+        public void close() {
+            synchronized (FakeService.this) {
+                waiters.remove(request);
+                FakeService.this.notifyAll();
+            }
+        }
+
+        private boolean isBusy() {
+            return !Collections.disjoint(busy, request.names());
+        }
+
+        private boolean hasTurn(boolean isHeld) {
+            return waiters.stream().takeWhile(other -> other != request)
+                    .noneMatch(other -> other.precedes(request, isHeld));
+        }
+
+        /** A wait with a limit spends real time only on a holder that may still release the lock. */
+        private List<Runnable> passTime(List<Grant> others) throws InterruptedException {
+            boolean hasLimit = limit != Arguments.FOREVER;
+            long deadline = start + limit;
+            long reached = Math.max(start + realStart.elapsed(), now);
+            long firstEnd = others.stream().mapToLong(Grant::end).min().orElse(Long.MAX_VALUE);
+            boolean isInVain = isBusy() || others.stream().anyMatch(other -> other.isOver() && other.end() > deadline);
+            if (hasLimit && isInVain || reached >= deadline && firstEnd > deadline) {
+                others.forEach(other -> other.awaitedUntil.put(thread, deadline));
+                throw new ContendedException(request.fields().get("key") + ": the lock is busy");
+            }
+            if (firstEnd <= reached || hasLimit && !others.isEmpty() && others.stream().allMatch(Grant::isOver)) {
+                return advance(firstEnd - now);
+            }
+            holders.warnIfNested(request.fields());
+            FakeService.this.wait(Math.min(firstEnd, deadline) - reached);
+            return List.of();
+        }
     }
 
     /** One acquisition. It stays in the table until it is over and its minimum has passed. */
     private final class Grant implements Holding, JobHolding {
-        private final JsonObject request;
+        private final FakeRequest request;
         private final Set<String> names;
         private final List<Integer> numbers;
-        private final long lease;
-        private final long token = ++lastToken;
+        private final Map<String, Long> tokens = new HashMap<>();
         private final long since = now;
         private final List<Runnable> actions = new ArrayList<>();
+        /** The end of each thread's last wait in vain. Its waits add up, while those of several threads overlap. */
+        private final Map<Thread, Long> awaitedUntil = new HashMap<>();
         private long validUntil;
         private long keptUntil;
         private String loss;
         private boolean isClosed;
 
-        Grant(JsonObject request, List<Integer> numbers, long maxHold) {
+        Grant(FakeRequest request, List<Integer> numbers) {
             this.request = request;
-            this.names = Json.names(request);
+            this.names = request.names();
             this.numbers = numbers;
-            lease = request.has("lease") ? Json.number(request, "lease") : Lock.DEFAULT_LEASE;
-            validUntil = since + maxHold + lease;
-            keptUntil = since + Json.number(request, "minHold");
+            for (String name : names) {
+                tokens.put(name, nextToken);
+                nextToken += TOKEN_GAP;
+            }
+            validUntil = since + request.lasts();
+            keptUntil = since + Json.number(request.fields(), "minHold");
         }
 
         @Override
         public long token() {
-            return token;
+            return tokens.get(Json.text(request.fields(), "key"));
         }
 
         @Override
         public Map<String, Long> tokens() {
-            return names.stream().collect(Collectors.toUnmodifiableMap(name -> name, name -> token));
+            return Map.copyOf(tokens);
         }
 
         @Override
         public List<Integer> permits() {
-            return request.has("permits") ? numbers : List.of();
+            return request.fields().has("permits") ? numbers : List.of();
         }
 
         @Override
         public long left() {
             synchronized (FakeService.this) {
-                return isOver() ? 0 : Math.min(lease, validUntil - now);
+                return isOver() ? 0 : Math.min(request.lease(), validUntil - now);
             }
         }
 
@@ -225,7 +287,7 @@ final class FakeService implements Service {
                 boolean wasClosed = isClosed;
                 unlock(keptUntil - since);
                 if (loss != null && !wasClosed) {
-                    throw new LockLostException(request.get("key") + ": the lock is lost: " + loss);
+                    throw new LockLostException(request.fields().get("key") + ": the lock is lost: " + loss);
                 }
             }
         }
@@ -239,6 +301,7 @@ final class FakeService implements Service {
 
         @Override
         public boolean extend(long most) {
+            Arguments.require(most <= Job.LONGEST_MINIMUM, "lockAtMostFor must be at most 31 days");
             synchronized (FakeService.this) {
                 validUntil = now + most;
                 keptUntil = validUntil;
@@ -256,6 +319,11 @@ final class FakeService implements Service {
             }
         }
 
+        /** When time next changes this grant. */
+        private long end() {
+            return isOver() ? keptUntil : validUntil;
+        }
+
         private boolean isOver() {
             return isClosed || loss != null;
         }
@@ -271,7 +339,7 @@ final class FakeService implements Service {
 
         private JsonObject describe() {
             var fields = new JsonObject();
-            fields.addProperty("note", Json.note(request));
+            fields.addProperty("note", Json.note(request.fields()));
             fields.addProperty("heldFor", age());
             fields.addProperty("remaining", Math.max(left(), keptUntil - now));
             fields.addProperty("finished", isClosed);

@@ -16,10 +16,10 @@ import java.util.concurrent.Future;
  * same. So the renewals go on until the pause is over, even if the stored minimum ends before.
  */
 final class Job implements JobHolding {
+    static final long LONGEST_MINIMUM = Duration.ofDays(31).toMillis();
     private static final long RETRY_AFTER = 250;
     /** How long an extension waits for the nodes before it goes on in the background. */
     private static final long EXTEND_WITHIN = 5_000;
-    private static final long LONGEST_MINIMUM = Duration.ofDays(31).toMillis();
 
     private final ProxyService client;
     private final JsonObject request;

@@ -10,20 +10,17 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.time.Instant;
-import java.util.List;
-import java.util.Optional;
-import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
-import java.util.stream.Stream;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.support.LockException;
 import org.junit.jupiter.api.Test;
 
+/** The controls of the double. {@link ParityTest} compares it with a proxy. */
 class FakeEverlockTest {
     private static final Duration HOUR = Duration.ofHours(1);
 
@@ -31,54 +28,20 @@ class FakeEverlockTest {
     private final Everlock locks = fake.client();
 
     @Test
-    void grantsAndStatusesAreThoseOfARealProxy() throws Exception {
-        try (var servers = new Servers(1)) {
-            for (Everlock client : List.of(servers.proxy().client(), locks)) {
-                checkMutexes(client);
-                checkSharing(client);
-            }
-        }
+    void waitsOfSeveralThreadsOverlap() throws Exception {
+        Lock job = locks.mutex("a").minHold(HOUR);
+        job.acquire().close();
+        together(10, () -> {
+            assertTrue(job.tryAcquire(HOUR.dividedBy(2)).isEmpty());
+            return null;
+        });
     }
 
-    private static void checkMutexes(Everlock client) throws InterruptedException {
-        LockStatus free = client.status("a");
-        assertFalse(free.isLocked() || free.note().isPresent() || free.remaining().isPresent(), free.toString());
-        Held both = client.mutex("a", "b").note("web #1").acquire();
-        assertEquals(Set.of("a", "b"), both.tokens().keySet());
-        assertTrue(client.mutex("c", "b").tryAcquire(Duration.ofMillis(20)).isEmpty());
-        assertTrue(client.readLock("a").tryAcquire().isEmpty());
-        LockStatus held = client.status("b");
-        assertTrue(held.isLocked() && !held.isFinished() && held.heldFor().isPresent(), held.toString());
-        assertEquals(Optional.of("web #1"), held.note());
-        both.close();
-        assertFalse(both.isValid());
-        try (Held next = client.mutex("a").minHold(HOUR).acquire()) {
-            assertTrue(next.isValid() && next.token() > both.token());
-        }
-        assertTrue(client.mutex("a").tryAcquire().isEmpty());
-        assertTrue(client.status("a").isFinished());
-        assertEquals(60, client.status("a").remaining().orElseThrow().toMinutes(), 2);
-    }
-
-    private static void checkSharing(Everlock client) throws InterruptedException {
-        try (Held two = client.semaphore("s", 3).take(2).note("two").acquire()) {
-            assertTrue(client.semaphore("s", 5).take(2).tryAcquire().isEmpty());
-            LockStatus.Holder holder = client.status("s").holders().get(0);
-            assertEquals(2, two.permits().size());
-            assertEquals(two.permits(), holder.permits());
-            assertEquals(Optional.of("two"), holder.note());
-            assertFalse(holder.remaining().isZero() || client.status("s").isLocked());
-            try (Held third = client.semaphore("s", 3).acquire()) {
-                var all = Stream.concat(two.permits().stream(), third.permits().stream());
-                assertEquals(List.of(1, 2, 3), all.sorted().toList());
-            }
-        }
-        try (Held first = client.readLock("r").acquire(); Held second = client.readLock("r").acquire()) {
-            assertTrue(first.permits().isEmpty() && second.isValid());
-            assertEquals(2, client.status("r").holders().size());
-            assertTrue(client.writeLock("r").tryAcquire().isEmpty());
-        }
-        client.writeLock("r").tryAcquire().orElseThrow().close();
+    @Test
+    void aMaximumHoldEndsOneLeaseAfterTheLastRenewal() throws Exception {
+        Held held = locks.mutex("a").lease(HOUR).maxHold(Duration.ofMinutes(30)).acquire();
+        fake.advance(HOUR);
+        assertEquals(Duration.ofMinutes(20), held.remaining());
     }
 
     @Test

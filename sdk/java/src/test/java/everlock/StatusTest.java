@@ -11,7 +11,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.util.Optional;
 import org.junit.jupiter.api.Test;
 
-/** The states that only real servers have. {@link FakeEverlockTest} has the others. */
+/** The states that only real servers have. {@link ParityTest} has the others. */
 class StatusTest {
     @Test
     void waitersAndRevocationsShowWithADeadNodeAndADeadProxy() throws Exception {
