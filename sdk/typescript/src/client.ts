@@ -6,7 +6,7 @@ import { Endpoints } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
-import { checkNames, describe, isGiven, isText } from "./names.js";
+import { checkNames, isGiven, isText, prefixOf } from "./names.js";
 import { nodeTransport } from "./node-http.js";
 import { Operations } from "./operations.js";
 import { retryPolicy } from "./retry.js";
@@ -314,14 +314,6 @@ function proxyService(options: ClientOptions, warnings: Warnings): Service {
 function ownerOf(options: AcquireOptions): string {
   const uuid = options.uuid ?? uuidv7();
   return isGiven(options.note) ? `${uuid}#${options.note}` : uuid;
-}
-
-/** The text before each key. */
-function prefixOf({ prefix }: ClientOptions): string {
-  if (isGiven(prefix) && !isText(prefix)) {
-    throw new ConfigurationError(`prefix is ${describe(prefix)}: it takes a string`);
-  }
-  return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
 }
 
 /** Checks the times that the server may not see, or only after the lock was acquired. */

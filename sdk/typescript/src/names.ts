@@ -5,7 +5,7 @@
  * work would then share one lock, or two clients one owner.
  */
 
-import { InvalidRequestError } from "./errors.js";
+import { ConfigurationError, InvalidRequestError } from "./errors.js";
 
 /** The options that name a lock and its owner, as programs without type checks may pass them. */
 interface Names {
@@ -34,6 +34,14 @@ export function checkNames(options: unknown): void {
       checkText(name, value);
     }
   }
+}
+
+/** The text before each key. */
+export function prefixOf({ prefix }: { readonly prefix?: unknown }): string {
+  if (isGiven(prefix) && !isText(prefix)) {
+    throw new ConfigurationError(`prefix is ${describe(prefix)}: it takes a string`);
+  }
+  return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
 }
 
 /** Whether an optional value is present. */

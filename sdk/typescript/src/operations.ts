@@ -334,7 +334,7 @@ function heldLock(lock: HeldLock): HeldLock {
  * The step that a call names. A program that knows no steps may pass the whole response to its acquire. That step is
  * outdated after the first extension, unless the program passes on those responses, too.
  */
-function stepOf(options: Pick<HeldLock, "step">): string | undefined {
+export function stepOf(options: Pick<HeldLock, "step">): string | undefined {
   return "acquired" in options && !("extended" in options) ? undefined : options.step;
 }
 

@@ -36,7 +36,8 @@ export function waitFor(options: AcquireOptions, policy: RetryPolicy, proxies: n
   const [whole, started] = [longestWaitOf(options), now()];
   const deadline = { left: () => Math.ceil(whole - elapsedSince(started)), proxies };
   const left = (): number => Math.max(deadline.left(), 0);
-  if (Number.isSafeInteger(options.wait) && whole > 0 && !isGiven(options.retryAttempts)) {
+  const isEndless = options.wait === Infinity;
+  if ((isEndless || Number.isSafeInteger(options.wait)) && whole > 0 && !isGiven(options.retryAttempts)) {
     return new Wait(options, policy, send, deadline).next();
   }
   // A repeated request waits only for the rest of the time.
@@ -48,8 +49,9 @@ export function waitFor(options: AcquireOptions, policy: RetryPolicy, proxies: n
       }
       throw error;
     });
+  const first = isEndless ? { wait: undefined } : {};
   const limit = isGiven(options.wait) || isGiven(options.retryAttempts) ? deadline : undefined;
-  return retrying(policy, options.signal, isTransient, (retry) => (retry === 0 ? send({}, whole) : repeat()), limit);
+  return retrying(policy, options.signal, isTransient, (retry) => (retry === 0 ? send(first, whole) : repeat()), limit);
 }
 
 class Wait {

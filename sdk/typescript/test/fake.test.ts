@@ -62,9 +62,11 @@ test("the double gives the results of a proxy", async (t) => {
 test("fifty callers take turns in order, while no timer runs", async (t) => {
   const everlock = withFakeTimers(t);
   let count = 0;
+  const tokens: number[] = [];
   const increment = async (lock: Lock): Promise<number> => {
     count = await turn(count + 1);
-    return lock.fencingToken;
+    assert.ok(tokens.every((earlier) => earlier < lock.fencingToken));
+    return tokens.push(lock.fencingToken);
   };
   const turns = Array.from({ length: 50 }, (_, index) => index + 1);
   assert.deepEqual(await Promise.all(turns.map(() => everlock.withLock({ key: "k", fifo: true }, increment))), turns);
@@ -84,6 +86,15 @@ test("a wait for a busy key ends with its time, its signal, or the lock", async 
   await assert.rejects(aborted, { name: "AbortError" });
   everlock.setBusy("k", false);
   assert.ok((await long).isHeld);
+});
+
+test("no timer ends a wait without a limit", async (t) => {
+  const everlock = withFakeTimers(t);
+  everlock.setBusy("k");
+  const endless = everlock.lock({ key: "k", wait: Infinity });
+  t.mock.timers.runAll();
+  everlock.setBusy("k", false);
+  assert.ok((await endless).isHeld);
 });
 
 test("a jump of the time ends only the locks that are not renewed", async (t) => {

@@ -60,12 +60,12 @@ export async function clusterProxy(...proxyFlags: string[]): Promise<Cluster> {
 }
 
 // This build of the proxy, over this many redis-servers.
-export async function proxyOver(servers: number, program: string, proxyFlags: string[] = []): Promise<Cluster> {
+export async function proxyOver(servers: number, program: string, proxyFlags: string[] = [], initFlags: string[] = []): Promise<Cluster> {
   const ports = await freePorts(servers);
   const nodes = ports.map(redis);
   const urls = ports.map((port) => `redis://127.0.0.1:${port}`);
   const flags = urls.flatMap((url) => ["--node", url]);
-  const init = spawnSync(program, ["cluster", "init", "--wait", "20s", ...flags], { encoding: "utf8" });
+  const init = spawnSync(program, ["cluster", "init", "--wait", "20s", ...initFlags, ...flags], { encoding: "utf8" });
   if (init.status !== 0) {
     throw new Error(`cluster init failed: ${init.stdout}${init.stderr}`);
   }

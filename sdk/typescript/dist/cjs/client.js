@@ -235,7 +235,7 @@ function proxyService(options, warnings) {
     }
     const endpoints = new endpoints_js_1.Endpoints(options.endpoint);
     const target = { endpoints, transport: transportOf(options) };
-    const operations = new operations_js_1.Operations(target, policy, timeoutMs, prefixOf(options), warnings);
+    const operations = new operations_js_1.Operations(target, policy, timeoutMs, (0, names_js_1.prefixOf)(options), warnings);
     return {
         acquire: async (request, uuid) => (await operations.acquire(request, uuid)).body,
         hold: (request, uuid, onReleaseFailure) => (0, acquiring_js_1.acquireHold)(operations, request, uuid, onReleaseFailure),
@@ -251,13 +251,6 @@ function proxyService(options, warnings) {
 function ownerOf(options) {
     const uuid = options.uuid ?? (0, uuid_js_1.uuidv7)();
     return (0, names_js_1.isGiven)(options.note) ? `${uuid}#${options.note}` : uuid;
-}
-/** The text before each key. */
-function prefixOf({ prefix }) {
-    if ((0, names_js_1.isGiven)(prefix) && !(0, names_js_1.isText)(prefix)) {
-        throw new errors_js_1.ConfigurationError(`prefix is ${(0, names_js_1.describe)(prefix)}: it takes a string`);
-    }
-    return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
 }
 /** Checks the times that the server may not see, or only after the lock was acquired. */
 function checkHold({ lease, minHold, maxHold }) {

@@ -7,6 +7,7 @@
  */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.checkNames = checkNames;
+exports.prefixOf = prefixOf;
 exports.isGiven = isGiven;
 exports.isText = isText;
 exports.describe = describe;
@@ -31,6 +32,13 @@ function checkNames(options) {
             checkText(name, value);
         }
     }
+}
+/** The text before each key. */
+function prefixOf({ prefix }) {
+    if (isGiven(prefix) && !isText(prefix)) {
+        throw new errors_js_1.ConfigurationError(`prefix is ${describe(prefix)}: it takes a string`);
+    }
+    return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
 }
 /** Whether an optional value is present. */
 function isGiven(value) {

@@ -10,6 +10,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Operations = void 0;
 exports.endsWithin = endsWithin;
+exports.stepOf = stepOf;
 const backlog_js_1 = require("./backlog.js");
 const clock_js_1 = require("./clock.js");
 const errors_js_1 = require("./errors.js");

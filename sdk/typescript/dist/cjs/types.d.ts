@@ -49,8 +49,9 @@ export interface AcquireOptions extends Abortable {
     /** Milliseconds after which the lock ends unless it is extended. Default 10000. */
     readonly lease?: number | undefined;
     /**
-     * Milliseconds to wait while another owner holds the lock; 0 makes one attempt. By default, the
-     * number of retries ends the wait. Without `retryAttempts`, the wait lasts through outages of the server.
+     * Milliseconds to wait while another owner holds the lock; 0 makes one attempt, and `Infinity` has no limit. By
+     * default, the number of retries ends the wait, after 5 s.
+     * Without `retryAttempts`, the wait lasts through outages of the server.
      */
     readonly wait?: number | undefined;
     /** The number of retries after the first attempt. Default 10, or unlimited with `wait`. */

@@ -30,7 +30,8 @@ function waitFor(options, policy, proxies, send) {
     const [whole, started] = [longestWaitOf(options), (0, clock_js_1.now)()];
     const deadline = { left: () => Math.ceil(whole - (0, clock_js_1.elapsedSince)(started)), proxies };
     const left = () => Math.max(deadline.left(), 0);
-    if (Number.isSafeInteger(options.wait) && whole > 0 && !(0, names_js_1.isGiven)(options.retryAttempts)) {
+    const isEndless = options.wait === Infinity;
+    if ((isEndless || Number.isSafeInteger(options.wait)) && whole > 0 && !(0, names_js_1.isGiven)(options.retryAttempts)) {
         return new Wait(options, policy, send, deadline).next();
     }
     // A repeated request waits only for the rest of the time.
@@ -41,8 +42,9 @@ function waitFor(options, policy, proxies, send) {
         }
         throw error;
     });
+    const first = isEndless ? { wait: undefined } : {};
     const limit = (0, names_js_1.isGiven)(options.wait) || (0, names_js_1.isGiven)(options.retryAttempts) ? deadline : undefined;
-    return (0, retry_js_1.retrying)(policy, options.signal, retry_js_1.isTransient, (retry) => (retry === 0 ? send({}, whole) : repeat()), limit);
+    return (0, retry_js_1.retrying)(policy, options.signal, retry_js_1.isTransient, (retry) => (retry === 0 ? send(first, whole) : repeat()), limit);
 }
 class Wait {
     #options;

@@ -4,7 +4,7 @@ import { brand } from "./brand.js";
 import { Endpoints } from "./endpoints.js";
 import { ConfigurationError, EverlockError, InvalidRequestError, LockLostError } from "./errors.js";
 import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
-import { checkNames, describe, isGiven, isText } from "./names.js";
+import { checkNames, isGiven, isText, prefixOf } from "./names.js";
 import { nodeTransport } from "./node-http.js";
 import { Operations } from "./operations.js";
 import { retryPolicy } from "./retry.js";
@@ -246,13 +246,6 @@ function proxyService(options, warnings) {
 function ownerOf(options) {
     const uuid = options.uuid ?? uuidv7();
     return isGiven(options.note) ? `${uuid}#${options.note}` : uuid;
-}
-/** The text before each key. */
-function prefixOf({ prefix }) {
-    if (isGiven(prefix) && !isText(prefix)) {
-        throw new ConfigurationError(`prefix is ${describe(prefix)}: it takes a string`);
-    }
-    return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
 }
 /** Checks the times that the server may not see, or only after the lock was acquired. */
 function checkHold({ lease, minHold, maxHold }) {

@@ -6,6 +6,10 @@
  */
 /** Throws an {@link InvalidRequestError} unless the options name a lock. */
 export declare function checkNames(options: unknown): void;
+/** The text before each key. */
+export declare function prefixOf({ prefix }: {
+    readonly prefix?: unknown;
+}): string;
 /** Whether an optional value is present. */
 export declare function isGiven<T>(value: T): value is NonNullable<T>;
 /** Whether the text of a value identifies it: a string, a number, or an object such as a URL or a database id. */

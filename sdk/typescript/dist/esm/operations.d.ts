@@ -52,4 +52,9 @@ export declare class Operations {
 }
 /** Says how long a lock may stay. */
 export declare function endsWithin(millis: number): string;
+/**
+ * The step that a call names. A program that knows no steps may pass the whole response to its acquire. That step is
+ * outdated after the first extension, unless the program passes on those responses, too.
+ */
+export declare function stepOf(options: Pick<HeldLock, "step">): string | undefined;
 export {};

@@ -279,7 +279,7 @@ function heldLock(lock) {
  * The step that a call names. A program that knows no steps may pass the whole response to its acquire. That step is
  * outdated after the first extension, unless the program passes on those responses, too.
  */
-function stepOf(options) {
+export function stepOf(options) {
     return "acquired" in options && !("extended" in options) ? undefined : options.step;
 }
 /** The lock that an acquire asks for. */

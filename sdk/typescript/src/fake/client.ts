@@ -2,9 +2,10 @@
 
 import { brand } from "../brand.js";
 import { Everlock } from "../client.js";
-import { checkNames } from "../names.js";
+import { checkNames, prefixOf } from "../names.js";
 import { SERVICE } from "../service.js";
 import type { ClientOptions } from "../types.js";
+import { Limits } from "./limits.js";
 import { serviceOf } from "./service.js";
 import { Table } from "./table.js";
 
@@ -23,10 +24,10 @@ export class FakeEverlock extends Everlock {
   static { brand(this, "FakeEverlock"); }
   readonly #table: Table;
 
-  /** Of the options, only `onWarning` and `onReleaseFailure` have an effect. */
+  /** Of the options, only `prefix`, `onWarning` and `onReleaseFailure` have an effect. */
   constructor(options: Partial<ClientOptions> = {}) {
     const table = new Table();
-    const own = { ...options, endpoint: "", [SERVICE]: serviceOf(table) };
+    const own = { ...options, endpoint: "", [SERVICE]: serviceOf(table, new Limits(prefixOf(options))) };
     super(own);
     this.#table = table;
   }
@@ -53,7 +54,8 @@ export class FakeEverlock extends Everlock {
   lose(key: string): boolean {
     checkNames({ key });
     const holders = this.#table.holders(key);
-    holders.forEach((holder) => this.#table.lose(holder, "the test has ended it"));
+    const together = this.#table.holders().filter(({ lost }) => holders.some((holder) => holder.lost === lost));
+    together.forEach((holder) => this.#table.lose(holder, "the test has ended it"));
     return holders.length > 0;
   }
 }

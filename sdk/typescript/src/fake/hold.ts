@@ -3,39 +3,27 @@
 import { type EverlockError, NotHeldError } from "../errors.js";
 import type { Acquisition, Granted, OnReleaseFailure } from "../service.js";
 import type { Abortable, AcquireOptions, Acquired } from "../types.js";
-import type { Holder, Table } from "./table.js";
-
-/** The result of the acquire that has made this holder. */
-export function grantOf({ keys, uuid, token, permits, permitNumbers }: Holder, options: AcquireOptions, lease: number): Acquired {
-  const { key, also, minHold, retryDelay = 500, retryJitter = 0, fifo = false } = options;
-  const kind = { ...(also && { also }), ...(permits !== undefined && { permits }), ...(minHold !== undefined && { minHold }) };
-  const [permit] = permitNumbers;
-  return {
-    acquired: true,
-    message: null,
-    config: { key, uuid, lease, retryDelay, retryJitter, fifo, ...kind },
-    lockAcquisitionAttempts: 1,
-    validity: lease,
-    fencingToken: token,
-    ...(also && { fencingTokens: Object.fromEntries(keys.map((one) => [one, token])) }),
-    ...(permit !== undefined && { permit }),
-    ...(permitNumbers.length > 1 && { permitNumbers: [...permitNumbers] }),
-  };
-}
+import { grantOf } from "./answers.js";
+import type { Limits } from "./limits.js";
+import type { Holder, Holders, Table } from "./table.js";
 
 /** What a `Lock` of the test double refers to. */
 export class FakeHold implements Acquisition {
   term: Granted;
   readonly #table: Table;
+  readonly #limits: Limits;
+  readonly #holders: Holders;
   readonly #holder: Holder;
   readonly #onReleaseFailure: OnReleaseFailure;
   #extendedUntil = 0;
   #releasing: Promise<void> | undefined;
 
-  constructor(table: Table, holder: Holder, grant: Acquired, onReleaseFailure: OnReleaseFailure) {
+  constructor(table: Table, limits: Limits, holders: Holders, grant: Acquired, onReleaseFailure: OnReleaseFailure) {
     this.term = { grant };
     this.#table = table;
-    this.#holder = holder;
+    this.#limits = limits;
+    this.#holders = holders;
+    this.#holder = holders[0];
     this.#onReleaseFailure = onReleaseFailure;
   }
 
@@ -52,9 +40,10 @@ export class FakeHold implements Acquisition {
 
   async extend(term: Granted, lease: number, { signal }: Abortable): Promise<void> {
     this.#require(term);
+    this.#limits.extend({ ...term.grant.config, lease });
     this.#table.admit({ key: term.grant.config.key, signal });
     this.#extendedUntil = Math.max(this.#extendedUntil, Date.now() + lease);
-    this.#table.endAt(this.#holder, Math.max(this.#holder.endsAt, this.#extendedUntil));
+    this.#holders.forEach((holder) => this.#table.endAt(holder, Math.max(holder.endsAt, this.#extendedUntil)));
   }
 
   upgrade(term: Granted, options: Pick<AcquireOptions, "wait" | "signal">): Promise<Granted> {
@@ -63,7 +52,7 @@ export class FakeHold implements Acquisition {
 
   async downgrade(term: Granted): Promise<Granted> {
     this.#require(term);
-    if (this.#holder.permits !== undefined || this.#holder.keys.length > 1) {
+    if (this.#holder.permits !== undefined || this.#holders.length > 1) {
       throw new TypeError("only a lock with one key and one holder can be downgraded");
     }
     try {
@@ -85,17 +74,22 @@ export class FakeHold implements Acquisition {
 
   async #convert(term: Granted, options: Omit<AcquireOptions, "key">): Promise<Granted> {
     this.#require(term);
-    const { key, uuid, lease } = term.grant.config;
-    await this.#table.take({ ...options, key }, uuid, lease).finally(() => this.#require(term));
-    this.term = { grant: grantOf(this.#holder, { key }, lease) };
+    const { uuid, lease } = this.#holder;
+    const request = { ...options, key: term.grant.config.key, lease };
+    this.#limits.acquire(request, uuid);
+    await this.#table.take(request, uuid, lease).finally(() => this.#require(term));
+    this.term = { grant: grantOf(this.#holders, request) };
     return this.term;
   }
 
   async #release(): Promise<void> {
-    this.signal.throwIfAborted();
     // After a release that fails, the lock ends with its lease.
     const leaseEnd = this.#table.isUnavailable ? Date.now() + this.remainingMs(this.term) : 0;
-    this.#table.finish(this.#holder, Math.max(leaseEnd, this.#holder.staysUntil));
+    const [{ signal }, isRevoked] = [this, this.#holders.some((holder) => holder.isRevoked)];
+    for (const holder of this.#holders.filter(({ isFinished }) => !isFinished)) {
+      this.#table.finish(holder, Math.max(leaseEnd, isRevoked ? 0 : holder.staysUntil));
+    }
+    signal.throwIfAborted();
     this.#table.admit(this.term.grant.config);
   }
 

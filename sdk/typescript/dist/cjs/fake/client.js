@@ -6,6 +6,7 @@ const brand_js_1 = require("../brand.js");
 const client_js_1 = require("../client.js");
 const names_js_1 = require("../names.js");
 const service_js_1 = require("../service.js");
+const limits_js_1 = require("./limits.js");
 const service_js_2 = require("./service.js");
 const table_js_1 = require("./table.js");
 /**
@@ -22,10 +23,10 @@ const table_js_1 = require("./table.js");
 class FakeEverlock extends client_js_1.Everlock {
     static { (0, brand_js_1.brand)(this, "FakeEverlock"); }
     #table;
-    /** Of the options, only `onWarning` and `onReleaseFailure` have an effect. */
+    /** Of the options, only `prefix`, `onWarning` and `onReleaseFailure` have an effect. */
     constructor(options = {}) {
         const table = new table_js_1.Table();
-        const own = { ...options, endpoint: "", [service_js_1.SERVICE]: (0, service_js_2.serviceOf)(table) };
+        const own = { ...options, endpoint: "", [service_js_1.SERVICE]: (0, service_js_2.serviceOf)(table, new limits_js_1.Limits((0, names_js_1.prefixOf)(options))) };
         super(own);
         this.#table = table;
     }
@@ -48,7 +49,8 @@ class FakeEverlock extends client_js_1.Everlock {
     lose(key) {
         (0, names_js_1.checkNames)({ key });
         const holders = this.#table.holders(key);
-        holders.forEach((holder) => this.#table.lose(holder, "the test has ended it"));
+        const together = this.#table.holders().filter(({ lost }) => holders.some((holder) => holder.lost === lost));
+        together.forEach((holder) => this.#table.lose(holder, "the test has ended it"));
         return holders.length > 0;
     }
 }

@@ -1,14 +1,13 @@
 /** An acquisition of the test double. Instead of being renewed, its lease has no end, or ends after `maxHold`. */
 import type { Acquisition, Granted, OnReleaseFailure } from "../service.js";
 import type { Abortable, AcquireOptions, Acquired } from "../types.js";
-import type { Holder, Table } from "./table.js";
-/** The result of the acquire that has made this holder. */
-export declare function grantOf({ keys, uuid, token, permits, permitNumbers }: Holder, options: AcquireOptions, lease: number): Acquired;
+import type { Limits } from "./limits.js";
+import type { Holders, Table } from "./table.js";
 /** What a `Lock` of the test double refers to. */
 export declare class FakeHold implements Acquisition {
     #private;
     term: Granted;
-    constructor(table: Table, holder: Holder, grant: Acquired, onReleaseFailure: OnReleaseFailure);
+    constructor(table: Table, limits: Limits, holders: Holders, grant: Acquired, onReleaseFailure: OnReleaseFailure);
     get signal(): AbortSignal;
     remainingMs(term: Granted): number;
     extend(term: Granted, lease: number, { signal }: Abortable): Promise<void>;

@@ -5,17 +5,22 @@
  * It uses only `Date` and `setTimeout`, which all fake timers replace. No timer repeats, so a test can run them all.
  */
 Object.defineProperty(exports, "__esModule", { value: true });
-exports.Table = exports.READERS = void 0;
-exports.refusal = refusal;
+exports.Table = void 0;
+exports.remainingOf = remainingOf;
+exports.keysOf = keysOf;
+exports.checkUnrevoked = checkUnrevoked;
+const acquiring_js_1 = require("../acquiring.js");
 const clock_js_1 = require("../clock.js");
 const errors_js_1 = require("../errors.js");
+const operations_js_1 = require("../operations.js");
 const waiting_js_1 = require("../waiting.js");
-/** The number of permits that stands for a read lock. */
-exports.READERS = 10_000;
-/** An error with a body, which `softFail` returns. */
-function refusal(kind, code, reason, key) {
-    const message = key === undefined ? reason : `${reason} (key ${JSON.stringify(String(key))})`;
-    return new kind(code, message, { body: { code, message } });
+const answers_js_1 = require("./answers.js");
+/** Real tokens and steps are about the microseconds since 1970, and have gaps. */
+const FIRST_NUMBER = 1_800_000_000_000_000;
+const GAP = 64;
+/** The time until a key is free, unless it is renewed or released. */
+function remainingOf({ endsAt, staysUntil, lease, isFinished }) {
+    return Math.max(endsAt === Infinity ? lease : endsAt - Date.now(), isFinished ? 0 : staysUntil - Date.now());
 }
 /** The locks of one test double. */
 class Table {
@@ -25,12 +30,12 @@ class Table {
     #holders = new Set();
     /** The next attempt of each waiter, the earliest waiter first. */
     #waiters = new Map();
-    #token = 0;
+    #number = FIRST_NUMBER;
     /** Throws if a request would not be served. */
     admit({ key, signal }) {
         signal?.throwIfAborted();
         if (this.isUnavailable) {
-            throw refusal(errors_js_1.UnavailableError, "unavailable", "the test has made the service unavailable", key);
+            throw (0, answers_js_1.refusal)(errors_js_1.UnavailableError, "unavailable", "the test has made the service unavailable", key);
         }
     }
     /** The holders of a key, or all. A test may have moved the clock without running timers, so it ends leases first. */
@@ -40,20 +45,25 @@ class Table {
                 this.#expire(holder);
             }
         }
-        return [...this.#holders].filter(({ keys }) => key === undefined || keys.includes(String(key)));
+        return [...this.#holders].filter((holder) => key === undefined || holder.key === String(key));
     }
     /** The requests that wait for a key. */
     waiters(key) {
         return [...this.#waiters.values()].filter((options) => keysOf(options).includes(String(key)));
     }
-    /** The holder with this uuid. Throws a `NotHeldError` without one. */
-    owned({ key, uuid }) {
-        const holders = this.holders(key);
-        const own = holders.find((holder) => holder.uuid === uuid);
-        if (own === undefined) {
-            throw refusal(errors_js_1.NotHeldError, holders.length > 0 ? "held_by_another" : "not_held", "this owner does not hold the lock", key);
-        }
-        return own;
+    /** A new token or step. */
+    nextNumber() {
+        this.#number += GAP;
+        return this.#number;
+    }
+    /** The holder of a key with the uuid, the kind and the step of this lock. */
+    owned(key, lock) {
+        const [isAlone, step] = [!lock.shared && !lock.permits, Number((0, operations_js_1.stepOf)(lock)) || Infinity];
+        return this.holders(key).find(({ uuid, permits, firstStep }) => uuid === lock.uuid && (permits === undefined) === isAlone && firstStep <= step);
+    }
+    /** The error for a key without the holder that a request has named. */
+    notHeld(key) {
+        return (0, answers_js_1.refusal)(errors_js_1.NotHeldError, this.holders(key).length > 0 ? "held_by_another" : "not_held", "this owner does not hold the lock", key);
     }
     /** Waits for a lock, or for its conversion. It then lasts for `lastsMs`, at least. */
     take(options, uuid, lastsMs) {
@@ -63,13 +73,13 @@ class Table {
             const attempt = (isLast) => {
                 try {
                     this.admit(options);
-                    const holder = this.#grant(options, uuid);
-                    if (holder !== undefined) {
-                        this.endAt(holder, Math.max(holder.endsAt, Date.now() + lastsMs));
-                        resolve(holder);
+                    const holders = this.#grant(options, uuid, retry);
+                    if (holders !== undefined) {
+                        holders.forEach((holder) => this.endAt(holder, Math.max(holder.endsAt, Date.now() + lastsMs)));
+                        resolve(holders);
                     }
                     else if (isLast) {
-                        reject(refusal(errors_js_1.ContendedError, "contended", "the lock is busy", options.key));
+                        reject(this.#contended(options, uuid));
                     }
                     else {
                         return;
@@ -80,12 +90,17 @@ class Table {
                 }
                 cancelTimer?.();
                 this.#waiters.delete(retry);
-                options.signal?.removeEventListener("abort", retry);
+                options.signal?.removeEventListener("abort", leave);
             };
             const retry = () => attempt(!(wait > 0));
-            const cancelTimer = wait > 0 ? (0, clock_js_1.timer)(wait, true, () => attempt(true)) : undefined;
+            const leave = () => {
+                attempt(true);
+                this.wake();
+            };
+            // The timer of an endless wait only keeps the process alive.
+            const cancelTimer = wait > 0 ? (0, clock_js_1.timer)(wait, true, wait === Infinity ? retry : leave) : undefined;
             this.#waiters.set(retry, options);
-            options.signal?.addEventListener("abort", retry);
+            options.signal?.addEventListener("abort", leave);
             retry();
             if (options.downgrade) {
                 this.wake();
@@ -101,6 +116,9 @@ class Table {
     }
     /** Ends a holder's work. Its lock stays until the given time. */
     finish(holder, staysUntil) {
+        if (!this.#holders.has(holder)) {
+            return;
+        }
         holder.isFinished = true;
         if (staysUntil > Date.now()) {
             this.endAt(holder, staysUntil);
@@ -113,10 +131,22 @@ class Table {
     }
     /** Like `finish`, and tells a holder that still works. */
     lose(holder, reason, staysUntil = 0) {
-        const { isFinished, keys } = holder;
+        const { isFinished } = holder;
         this.finish(holder, staysUntil);
         if (!isFinished) {
-            holder.lost.abort(new errors_js_1.LockLostError(`the lock was lost: ${reason} (key ${JSON.stringify(keys[0])})`, undefined));
+            tell(holder, reason);
+        }
+    }
+    /** Tells a holder that still works, whose lock stays until its release or the end of its lease. */
+    revoke(holder) {
+        holder.isRevoked = true;
+        if (holder.isFinished) {
+            holder.endsAt = Date.now();
+            this.finish(holder, 0);
+        }
+        else {
+            this.endAt(holder, Date.now() + remainingOf(holder));
+            tell(holder, "it was revoked");
         }
     }
     /** Lets each waiter try again. */
@@ -128,34 +158,77 @@ class Table {
     #expire(holder) {
         this.lose(holder, "its lease ended", holder.isFinished ? 0 : holder.staysUntil);
     }
-    #grant(options, uuid) {
-        const { upgrade, downgrade, upgradable } = options;
-        const keys = keysOf(options);
-        const present = [...this.#holders].filter((holder) => holder.keys.some((key) => keys.includes(key)));
-        const own = present.find((holder) => holder.uuid === uuid && !holder.isFinished && keys.every((key) => holder.keys.includes(key)));
-        if ((upgrade && !own?.isUpgradable) || (downgrade && own === undefined)) {
-            throw refusal(errors_js_1.NotHeldError, "not_held", `this owner has no ${upgrade ? "upgradable " : ""}lock to convert`, options.key);
-        }
-        const permits = options.shared || upgradable || downgrade ? exports.READERS : options.permits ?? undefined;
-        if (own !== undefined && own.permits === permits) {
-            return own;
-        }
-        const others = present.filter((holder) => holder !== own);
-        const permitNumbers = freePermits(others, permits, options.take ?? 1);
-        const isBusy = !downgrade && keys.some((key) => this.busy.has(key));
-        if (permitNumbers === undefined || isBusy || (upgradable && others.some(({ isUpgradable }) => isUpgradable))) {
+    #present(keys) {
+        return [...this.#holders].filter(({ key }) => keys.includes(key));
+    }
+    #contended(options, uuid) {
+        const times = this.#present(keysOf(options)).map(remainingOf);
+        const fields = { config: (0, answers_js_1.configOf)(options, uuid), lockAcquisitionAttempts: 1, ...(times.length > 0 && { retryAfter: Math.min(...times) }) };
+        return (0, answers_js_1.refusal)(errors_js_1.ContendedError, "contended", "the lock is busy", options.key, fields);
+    }
+    #grant(options, uuid, waiter) {
+        const [keys, permits] = [keysOf(options), (0, answers_js_1.permitsOf)(options)];
+        const present = this.#present(keys);
+        const own = ownAmong(present, options, uuid);
+        const others = present.filter((holder) => !own.includes(holder));
+        const isRepeated = own.length === keys.length && own.every((holder) => holder.permits === permits);
+        const permitNumbers = isRepeated ? own[0]?.permitNumbers : freePermits(others, permits, options.take ?? 1);
+        const isBusy = !isRepeated && !options.downgrade && keys.some((key) => this.busy.has(key));
+        const isSecondUpgradable = options.upgradable && others.some(({ isUpgradable }) => isUpgradable);
+        if (permitNumbers === undefined || isBusy || isSecondUpgradable || (own.length === 0 && !this.#hasTurn(waiter, options, present.length > 0))) {
             return undefined;
         }
-        this.#token += 1;
-        const since = Date.now();
-        const holder = Object.assign(own ?? { keys, uuid, since, endsAt: since, staysUntil: since + (options.minHold ?? 0), lost: new AbortController() }, { token: this.#token, permits, permitNumbers, isUpgradable: upgradable === true, isFinished: false });
-        this.#holders.add(holder);
-        return holder;
+        const [since, step] = [Date.now(), this.nextNumber()];
+        const start = { uuid, since, endsAt: since, staysUntil: since, firstStep: step, lease: options.lease ?? acquiring_js_1.DEFAULT_LEASE, lost: new AbortController() };
+        // An upgrade may be repeated.
+        const isUpgradable = options.upgradable === true || options.upgrade === true;
+        const state = { step, permits, permitNumbers, isUpgradable, isFinished: false, isRevoked: false };
+        const store = (key) => {
+            const holder = Object.assign(own.find((one) => one.key === key) ?? { ...start, key }, state, { token: this.nextNumber() });
+            holder.staysUntil = Math.max(holder.staysUntil, since + (options.minHold ?? 0));
+            this.#holders.add(holder);
+            return holder;
+        };
+        return [store(String(options.key)), ...keys.slice(1).map(store)];
+    }
+    /** A queue keeps its order. A writer, or a request for several permits, keeps later readers and permits out. */
+    #hasTurn(waiter, options, isHeld) {
+        for (const [other, earlier] of this.#waiters) {
+            if (other === waiter) {
+                break;
+            }
+            const reserves = isHeld && ((0, answers_js_1.permitsOf)(earlier) === undefined || (earlier.take ?? 1) > 1);
+            if (keysOf(earlier).includes(String(options.key)) && (reserves || (earlier.fifo && options.fifo))) {
+                return false;
+            }
+        }
+        return true;
     }
 }
 exports.Table = Table;
+/** The keys of a request, each once. */
 function keysOf({ key, also }) {
-    return [key, ...(also ?? [])].map(String);
+    return [...new Set([key, ...(also ?? [])].map(String))];
+}
+/** Throws if one of these holders is revoked. */
+function checkUnrevoked(holders) {
+    const revoked = holders.find(({ isRevoked }) => isRevoked);
+    if (revoked !== undefined) {
+        throw (0, answers_js_1.refusal)(errors_js_1.NotHeldError, "revoked", "the lock was revoked: end the work, and then release it", revoked.key);
+    }
+}
+function tell({ lost, key }, reason) {
+    lost.abort(new errors_js_1.LockLostError(`the lock was lost: ${reason} (key ${JSON.stringify(key)})`, undefined));
+}
+/** The holders that an acquire repeats or converts. Otherwise, the owner's lock of another kind is in its way. */
+function ownAmong(present, options, uuid) {
+    const { upgrade, downgrade } = options;
+    const all = present.filter((holder) => holder.uuid === uuid && !holder.isFinished);
+    checkUnrevoked(all);
+    if ((upgrade && !all[0]?.isUpgradable) || (downgrade && all.length === 0)) {
+        throw (0, answers_js_1.refusal)(errors_js_1.NotHeldError, "not_held", `this owner has no ${upgrade ? "upgradable " : ""}lock to convert`, options.key);
+    }
+    return all.filter(({ permits }) => upgrade || downgrade || (permits === undefined) === ((0, answers_js_1.permitsOf)(options) === undefined));
 }
 /** The permits that a request gets beside other holders: none for a writer, and `undefined` if it must wait. */
 function freePermits(others, permits, take) {

@@ -1,8 +1,9 @@
 /** The test double: the class that the tests of a program construct and control. */
 import { brand } from "../brand.js";
 import { Everlock } from "../client.js";
-import { checkNames } from "../names.js";
+import { checkNames, prefixOf } from "../names.js";
 import { SERVICE } from "../service.js";
+import { Limits } from "./limits.js";
 import { serviceOf } from "./service.js";
 import { Table } from "./table.js";
 /**
@@ -19,10 +20,10 @@ import { Table } from "./table.js";
 export class FakeEverlock extends Everlock {
     static { brand(this, "FakeEverlock"); }
     #table;
-    /** Of the options, only `onWarning` and `onReleaseFailure` have an effect. */
+    /** Of the options, only `prefix`, `onWarning` and `onReleaseFailure` have an effect. */
     constructor(options = {}) {
         const table = new Table();
-        const own = { ...options, endpoint: "", [SERVICE]: serviceOf(table) };
+        const own = { ...options, endpoint: "", [SERVICE]: serviceOf(table, new Limits(prefixOf(options))) };
         super(own);
         this.#table = table;
     }
@@ -45,7 +46,8 @@ export class FakeEverlock extends Everlock {
     lose(key) {
         checkNames({ key });
         const holders = this.#table.holders(key);
-        holders.forEach((holder) => this.#table.lose(holder, "the test has ended it"));
+        const together = this.#table.holders().filter(({ lost }) => holders.some((holder) => holder.lost === lost));
+        together.forEach((holder) => this.#table.lose(holder, "the test has ended it"));
         return holders.length > 0;
     }
 }

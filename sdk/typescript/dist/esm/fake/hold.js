@@ -1,34 +1,22 @@
 /** An acquisition of the test double. Instead of being renewed, its lease has no end, or ends after `maxHold`. */
 import { NotHeldError } from "../errors.js";
-/** The result of the acquire that has made this holder. */
-export function grantOf({ keys, uuid, token, permits, permitNumbers }, options, lease) {
-    const { key, also, minHold, retryDelay = 500, retryJitter = 0, fifo = false } = options;
-    const kind = { ...(also && { also }), ...(permits !== undefined && { permits }), ...(minHold !== undefined && { minHold }) };
-    const [permit] = permitNumbers;
-    return {
-        acquired: true,
-        message: null,
-        config: { key, uuid, lease, retryDelay, retryJitter, fifo, ...kind },
-        lockAcquisitionAttempts: 1,
-        validity: lease,
-        fencingToken: token,
-        ...(also && { fencingTokens: Object.fromEntries(keys.map((one) => [one, token])) }),
-        ...(permit !== undefined && { permit }),
-        ...(permitNumbers.length > 1 && { permitNumbers: [...permitNumbers] }),
-    };
-}
+import { grantOf } from "./answers.js";
 /** What a `Lock` of the test double refers to. */
 export class FakeHold {
     term;
     #table;
+    #limits;
+    #holders;
     #holder;
     #onReleaseFailure;
     #extendedUntil = 0;
     #releasing;
-    constructor(table, holder, grant, onReleaseFailure) {
+    constructor(table, limits, holders, grant, onReleaseFailure) {
         this.term = { grant };
         this.#table = table;
-        this.#holder = holder;
+        this.#limits = limits;
+        this.#holders = holders;
+        this.#holder = holders[0];
         this.#onReleaseFailure = onReleaseFailure;
     }
     get signal() {
@@ -42,16 +30,17 @@ export class FakeHold {
     }
     async extend(term, lease, { signal }) {
         this.#require(term);
+        this.#limits.extend({ ...term.grant.config, lease });
         this.#table.admit({ key: term.grant.config.key, signal });
         this.#extendedUntil = Math.max(this.#extendedUntil, Date.now() + lease);
-        this.#table.endAt(this.#holder, Math.max(this.#holder.endsAt, this.#extendedUntil));
+        this.#holders.forEach((holder) => this.#table.endAt(holder, Math.max(holder.endsAt, this.#extendedUntil)));
     }
     upgrade(term, options) {
         return this.#convert(term, { ...options, upgrade: true });
     }
     async downgrade(term) {
         this.#require(term);
-        if (this.#holder.permits !== undefined || this.#holder.keys.length > 1) {
+        if (this.#holder.permits !== undefined || this.#holders.length > 1) {
             throw new TypeError("only a lock with one key and one holder can be downgraded");
         }
         try {
@@ -71,16 +60,21 @@ export class FakeHold {
     }
     async #convert(term, options) {
         this.#require(term);
-        const { key, uuid, lease } = term.grant.config;
-        await this.#table.take({ ...options, key }, uuid, lease).finally(() => this.#require(term));
-        this.term = { grant: grantOf(this.#holder, { key }, lease) };
+        const { uuid, lease } = this.#holder;
+        const request = { ...options, key: term.grant.config.key, lease };
+        this.#limits.acquire(request, uuid);
+        await this.#table.take(request, uuid, lease).finally(() => this.#require(term));
+        this.term = { grant: grantOf(this.#holders, request) };
         return this.term;
     }
     async #release() {
-        this.signal.throwIfAborted();
         // After a release that fails, the lock ends with its lease.
         const leaseEnd = this.#table.isUnavailable ? Date.now() + this.remainingMs(this.term) : 0;
-        this.#table.finish(this.#holder, Math.max(leaseEnd, this.#holder.staysUntil));
+        const [{ signal }, isRevoked] = [this, this.#holders.some((holder) => holder.isRevoked)];
+        for (const holder of this.#holders.filter(({ isFinished }) => !isFinished)) {
+            this.#table.finish(holder, Math.max(leaseEnd, isRevoked ? 0 : holder.staysUntil));
+        }
+        signal.throwIfAborted();
         this.#table.admit(this.term.grant.config);
     }
     #require(term) {

@@ -1,68 +1,118 @@
 /** Answers the operations of a client from the table of the test double. */
 import { DEFAULT_LEASE } from "../acquiring.js";
-import { NotHeldError } from "../errors.js";
-import { FakeHold, grantOf } from "./hold.js";
-import { READERS, refusal } from "./table.js";
+import { EverlockError, NotHeldError } from "../errors.js";
+import { stepOf } from "../operations.js";
+import { READERS, grantOf, permitsOf, refusal } from "./answers.js";
+import { FakeHold } from "./hold.js";
+import { checkUnrevoked, keysOf, remainingOf } from "./table.js";
 /** The holder of a key that the test has made busy. */
 const STRANGER = { acquisition: null, note: null, heldFor: null, remaining: null, revoked: false };
 /** The operations on a table. */
-export function serviceOf(table) {
+export function serviceOf(table, limits) {
     return {
         async acquire(options, uuid) {
+            limits.acquire(options, uuid);
             const lease = options.lease ?? DEFAULT_LEASE;
-            return grantOf(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0)), options, lease);
+            return grantOf(await table.take(options, uuid, Math.max(lease, options.minHold ?? 0)), options);
         },
         async hold(options, uuid, onReleaseFailure) {
+            limits.acquire(options, uuid);
             const lease = options.lease ?? DEFAULT_LEASE;
             const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;
-            const holder = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)));
-            return new FakeHold(table, holder, grantOf(holder, options, lease), onReleaseFailure);
+            const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)));
+            return new FakeHold(table, limits, holders, grantOf(holders, options), onReleaseFailure);
         },
         async extend(options) {
+            limits.extend(options);
             table.admit(options);
-            const holder = table.owned(options);
-            const end = options.extendBy === undefined ? Date.now() + options.lease : holder.endsAt + options.extendBy;
-            table.endAt(holder, Math.max(holder.endsAt, end));
-            return { extended: true, message: null, validity: describe(holder).remaining };
+            return extend(table, options);
         },
         async release(options) {
+            limits.release(options);
             table.admit({ key: options.key });
-            const holder = table.owned(options);
-            table.lose(holder, "it was released with its uuid", Math.min(holder.staysUntil, holder.since + (options.minHold ?? 0)));
+            release(table, options);
             options.signal?.throwIfAborted();
             return { released: true, message: null };
         },
         async status(options) {
+            limits.key(options.key);
             table.admit(options);
             return statusOf(table, String(options.key));
         },
         async list(options) {
+            limits.list(options);
             table.admit(options);
-            const held = new Set([...table.holders().flatMap(({ keys }) => keys), ...table.busy]);
+            const held = new Set([...table.holders().map(({ key }) => key), ...table.busy]);
             return { locks: [...held].filter((key) => key.startsWith(options.prefix ?? "")).map((key) => listed(table, key)), cursor: null };
         },
         async revoke(options) {
+            limits.revoke(options);
             table.admit(options);
             const all = table.holders(options.key);
             const chosen = all.filter(({ token }) => !options.acquisition || options.acquisition === String(token));
             if (chosen.length === 0) {
                 throw refusal(NotHeldError, all.length > 0 ? "held_by_another" : "not_held", "there is no such holder", options.key);
             }
-            chosen.forEach((holder) => table.lose(holder, "it was revoked"));
-            return { revoked: true, holders: chosen.map((holder) => Object.assign(describe(holder), { remaining: 0, revoked: true })) };
+            chosen.forEach((holder) => table.revoke(holder));
+            return { revoked: true, holders: chosen.map(describe) };
         },
         settled: () => Promise.resolve(),
     };
 }
-function describe({ uuid, token, since, endsAt }) {
-    const remaining = endsAt === Infinity ? DEFAULT_LEASE : endsAt - Date.now();
-    return { acquisition: String(token), note: /#(.*)/s.exec(uuid)?.[1] ?? null, heldFor: Date.now() - since, remaining, revoked: false };
+function extend(table, options) {
+    if (options.validFor === 0) {
+        throw refusal(NotHeldError, "not_held", "the validity has ended", options.key);
+    }
+    const holders = keysOf(options).map((key) => {
+        const holder = table.owned(key, options);
+        if (holder === undefined || holder.isFinished) {
+            throw table.notHeld(key);
+        }
+        return holder;
+    });
+    checkUnrevoked(holders);
+    const step = table.nextNumber();
+    for (const holder of holders) {
+        const end = options.extendBy === undefined ? Date.now() + options.lease : holder.endsAt + options.extendBy;
+        table.endAt(holder, Math.max(holder.endsAt, end));
+        holder.step = step;
+    }
+    return { extended: true, message: null, validity: Math.min(...holders.map(remainingOf)), step: String(step) };
+}
+/** Releases the keys that the owner has, also if it lacks others. */
+function release(table, options) {
+    let failure;
+    for (const key of keysOf(options)) {
+        const holder = table.owned(key, options);
+        if (holder === undefined) {
+            failure ??= table.notHeld(key);
+        }
+        else if (Number(stepOf(options) ?? Infinity) < holder.step) {
+            failure ??= refusal(EverlockError, "step_outdated", "the lock has a later step", key, { step: String(holder.step) });
+        }
+        else {
+            const staysUntil = Math.min(Date.now() + remainingOf(holder), holder.since + (options.minHold ?? 0));
+            table.lose(holder, "it was released with its uuid", holder.isRevoked ? 0 : staysUntil);
+        }
+    }
+    if (failure !== undefined) {
+        throw failure;
+    }
+}
+function describe(holder) {
+    const { uuid, token, since, isRevoked } = holder;
+    const note = /#(.*)/s.exec(uuid)?.[1] ?? null;
+    return { acquisition: String(token), note, heldFor: Date.now() - since, remaining: remainingOf(holder), revoked: isRevoked };
+}
+function describeSharing(holder) {
+    const { note, heldFor, remaining, revoked } = describe(holder);
+    return { note, heldFor, remaining, permitNumbers: [...holder.permitNumbers], ...(revoked && { revoked }) };
 }
 function statusOf(table, key) {
     const all = table.holders(key);
     const writer = all.find(({ permits }) => permits === undefined);
     const { note, heldFor, remaining } = writer === undefined ? STRANGER : describe(writer);
-    const holders = all.filter((one) => one !== writer).map((one) => Object.assign(describe(one), { permitNumbers: [...one.permitNumbers] }));
+    const holders = all.filter((one) => one !== writer).map(describeSharing);
     return {
         locked: writer !== undefined || table.busy.has(key),
         note,
@@ -71,6 +121,8 @@ function statusOf(table, key) {
         queueLength: table.waiters(key).filter(({ fifo }) => fifo).length,
         permitsHeld: holders.length,
         ...(holders.length > 0 && { holders }),
+        ...(holders.length > 0 && table.waiters(key).some((waiter) => permitsOf(waiter) === undefined) && { writersWaiting: 1 }),
+        ...(writer?.isRevoked && { revoked: true }),
         ...(writer?.isFinished && { finished: true }),
     };
 }

@@ -3,17 +3,19 @@
  *
  * It uses only `Date` and `setTimeout`, which all fake timers replace. No timer repeats, so a test can run them all.
  */
-import { type ErrorCode, type EverlockError } from "../errors.js";
+import { type EverlockError } from "../errors.js";
 import type { AcquireOptions, HeldLock } from "../types.js";
-/** The number of permits that stands for a read lock. */
-export declare const READERS = 10000;
-/** An owner that has a lock. Times are those of `Date.now()`. */
+/** An owner that has one key. Times are those of `Date.now()`. */
 export interface Holder {
-    readonly keys: readonly string[];
+    readonly key: string;
     readonly uuid: string;
     readonly since: number;
-    readonly staysUntil: number;
+    readonly lease: number;
+    /** The keys of one acquire share it. */
     readonly lost: AbortController;
+    readonly firstStep: number;
+    step: number;
+    staysUntil: number;
     token: number;
     /** Undefined if it holds the lock alone. */
     permits: number | undefined;
@@ -21,11 +23,15 @@ export interface Holder {
     isUpgradable: boolean;
     /** Whether only its minimum hold is left. */
     isFinished: boolean;
+    isRevoked: boolean;
+    /** `Infinity` while it is renewed without a limit. */
     endsAt: number;
     cancelTimer?: (() => void) | undefined;
 }
-/** An error with a body, which `softFail` returns. */
-export declare function refusal(kind: typeof EverlockError, code: ErrorCode, reason: string, key?: string): EverlockError;
+/** Those of one acquire, beginning with that of its `key`. */
+export type Holders = readonly [Holder, ...Holder[]];
+/** The time until a key is free, unless it is renewed or released. */
+export declare function remainingOf({ endsAt, staysUntil, lease, isFinished }: Holder): number;
 /** The locks of one test double. */
 export declare class Table {
     #private;
@@ -38,16 +44,26 @@ export declare class Table {
     holders(key?: string): Holder[];
     /** The requests that wait for a key. */
     waiters(key: string): AcquireOptions[];
-    /** The holder with this uuid. Throws a `NotHeldError` without one. */
-    owned({ key, uuid }: HeldLock): Holder;
+    /** A new token or step. */
+    nextNumber(): number;
+    /** The holder of a key with the uuid, the kind and the step of this lock. */
+    owned(key: string, lock: HeldLock): Holder | undefined;
+    /** The error for a key without the holder that a request has named. */
+    notHeld(key: string): EverlockError;
     /** Waits for a lock, or for its conversion. It then lasts for `lastsMs`, at least. */
-    take(options: AcquireOptions, uuid: string, lastsMs: number): Promise<Holder>;
+    take(options: AcquireOptions, uuid: string, lastsMs: number): Promise<Holders>;
     /** Sets the end of a lease. */
     endAt(holder: Holder, endsAt: number): void;
     /** Ends a holder's work. Its lock stays until the given time. */
     finish(holder: Holder, staysUntil: number): void;
     /** Like `finish`, and tells a holder that still works. */
     lose(holder: Holder, reason: string, staysUntil?: number): void;
+    /** Tells a holder that still works, whose lock stays until its release or the end of its lease. */
+    revoke(holder: Holder): void;
     /** Lets each waiter try again. */
     wake(): void;
 }
+/** The keys of a request, each once. */
+export declare function keysOf({ key, also }: Pick<HeldLock, "key" | "also">): string[];
+/** Throws if one of these holders is revoked. */
+export declare function checkUnrevoked(holders: readonly Holder[]): void;

@@ -1,0 +1,61 @@
+"use strict";
+/** The grants and errors of the test double, with the fields that a proxy sends. */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.READERS = void 0;
+exports.refusal = refusal;
+exports.permitsOf = permitsOf;
+exports.hasLeaseAsMinimum = hasLeaseAsMinimum;
+exports.configOf = configOf;
+exports.grantOf = grantOf;
+const acquiring_js_1 = require("../acquiring.js");
+const names_js_1 = require("../names.js");
+/** The number of permits that stands for a read lock. */
+exports.READERS = 10_000;
+const STATUSES = { invalid_request: 400, not_held: 404, unavailable: 503 };
+/** An error with a body, which `softFail` returns. */
+function refusal(kind, code, reason, key, fields = {}) {
+    const message = key === undefined ? reason : `${reason} (key ${JSON.stringify(String(key))})`;
+    return new kind(code, message, { status: STATUSES[code] ?? 409, retryAfterMs: fields.retryAfter, body: { code, message, ...fields } });
+}
+/** The permits that a request allows. Undefined if it holds the lock alone. */
+function permitsOf({ shared, upgradable, downgrade, permits }) {
+    return shared || upgradable || downgrade ? exports.READERS : permits ?? undefined;
+}
+/** Whether only the lease keeps the minimum hold of this request. */
+function hasLeaseAsMinimum(options) {
+    return permitsOf(options) !== undefined || options.exclusive === true;
+}
+/** The options with their defaults. */
+function configOf(options, uuid) {
+    const { key, also, take, exclusive, wait } = options;
+    const [permits, minHold] = [permitsOf(options), options.minHold ?? 0];
+    const retryAttempts = options.retryAttempts ?? ((0, names_js_1.isGiven)(wait) ? undefined : 10);
+    return {
+        key,
+        uuid,
+        lease: Math.max(options.lease ?? acquiring_js_1.DEFAULT_LEASE, hasLeaseAsMinimum(options) ? minHold : 0),
+        retryDelay: options.retryDelay ?? 500,
+        retryJitter: options.retryJitter ?? 0,
+        fifo: options.fifo ?? false,
+        ...Object.fromEntries(Object.entries({ also, permits, take, wait, retryAttempts }).filter(([, value]) => (0, names_js_1.isGiven)(value))),
+        ...(exclusive && { exclusive }),
+        ...(minHold > 0 && !hasLeaseAsMinimum(options) && { minHold }),
+    };
+}
+/** The result of the acquire that has made these holders. */
+function grantOf(holders, options) {
+    const [{ uuid, token, step, permitNumbers }] = holders;
+    const [config, [permit]] = [configOf(options, uuid), permitNumbers];
+    return {
+        acquired: true,
+        message: null,
+        config,
+        lockAcquisitionAttempts: 1,
+        validity: config.lease,
+        fencingToken: token,
+        step: String(step),
+        ...(!!options.also?.length && { fencingTokens: Object.fromEntries(holders.map((one) => [one.key, one.token])) }),
+        ...(permit !== undefined && { permit }),
+        ...(permitNumbers.length > 1 && { permitNumbers: [...permitNumbers] }),
+    };
+}

@@ -1,0 +1,70 @@
+/** The grants and errors of the test double, with the fields that a proxy sends. */
+
+import { DEFAULT_LEASE } from "../acquiring.js";
+import type { ErrorCode, EverlockError } from "../errors.js";
+import { isGiven } from "../names.js";
+import type { AcquireConfig, AcquireOptions, Acquired } from "../types.js";
+import type { Holders } from "./table.js";
+
+/** The number of permits that stands for a read lock. */
+export const READERS = 10_000;
+
+const STATUSES: Readonly<Record<string, number>> = { invalid_request: 400, not_held: 404, unavailable: 503 };
+
+/** An error with a body, which `softFail` returns. */
+export function refusal(
+  kind: typeof EverlockError,
+  code: ErrorCode,
+  reason: string,
+  key?: string,
+  fields: { readonly retryAfter?: number; readonly [field: string]: unknown } = {},
+): EverlockError {
+  const message = key === undefined ? reason : `${reason} (key ${JSON.stringify(String(key))})`;
+  return new kind(code, message, { status: STATUSES[code] ?? 409, retryAfterMs: fields.retryAfter, body: { code, message, ...fields } });
+}
+
+/** The permits that a request allows. Undefined if it holds the lock alone. */
+export function permitsOf({ shared, upgradable, downgrade, permits }: AcquireOptions): number | undefined {
+  return shared || upgradable || downgrade ? READERS : permits ?? undefined;
+}
+
+/** Whether only the lease keeps the minimum hold of this request. */
+export function hasLeaseAsMinimum(options: AcquireOptions): boolean {
+  return permitsOf(options) !== undefined || options.exclusive === true;
+}
+
+/** The options with their defaults. */
+export function configOf(options: AcquireOptions, uuid: string): AcquireConfig {
+  const { key, also, take, exclusive, wait } = options;
+  const [permits, minHold] = [permitsOf(options), options.minHold ?? 0];
+  const retryAttempts = options.retryAttempts ?? (isGiven(wait) ? undefined : 10);
+  return {
+    key,
+    uuid,
+    lease: Math.max(options.lease ?? DEFAULT_LEASE, hasLeaseAsMinimum(options) ? minHold : 0),
+    retryDelay: options.retryDelay ?? 500,
+    retryJitter: options.retryJitter ?? 0,
+    fifo: options.fifo ?? false,
+    ...Object.fromEntries(Object.entries({ also, permits, take, wait, retryAttempts }).filter(([, value]) => isGiven(value))),
+    ...(exclusive && { exclusive }),
+    ...(minHold > 0 && !hasLeaseAsMinimum(options) && { minHold }),
+  };
+}
+
+/** The result of the acquire that has made these holders. */
+export function grantOf(holders: Holders, options: AcquireOptions): Acquired {
+  const [{ uuid, token, step, permitNumbers }] = holders;
+  const [config, [permit]] = [configOf(options, uuid), permitNumbers];
+  return {
+    acquired: true,
+    message: null,
+    config,
+    lockAcquisitionAttempts: 1,
+    validity: config.lease,
+    fencingToken: token,
+    step: String(step),
+    ...(!!options.also?.length && { fencingTokens: Object.fromEntries(holders.map((one) => [one.key, one.token])) }),
+    ...(permit !== undefined && { permit }),
+    ...(permitNumbers.length > 1 && { permitNumbers: [...permitNumbers] }),
+  };
+}

@@ -1,0 +1,145 @@
+/** Refuses the requests that every proxy refuses, whatever its settings. Times are in milliseconds. */
+
+import { InvalidRequestError } from "../errors.js";
+import type { ListOptions, RevokeOptions } from "../listing.js";
+import { describe, isGiven } from "../names.js";
+import { stepOf } from "../operations.js";
+import type { AcquireOptions, ExtendOptions, HeldLock } from "../types.js";
+import { longestWaitOf } from "../waiting.js";
+import { READERS, hasLeaseAsMinimum, permitsOf, refusal } from "./answers.js";
+
+const HOUR = 3_600_000;
+const MIN_LEASE = 10;
+const MAX_LEASE = 12 * HOUR;
+const MAX_WAIT = 24 * HOUR;
+const MAX_MIN_HOLD = 31 * 24 * HOUR;
+const MAX_RETRIES = 100_000;
+const MAX_ALSO = 99;
+const MAX_KEY_BYTES = 512;
+const MAX_UUID_BYTES = 128;
+const MAX_PRECEDENCE_BYTES = 64;
+
+const FLAGS = ["fifo", "shared", "exclusive", "upgradable", "upgrade", "downgrade", "keepPlace", "keepPrecedence"] as const;
+/** The first option of each row can't be combined with the others. */
+const CONFLICTS = [
+  ["also", "fifo", "permits", "shared", "exclusive", "upgradable", "upgrade", "downgrade"],
+  ["permits", "shared", "exclusive", "upgradable", "upgrade", "downgrade"],
+  ["exclusive", "shared", "upgradable", "downgrade"],
+  ["upgrade", "fifo", "shared", "upgradable", "downgrade", "minHold"],
+  ["downgrade", "fifo", "upgradable"],
+] as const;
+
+/** Each method throws an `InvalidRequestError`, or does nothing. */
+export class Limits {
+  readonly #prefix: string;
+
+  constructor(prefix: string) {
+    this.#prefix = prefix;
+  }
+
+  acquire(options: AcquireOptions, uuid: string): void {
+    const { lease, minHold, take, upgradable, downgrade } = options;
+    this.#lock({ ...options, uuid });
+    FLAGS.forEach((name) => demand(typeof (options[name] ?? false) === "boolean", `${name} takes true or false`));
+    checkConflicts(options);
+    checkLease(lease);
+    checkInteger("minHold", minHold, 0, hasLeaseAsMinimum(options) ? MAX_LEASE : MAX_MIN_HOLD);
+    checkInteger("take", take, 1, upgradable || downgrade ? 1 : permitsOf(options) ?? 1);
+    checkWait(options);
+  }
+
+  extend(options: ExtendOptions): void {
+    const { lease, extendBy, validFor, permits, shared, minHold } = options;
+    this.release({ ...options, minHold: isGiven(permits) || shared ? undefined : minHold });
+    demand(isGiven(extendBy ?? lease), "lease and extendBy are missing: it takes one of them");
+    checkInteger("extendBy", extendBy, 1, MAX_LEASE);
+    checkLease(isGiven(extendBy) ? undefined : lease);
+    checkInteger("validFor", validFor, 0, MAX_MIN_HOLD);
+  }
+
+  release(options: HeldLock): void {
+    const { key, also, permits, shared, minHold } = options;
+    this.#lock(options);
+    checkConflicts({ key, also, permits, shared });
+    checkInteger("minHold", minHold, 0, MAX_MIN_HOLD);
+    demand(!minHold || !(permits || shared), "minHold can't be combined with permits or shared here: the lease covers it");
+  }
+
+  list({ prefix, cursor }: ListOptions): void {
+    if (prefix) {
+      this.key(prefix, "prefix");
+    }
+    demand(!isGiven(cursor), "the cursor is not from a list with this prefix: list again without a cursor");
+  }
+
+  revoke({ key, acquisition }: RevokeOptions): void {
+    this.key(key);
+    const isValid = typeof acquisition === "string" ? /^\d{16}$/.test(acquisition) : !isGiven(acquisition);
+    demand(isValid, "acquisition is malformed: it takes the 16 digits that a list of locks shows");
+  }
+
+  key(key: string, name: string = "key"): void {
+    checkText(name, this.#prefix + key, MAX_KEY_BYTES);
+  }
+
+  #lock(lock: HeldLock): void {
+    this.key(lock.key);
+    lock.also?.forEach((key) => this.key(key, "a key in also"));
+    checkInteger("the number of keys in also", lock.also?.length, 0, MAX_ALSO);
+    // An object, such as a database id, may be a string in JSON.
+    checkText("uuid", JSON.parse(JSON.stringify(lock.uuid ?? null)), MAX_UUID_BYTES);
+    checkInteger("permits", lock.permits, 1, READERS);
+    demand(/^\d+$/.test(stepOf(lock) ?? "0"), "step is not valid: it takes the step of an earlier response");
+  }
+}
+
+function checkWait(options: AcquireOptions): void {
+  const { retryAttempts, retryDelay, retryJitter, fifo, keepPlace, place, precedence } = options;
+  const wait = options.wait === Infinity ? undefined : options.wait;
+  // Without `retryAttempts`, the client splits a long wait.
+  checkInteger("wait", wait, 0, isGiven(retryAttempts) ? MAX_WAIT : Number.MAX_SAFE_INTEGER);
+  checkInteger("retryAttempts", retryAttempts, 0, MAX_RETRIES);
+  checkInteger("retryDelay", retryDelay, 0, HOUR);
+  checkInteger("retryJitter", retryJitter, 0, HOUR);
+  if (isGiven(retryAttempts)) {
+    checkInteger("retryAttempts × (retryDelay + retryJitter)", longestWaitOf(options), 0, MAX_WAIT);
+  }
+  demand(fifo === true || !keepPlace, "keepPlace needs fifo: set it to true");
+  demand(!isGiven(place) || (fifo === true && /^[\da-f]{32}$/.test(place)), "place needs fifo, and the place of an earlier response");
+  if (isGiven(precedence)) {
+    checkText("precedence", precedence, MAX_PRECEDENCE_BYTES);
+  }
+}
+
+function checkConflicts(options: AcquireOptions): void {
+  const given = { ...options, also: options.also?.some((key) => String(key) !== String(options.key)) };
+  const has = (name: keyof AcquireOptions): boolean => isGiven(given[name]) && given[name] !== false;
+  for (const [name, ...others] of CONFLICTS) {
+    demand(!has(name) || !others.some(has), `${name} can't be combined with ${others.find(has)}`);
+  }
+}
+
+function checkLease(lease: number | undefined): void {
+  checkInteger("lease", lease, MIN_LEASE, MAX_LEASE);
+}
+
+function checkInteger(name: string, value: number | undefined, least: number, most: number): void {
+  if (typeof value === "number" && !Number.isFinite(value)) {
+    // A client does not send these, so the error has no status.
+    throw new InvalidRequestError("invalid_request", `${name} is ${value}: it takes a whole number`);
+  }
+  const isValid = !isGiven(value) || (Number.isInteger(value) && least <= value && value <= most);
+  demand(isValid, `${name} is ${describe(value)}: it takes a whole number from ${least} to ${most}`);
+}
+
+function checkText(name: string, value: unknown, most: number): void {
+  // Jest's jsdom has no `TextEncoder`.
+  const bytes = typeof value === "string" && !/\p{Surrogate}/u.test(value) ? encodeURI(value).replace(/%../g, "_").length : 0;
+  demand(bytes >= 1 && bytes <= most, `${name} takes a string of 1 to ${most} bytes of UTF-8`);
+}
+
+function demand(holds: boolean, message: string): void {
+  if (!holds) {
+    throw refusal(InvalidRequestError, "invalid_request", message);
+  }
+}
