@@ -2,6 +2,7 @@
 
 from ._client import Client
 from ._errors import ConfigurationError, Contended, EverlockError, LockLost, Unavailable
+from ._events import LockEvent
 from ._held import Held
 from ._lock import Lock, RwLock
 from ._reports import Holder, ListedLock, Status
@@ -15,6 +16,7 @@ __all__ = [
     "Holder",
     "ListedLock",
     "Lock",
+    "LockEvent",
     "LockLost",
     "RwLock",
     "Status",

@@ -1,5 +1,6 @@
 """Checks arguments. Each error names its argument, and shows no text, which may be a secret."""
 
+import inspect
 import math
 import os
 from collections.abc import Iterable
@@ -58,6 +59,11 @@ def flag(argument: str, value: object) -> bool:
     if not isinstance(value, bool):
         raise _wrong_type(argument, "True or False", value)
     return value
+
+
+def check_callback(argument: str, value: object) -> None:
+    if value is not None and (not callable(value) or inspect.iscoroutinefunction(value)):
+        raise TypeError(f"{argument} must be a function, and no `async def`")
 
 
 def count(argument: str, value: object, most: int = _MOST_PERMITS) -> int:

@@ -7,8 +7,22 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 
 from . import _native, _reports
-from ._arguments import File, Seconds, content, count, flag, limit, optional_text, path, seconds, text, texts
+from ._arguments import (
+    File,
+    Seconds,
+    check_callback,
+    content,
+    count,
+    flag,
+    limit,
+    optional_text,
+    path,
+    seconds,
+    text,
+    texts,
+)
 from ._errors import ConfigurationError
+from ._events import OnEvent
 from ._lock import Lock, RwLock
 from ._once import Once
 from ._process import Connection
@@ -29,9 +43,13 @@ class Client:
     It connects at its first use in each process. Threads, tasks and the children of a fork may share it.
 
     For tests, the URL `memory://` needs no Redis. All clients with that URL in one process share their locks.
+
+    `on_event` gets a `LockEvent` after each wait and each hold, for metrics. It runs in the thread or task that uses
+    the lock. Its exceptions are logged, and locks are renewed while it runs.
     """
 
     _connection: Connection
+    _on_event: OnEvent | None = None
 
     def __init__(
         self,
@@ -45,7 +63,10 @@ class Client:
         ca_file: File | None = None,
         cert_file: File | None = None,
         key_file: File | None = None,
+        on_event: OnEvent | None = None,
     ) -> None:
+        check_callback("on_event", on_event)
+        self._on_event = on_event
         if not (nodes := [url for listed in texts("urls", urls) for url in _BETWEEN_URLS.split(listed.strip())]):
             raise ValueError("urls must have at least one URL, such as redis://127.0.0.1:6379")
         if nodes != [_MEMORY] and any(url.lower().startswith(_MEMORY) for url in nodes):
@@ -180,7 +201,9 @@ class Client:
         options: dict[str, object],
     ) -> Lock:
         names = [text("name", name), *also]
-        return Lock(self._connection, names, _native.Request(names, sharing, options), limit("wait", wait))
+        return Lock(
+            self._connection, names, _native.Request(names, sharing, options), limit("wait", wait), self._on_event
+        )
 
     def status(self, name: str) -> Status:
         """Who holds this name. It is for people and dashboards, not to decide whether to acquire a lock."""

@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 
 from . import _arguments, _native, _process
 from ._arguments import Seconds
 from ._errors import LockLost, Unavailable
+from ._events import Stopwatch
 from ._waiting import block, suspend
 
 
 class Held(_native.HeldBase):
     """A lock that this process has acquired. It is renewed until its release, or the end of a `with` for it."""
 
-    __slots__ = ("_hold", "_holders", "_is_disowned", "_process")
+    __slots__ = ("_hold", "_holders", "_is_disowned", "_process", "_unreported")
 
     def __init__(self, hold: _native.Hold, holders: list[object]) -> None:
         self._hold = hold
         self._holders = holders
         self._is_disowned = False
         self._process = _process.current()
+        # It has at most one item, so only one thread gets to report the end.
+        self._unreported: list[Stopwatch] = []
 
     @property
     def token(self) -> int:
@@ -44,30 +48,44 @@ class Held(_native.HeldBase):
     def remaining(self) -> float:
         """The seconds for which the lock lasts even if no renewal succeeds."""
         self._process.log_warnings()
-        return self._hold.remaining()
+        remaining = self._hold.remaining()
+        self._notice(remaining == 0)
+        return remaining
 
     def wait_lost(self, timeout: Seconds | None = None) -> bool:
         """Waits for a loss. Returns False if the release or the timeout comes first."""
         limit = _arguments.limit("timeout", timeout)
-        return self._process is not _process.current() or block(self._hold.lost(limit), waits_for_others=limit > 0)
+        return self._process is not _process.current() or self._notice(
+            block(self._hold.lost(limit), waits_for_others=limit > 0)
+        )
 
     async def wait_lost_async(self) -> bool:
         """`wait_lost` for asyncio."""
-        return self._process is not _process.current() or await suspend(self._hold.lost(math.inf))
+        return self._process is not _process.current() or self._notice(await suspend(self._hold.lost(math.inf)))
 
     def release(self) -> None:
         """Releases the lock, and raises `LockLost` if it has ended before. Further calls do nothing."""
+        stopwatch, is_lost = self._take_stopwatch(), False
         try:
             block(self._begin_release())
         except (LockLost, Unavailable) as error:
+            is_lost = isinstance(error, LockLost)
             self._report(error)
+        finally:
+            if stopwatch:
+                stopwatch.report("lost" if is_lost else "released")
 
     async def release_async(self) -> None:
         """`release` for asyncio. The lock is also released if the task is cancelled meanwhile."""
+        stopwatch, is_lost = self._take_stopwatch(), False
         try:
             await suspend(self._begin_release())
         except (LockLost, Unavailable) as error:
+            is_lost = isinstance(error, LockLost)
             self._report(error)
+        finally:
+            if stopwatch:
+                stopwatch.report("lost" if is_lost else "released")
 
     async def __aenter__(self) -> Held:
         return self
@@ -92,7 +110,19 @@ class Held(_native.HeldBase):
         for holder in self._holders:
             self._process.holders.setdefault(holder, self._hold)
 
+    def _take_stopwatch(self) -> Stopwatch | None:
+        if self._unreported and self._process is _process.current():
+            with suppress(IndexError):
+                return self._unreported.pop()
+        return None
+
+    def _notice(self, is_lost: bool) -> bool:
+        if is_lost and (stopwatch := self._take_stopwatch()):
+            stopwatch.report("lost")
+        return is_lost
+
     def _forget(self) -> None:
+        self._unreported.clear()
         self._process.holds.discard(self._hold)
         for holder in self._holders:
             if self._process.holders.get(holder) is self._hold:

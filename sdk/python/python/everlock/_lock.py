@@ -12,6 +12,7 @@ from typing import Any
 from . import _arguments, _native, _process
 from ._arguments import Seconds
 from ._errors import Contended, EverlockError, Unavailable
+from ._events import OnEvent, Stopwatch
 from ._held import Held
 from ._origins import Acquisitions, Origin, caller
 from ._process import Connection
@@ -24,12 +25,20 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
     # For src/exits.rs, where an import could run Python code.
     _present_frame = staticmethod(sys._getframe)
 
-    def __init__(self, connection: Connection, names: list[str], request: _native.Request, wait: float) -> None:
+    def __init__(
+        self,
+        connection: Connection,
+        names: list[str],
+        request: _native.Request,
+        wait: float,
+        on_event: OnEvent | None = None,
+    ) -> None:
         self._connection = connection
         self._name = names[0]
         self._names = names
         self._request = request
         self._wait = wait
+        self._on_event = on_event
         self._open = Acquisitions()
 
     def hold(self) -> Held:
@@ -51,7 +60,8 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         attempt = _Attempt(self, self._wait_for(blocking, timeout), who := caller())
         try:
             self._open.add_acquired(attempt.take(block(attempt.call, attempt.waits)), who)
-        except Contended:
+        except Contended as error:
+            attempt.fail(error)
             self._open.note_refusal(who)
             return False
         except BaseException as error:
@@ -132,6 +142,7 @@ class _Attempt:
         self._held: Held | None = None
         self._holders: list[object] = [(id(lock._connection), who, name) for name in lock._names]
         own = next(filter(None, map(_process.current().holders.get, self._holders)), None)
+        self._stopwatch = None if lock._on_event is None else Stopwatch(lock._on_event, lock._name)
         # This comes last: a traceback would keep the call, and so its lock.
         self.call = lock._connection.client().acquire(lock._request, wait, own)
 
@@ -140,6 +151,9 @@ class _Attempt:
         held._remember()
         if origin:
             self._lock._open[held] = origin
+        if self._stopwatch:
+            held._unreported.append(self._stopwatch)
+            self._stopwatch.report("acquired")
         return held
 
     async def take_async(self, origin: Origin | None = None) -> Held:
@@ -157,6 +171,8 @@ class _Attempt:
         if isinstance(error, EverlockError):
             advice = ". To retry for longer, give the Client a patience" if isinstance(error, Unavailable) else ""
             error.args = (f"{', '.join(map(repr, self._lock._names))}: {error}{advice}",)
+            if self._stopwatch:
+                self._stopwatch.report("refused")
 
 
 class RwLock:
