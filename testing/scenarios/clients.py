@@ -15,6 +15,7 @@ HERE = Path(__file__).resolve().parent
 ON_NODES = {"rust", "python", "command"}
 OVER_HTTP = {"command-http", "typescript", "java", "go"}
 ALL = ON_NODES | OVER_HTTP
+WITH_BACKLOG = {"python", "typescript", "java", "go"}
 
 
 def command(name, drivers):
@@ -55,7 +56,7 @@ class Client:
 
     async def expect(self, word):
         """Returns the time since the last request."""
-        line = (await asyncio.wait_for(self.process.stdout.readline(), PATIENCE)).decode()
+        self.answer = line = (await asyncio.wait_for(self.process.stdout.readline(), PATIENCE)).decode()
         took = time.monotonic() - self.asked
         with self.log.open("a") as log:
             log.write(line)
@@ -76,6 +77,12 @@ class Client:
     async def passes(self):
         await self.expect("held")
         await self.release()
+
+    async def works_with_backlog(self, seconds: int) -> None:
+        self.send(f"backlog {seconds * 1000}")
+        await self.expect("turns")
+        turns = int(self.answer.split()[1])
+        assert 0 < turns <= seconds / 0.5, f"each task had {turns} turns, so there was no backlog"
 
     def said(self, *texts):
         """The number of its messages with all of these texts."""

@@ -7,7 +7,7 @@ from asyncio import sleep
 from collections import deque
 from functools import partial
 
-from clients import ALL, ON_NODES, OVER_HTTP
+from clients import ALL, ON_NODES, OVER_HTTP, WITH_BACKLOG
 from stage import until
 
 SITUATIONS = []
@@ -39,6 +39,25 @@ async def begin_pause(stage, proxy):
     await asyncio.gather(*(node.kill() for node in stage.nodes))
     await asyncio.gather(*(node.restart() for node in stage.nodes))
     await until("the pause begins", is_paused)
+
+
+@situation(WITH_BACKLOG)
+async def a_busy_application_keeps_its_locks(stage):
+    await stage.start(proxy := await stage.cluster(1))
+
+    async def rival(key: str) -> None:
+        answer = await proxy.post("acquire", key, wait=60_000, retryDelay=3000)
+        assert answer.get("code") == "contended", f"the rival was not refused: {answer}"
+
+    async def play(client):
+        keys = [f"{client.key}-{number}" for number in range(10)]
+        for key in keys:
+            await client.gets("held", key=key, lease=10)
+        await asyncio.gather(client.works_with_backlog(60), *map(rival, keys))
+        for _ in keys:
+            await client.release()
+
+    await stage.each(play)
 
 
 @situation(OVER_HTTP)
@@ -113,6 +132,22 @@ async def a_wait_outlasts_the_pause(stage, variant):
         await client.gets("unavailable", wait=0)
         client.ask(wait=80)
         await client.passes()
+
+    await stage.each(play)
+
+
+@situation(WITH_BACKLOG)
+async def a_busy_application_is_cut_off(stage):
+    await stage.start(await stage.cluster(1), linked=True)
+
+    async def play(client):
+        await client.gets("held", lease=10)
+        client.link.silence()
+        client.link.is_down = True
+        await client.works_with_backlog(10)
+        # No server can tell the client. If it still relied on its lock, the result would be "done".
+        client.send("release")
+        await client.expect("lost")
 
     await stage.each(play)
 

@@ -1,6 +1,7 @@
 // The TypeScript client of testing/scenarios, whose README describes its lines.
 
 import { createInterface } from "node:readline";
+import { setImmediate as nextTurn } from "node:timers/promises";
 
 const [build, , ...urls] = process.argv.slice(2);
 const { ContendedError, Everlock, LockLostError, UnavailableError } = await import(build);
@@ -12,12 +13,21 @@ const words = Object.entries({ busy: ContendedError, unavailable: UnavailableErr
 async function serve(greeting) {
   console.log(greeting);
   const { value = "release" } = await lines.next();
-  if (value !== "release") {
+  if (value.startsWith("backlog ")) {
+    const end = performance.now() + Number(value.split(" ")[1]);
+    await serve(`turns ${Math.max(...await Promise.all(Array.from({ length: 12 }, () => turnsUntil(end))))}`);
+  } else if (value !== "release") {
     const [key, kind, ...times] = value.split(" ");
     const [wait, lease, minHold] = times.map(Number);
-    const options = { key, ...kinds[kind], wait: wait < 0 ? 86_400_000 : wait, lease: lease || undefined, minHold };
+    const options = { key, ...kinds[kind], wait: wait < 0 ? Infinity : wait, lease: lease || undefined, minHold };
     await serve(await everlock.withLock(options, () => serve("held")).then(() => "done", describe));
   }
+}
+
+async function turnsUntil(end) {
+  await nextTurn();
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50);
+  return performance.now() < end ? 1 + await turnsUntil(end) : 1;
 }
 
 function describe(error) {

@@ -1,7 +1,10 @@
 """The Python client of the situations. ../README.md describes its lines."""
 
+import asyncio
+import ctypes
 import os
 import sys
+import time
 
 import everlock
 
@@ -18,9 +21,26 @@ def lock(name: str, kind: str, **options: float | None) -> everlock.Lock:
     return locks.lock(name, fifo=kind == "fifo", **options)
 
 
+async def backlog(seconds: float) -> int:
+    async def task() -> int:
+        turns = 0
+        while time.monotonic() < end:
+            # This call keeps the GIL.
+            libc.usleep(50_000)
+            await asyncio.sleep(0)
+            turns += 1
+        return turns
+
+    end, libc = time.monotonic() + seconds, ctypes.PyDLL(None)
+    return max(await asyncio.gather(*(task() for _ in range(12))))
+
+
 def serve():
     while (line := input()) != "release":
         name, kind, *times = line.split()
+        if name == "backlog":
+            print("turns", asyncio.run(backlog(int(kind) / 1000)))
+            continue
         wait, lease, min_hold = (int(millis) / 1000 for millis in times)
         wait = None if wait < 0 else wait
         try:

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"runtime"
+	"sync/atomic"
 	"time"
 
 	"everlock"
@@ -24,6 +26,11 @@ func main() {
 
 func serve(ctx context.Context, client *everlock.Client, input *bufio.Scanner) {
 	for input.Scan() && input.Text() != "release" {
+		var millis time.Duration
+		if _, err := fmt.Sscanf(input.Text(), "backlog %d", &millis); err == nil {
+			fmt.Println("turns", backlog(millis*time.Millisecond))
+			continue
+		}
 		var name, kind string
 		var wait, lease, minHold time.Duration
 		if _, err := fmt.Sscan(input.Text(), &name, &kind, &wait, &lease, &minHold); err != nil {
@@ -51,6 +58,29 @@ func serve(ctx context.Context, client *everlock.Client, input *bufio.Scanner) {
 		}, options...)
 		fmt.Println(outcome(err), err)
 	}
+}
+
+// backlog fills the queue of the only processor. The runtime would preempt a turn of more than 10 ms.
+func backlog(length time.Duration) (turns int) {
+	const tasks, turn = 120, 5 * time.Millisecond
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	began, counts := time.Now(), make(chan int)
+	var worked atomic.Int64
+	for range tasks {
+		go func() {
+			count := 0
+			for ; time.Since(began) < length; count++ {
+				// All turns follow one timetable, so a busy machine does not lengthen the backlog.
+				occupy(time.Duration(worked.Add(int64(turn))) - time.Since(began))
+				runtime.Gosched()
+			}
+			counts <- count
+		}()
+	}
+	for range tasks {
+		turns += <-counts
+	}
+	return turns / tasks
 }
 
 func outcome(err error) string {

@@ -4,7 +4,10 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.Arrays;
 import java.util.Scanner;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executors;
+import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.locks.LockSupport;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.support.KeepAliveLockProvider;
 
@@ -14,6 +17,8 @@ final class Driver {
     }
 
     public static void main(String[] arguments) throws InterruptedException {
+        // With fewer workers, CompletableFuture would not use the common pool.
+        System.setProperty("java.util.concurrent.ForkJoinPool.common.parallelism", "2");
         Everlock locks = Everlock.builder().urls(Arrays.copyOfRange(arguments, 1, arguments.length)).build();
         System.out.println("ready");
         serve(locks, new Scanner(System.in));
@@ -21,6 +26,10 @@ final class Driver {
 
     private static void serve(Everlock locks, Scanner input) throws InterruptedException {
         for (String name = input.next(); !name.equals("release"); name = input.next()) {
+            if (name.equals("backlog")) {
+                System.out.println("turns " + backlog(input.nextLong()));
+                continue;
+            }
             String kind = input.next();
             Duration wait = Duration.ofMillis(input.nextLong());
             Duration lease = Duration.ofMillis(input.nextLong());
@@ -49,6 +58,22 @@ final class Driver {
             }
             System.out.println(outcome);
         }
+    }
+
+    private static int backlog(long millis) throws InterruptedException {
+        int tasks = 12 * ForkJoinPool.getCommonPoolParallelism();
+        int turns = 0;
+        for (Moment began = Moment.now(); began.elapsed() < millis; turns++) {
+            var done = new CountDownLatch(tasks);
+            for (int i = 0; i < tasks; i++) {
+                ForkJoinPool.commonPool().execute(() -> {
+                    LockSupport.parkNanos(50_000_000);
+                    done.countDown();
+                });
+            }
+            done.await();
+        }
+        return turns;
     }
 
     private static void runJob(Everlock locks, Scanner input, LockConfiguration job, String kind)
