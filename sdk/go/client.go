@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -31,12 +32,18 @@ func invalid(format string, values ...any) error {
 	return fmt.Errorf("%w: %s", ErrInvalid, fmt.Sprintf(format, values...))
 }
 
+// NoPrefix is the Prefix of a client that has none on purpose. It does not warn of the variable EVERLOCK_PREFIX.
+const NoPrefix = " "
+
 // Config has the settings of a [Client].
 type Config struct {
 	// URLs are proxies or load balancers of one deployment. The client uses one until it fails.
 	URLs []string
 	// APIKey is needed if the proxies require one.
 	APIKey string
+	// Prefix goes before each name, with a colon: "staging" locks "staging:report". A blank one adds nothing. A new
+	// prefix changes all locks, so stop the clients with the old one first.
+	Prefix string
 	// Transport is optional, for example for your own certificates.
 	Transport http.RoundTripper
 	// Logger gets the warnings. The default is [slog.Default].
@@ -50,6 +57,7 @@ type Client struct {
 	urls    []string
 	current atomic.Int32
 	apiKey  string
+	prefix  string // It is empty, or ends with a colon.
 	http    http.Client
 	// undos has a channel for each undo, which is closed after its second release, with the timer of the third.
 	undos sync.Map
@@ -80,6 +88,14 @@ func New(config Config) (*Client, error) {
 	}
 	if strings.ContainsFunc(c.apiKey, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return nil, invalid("APIKey must have only visible ASCII characters")
+	}
+	if strings.TrimSpace(config.Prefix) != "" {
+		c.prefix = config.Prefix + ":"
+	} else if config.Prefix == "" && strings.TrimSpace(os.Getenv("EVERLOCK_PREFIX")) != "" {
+		// Following the variable would split locks that are in use.
+		cmp.Or(c.logger, slog.Default()).Warn("everlock: this client ignores EVERLOCK_PREFIX, so it shares no lock with " +
+			"clients that follow it. Set Config.Prefix, or set it to NoPrefix to keep your locks. A new prefix changes " +
+			"all locks: stop the clients without it first")
 	}
 	c.http.Transport = config.Transport
 	if config.Transport == nil {

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -85,8 +85,10 @@ func (l *Lock) Tokens() map[string]uint64 {
 	if l.isZero() {
 		return map[string]uint64{}
 	}
-	tokens := map[string]uint64{l.wish.Key: l.Token()}
-	maps.Copy(tokens, l.grant.FencingTokens)
+	tokens := map[string]uint64{strings.TrimPrefix(l.wish.Key, l.client.prefix): l.Token()}
+	for key, token := range l.grant.FencingTokens {
+		tokens[strings.TrimPrefix(key, l.client.prefix)] = token
+	}
 	return tokens
 }
 

@@ -68,12 +68,16 @@ func (c *Client) newWish(name string, options []Option) (*wish, error) {
 	for _, option := range options {
 		option(w)
 	}
-	if err := w.check(); err != nil {
+	if err := w.check(c.prefix); err != nil {
 		return nil, err
 	}
 	w.MinHold = w.minHold.Milliseconds()
 	slices.Sort(w.Also)
 	w.Also = slices.DeleteFunc(slices.Compact(w.Also), func(other string) bool { return other == name })
+	w.Key = c.prefix + name
+	for i, other := range w.Also {
+		w.Also[i] = c.prefix + other
+	}
 	if w.Take == 1 {
 		w.Take = 0
 	}
@@ -88,14 +92,16 @@ func (w *wish) names() []string { return append([]string{w.Key}, w.Also...) }
 // lasts returns the longest time for which the lock stays without a release.
 func (w *wish) lasts() time.Duration { return max(w.lease, w.minHold) }
 
-func (w *wish) check() error {
-	isBad := func(name string) bool { return name == "" || len(name) > maxNameBytes || !utf8.ValidString(name) }
+func (w *wish) check(prefix string) error {
+	isBad := func(name string) bool {
+		return name == "" || len(prefix+name) > maxNameBytes || !utf8.ValidString(prefix+name)
+	}
 	isMutex := !w.isSemaphore && !w.Shared
 	switch {
 	case isBad(w.Key):
-		return invalid("name must be 1 to %d bytes of UTF-8", maxNameBytes)
+		return invalid("name must be 1 to %d bytes of UTF-8", maxNameBytes-len(prefix))
 	case slices.ContainsFunc(w.Also, isBad):
-		return invalid("each name of Also must be 1 to %d bytes of UTF-8", maxNameBytes)
+		return invalid("each name of Also must be 1 to %d bytes of UTF-8", maxNameBytes-len(prefix))
 	case len(w.note) > maxNoteBytes || !utf8.ValidString(w.note):
 		return invalid("Note must be up to %d bytes of UTF-8", maxNoteBytes)
 	case w.lease < minLease:

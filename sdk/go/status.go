@@ -73,7 +73,7 @@ func (c *Client) Status(ctx context.Context, name string) (Status, error) {
 	}
 	var err error
 	for tries := 1; ctx.Err() == nil; tries++ {
-		r := c.post(ctx, "status", request{Key: name}, responseTimeout)
+		r := c.post(ctx, "status", request{Key: c.prefix + name}, responseTimeout)
 		if r.err == nil {
 			return r.asStatus(), nil
 		}

@@ -25,6 +25,7 @@ from ._errors import ConfigurationError
 from ._events import OnEvent
 from ._lock import Lock, RwLock
 from ._once import Once
+from ._prefix import prefix_of
 from ._process import Connection
 from ._reports import Holder, ListedLock, Status
 from ._waiting import block, suspend
@@ -44,11 +45,14 @@ class Client:
 
     For tests, the URL `memory://` needs no Redis. All clients with that URL in one process share their locks.
 
+    `prefix` goes before each name, with a colon. A new one changes all locks, so stop the old clients first.
+
     `on_event` gets a `LockEvent` after each wait and each hold, for metrics. It runs in the thread or task that uses
     the lock. Its exceptions are logged, and locks are renewed while it runs.
     """
 
     _connection: Connection
+    _name_prefix = ""
     _on_event: OnEvent | None = None
 
     def __init__(
@@ -63,10 +67,12 @@ class Client:
         ca_file: File | None = None,
         cert_file: File | None = None,
         key_file: File | None = None,
+        prefix: str | None = None,
         on_event: OnEvent | None = None,
     ) -> None:
         check_callback("on_event", on_event)
         self._on_event = on_event
+        self._name_prefix = prefix_of(prefix)
         if not (nodes := [url for listed in texts("urls", urls) for url in _BETWEEN_URLS.split(listed.strip())]):
             raise ValueError("urls must have at least one URL, such as redis://127.0.0.1:6379")
         if nodes != [_MEMORY] and any(url.lower().startswith(_MEMORY) for url in nodes):
@@ -200,35 +206,42 @@ class Client:
         wait: object,
         options: dict[str, object],
     ) -> Lock:
-        names = [text("name", name), *also]
-        return Lock(
-            self._connection, names, _native.Request(names, sharing, options), limit("wait", wait), self._on_event
-        )
+        keys = [self._key(name), *map(self._key, also)]
+        request = _native.Request(keys, sharing, options)
+        return Lock(self._connection, keys, request, limit("wait", wait), self._on_event, self._name_prefix)
+
+    def _key(self, name: str) -> str:
+        """An empty name stays empty, so that it is refused."""
+        return text("name", name) and self._name_prefix + name
 
     def status(self, name: str) -> Status:
         """Who holds this name. It is for people and dashboards, not to decide whether to acquire a lock."""
-        return _reports.status(block(self._connection.client().status(text("name", name))))
+        return _reports.status(block(self._connection.client().status(self._key(name))))
 
     async def status_async(self, name: str) -> Status:
         """`status` for asyncio."""
-        return _reports.status(await suspend(self._connection.client().status(text("name", name))))
+        return _reports.status(await suspend(self._connection.client().status(self._key(name))))
 
     def list(self, prefix: str = "") -> tuple[ListedLock, ...]:
         """The held locks whose names begin like this, in no order."""
-        return _reports.locks(block(self._connection.client().list(text("prefix", prefix))))
+        return _reports.locks(
+            block(self._connection.client().list(self._name_prefix + text("prefix", prefix))), self._name_prefix
+        )
 
     async def list_async(self, prefix: str = "") -> tuple[ListedLock, ...]:
         """`list` for asyncio."""
-        return _reports.locks(await suspend(self._connection.client().list(text("prefix", prefix))))
+        return _reports.locks(
+            await suspend(self._connection.client().list(self._name_prefix + text("prefix", prefix))), self._name_prefix
+        )
 
     def revoke(self, name: str, acquisition: str | None = None) -> tuple[Holder, ...]:
         """Makes the next renewal of all holders fail, or of one from `list`. Returns those that it has revoked."""
-        arguments = text("name", name), optional_text("acquisition", acquisition)
+        arguments = self._key(name), optional_text("acquisition", acquisition)
         return _reports.holders(block(self._connection.client().revoke(*arguments)))
 
     async def revoke_async(self, name: str, acquisition: str | None = None) -> tuple[Holder, ...]:
         """`revoke` for asyncio."""
-        arguments = text("name", name), optional_text("acquisition", acquisition)
+        arguments = self._key(name), optional_text("acquisition", acquisition)
         return _reports.holders(await suspend(self._connection.client().revoke(*arguments)))
 
 

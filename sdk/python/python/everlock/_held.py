@@ -15,11 +15,12 @@ from ._waiting import block, suspend
 class Held(_native.HeldBase):
     """A lock that this process has acquired. It is renewed until its release, or the end of a `with` for it."""
 
-    __slots__ = ("_hold", "_holders", "_is_disowned", "_process", "_unreported")
+    __slots__ = ("_hold", "_holders", "_is_disowned", "_prefix", "_process", "_unreported")
 
-    def __init__(self, hold: _native.Hold, holders: list[object]) -> None:
+    def __init__(self, hold: _native.Hold, holders: list[object], prefix: str = "") -> None:
         self._hold = hold
         self._holders = holders
+        self._prefix = prefix
         self._is_disowned = False
         self._process = _process.current()
         # It has at most one item, so only one thread gets to report the end.
@@ -33,7 +34,7 @@ class Held(_native.HeldBase):
     @property
     def tokens(self) -> dict[str, int]:
         """The token of each name, for a lock with `also`."""
-        return dict(self._hold.tokens)
+        return {key.removeprefix(self._prefix): token for key, token in self._hold.tokens}
 
     @property
     def permits(self) -> list[int]:

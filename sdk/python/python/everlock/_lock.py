@@ -32,6 +32,7 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         request: _native.Request,
         wait: float,
         on_event: OnEvent | None = None,
+        prefix: str = "",
     ) -> None:
         self._connection = connection
         self._name = names[0]
@@ -39,6 +40,7 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         self._request = request
         self._wait = wait
         self._on_event = on_event
+        self._prefix = prefix
         self._open = Acquisitions()
 
     def hold(self) -> Held:
@@ -142,12 +144,14 @@ class _Attempt:
         self._held: Held | None = None
         self._holders: list[object] = [(id(lock._connection), who, name) for name in lock._names]
         own = next(filter(None, map(_process.current().holders.get, self._holders)), None)
-        self._stopwatch = None if lock._on_event is None else Stopwatch(lock._on_event, lock._name)
+        self._stopwatch = (
+            None if lock._on_event is None else Stopwatch(lock._on_event, lock._name.removeprefix(lock._prefix))
+        )
         # This comes last: a traceback would keep the call, and so its lock.
         self.call = lock._connection.client().acquire(lock._request, wait, own)
 
     def take(self, hold: _native.Hold, origin: Origin | None = None) -> Held:
-        self._held = held = Held(hold, self._holders)
+        self._held = held = Held(hold, self._holders, self._lock._prefix)
         held._remember()
         if origin:
             self._lock._open[held] = origin

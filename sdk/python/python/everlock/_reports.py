@@ -48,5 +48,8 @@ def status(fields: dict[str, Any]) -> Status:
     return Status(holders=holders(fields.pop("holders")), **fields)
 
 
-def locks(fields: Iterable[dict[str, Any]]) -> tuple[ListedLock, ...]:
-    return tuple(ListedLock(holders=holders(lock.pop("holders")), **lock) for lock in fields)
+def locks(fields: Iterable[dict[str, Any]], prefix: str) -> tuple[ListedLock, ...]:
+    return tuple(
+        ListedLock(name=lock.pop("name").removeprefix(prefix), holders=holders(lock.pop("holders")), **lock)
+        for lock in fields
+    )

@@ -9,9 +9,11 @@ import javax.net.ssl.SSLContext;
 /** Takes distributed locks through everlock's proxy. Create one for each process; all threads may share it. */
 public final class Everlock implements AutoCloseable {
     private final Service service;
+    private final Prefix prefix;
     private final Map<ReentrantMutex.Owner, ReentrantMutex.Entry> entries = new ConcurrentHashMap<>();
 
-    Everlock(Service service) {
+    Everlock(Service service, Prefix prefix) {
+        this.prefix = prefix;
         this.service = service;
     }
 
@@ -47,7 +49,7 @@ public final class Everlock implements AutoCloseable {
      * @throws UnavailableException if no proxy can tell; it waits for at most ten seconds
      */
     public LockStatus status(String name) throws InterruptedException {
-        return service.status(Arguments.text("name", name, 1, Lock.MAX_NAME_BYTES));
+        return service.status(prefix.key("name", name));
     }
 
     /**
@@ -64,6 +66,10 @@ public final class Everlock implements AutoCloseable {
         return service;
     }
 
+    Prefix prefix() {
+        return prefix;
+    }
+
     /** Only for tests, which include those of earlier releases. */
     Releases releases() {
         return ((ProxyService) service).releases();
@@ -77,6 +83,7 @@ public final class Everlock implements AutoCloseable {
     public static final class Builder {
         private List<String> urls = List.of();
         private String apiKey = "";
+        private String prefix;
         private SSLContext sslContext;
 
         private Builder() {
@@ -96,6 +103,15 @@ public final class Everlock implements AutoCloseable {
             return this;
         }
 
+        /**
+         * Goes before each name, with a colon: "staging" locks "staging:report". Null and a blank text add nothing. A
+         * new prefix changes all locks, so stop the clients with the old one first.
+         */
+        public Builder prefix(String value) {
+            prefix = value == null ? null : Arguments.text("prefix", value, 0, Lock.MAX_NAME_BYTES - 2);
+            return this;
+        }
+
         /** Your own certificates for https. */
         public Builder sslContext(SSLContext value) {
             sslContext = value;
@@ -105,7 +121,7 @@ public final class Everlock implements AutoCloseable {
         /** Creates the client. This sends no request. */
         public Everlock build() {
             Arguments.require(!urls.isEmpty(), "urls is empty: give the URL of a proxy, such as http://127.0.0.1:8080");
-            return new Everlock(new ProxyService(new Transport(urls, apiKey, sslContext)));
+            return new Everlock(new ProxyService(new Transport(urls, apiKey, sslContext)), Prefix.of(prefix));
         }
     }
 }

@@ -7,8 +7,10 @@ import java.util.Map;
 /** One acquisition of a lock. It is renewed until it is closed, without a thread of its own. Any thread may use it. */
 public final class Held implements AutoCloseable {
     private final Holding holding;
+    private final Prefix prefix;
 
-    Held(Holding holding) {
+    Held(Holding holding, Prefix prefix) {
+        this.prefix = prefix;
         this.holding = holding;
     }
 
@@ -19,7 +21,7 @@ public final class Held implements AutoCloseable {
 
     /** The token of each name, for a mutex with several. */
     public Map<String, Long> tokens() {
-        return holding.tokens();
+        return prefix.byName(holding.tokens());
     }
 
     /** The numbers of its permits, from 1 on. No other holder of the semaphore has them. */

@@ -31,11 +31,11 @@ public final class Lock {
 
     static Lock named(Everlock client, String name, String... also) {
         var fields = new JsonObject();
-        fields.addProperty("key", Arguments.text("name", name, 1, MAX_NAME_BYTES));
+        fields.addProperty("key", client.prefix().key("name", name));
         Arguments.require(also != null, "also must not be null");
         var others = new JsonArray();
         Arrays.stream(also).distinct().filter(other -> !name.equals(other))
-                .forEach(other -> others.add(Arguments.text("each of also", other, 1, MAX_NAME_BYTES)));
+                .forEach(other -> others.add(client.prefix().key("each of also", other)));
         if (!others.isEmpty()) {
             fields.add("also", others);
         }
@@ -122,11 +122,11 @@ public final class Lock {
     }
 
     Held acquire(long wait) throws InterruptedException {
-        return new Held(client.service().acquire(request(), wait, maxHold));
+        return new Held(client.service().acquire(request(), wait, maxHold), client.prefix());
     }
 
     Held acquireUninterruptibly(long wait) {
-        return new Held(client.service().acquireUninterruptibly(request(), wait, maxHold));
+        return new Held(client.service().acquireUninterruptibly(request(), wait, maxHold), client.prefix());
     }
 
     /** The fields of a new acquisition. */
