@@ -10,6 +10,7 @@ import tempfile
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -101,3 +102,18 @@ def test_a_lock_inside_the_transaction_loses_increments(database, tmp_path):
 
 def test_django_refuses_the_recipe_inside_a_transaction(database, tmp_path):
     assert deposit(2, WITHOUT_DECORATOR, database, tmp_path) == ({500: 2}, 0)
+
+
+def test_a_busy_lock_is_a_conflict(database: psycopg.Connection, tmp_path: Path) -> None:
+    view = RECIPE.replace("wait=10", "wait=0") + 'locks.lock("account:7", lease=300).hold()'
+    assert deposit(1, view, database, tmp_path) == ({409: 1}, 0)
+
+
+@pytest.mark.parametrize(
+    ("loss", "status", "balance"), [("held.wait_lost()", 503, 0), ("transaction.on_commit(held.wait_lost)", 200, 1)]
+)
+def test_the_status_after_a_loss_tells_whether_the_deposit_is_committed(
+    database: psycopg.Connection, tmp_path: Path, loss: str, status: int, balance: int
+) -> None:
+    view = RECIPE.replace("wait=10", "lease=5, max_hold=0.01").replace("account.save()", f"account.save(); {loss}")
+    assert deposit(1, view, database, tmp_path) == ({status: 1}, balance)

@@ -1,5 +1,6 @@
 """The README's recipe for scheduled jobs, with each row of its table, on real servers and with scaled times."""
 
+import json
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -91,3 +92,18 @@ def test_a_second_run_within_the_minimum_hold_needs_a_cause(cause):
             server.redis.flushall()
             second["report"]()
         assert len(runs) == 2
+
+
+def test_a_failed_run_is_reported_and_sends_its_repetition() -> None:
+    def fail() -> None:
+        raise OSError
+
+    with Server() as server:
+        code = RECIPE.replace("redis://127.0.0.1:6379", server.url).replace("patience=", "node_timeout=10, patience=")
+        exec(code, names := {"everlock": everlock, "__name__": "reports"})
+        server.callback(names["jobs"].close)
+        names["write_report"] = fail
+        with names["app"], pytest.raises(OSError):
+            names["report"]()
+        (message,) = server.redis.lrange("celery", 0, -1)
+        assert json.loads(message)["headers"]["task"] == "reports.report_again"
