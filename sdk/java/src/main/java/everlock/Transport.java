@@ -21,7 +21,7 @@ import javax.net.ssl.SSLContext;
 final class Transport {
     /** A response must arrive within this time, besides the wait for the lock. */
     static final long RESPONSE_TIMEOUT = 10_000;
-    /** Each HTTP client has a thread until the garbage collector finds it. */
+    /** Each HTTP client has a thread until it is collected. In Java 17, an interrupted request can prevent that. */
     private static final long REPLACE_EVERY = 10_000;
 
     private final List<Map<String, URI>> urls;
