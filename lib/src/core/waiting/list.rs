@@ -54,7 +54,7 @@ impl fmt::Display for Place {
 /// For how long a process lets others line up ahead of it after its turn.
 ///
 /// Each turn of a process that is 150 ms away leaves the lock unused for 300 ms. Twenty near processes with holds of 5 ms
-/// would then have it for a quarter of the time. With a head start of 420 ms, they have it for two thirds.
+/// would then have it for a quarter of the time. With a head start of 420 ms, they have it for more than half.
 pub(crate) fn head_start(round_trip: Duration) -> Duration {
     round_trip.saturating_sub(NEAR).saturating_mul(3).min(LONGEST_HEAD_START)
 }

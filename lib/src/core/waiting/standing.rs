@@ -225,6 +225,10 @@ impl Standing {
         self.rivals = Rivals::Known;
     }
 
+    pub(super) fn forget_rivals(&mut self) {
+        self.rivals = Rivals::KnownUntil(Moment::default());
+    }
+
     /// Forgets the rivals soon, unless they are seen again.
     pub(super) fn doubt_rivals(&mut self, now: Moment) {
         if matches!(self.rivals, Rivals::Known) {
@@ -296,5 +300,23 @@ impl Standing {
             (self.serial, listed.order)
         });
         Some(Update { place, permits: self.permits, roll_call })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_tries_out_of_turn_only_if_the_lock_stays_free_and_the_list_stands_still() {
+        let at = |millis| Moment::from_origin(Duration::from_millis(millis));
+        for (rank, room, until) in [(2, 1, 1_000), (1, 1, 1_500), (2, 0, 1_900)] {
+            let mut standing = Standing::new(1, 0.0);
+            standing.line_up(Order::Last, 1, at(0));
+            let call = Call { serial: 1, rank: 2, room: 1, has_rivals: true, is_roll_call: false };
+            standing.called(0, call, at(0));
+            standing.called(0, Call { rank, room, ..call }, at(500));
+            assert_eq!(standing.holds_back_until(at(900)), Some(at(until)));
+        }
     }
 }

@@ -19,6 +19,7 @@ impl Request {
     pub(in crate::redlock) fn may_give_way(&self) -> bool {
         let options = &self.options;
         options.most_retries() > 0
+            && self.attempts() == 0
             && !options.fifo
             && self.demand() != Demand::Shared
             && !self.progress.lock().blocks_others

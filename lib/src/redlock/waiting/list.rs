@@ -97,6 +97,10 @@ impl List {
         let is_over = until.is_some_and(|until| until <= client.clock.now());
         let Update { place, permits, roll_call } = self.update;
         let new = place.map(|(serial, _)| Place::new(self.process, serial, round_trip));
+        if new.is_some() && queue.state.lock().listens_until().is_none() {
+            // Far back on the list, the client was idle. It begins its look-ups now, so that the lock won't wait for them.
+            client.due_look_ups(None).and_then(BoxFuture::now_or_never);
+        }
         for (index, (on, node)) in self.nodes.iter_mut().zip(&client.nodes).enumerate() {
             if is_over {
                 (on.calls, on.can_call) = (None, false);

@@ -153,7 +153,12 @@ impl<W: Clone, L> WaitQueue<W, L> {
     ) {
         self.attempts.remove(&position);
         self.fairness.tried(false);
-        self.standing.refused();
+        if progress.last_failure.is_contended() {
+            self.standing.refused();
+        } else {
+            // In an outage, new requests must learn of that from attempts of their own.
+            self.standing.forget_rivals();
+        }
         self.entry.must_wait();
         self.releases.count_own();
         self.ahead = ahead;

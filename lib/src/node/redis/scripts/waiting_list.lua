@@ -34,7 +34,8 @@ if old ~= '' then
   remove(old)
 end
 local is_new = own ~= '' and call('ZADD', list, ARGV[3], own, format('%.0f', now + TICKET_LIFE), '~' .. own) ~= 0
-local has_rivals = call('ZCARD', list) > 2
+local own_rank = own ~= '' and call('ZRANK', list, own)
+local has_rivals = own_rank and own_rank > 0 or call('ZCARD', list) > 2
 
 -- Returns the number of listeners, or an error without the permission to publish.
 local function tell(place, rank, is_roll_call)
@@ -43,10 +44,9 @@ local function tell(place, rank, is_roll_call)
 end
 
 -- The roll call is for this many places at the front.
-local doubted, own_rank = 0, nil
-if own ~= '' then
+local doubted = 0
+if own_rank then
   call('PEXPIRE', list, 'TICKET_LIFE')
-  own_rank = call('ZRANK', list, own)
   if (tonumber(tell(own, own_rank)) or 0) == 0 then
     remove(own)
   elseif is_new then
@@ -57,9 +57,11 @@ if own ~= '' then
   end
 end
 
+if from >= to then return 0 end
+
 -- A process that does not listen has ended, and the next ones move up.
 local rank = from
-for _, place in ipairs(from < to and call('ZRANGEBYSCORE', list, '-inf', '(LIST_EXPIRIES', 'LIMIT', from, to + 16) or {}) do
+for _, place in ipairs(call('ZRANGEBYSCORE', list, '-inf', '(LIST_EXPIRIES', 'LIMIT', from, to + 16)) do
   if rank == to then break end
   local must_answer = doubted > 0 and call('ZADD', list, 'LT', 'CH', format('%.0f', now + sub(place, 21)), '~' .. place) == 1
   doubted = doubted - 1
