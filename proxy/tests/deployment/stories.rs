@@ -210,3 +210,26 @@ fn a_release_on_an_old_primary_leaves_the_minimum_hold_on_its_successor() {
         assert!(client.acquire("job", once()).await.is_ok());
     });
 }
+
+/// The release needs 50 ms to the node in the east, where an extension raises the value first. The extension is cancelled.
+#[test]
+fn a_value_that_the_release_of_a_job_has_missed_is_deleted_after_the_minimum_hold() {
+    simulate(async {
+        let plan =
+            Plan { distances: [49_000; 3], ..Plan::quiet(&[WEST, WEST, EAST], &[WEST, EAST]) };
+        let world = World::open(&plan).await;
+        let (west, east) = (world.client(0), world.client(1));
+        let grant = west.acquire("job", once().kept_by_nodes(2 * SECOND)).await.unwrap();
+        sleep(SECOND / 2).await;
+        let extending = async {
+            sleep(40 * MILLISECOND).await;
+            let extension = east.extend((grant.resource(), grant.owner()), 10 * SECOND);
+            assert!(tokio::time::timeout(5 * MILLISECOND, extension).await.is_err());
+        };
+        tokio::join!(west.release(&grant), extending).0.unwrap();
+        sleep(SECOND).await;
+        assert!(world.servers.of(2).get("job").is_some_and(|it| !it.contains("finished")));
+        sleep(3 * SECOND).await;
+        assert_eq!(world.servers.of(2).get("job"), None);
+    });
+}

@@ -185,6 +185,24 @@ impl SuspectedLeftover {
         (own > 0 || !has_failed).then_some((1..majority(replies.len())).contains(&own))
     }
 
+    /// For how long the owner's finished job hides a leftover that will outlast it, by the same replies.
+    ///
+    /// A's release has left N1 and N2 with a finished job for 1.5 s, but N3 has kept a lease of an hour. Until that minimum
+    /// hold is over, no quorum confirms that A has nothing.
+    pub(crate) fn hidden_for(&self, replies: &[Reply]) -> Option<Duration> {
+        let longest = |wanted: StoredOwner<'_>| {
+            let remaining = |reply: &Reply| match &reply.vote {
+                Vote::Holder { owner, remaining, .. } if StoredOwner::of(owner) == wanted => {
+                    *remaining
+                }
+                _ => None,
+            };
+            replies.iter().filter_map(remaining).max()
+        };
+        let minimum = longest(StoredOwner::Finished(self.owner.as_str()))?;
+        (longest(StoredOwner::Client(self.owner.as_str()))? > minimum + SOON).then_some(minimum)
+    }
+
     /// The operation that asks a node to confirm that the owner has nothing there.
     ///
     /// The inspection is no proof: the value on N3 may be from a round of A whose command to N2 is still under way. If N3

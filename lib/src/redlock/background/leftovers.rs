@@ -110,7 +110,7 @@ impl Inner {
     /// `awaited` has the nodes that failed in the last try, if the others had no value. While these are down, nothing is
     /// sent: an overload makes many undos late, and their searches would prolong it.
     async fn try_to_delete(
-        &self,
+        self: &Arc<Self>,
         leftover: &SuspectedLeftover,
         newer: u64,
         awaited: &mut Vec<usize>,
@@ -126,6 +126,11 @@ impl Inner {
         }
         let exists = leftover.exists(&found);
         if exists != Some(true) {
+            if let Some(time) = leftover.hidden_for(&found) {
+                let (client, leftover) = (Arc::downgrade(self), leftover.clone());
+                self.background
+                    .spawn(move || search_after(time, Weak::clone(&client), leftover.clone()));
+            }
             return exists.is_some();
         }
         let started = self.clock.now();
@@ -144,6 +149,13 @@ impl Inner {
             }
         }
         true
+    }
+}
+
+async fn search_after(time: Duration, client: Weak<Inner>, leftover: SuspectedLeftover) {
+    tokio::time::sleep(time).await;
+    if let Some(inner) = client.upgrade() {
+        inner.delete_leftover(leftover, Suspicion::Unexplained);
     }
 }
 
