@@ -211,20 +211,20 @@ fn a_release_on_an_old_primary_leaves_the_minimum_hold_on_its_successor() {
     });
 }
 
-/// The release needs 50 ms to the node in the east, where an extension raises the value first. The extension is cancelled.
+/// The release needs 50 ms to the node in the east, where an extension raises the value first.
 #[test]
 fn a_value_that_the_release_of_a_job_has_missed_is_deleted_after_the_minimum_hold() {
     simulate(async {
         let plan =
-            Plan { distances: [49_000; 3], ..Plan::quiet(&[WEST, WEST, EAST], &[WEST, EAST]) };
+            Plan { distances: [49_000, 0, 0], ..Plan::quiet(&[WEST, WEST, EAST], &[WEST, 2]) };
         let world = World::open(&plan).await;
-        let (west, east) = (world.client(0), world.client(1));
+        let (west, near) = (world.client(0), world.client(1));
         let grant = west.acquire("job", once().kept_by_nodes(2 * SECOND)).await.unwrap();
         sleep(SECOND / 2).await;
         let extending = async {
             sleep(40 * MILLISECOND).await;
-            let extension = east.extend((grant.resource(), grant.owner()), 10 * SECOND);
-            assert!(tokio::time::timeout(5 * MILLISECOND, extension).await.is_err());
+            let extension = near.extend((grant.resource(), grant.owner()), 10 * SECOND);
+            assert!(extension.await.is_err());
         };
         tokio::join!(west.release(&grant), extending).0.unwrap();
         sleep(SECOND).await;

@@ -33,7 +33,8 @@ async fn a_burst_of_releases_wakes_all_waiters_on_pools() {
         let pooled = pooled.clone();
         waiters.push(tokio::spawn(async move { pooled.acquire(name, patient()).await }));
     }
-    let listens = |it: &RedisServer| it.command(&["PUBSUB", "CHANNELS"]).lines().count() == 50;
+    // Each lock has one channel for releases, and one for the calls of its waiting list.
+    let listens = |it: &RedisServer| it.command(&["PUBSUB", "CHANNELS"]).lines().count() == 100;
     assert!(eventually(SLOW_STEP, async || cluster.servers().iter().all(listens)).await);
     // Each new subscription causes one more attempt.
     sleep(SECOND / 2).await;

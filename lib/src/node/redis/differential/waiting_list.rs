@@ -60,6 +60,7 @@ const STEPS: &[(Step, &str)] = &[
     (Join(2), "2:1/1 5:2/1"),
     (Join(7), "7:4/1"),
     (Join(8), "8:5/1"),
+    (RollCall(8, 5), "8:5/1 1:0/1? 2:1/1? 5:2/1? 6:3/1? 7:4/1?"),
     (Hold(6), ""),
     (Leave(1), "2:0/4 5:1/4 6:2/4 7:3/4"),
     // A process without the permission to publish removes only itself.
