@@ -81,8 +81,8 @@ pub(crate) struct Call {
     pub(crate) room: u32,
     /// Whether the list has other places.
     pub(crate) has_rivals: bool,
-    /// Whether the process must renew its place now.
-    pub(crate) is_roll_call: bool,
+    /// Whether this is a roll call, so that the process must renew its place now.
+    pub(crate) must_answer: bool,
 }
 
 impl Call {
@@ -93,9 +93,9 @@ impl Call {
             number /= 10_u64.pow(digits);
             u32::try_from(field).unwrap_or_default()
         };
-        let (is_roll_call, has_rivals) = (last(1) == 1, last(1) == 1);
+        let (must_answer, has_rivals) = (last(1) == 1, last(1) == 1);
         let (room, rank, serial) = (last(2), last(6), last(4));
-        Self { serial, rank, room, has_rivals, is_roll_call }
+        Self { serial, rank, room, has_rivals, must_answer }
     }
 
     /// Whether the lock has room for this process and for all ahead of it.

@@ -256,7 +256,7 @@ impl Standing {
         listed.note_room(now);
         let has_become_first = has_moved && rank.is_some() && call.rank == 0;
         let should_try = has_become_first || listed.is_admitted() && !was_admitted && !holds_all;
-        self.has_news |= call.is_roll_call;
+        self.has_news |= call.must_answer;
         if rank.is_none() && call.admits() && !call.has_rivals {
             self.doubt_rivals(now);
         }
@@ -313,7 +313,7 @@ mod tests {
         for (rank, room, until) in [(2, 1, 1_000), (1, 1, 1_500), (2, 0, 1_900)] {
             let mut standing = Standing::new(1, 0.0);
             standing.line_up(Order::Last, 1, at(0));
-            let call = Call { serial: 1, rank: 2, room: 1, has_rivals: true, is_roll_call: false };
+            let call = Call { serial: 1, rank: 2, room: 1, has_rivals: true, must_answer: false };
             standing.called(0, call, at(0));
             standing.called(0, Call { rank, room, ..call }, at(500));
             assert_eq!(standing.holds_back_until(at(900)), Some(at(until)));

@@ -103,7 +103,7 @@ impl Driver {
             Input::Heard(subscribers) => Event::PublishedTo { subscribers },
             Input::Call(node, rank, room) => {
                 let call =
-                    Call { serial: self.serial, rank, room, has_rivals: true, is_roll_call: false };
+                    Call { serial: self.serial, rank, room, has_rivals: true, must_answer: false };
                 Event::Called { node, call }
             }
             Input::Abandon(id) => {

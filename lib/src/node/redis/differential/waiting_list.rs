@@ -131,8 +131,8 @@ impl Run<'_> {
                 };
             }
         }
-        let text = |Call { serial, rank, room, has_rivals, is_roll_call }| {
-            let sign = if is_roll_call {
+        let text = |Call { serial, rank, room, has_rivals, must_answer }| {
+            let sign = if must_answer {
                 "?"
             } else if has_rivals {
                 ""
