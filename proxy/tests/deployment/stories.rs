@@ -226,7 +226,12 @@ fn a_value_that_the_release_of_a_job_has_missed_is_deleted_after_the_minimum_hol
             let extension = near.extend((grant.resource(), grant.owner()), 10 * SECOND);
             assert!(extension.await.is_err());
         };
-        tokio::join!(west.release(&grant), extending).0.unwrap();
+        tokio::join!(
+            west.release(LockRef::from((grant.resource(), grant.owner())).min_hold(2 * SECOND)),
+            extending
+        )
+        .0
+        .unwrap();
         sleep(SECOND).await;
         assert!(world.servers.of(2).get("job").is_some_and(|it| !it.contains("finished")));
         sleep(3 * SECOND).await;
