@@ -8,6 +8,9 @@ use crate::core::quorum::vote_count::{Failure, VoteCount};
 use crate::core::time::Moment;
 use crate::core::vote::Vote;
 
+/// The limit of [`Progress::leaves_nodes_until`]. An attempt takes longer only if it waits for a hung node.
+const LONGEST_REST: Duration = Duration::from_millis(500);
+
 /// The progress of one request.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
@@ -76,6 +79,22 @@ impl Progress {
             return None;
         }
         self.schedule.after(reason, at, roll)
+    }
+
+    /// Until when the process must leave the nodes alone after this request's own attempt, whatever prompts the next one.
+    ///
+    /// B holds a permit on N1 and N2, and N2 fails. To renew it, B must copy it to N3. But each round of A takes N3 for a
+    /// round trip, and A's attempt ends without a decision. If the next one followed at once, B would never find N3 free.
+    pub(super) fn leaves_nodes_until(&self) -> Moment {
+        let FailedAttempt { reason, votes, at, .. } = &self.last_failure;
+        let mut votes = votes.iter().flat_map(|it| it.replies().votes()).flatten();
+        let may_be_in_the_way = matches!(reason, Failure::Contended { split: true, .. })
+            && votes.any(|vote| matches!(vote, Vote::Failed(_) | Vote::Guarded { .. }));
+        if may_be_in_the_way {
+            *at + at.saturating_since(self.schedule.sent()).min(LONGEST_REST)
+        } else {
+            Moment::default()
+        }
     }
 
     /// Learns of another request's failure, if that is later than its own and does not depend on the other request.

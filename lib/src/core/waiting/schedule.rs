@@ -111,6 +111,11 @@ impl Schedule {
         if is_split(reason) { self.backoff.mul_f64(roll) } else { Duration::ZERO }
     }
 
+    /// When the last attempt was sent.
+    pub(super) const fn sent(&self) -> Moment {
+        self.sent
+    }
+
     /// Others have made the attempts until now, so none of this plan is late.
     pub fn begin_turn(&mut self) {
         self.next = None;

@@ -73,6 +73,8 @@ pub(crate) struct WaitQueue<W, L> {
     listens_until: Option<Moment>,
     /// Until then, new requests leave the lock to other processes.
     backs_off_until: Moment,
+    /// See [`Progress::leaves_nodes_until`].
+    leaves_nodes_until: Moment,
     /// When the last waiter left.
     idle_since: Moment,
 }
@@ -96,6 +98,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             entry: Entry::Again,
             listens_until: Some(now + rivals::LISTEN),
             backs_off_until: Moment::default(),
+            leaves_nodes_until: Moment::default(),
             idle_since: now,
         }
     }
@@ -185,6 +188,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
         }
         if proposed == 0 {
             progress.learn(self.last.as_ref(), profile.has_ticket);
+        } else if !self.has_waiters() {
+            self.leaves_nodes_until = progress.leaves_nodes_until();
         }
         self.try_by(progress.next_attempt());
         if !self.has_waiters() {

@@ -160,6 +160,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             self.standing.forget_rivals();
         }
         self.entry.must_wait();
+        self.leaves_nodes_until = progress.leaves_nodes_until();
         self.releases.count_own();
         self.ahead = ahead;
         self.interval = (self.interval * 2).min(RENEW_EVERY);

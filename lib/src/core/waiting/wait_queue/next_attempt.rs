@@ -49,10 +49,13 @@ impl<W: Clone, L> WaitQueue<W, L> {
         NextAttempt::At(wanted.max(allowed))
     }
 
-    /// Until when this waiter leaves the lock to other processes: by the waiting list, or in a back-off.
+    /// Until when this waiter leaves the lock to other processes: by the waiting list, in a back-off, or for a holder's copy.
     pub(super) fn others_go_first_until(&self, profile: Profile, now: Moment) -> Moment {
         let by_list = self.standing.holds_back_until(now).filter(|_| self.follows_list(profile));
         let backs_off = !profile.has_ticket && profile.demand != Demand::Shared;
-        by_list.max(backs_off.then_some(self.backs_off_until)).unwrap_or_default()
+        by_list
+            .max(backs_off.then_some(self.backs_off_until))
+            .unwrap_or_default()
+            .max(self.leaves_nodes_until)
     }
 }
