@@ -164,16 +164,19 @@ fn each_kind_of_holder_keeps_its_lock_and_new_locks_return_after_the_pause() {
         .for_each(simulate);
 }
 
+/// A process passes a lock on only within its turn, so the sections between the first and the last are short.
 #[test]
 fn sections_that_pass_a_lock_on_renew_it_in_the_pause() {
     simulate(async {
         let deployment = Deployment::open(SHORT, Limits::new()).await;
         let (client, rival) = (deployment.client(1).await, deployment.client(1).await);
         let first = rival.lock("lock", once()).await.unwrap();
+        let holds = parking_lot::Mutex::new([1_000, 50, 50, 50, 50, 50, 50, 6_700].into_iter());
         let section = async |_| {
             let options = AcquireOptions::new().lease(LEASE).wait(2 * LEASE);
             let work = async |held: everlock::Held| {
-                sleep(SECOND).await;
+                let millis = holds.lock().next().unwrap();
+                sleep(Duration::from_millis(millis)).await;
                 held.owner().clone()
             };
             let outcome = client.with_lock("lock", options, work).await.unwrap();
