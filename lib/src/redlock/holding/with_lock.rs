@@ -38,6 +38,7 @@ impl Redlock {
     ///
     /// The lock is released on the nodes instead, and the next section acquires it there,
     ///
+    /// - when the process has passed it on for half a second;
     /// - after eight sections in a row, or after 20 to 100 ms if that is longer, so that other processes get the
     ///   lock;
     /// - if the next call began to wait after the lock was requested from the nodes, or has another lease or
