@@ -327,7 +327,7 @@ impl NodeState {
             lock.filter(|lock| !(lock.owner == *owner && self.is_late_round(resource, lock, now)));
         let own = lock.filter(|lock| lock.owner == *owner);
         if let Some(later) = own.filter(|lock| lock.entry.since() > began_by) {
-            return Vote::Newer { number: later.entry.number() };
+            return reading.guarded(false).unwrap_or(Vote::Newer { number: later.entry.number() });
         }
         if let Some(refusal) =
             own.and_then(|lock| self.if_revoked(resource, owner.as_str(), lock.entry, now))

@@ -121,10 +121,7 @@ impl NodeState {
                     (*number, *began_by),
                     extend,
                 );
-                reading
-                    .guarded(false)
-                    .filter(|_| !matches!(vote, Vote::Newer { .. }))
-                    .unwrap_or(vote)
+                reading.guarded(false).unwrap_or(vote)
             }
             Op::Reclaim { owner, permits, number, acquired_at, lease, .. } => {
                 let of = (owner, permits.as_deref());

@@ -29,7 +29,7 @@ use crate::core::quorum::stragglers::Keep;
 use crate::core::quorum::vote_count::{Failure, Terms, VoteCount, Won};
 use crate::core::shared::PermitNumbers;
 use crate::core::stored::entry::Call;
-use crate::core::token::FencingToken;
+use crate::core::token::{FencingToken, TokenClock};
 use crate::core::vote::Vote;
 use crate::node::{LONGEST_DELAY, Purpose};
 use crate::observer::{AttemptOutcome, Event};
@@ -122,6 +122,17 @@ impl Round {
         let above = FencingToken::new(floor.as_u64() + spread);
         let permits = self.votes.replies().agreed_permits()?.numbers.clone();
         Some(Kind::SamePermits { above, permits, adopts: self.adopts })
+    }
+
+    /// This round's token, if the next round would propose it again. The nodes that have seen it would refuse that.
+    ///
+    /// A client whose clock has gained 300 ms in a long rest corrects that with its first reply. Its sequence numbers never
+    /// fall, so they hardly rise for these 300 ms.
+    pub(super) fn token_if_repeated(&self) -> Option<FencingToken> {
+        let inner = &self.undo.request.inner;
+        let mut clock = *inner.tokens.lock();
+        let next = TokenClock::token(clock.number(inner.clock.now()), None);
+        (next == self.token).then_some(next)
     }
 
     /// Sends a round to all nodes. Its lease counts from `started`.

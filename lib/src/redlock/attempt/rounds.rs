@@ -96,7 +96,7 @@ impl Rounds {
         }
         // This undoes the earlier rounds.
         self.kept.clear();
-        Next::Again(Kind::Again { above: floor, adopts })
+        Next::Again(Kind::Again { above: floor.max(round.token_if_repeated()), adopts })
     }
 }
 

@@ -189,7 +189,10 @@ fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Repl
             subscribers = number(published);
             Vote::Released { since: acquired_at(&lock(value)?) }
         }
-        (Op::Release { .. } | Op::Finish { .. } | Op::Extend { .. }, Some("newer"), [value]) => {
+        (Op::Extend { .. }, Some("newer"), [value]) => {
+            counted(Vote::Newer { number: Entry::parse(&lock(value)?)?.0.number() })?
+        }
+        (Op::Release { .. } | Op::Finish { .. }, Some("newer"), [value]) => {
             Vote::Newer { number: Entry::parse(&lock(value)?)?.0.number() }
         }
         (Op::Release { .. } | Op::Finish { .. } | Op::RecordStep { .. }, Some("held"), [left, value]) => held(left, value)?,

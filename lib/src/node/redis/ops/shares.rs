@@ -300,9 +300,6 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
         (Op::ExtendShare { .. }, "extended", [left, head, _, _]) => {
             Vote::Extended { remaining: millis(left)?, since: Some(entry(head)?.since()) }
         }
-        (Op::ExtendShare { .. }, "newer", [head]) => {
-            return Some(Reply::without_clock(Vote::Newer { number: entry(head)?.number() }));
-        }
         (Op::CutOff { .. } | Op::CutOffOwner { .. }, "cut-off", []) => {
             Vote::Extended { remaining: Duration::ZERO, since: None }
         }
@@ -311,7 +308,9 @@ pub(crate) fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> 
             subscribers = number(published);
             Vote::Released { since: Some(entry(head)?.since()) }
         }
-        (Op::ReleaseShare { .. }, "newer", [head]) => Vote::Newer { number: entry(head)?.number() },
+        (Op::ExtendShare { .. } | Op::ReleaseShare { .. }, "newer", [head]) => {
+            Vote::Newer { number: entry(head)?.number() }
+        }
         (
             Op::UndoShare { .. } | Op::DeleteStale { .. } | Op::DeleteOvertaken { .. },
             "undone",
