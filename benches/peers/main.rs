@@ -36,6 +36,7 @@ mod scale;
 mod shares;
 mod start;
 mod table;
+mod threads;
 mod two_processes;
 
 use std::path::PathBuf;
@@ -86,12 +87,13 @@ impl Plan {
 type Part = (&'static str, fn(Plan) -> Vec<Table>);
 
 /// In the order of the report.
-const PARTS: [Part; 26] = [
+const PARTS: [Part; 27] = [
     ("few-servers", few_servers::run),
     ("own-keys", own_keys::run),
     ("renewals", renewals::run),
     ("guards", guards::run),
     ("managed", managed::run),
+    ("threads", threads::run),
     ("network", network::run),
     ("long-holds", long_holds::run),
     ("one-key", one_key::run),

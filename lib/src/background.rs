@@ -1,32 +1,37 @@
-//! Background tasks of a client. They survive the tokio runtime that the client was built in.
+//! Background tasks of a client: its connections, renewals and clean-ups.
 //!
-//! A runtime that shuts down drops its tasks at any await point. At the end of `main`, that would
-//! leave the locks of guards that were dropped just before. So tasks that were dropped are started
-//! again on a thread that all clients of the process share, and the shutdown waits for a moment
-//! until the nodes have responded.
+//! They run on the library's [`thread`], so that a busy [`application`] does not delay them. Some clients stay in the
+//! runtime that has built them, such as those with custom nodes. The [`watchdog`] checks on these.
 //!
-//! Tasks must tolerate being dropped at any await point and started again.
+//! At the end of `main`, guards are dropped just before the process exits. So the shutdown of the application's runtime
+//! waits for a moment until the nodes have responded. If it drops tasks of the client, they start again on the library's
+//! thread. So tasks must tolerate being dropped at any await point and started again.
 
+pub(crate) mod application;
+pub(crate) mod callbacks;
 pub(crate) mod movable;
+pub(crate) mod thread;
 pub(crate) mod watchdog;
 
 use std::future::{Future, pending};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, mpsc};
-use std::thread;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Handle;
 
+use self::application::Application;
 use self::movable::MovableTasks;
+use self::thread::{is_library_thread, shared_runtime};
 use crate::clock::Moment;
 
 /// The longest time for which the shutdown of a runtime waits; [`Guard`](crate::Guard) documents it.
 /// A new connection needs about seven round trips, also with TLS over long distances. Only if a
 /// quorum of nodes hangs, all of this time is used.
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(1);
 /// The time between two checks, which doubles from the shortest to the longest.
 const SHORTEST_BACK_OFF: Duration = Duration::from_micros(200);
 const LONGEST_BACK_OFF: Duration = Duration::from_millis(5);
@@ -34,6 +39,7 @@ const LONGEST_BACK_OFF: Duration = Duration::from_millis(5);
 type Condition = Arc<dyn Fn() -> bool + Send + Sync>;
 
 pub(crate) struct Background {
+    application: Option<Arc<Application>>,
     /// The runtime that the client was built in.
     runtime: Handle,
     /// The number of tasks in that runtime.
@@ -44,26 +50,56 @@ pub(crate) struct Background {
     survives: bool,
     /// Whether the process may end: the nodes have responded.
     may_end: Mutex<Vec<Condition>>,
+    /// For each group of nodes, whether an attempt is under way whose waiter has left.
+    is_cancelling: Mutex<Vec<Condition>>,
     /// Whether the last wait reached [`LONGEST_WAIT`].
     timed_out: AtomicBool,
 }
 
 impl Background {
-    /// Runs tasks in the present runtime.
-    pub(crate) fn new(survives: bool, is_watched: bool) -> Arc<Self> {
-        Arc::new(Self {
+    /// Runs tasks in the present runtime. With an `application`, that is the runtime of the library's thread.
+    pub(crate) fn new(
+        application: Option<Arc<Application>>,
+        survives: bool,
+        is_watched: bool,
+    ) -> Arc<Self> {
+        let this = Arc::new(Self {
             runtime: Handle::current(),
+            application,
             tasks: AtomicUsize::new(0),
             movable: is_watched.then(MovableTasks::new),
             survives,
             may_end: Mutex::default(),
+            is_cancelling: Mutex::default(),
             timed_out: AtomicBool::new(false),
-        })
+        });
+        if let Some(application) = &this.application {
+            let weak = Arc::downgrade(&this);
+            application.at_shutdown(move || {
+                weak.upgrade().iter().for_each(|it| it.wait_at_end_for_attempts())
+            });
+        }
+        this
+    }
+
+    /// The runtime that has called `connect`, if the client does not run in it.
+    pub(crate) const fn application(&self) -> Option<&Arc<Application>> {
+        self.application.as_ref()
+    }
+
+    /// The runtime of the library's thread, if the client has moved there from an application's.
+    pub(crate) fn library_runtime(&self) -> Option<&Handle> {
+        self.application.as_ref().map(|_| &self.runtime)
     }
 
     /// Adds a condition that a shutdown waits for.
     pub(crate) fn wait_until(&self, may_end: impl Fn() -> bool + Send + Sync + 'static) {
         self.may_end.lock().push(Arc::new(may_end));
+    }
+
+    /// Adds a condition for [`Self::wait_at_end_for_attempts`].
+    pub(crate) fn wait_while(&self, is_cancelling: impl Fn() -> bool + Send + Sync + 'static) {
+        self.is_cancelling.lock().push(Arc::new(is_cancelling));
     }
 
     /// Runs the task that `start` returns. If the runtime shuts down before it has completed, another
@@ -100,7 +136,7 @@ impl Background {
 
     /// Whether the client's runtime has begun to shut down, while the caller goes on in another one.
     pub(crate) fn has_outlived_runtime(&self) -> bool {
-        if !self.survives || self.is_current_runtime() {
+        if !self.survives || self.application.is_some() || is_current(&self.runtime) {
             return false;
         }
         // A runtime refuses new tasks before it drops the first of its own.
@@ -110,18 +146,49 @@ impl Background {
         is_refused
     }
 
-    /// Whether the caller runs in the runtime that the client was built in.
-    fn is_current_runtime(&self) -> bool {
-        Handle::try_current().is_ok_and(|current| current.id() == self.runtime.id())
+    /// Whether the runtime that has called `connect` shuts down or has ended, and the caller may block.
+    fn is_at_end(&self) -> bool {
+        let (runtime, has_ended) = match &self.application {
+            Some(application) => (&application.runtime, application.has_ended()),
+            None => (&self.runtime, self.tasks.load(Ordering::SeqCst) == 0),
+        };
+        // Don't block another runtime: it may be the one that runs the tasks now.
+        let is_elsewhere = || Handle::try_current().is_ok() && !is_current(runtime);
+        self.survives && has_ended && !is_elsewhere() && !is_library_thread()
     }
 
-    /// If the client's runtime shuts down or has ended, blocks until the process may end.
+    /// At the [end](Self::is_at_end) of the runtime, blocks until the process may end.
     pub(crate) fn wait_at_end(&self) {
-        // Don't block another runtime: it may be the one that runs the tasks now.
-        let elsewhere = Handle::try_current().is_ok() && !self.is_current_runtime();
-        if !self.survives || elsewhere || self.tasks.load(Ordering::SeqCst) > 0 {
+        if self.is_at_end() {
+            self.wait_for_nodes();
+        }
+    }
+
+    /// The same after a waiter was dropped. The library's thread may be making an attempt for it, which must be undone.
+    pub(crate) fn wait_at_end_for_attempts(&self) {
+        if self.application.is_none() || !self.is_at_end() {
             return;
         }
+        let (conditions, (running, ended)) =
+            (self.is_cancelling.lock().clone(), mpsc::channel::<()>());
+        // On that thread, the check can't fall between the end of an attempt and its undo.
+        self.runtime.spawn(async move {
+            while conditions.iter().any(|is_cancelling| is_cancelling()) {
+                tokio::time::sleep(SHORTEST_BACK_OFF).await;
+            }
+            drop(running);
+        });
+        if !self.timed_out.load(Ordering::Relaxed)
+            && ended.recv_timeout(LONGEST_WAIT) == Err(RecvTimeoutError::Timeout)
+        {
+            self.timed_out.store(true, Ordering::Relaxed);
+        } else {
+            self.wait_for_nodes();
+        }
+    }
+
+    /// Blocks until the process may end.
+    pub(crate) fn wait_for_nodes(&self) {
         let (mut left, mut back_off) = (LONGEST_WAIT, SHORTEST_BACK_OFF);
         let conditions = self.may_end.lock().clone();
         while !conditions.iter().all(|may_end| may_end()) {
@@ -130,12 +197,16 @@ impl Background {
                 self.timed_out.store(true, Ordering::Relaxed);
                 return;
             }
-            thread::sleep(back_off);
+            std::thread::sleep(back_off);
             left = left.saturating_sub(back_off);
             back_off = (back_off * 2).min(LONGEST_BACK_OFF);
         }
         self.timed_out.store(false, Ordering::Relaxed);
     }
+}
+
+fn is_current(runtime: &Handle) -> bool {
+    Handle::try_current().is_ok_and(|current| current.id() == runtime.id())
 }
 
 /// A task in the client's own runtime.
@@ -166,22 +237,4 @@ impl Drop for Task {
         self.background.tasks.fetch_sub(1, Ordering::SeqCst);
         self.background.wait_at_end();
     }
-}
-
-/// The runtime of the shared thread; `None` if the system can't start a thread.
-pub(crate) fn shared_runtime() -> Option<&'static Handle> {
-    static SHARED: OnceLock<Option<Handle>> = OnceLock::new();
-    let start = || {
-        let (sender, receiver) = mpsc::channel();
-        let run = move || {
-            if let Ok(runtime) = Builder::new_current_thread().enable_all().build() {
-                let _ = sender.send(runtime.handle().clone());
-                runtime.block_on(pending::<()>());
-            }
-        };
-        let thread = thread::Builder::new().name("everlock".to_owned());
-        thread.spawn(run).ok()?;
-        receiver.recv().ok()
-    };
-    SHARED.get_or_init(start).as_ref()
 }

@@ -81,7 +81,7 @@ pub enum Event<'a> {
         /// How long it took.
         took: Duration,
     },
-    /// A guard has lost its lock.
+    /// A guard or a [lease](crate::Redlock::lease) has lost its lock. [`Event::LockLost`] follows with the name.
     Lost {
         /// The reason.
         reason: LossReason,
@@ -216,6 +216,16 @@ pub enum Event<'a> {
         /// The problem and its remedy, for the log.
         notice: &'a str,
     },
+    /// Follows each [`Event::Lost`], and names the lock.
+    #[non_exhaustive]
+    LockLost {
+        /// The name of the lock, or one of the names that were locked together. It may be personal data.
+        name: &'a str,
+        /// The reason.
+        reason: LossReason,
+        /// How long the lock was held.
+        held: Duration,
+    },
 }
 
 impl Event<'_> {
@@ -276,7 +286,8 @@ pub enum AcquireOutcome {
 
 /// Receives events. The default ignores them.
 pub trait Observer: Send + Sync {
-    /// Called with each event, on the task that caused it. Must not block or panic.
+    /// Called with each event, on the task that caused it. That may run on
+    /// [the library's thread](crate#runtimes-and-blocking-work), which renews all locks. Must not block or panic.
     fn event(&self, event: &Event<'_>) {
         let _ = event;
     }

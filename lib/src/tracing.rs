@@ -26,8 +26,8 @@
 //! The events of an operation are in the caller's span. So are the renewals and the loss of a guard, which keeps that
 //! span open. To tell locks apart, give that span a field.
 //!
-//! Invariant: no event or span has the name of a lock, an owner id or a credential. A name may be personal data, and an
-//! owner id is enough to release a lock. So votes are shown by their kind only.
+//! Invariant: no event or span has an owner id, which is enough to release a lock, or a credential. So votes are shown by
+//! their kind only. Only the warning of a loss names its lock, and [`TracingObserver::without_names`] turns that off.
 
 use std::sync::Arc;
 
@@ -46,10 +46,11 @@ const TARGET: &str = "everlock";
 pub struct TracingObserver {
     monitor: ClusterMonitor,
     next: Option<Arc<dyn Observer>>,
+    hides_names: bool,
 }
 
 impl TracingObserver {
-    /// Writes to the subscriber of the thread on which an event happens.
+    /// Writes to the subscriber of the thread on which an event happens. The library's thread uses that of `connect`.
     pub fn new() -> Self {
         Self::default()
     }
@@ -59,10 +60,20 @@ impl TracingObserver {
     pub fn forwarding_to(next: Arc<dyn Observer>) -> Self {
         Self { next: Some(next), ..Self::default() }
     }
+
+    /// Leaves the name out of the warning of a lost lock, for names that are personal data.
+    #[must_use]
+    pub fn without_names(self) -> Self {
+        Self { hides_names: true, ..self }
+    }
 }
 
 impl Observer for TracingObserver {
     fn event(&self, event: &Event<'_>) {
+        if let Event::LockLost { name, reason, held } = *event {
+            let lock = (!self.hides_names).then_some(debug(name));
+            warn!(target: TARGET, ?reason, ?held, lock, "lock lost");
+        }
         write_operation(event);
         write_node(event, self.monitor.event(event));
         if let Some(next) = &self.next {
@@ -100,7 +111,6 @@ fn write_operation(event: &Event<'_>) {
         Event::Extended { outcome, took } => {
             debug!(target: TARGET, outcome = name(outcome), ?took, "extension ended");
         }
-        Event::Lost { reason, held } => warn!(target: TARGET, ?reason, ?held, "lock lost"),
         Event::ForceReleasing { acquisition } => {
             let acquisition = acquisition.map(|acquisition| acquisition.to_string());
             warn!(target: TARGET, acquisition, "releasing a lock by force");

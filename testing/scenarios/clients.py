@@ -15,7 +15,7 @@ HERE = Path(__file__).resolve().parent
 ON_NODES = {"rust", "python", "command"}
 OVER_HTTP = {"command-http", "typescript", "java", "go"}
 ALL = ON_NODES | OVER_HTTP
-WITH_BACKLOG = {"python", "typescript", "java", "go"}
+WITH_BACKLOG = {"rust", "python", "typescript", "java", "go"}
 
 
 def command(name, drivers):

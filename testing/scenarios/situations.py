@@ -41,18 +41,32 @@ async def begin_pause(stage, proxy):
     await until("the pause begins", is_paused)
 
 
+def kinds_in_a_busy_application(client):
+    return ["async", "lease"] if client.name == "rust" else ["plain"]
+
+
 @situation(WITH_BACKLOG)
 async def a_busy_application_keeps_its_locks(stage):
-    await stage.start(proxy := await stage.cluster(1))
+    await outlast_a_backlog(stage, nodes=1)
+
+
+@situation({"rust"})
+async def a_busy_application_keeps_its_locks_on_three_servers(stage):
+    await outlast_a_backlog(stage, nodes=3)
+
+
+async def outlast_a_backlog(stage, nodes):
+    await stage.start(proxy := await stage.cluster(nodes))
 
     async def rival(key: str) -> None:
         answer = await proxy.post("acquire", key, wait=60_000, retryDelay=3000)
         assert answer.get("code") == "contended", f"the rival was not refused: {answer}"
 
     async def play(client):
-        keys = [f"{client.key}-{number}" for number in range(10)]
-        for key in keys:
-            await client.gets("held", key=key, lease=10)
+        kinds = kinds_in_a_busy_application(client)
+        keys = {f"{client.key}-{kind}-{number}": kind for kind in kinds for number in range(10)}
+        for key, kind in keys.items():
+            await client.gets("held", key=key, lease=10, kind=kind)
         await asyncio.gather(client.works_with_backlog(60), *map(rival, keys))
         for _ in keys:
             await client.release()
@@ -141,13 +155,16 @@ async def a_busy_application_is_cut_off(stage):
     await stage.start(await stage.cluster(1), linked=True)
 
     async def play(client):
-        await client.gets("held", lease=10)
+        kinds = kinds_in_a_busy_application(client)
+        for kind in kinds:
+            await client.gets("held", key=f"{client.key}-{kind}", lease=10, kind=kind)
         client.link.silence()
         client.link.is_down = True
         await client.works_with_backlog(10)
         # No server can tell the client. If it still relied on its lock, the result would be "done".
-        client.send("release")
-        await client.expect("lost")
+        for _ in kinds:
+            client.send("release")
+            await client.expect("lost")
 
     await stage.each(play)
 

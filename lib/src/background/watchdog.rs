@@ -1,18 +1,18 @@
-//! A thread that checks on renewals, since the application may block the runtime that should make them.
+//! A thread that checks on renewals in the application's runtime, since the application may block that.
 //!
-//! It starts with the first guard or lease of the process, and sleeps while there is none. It is not the shared thread,
-//! whose renewals must not wait for the handlers of other clients.
+//! Only custom nodes, custom backends of leases and `in_current_runtime` need it. It starts with the first such guard or
+//! lease, and sleeps while there is none.
 //!
-//! Invariant: it never renews a lock itself, so an application that hangs loses its locks.
+//! Invariant: it never renews a lock itself. So locks end if all workers hang, and stay while any worker is free.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
+use super::thread::{PerProcess, start};
 use crate::clock::{Clock as _, Moment, SystemClock};
 
 /// The longest time between two checks.
@@ -30,24 +30,15 @@ struct Watch {
 /// Calls `check` with the time of [`SystemClock`], until it returns `None`. Otherwise it returns the latest time for the
 /// next call. It has the context of the `runtime`, so the application's handlers can spawn tasks.
 pub(crate) fn watch(runtime: Handle, check: impl Fn(Moment) -> Option<Moment> + Send + 'static) {
-    /// The thread, and the id of the process that has it.
-    static THREAD: Mutex<Option<(u32, Sender<Watch>)>> = Mutex::new(None);
-    let (process, mut thread) = (std::process::id(), THREAD.lock());
-    if thread.as_ref().is_none_or(|(owner, _)| *owner != process) {
-        // A fork may have copied the parent's channel in the middle of an operation.
-        std::mem::forget(thread.take());
-        *thread = start().map(|sender| (process, sender));
+    static THREAD: PerProcess<Sender<Watch>> = PerProcess::new();
+    let thread = THREAD.get_or_start(|| {
+        let (sender, added) = mpsc::channel();
+        start("everlock-watch", move || run(&added)).map(|()| sender)
+    });
+    // Without the thread, locks depend on their runtime alone.
+    if let Some(thread) = thread {
+        let _ = thread.send(Watch { runtime, check: Box::new(check) });
     }
-    if let Some((_, sender)) = &*thread {
-        let _ = sender.send(Watch { runtime, check: Box::new(check) });
-    }
-}
-
-/// `None` if the system refuses another thread. Locks then depend on their runtime alone.
-fn start() -> Option<Sender<Watch>> {
-    let (sender, added) = mpsc::channel();
-    let thread = thread::Builder::new().name("everlock-watch".to_owned());
-    thread.spawn(move || run(&added)).ok().map(|_| sender)
 }
 
 fn run(added: &Receiver<Watch>) {

@@ -10,7 +10,7 @@ use std::thread::{self, Thread};
 use tokio::runtime::Handle;
 use tokio::task::coop::poll_proceed;
 
-use crate::background::shared_runtime;
+use crate::background::thread::shared_runtime;
 use crate::error::ConfigError;
 
 const IN_ASYNC_CODE: &str =

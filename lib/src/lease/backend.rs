@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::LeaseError;
 use super::token::LeaseToken;
 use crate::clock::{Clock, Moment};
+use crate::core::validity::LossReason;
 
 /// Requests for one lease and one owner.
 ///
@@ -66,6 +67,11 @@ pub trait Backend: Send + Sync + 'static {
     /// otherwise. By default the term lasts until it expires.
     fn abandon(&self, hold: &Self::Hold) {
         let _ = hold;
+    }
+
+    /// Called once for each lost term, for metrics and logs. By default it does nothing.
+    fn report_loss(&self, reason: LossReason, held: Duration) {
+        let _ = (reason, held);
     }
 }
 

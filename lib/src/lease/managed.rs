@@ -4,6 +4,8 @@
 //! are called. The task makes one request at a time, so a renewal can't race an acquire. At most one
 //! term of the lease may exist at the backend: it is released before the next one is acquired.
 
+mod task;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +15,19 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::backend::{AcquireResult, Backend};
+use self::task::Task;
+use super::backend::Backend;
 use super::options::LeaseOptions;
 use super::token::LeaseToken;
 use super::{Lease, LeaseError, LeaseFuture, LostHandler, Subscription};
+use crate::background::Background;
+use crate::background::application::Application;
+use crate::background::callbacks::call_handlers;
 use crate::background::movable::MovableTasks;
 use crate::background::watchdog::{self, GRACE, OVERDUE_AFTER};
 use crate::clock::{Clock, Moment};
 use crate::core::validity::LossReason;
-use crate::renewing::{Renewal, Renewed};
+use crate::renewing::Renewal;
 
 /// A call to the backend that takes longer has failed. [`Backend`] documents it.
 const MAX_CALL: Duration = Duration::from_secs(30);
@@ -40,7 +46,9 @@ struct Shared<B: Backend> {
     options: LeaseOptions,
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
-    /// The tasks that a renewal needs: that of the lease, and those of its backend.
+    /// The runtime that has created the lease, if the task runs on the library's thread.
+    application: Option<Arc<Application>>,
+    /// Otherwise, the tasks that a renewal needs: that of the lease, and those of its backend.
     tasks: Vec<Arc<MovableTasks>>,
     /// Locked while the watchdog reports a loss, so that no term begins before the handlers have returned.
     reporting: Mutex<()>,
@@ -56,12 +64,15 @@ struct State {
     lost: Option<LossReason>,
     /// In the order of subscription.
     handlers: Vec<Arc<LostHandler>>,
+    /// Cancelled when another thread has called the handlers for the last loss.
+    handled: Option<CancellationToken>,
 }
 
 /// The time from an acquire that won to the loss or the release.
 #[derive(Clone)]
 struct Term {
     token: Option<LeaseToken>,
+    since: Moment,
     renewal: Arc<Renewal>,
     /// Cancelled by a release. Before a caller has received the term, it is also cancelled if the
     /// caller that acquired it is dropped. Check it while the state is locked.
@@ -86,27 +97,31 @@ impl<B: Backend> ManagedLease<B> {
     ///
     /// Must be called within a tokio runtime, which then runs the renewals.
     pub fn new(backend: B, options: LeaseOptions) -> Self {
-        Self::with_tasks(backend, options, None)
+        Self::with_client(backend, options, None)
     }
 
-    /// A lease on a backend that needs these tasks for a renewal.
-    pub(super) fn with_tasks(
+    /// A lease that runs where the tasks of this client do.
+    pub(super) fn with_client(
         backend: B,
         options: LeaseOptions,
-        of_backend: Option<Arc<MovableTasks>>,
+        client: Option<&Arc<Background>>,
     ) -> Self {
-        let own = MovableTasks::new();
+        let (own, library) = (MovableTasks::new(), client.and_then(|it| it.library_runtime()));
         let shared = Arc::new(Shared {
             clock: backend.clock(),
             backend,
             options,
             state: Mutex::default(),
-            tasks: of_backend.into_iter().chain([Arc::clone(&own)]).collect(),
+            application: library.map(|_| Application::current()),
+            tasks: client.and_then(|it| it.movable()).into_iter().chain([&own]).cloned().collect(),
             reporting: Mutex::default(),
         });
         let (requests, received) = mpsc::unbounded_channel();
-        let task = Task { shared: Arc::clone(&shared), hold: None };
-        own.spawn(Box::pin(task.run(received)));
+        let task = Task::new(Arc::clone(&shared)).run(received);
+        match shared.application.as_ref().zip(library.zip(client)) {
+            Some((application, thread)) => task::spawn_for(application, thread, task),
+            None => own.spawn(Box::pin(task)),
+        }
         Self { shared, requests }
     }
 
@@ -154,7 +169,7 @@ impl<B: Backend> Shared<B> {
 
     fn begin(self: &Arc<Self>, term: Term) {
         let _reported = self.reporting.lock();
-        if self.clock.is_system_clock() {
+        if self.clock.is_system_clock() && self.application.is_none() {
             let (shared, renewal) = (Arc::downgrade(self), Arc::clone(&term.renewal));
             watchdog::watch(Handle::current(), move |now| shared.upgrade()?.check(&renewal, now));
         }
@@ -164,7 +179,7 @@ impl<B: Backend> Shared<B> {
     }
 
     /// The watchdog's check of one term: reports its loss, or moves the tasks if its renewal is overdue.
-    fn check(&self, renewal: &Arc<Renewal>, now: Moment) -> Option<Moment> {
+    fn check(self: &Arc<Self>, renewal: &Arc<Renewal>, now: Moment) -> Option<Moment> {
         let _reporting = self.reporting.lock();
         let is_present = |it: &Term| Arc::ptr_eq(&it.renewal, renewal) && !it.ended.is_cancelled();
         if !self.state.lock().term.as_ref().is_some_and(is_present) {
@@ -182,15 +197,29 @@ impl<B: Backend> Shared<B> {
     }
 
     /// Ends the present term, and calls the handlers. Does nothing if it was released.
-    fn lose(&self, reason: LossReason) {
+    fn lose(self: &Arc<Self>, reason: LossReason) {
         let mut state = self.state.lock();
-        let term = state.term.take();
-        if term.is_none_or(|term| term.ended.is_cancelled()) {
+        let Some(term) = state.term.take().filter(|term| !term.ended.is_cancelled()) else {
             return;
-        }
+        };
         state.lost = Some(reason);
         let handlers = state.handlers.clone();
-        drop(state);
+        if let Some(application) = self.application.as_ref().filter(|_| !handlers.is_empty()) {
+            let handled = state.handled.insert(CancellationToken::new()).clone().drop_guard();
+            drop(state);
+            let this = Arc::clone(self);
+            call_handlers(application, move || {
+                this.call_all(handlers, reason);
+                drop(handled);
+            });
+        } else {
+            drop(state);
+            self.call_all(handlers, reason);
+        }
+        self.backend.report_loss(reason, self.clock.now().saturating_since(term.since));
+    }
+
+    fn call_all(&self, handlers: Vec<Arc<LostHandler>>, reason: LossReason) {
         for handler in handlers {
             let is_same = |other| Arc::ptr_eq(other, &handler);
             // An earlier handler may have ended the subscription.
@@ -270,160 +299,5 @@ impl<B: Backend> Lease for ManagedLease<B> {
 impl<B: Backend> Drop for ManagedLease<B> {
     fn drop(&mut self) {
         self.shared.state.lock().released.cancel();
-    }
-}
-
-/// The task of a lease. It renews the term between the requests.
-struct Task<B: Backend> {
-    shared: Arc<Shared<B>>,
-    /// The term that may exist at the backend.
-    hold: Option<B::Hold>,
-}
-
-impl<B: Backend> Task<B> {
-    /// Runs until the lease is dropped.
-    async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
-        loop {
-            let request = tokio::select! {
-                biased;
-                request = requests.recv() => request,
-                () = self.keep() => requests.recv().await,
-            };
-            let Some(Request { acquire, reply }) = request else {
-                break;
-            };
-            let result = match acquire {
-                Some(ended) => self.acquire(&ended).await,
-                None => self.release().await.map(|()| false),
-            };
-            let _ = reply.send(result);
-        }
-        let _ = self.release().await;
-    }
-
-    /// Renews the present term until it ends, and then releases it. The next request drops this
-    /// future, and repeats a release that has not completed.
-    async fn keep(&mut self) {
-        while let Some((hold, term)) = self.present() {
-            let renew = || async { self.renew(hold, &term).await.unwrap_or(Renewed::Unknown) };
-            let renewing = term.renewal.until_lost(&*self.shared.clock, renew);
-            if let Some(reason) = term.ended.run_until_cancelled(renewing).await {
-                self.shared.lose(reason);
-            }
-        }
-        let _ = self.release().await;
-    }
-
-    /// The present term, also if its validity has just ended.
-    fn present(&self) -> Option<(&B::Hold, Term)> {
-        let state = self.shared.state.lock();
-        let term = state.term.clone();
-        let term = term.filter(|term| !term.ended.is_cancelled());
-        self.hold.as_ref().zip(term)
-    }
-
-    async fn renew(&self, hold: &B::Hold, term: &Term) -> Result<Renewed, LeaseError> {
-        self.limit_interval(&term.renewal);
-        let valid_until = limited(self.shared.backend.renew(hold)).await??;
-        Ok(valid_until.map_or(Renewed::Gone, Renewed::Until))
-    }
-
-    /// Makes the next renewal begin as soon as the backend needs it, counted from now.
-    fn limit_interval(&self, renewal: &Renewal) {
-        let within = self.shared.backend.renew_within();
-        renewal.again_by(within.map(|within| self.shared.clock.now() + within));
-    }
-
-    /// Returns whether this owner holds the lease.
-    async fn acquire(&mut self, ended: &CancellationToken) -> Result<bool, LeaseError> {
-        if let Some((hold, term)) = self.present() {
-            // This owner holds the lease already, unless the renewal shows that it was lost.
-            let mut result = Ok(true);
-            let renewing = async {
-                self.renew(hold, &term).await.unwrap_or_else(|error| {
-                    result = Err(error);
-                    Renewed::Unknown
-                })
-            };
-            let renewing = term.renewal.renew(&*self.shared.clock, renewing);
-            match ended.run_until_cancelled(renewing).await {
-                None => return Err(LeaseError::Superseded),
-                Some(Renewed::Gone) => self.shared.lose(LossReason::Gone),
-                Some(_) if self.shared.valid_term().is_some() => return result,
-                Some(_) => self.shared.lose(LossReason::Expired),
-            }
-        }
-        self.release().await?;
-        let (options, defaults) = (&self.shared.options, self.shared.backend.defaults());
-        let given = &options.0;
-        let mut attempts = given.acquire_retries.unwrap_or(defaults.attempts);
-        let delay = given.acquire_retry_delay.unwrap_or(defaults.retry_delay);
-        while !ended.is_cancelled() {
-            let result = limited(self.shared.backend.acquire()).await?;
-            if matches!(result, AcquireResult::Held)
-                && let Some(back_off) = self.shared.backend.undecided_for()
-            {
-                ended.run_until_cancelled(tokio::time::sleep(back_off)).await;
-                continue;
-            }
-            attempts = attempts.saturating_sub(1);
-            match result {
-                AcquireResult::Won(won) => {
-                    self.hold = Some(won.hold);
-                    let renewal = Renewal::new(won.valid_until);
-                    self.limit_interval(&renewal);
-                    let term = Term {
-                        token: won.token,
-                        renewal: Arc::new(renewal.interval(options.interval(&defaults))),
-                        ended: ended.clone(),
-                    };
-                    if self.shared.is_valid(&term) {
-                        self.shared.begin(term);
-                    }
-                    return Ok(true);
-                }
-                AcquireResult::Unknown { error, maybe } => {
-                    self.hold = maybe;
-                    return Err(error);
-                }
-                AcquireResult::Held if attempts == 0 || !defaults.retry_while_held => {
-                    self.shared.state.lock().lost = None;
-                    return Ok(false);
-                }
-                AcquireResult::Raced if attempts == 0 => {
-                    return Err(LeaseError::unavailable("other owners are acquiring it"));
-                }
-                AcquireResult::Held | AcquireResult::Raced => {}
-            }
-            let back_off = tokio::time::sleep(delay);
-            ended.run_until_cancelled(back_off).await;
-        }
-        Err(LeaseError::Superseded)
-    }
-
-    /// Releases the term that may exist at the backend, unless it is the present one.
-    async fn release(&mut self) -> Result<(), LeaseError> {
-        if let Some(hold) = &self.hold
-            && self.present().is_none()
-        {
-            limited(self.shared.backend.release(hold)).await??;
-            self.hold = None;
-        }
-        Ok(())
-    }
-}
-
-async fn limited<T>(call: impl Future<Output = T>) -> Result<T, LeaseError> {
-    let response = tokio::time::timeout(MAX_CALL, call).await;
-    response.map_err(|_| LeaseError::unavailable("the call timed out"))
-}
-
-impl<B: Backend> Drop for Task<B> {
-    /// The runtime shuts down, or the lease was dropped while the backend was unavailable.
-    fn drop(&mut self) {
-        self.shared.state.lock().released.cancel();
-        if let Some(hold) = &self.hold {
-            self.shared.backend.abandon(hold);
-        }
     }
 }

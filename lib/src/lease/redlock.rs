@@ -5,6 +5,7 @@
 //! the lock of its earlier term is recognised and released.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::LeaseError;
@@ -19,10 +20,11 @@ use crate::config::{AcquireOptions, MIN_LEASE};
 use crate::core::members::settings::LONGEST_MAX_LEASE;
 use crate::core::names::{MAX_OWNER_BYTES, OwnerId, Resource, bounded, note};
 use crate::core::operator::lock_state::LockState;
+use crate::core::validity::LossReason;
 use crate::core::vote::Vote;
 use crate::entropy;
 use crate::error::{ConfigError, Error};
-use crate::redlock::{Grant, Redlock};
+use crate::redlock::{Grant, LockRef, Redlock};
 
 /// A lease over a quorum of nodes.
 pub type RedlockLease = ManagedLease<RedlockBackend>;
@@ -58,11 +60,15 @@ impl Redlock {
     ///
     /// # Panics
     ///
-    /// Must be called within a tokio runtime, which then runs the renewals.
+    /// Must be called within a tokio runtime, whose shutdown ends the lease.
     pub fn lease(&self, mut options: LeaseOptions) -> Result<RedlockLease, ConfigError> {
         let longest = self.max_lease().unwrap_or(LONGEST_MAX_LEASE);
         options.0.ttl.get_or_insert(DEFAULT_TTL.min(longest));
-        Ok(ManagedLease::with_tasks(self.lease_backend(&options)?, options, self.movable_tasks()))
+        Ok(ManagedLease::with_client(
+            self.lease_backend(&options)?,
+            options,
+            Some(self.background()),
+        ))
     }
 
     /// The backend of [`Self::lease`], for tests that wrap it.
@@ -71,7 +77,11 @@ impl Redlock {
         let longest = self.max_lease().unwrap_or(LONGEST_MAX_LEASE);
         ConfigError::check("ttl", options.ttl(), MIN_LEASE..=longest)?;
         self.check_name(&Resource::new(options.name())?)?;
-        Ok(RedlockBackend { redlock: self.clone(), options: options.clone() })
+        Ok(RedlockBackend {
+            redlock: self.clone(),
+            options: options.clone(),
+            is_lost: false.into(),
+        })
     }
 }
 
@@ -80,6 +90,8 @@ impl Redlock {
 pub struct RedlockBackend {
     redlock: Redlock,
     options: LeaseOptions,
+    /// Whether the observer has heard of the end of the last term. Its release must not count a second time then.
+    is_lost: AtomicBool,
 }
 
 impl RedlockBackend {
@@ -133,6 +145,7 @@ impl Backend for RedlockBackend {
     }
 
     async fn acquire(&self) -> AcquireResult<Grant> {
+        self.is_lost.store(false, Ordering::Relaxed);
         let result = self.try_acquire().await;
         result.unwrap_or_else(|error| AcquireResult::Unknown {
             error: lease_error(error),
@@ -154,7 +167,8 @@ impl Backend for RedlockBackend {
     }
 
     async fn release(&self, grant: &Grant) -> Result<(), LeaseError> {
-        match self.redlock.release(grant).await {
+        let lock = LockRef { is_reported: self.is_lost.load(Ordering::Relaxed), ..grant.into() };
+        match self.redlock.release(lock).await {
             Ok(_) | Err(Error::NotHeld { .. } | Error::HeldByAnother { .. }) => Ok(()),
             Err(error) => Err(lease_error(error)),
         }
@@ -162,6 +176,11 @@ impl Backend for RedlockBackend {
 
     fn abandon(&self, grant: &Grant) {
         self.redlock.release_in_background(grant);
+    }
+
+    fn report_loss(&self, reason: LossReason, held: Duration) {
+        self.is_lost.store(true, Ordering::Relaxed);
+        self.redlock.report_loss(self.options.name(), reason, held);
     }
 }
 

@@ -56,6 +56,7 @@ impl Request {
             // 4. The validity is the lease, less the time since step 1 and a margin for clock drift.
             let valid_until = drift.valid_until(round.started, self.options.lease_time());
             let now = clock.now();
+            self.inner.rest_if_slow(self.options.access, round.started, now);
             let is_in_time = valid_until > now + self.options.min_validity;
             let reason = match majority {
                 Ok(Won { token, .. }) if is_in_time && rounds.are_unbroken(now) => {

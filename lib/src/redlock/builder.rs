@@ -5,6 +5,7 @@ mod first_round;
 #[cfg(feature = "test-util")]
 mod simulated;
 mod sources;
+mod thread;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use derive_setters::Setters;
 
 use self::sources::Source;
+use self::thread::Placement;
 use crate::clock::{Clock, SystemClock};
 use crate::cluster::InitOptions;
 use crate::config::{
@@ -79,7 +81,7 @@ pub struct RedlockBuilder {
     #[setters(skip)]
     has_own_clock: bool,
     #[setters(skip)]
-    has_own_runtime: bool,
+    placement: Placement,
     /// The source of random numbers, for tests.
     entropy: Arc<dyn Entropy>,
     /// Receives events.
@@ -105,7 +107,7 @@ impl Default for RedlockBuilder {
             initialise: None,
             clock: Arc::new(SystemClock),
             has_own_clock: false,
-            has_own_runtime: false,
+            placement: Placement::Automatic,
             entropy: Arc::new(SystemEntropy),
             observer: None,
         }
@@ -138,7 +140,15 @@ impl RedlockBuilder {
     /// for the Python package, and not part of the stable interface.
     #[doc(hidden)]
     pub const fn in_own_runtime(mut self) -> Self {
-        self.has_own_runtime = true;
+        self.placement = Placement::OwnRuntime;
+        self
+    }
+
+    /// Runs connections and renewals in the runtime that calls `connect`, instead of on
+    /// [the library's thread](crate#runtimes-and-blocking-work). That saves some CPU, but locks are lost if the tasks of
+    /// that runtime keep waiting for about as long as the node timeout.
+    pub const fn in_current_runtime(mut self) -> Self {
+        self.placement = Placement::CurrentRuntime;
         self
     }
 

@@ -189,6 +189,7 @@ impl From<&Grant> for LockRef {
             min_hold: Duration::ZERO,
             stated: Stated::default(),
             follows: None,
+            is_reported: false,
             token: Some(grant.token),
             permits: None,
         }

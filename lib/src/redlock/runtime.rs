@@ -1,4 +1,4 @@
-//! What a client does if its runtime is blocked or ends.
+//! What a client in the application's runtime does when that ends.
 //!
 //! Connections end with their runtime, and so do the requests that callers in other runtimes have under way. The nodes are
 //! healthy, and the shared thread connects again, so these requests are repeated.
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Inner, Redlock};
-use crate::background::movable::MovableTasks;
+use crate::background::Background;
 use crate::core::waiting::outage_retry::Obstacle;
 use crate::error::Error;
 
@@ -16,9 +16,9 @@ const MAX_REPETITIONS: u32 = 40;
 const INTERVAL: Duration = Duration::from_millis(25);
 
 impl Redlock {
-    /// The tasks of all groups; `None` if the client is not watched.
-    pub(crate) fn movable_tasks(&self) -> Option<Arc<MovableTasks>> {
-        self.inner.background.movable().cloned()
+    /// The tasks of all groups.
+    pub(crate) fn background(&self) -> &Arc<Background> {
+        &self.inner.background
     }
 }
 

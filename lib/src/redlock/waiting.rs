@@ -132,12 +132,22 @@ impl Drop for Place {
     }
 }
 
+/// Is dropped after the request's place, so that a shutdown waits for the undo of its attempt.
+struct Leaving<'a>(&'a Request);
+
+impl Drop for Leaving<'_> {
+    fn drop(&mut self) {
+        self.0.inner.background.wait_at_end_for_attempts();
+    }
+}
+
 /// Waits until the queue's task has acquired the lock, or the retry plan is over. Returns `None` if the request must
 /// begin again, since its future was not polled in time to take the lock.
 pub(super) async fn wait(
     request: &Arc<Request>,
     ticket: Option<&Arc<Ticket>>,
 ) -> Option<Result<Acquired, Error>> {
+    let _leaving = Leaving(request);
     let place = Place::join(request, ticket);
     let inner = &request.inner;
     // The longest time until the last attempt has ended. With custom nodes, the task may have ended with its runtime.

@@ -5,6 +5,7 @@ mod alarms;
 mod applications;
 mod blocked_workers;
 pub(crate) mod blocking;
+mod busy_application;
 mod by_name;
 pub(crate) mod converting;
 pub(crate) mod copies;

@@ -64,6 +64,7 @@ impl NodeAccess {
     /// A client of these nodes. [`NodeAccess::load`] must have succeeded.
     pub(crate) fn builder(&self) -> RedlockBuilder {
         let builder = Redlock::builder()
+            .in_current_runtime()
             .node_urls(&self.node)
             .node_tls(self.tls.clone())
             .allow_eviction(self.allow_eviction);

@@ -1,24 +1,66 @@
 //! The Rust client of the situations. `../README.md` describes its lines.
 
 use std::io::stdin;
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use everlock::Error;
 use everlock::blocking::Redlock;
+use everlock::lease::{Lease as _, LeaseOptions};
+use everlock::{Error, RedlockBuilder};
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::{JoinSet, yield_now};
+use tokio::time::Instant;
+
+/// The busy application has two workers, and a client with the default node timeout.
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+    Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime starts")
+});
+static ASYNC: LazyLock<everlock::Redlock> = LazyLock::new(|| {
+    let builder = builder().patience(Duration::from_secs(10));
+    RUNTIME.block_on(builder.connect()).expect("the blocking client has connected")
+});
+
+fn builder() -> RedlockBuilder {
+    everlock::Redlock::builder().node_urls(std::env::args().skip(2))
+}
 
 fn main() -> Result<(), Error> {
-    let arguments: Vec<_> = std::env::args().collect();
     let node_timeout = std::env::var("NODE_TIMEOUT").ok().and_then(|it| time(&it));
-    let mut builder = everlock::Redlock::builder()
-        .node_urls(&arguments[2..])
-        .node_timeout(node_timeout.unwrap_or(Duration::from_secs(1)));
-    if let Some(patience) = time(&arguments[1]).filter(|it| !it.is_zero()) {
+    let mut builder = builder().node_timeout(node_timeout.unwrap_or(Duration::from_secs(1)));
+    let patience = std::env::args().nth(1).and_then(|it| time(&it));
+    if let Some(patience) = patience.filter(|it| !it.is_zero()) {
         builder = builder.patience(patience);
     }
     let locks = builder.connect_blocking()?;
     println!("ready");
     serve(&locks);
     Ok(())
+}
+
+/// Returns the mean number of turns of a task.
+async fn backlog(length: Duration) -> u32 {
+    const TASKS: u32 = 240;
+    let end = Instant::now() + length;
+    let work = |_| async move {
+        let mut turns = 0;
+        while Instant::now() < end {
+            std::thread::sleep(Duration::from_millis(5));
+            yield_now().await;
+            turns += 1;
+        }
+        turns
+    };
+    (0..TASKS).map(work).collect::<JoinSet<u32>>().join_all().await.iter().sum::<u32>() / TASKS
+}
+
+fn with_lease(name: &str, ttl: Duration, work: impl FnOnce()) -> Result<(), Error> {
+    let (client, options) = (&*ASYNC, LeaseOptions::builder(name, "driver").ttl(ttl).build()?);
+    let lease = RUNTIME.block_on(async { client.lease(options) })?;
+    while !RUNTIME.block_on(lease.acquire()).unwrap_or(false) {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    work();
+    lease.check_alive().then_some(()).ok_or(Error::Lost)
 }
 
 fn time(millis: &str) -> Option<Duration> {
@@ -29,6 +71,10 @@ fn serve(locks: &Redlock) {
     loop {
         let mut line = String::new();
         stdin().read_line(&mut line).expect("the input is text");
+        if let Some(length) = line.trim().strip_prefix("backlog ").and_then(time) {
+            println!("turns {}", RUNTIME.block_on(backlog(length)));
+            continue;
+        }
         let [name, kind, wait, lease, min_hold] = line.split_whitespace().collect::<Vec<_>>()[..]
         else {
             return;
@@ -49,6 +95,13 @@ fn serve(locks: &Redlock) {
             serve(locks);
         };
         let outcome = match kind {
+            "async" => {
+                RUNTIME.block_on(with_options!(ASYNC.mutex(name)).lock()).and_then(|guard| {
+                    work();
+                    guard.is_valid().then_some(()).ok_or(Error::Lost)
+                })
+            }
+            "lease" => with_lease(name, time(lease).unwrap_or_default(), work),
             "read" => with_options!(locks.rw_lock(name)).with_read(|_| work()),
             "permit" => with_options!(locks.semaphore(name, 2)).with_permit(|_| work()),
             _ => with_options!(locks.mutex(name)).with_lock(|_| work()),

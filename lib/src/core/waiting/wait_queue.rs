@@ -77,6 +77,8 @@ pub(crate) struct WaitQueue<W, L> {
     leaves_nodes_until: Moment,
     /// When the last waiter left.
     idle_since: Moment,
+    /// See [`Self::allow_for_backlog`].
+    served_until: Option<Moment>,
 }
 
 impl<W: Clone, L> WaitQueue<W, L> {
@@ -100,6 +102,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
             backs_off_until: Moment::default(),
             leaves_nodes_until: Moment::default(),
             idle_since: now,
+            served_until: None,
         }
     }
 

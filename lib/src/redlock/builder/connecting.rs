@@ -7,7 +7,9 @@ use futures_util::future::join_all;
 
 use super::RedlockBuilder;
 use super::sources::{Source, not_alone};
+use super::thread::Placement;
 use crate::background::Background;
+use crate::background::application::Application;
 use crate::clock::RuntimeClock;
 use crate::cluster::{
     Cluster, Group, InitOptions, Maintenance, Opener, SlotGroups, agree_on_lease,
@@ -49,7 +51,7 @@ impl RedlockBuilder {
     ///
     /// Must be called within a tokio runtime.
     pub fn cluster(self) -> Result<Cluster, ConfigError> {
-        let opener = self.opener()?;
+        let opener = self.opener(None)?;
         match self.slot_groups(&opener)? {
             Some(groups) => Ok(Cluster::of_slots(groups, &opener)),
             None => Ok(self.open(&opener)?.cluster),
@@ -64,16 +66,27 @@ impl RedlockBuilder {
     /// problem is solved. It fails if no quorum is left. With a Redis Cluster, it fails if no server answers, since
     /// the nodes are not known then.
     ///
-    /// Must be called within a tokio runtime, which then runs the connections. When it shuts down, they move
-    /// to a thread of the library. So a client in a `static` can be used in several runtimes, such as those
-    /// of `#[tokio::test]` functions. Connections of other [`nodes`](Self::nodes) may end with the runtime.
-    pub async fn connect(mut self) -> Result<Redlock, ConfigError> {
+    /// Must be called within a tokio runtime. The connections run on
+    /// [a thread of the library](crate#runtimes-and-blocking-work), so a client in a `static` can be used in several
+    /// runtimes, such as those of `#[tokio::test]` functions. Other [`nodes`](Self::nodes) may end with the runtime.
+    pub async fn connect(self) -> Result<Redlock, ConfigError> {
+        match self.library_runtime() {
+            Some(library) => self.connect_in(library).await,
+            None => Box::pin(self.connect_here(None)).await,
+        }
+    }
+
+    /// Connects in the present runtime. If that is not the caller's, `application` is.
+    pub(super) async fn connect_here(
+        mut self,
+        application: Option<Arc<Application>>,
+    ) -> Result<Redlock, ConfigError> {
         let namespace = Arc::new(Namespace::new(&self.global_prefix, &self.identity)?);
         let in_memory = self.sources.iter().all(|source| matches!(source, Source::Memory));
         if in_memory && !self.sources.is_empty() && !self.has_own_clock {
             self.clock = Arc::new(RuntimeClock::current());
         }
-        let opener = self.opener()?;
+        let opener = self.opener(application)?;
         let init = opener.environment.settings.init;
         if let Some(problem) = init.and_then(|init| init.timeout_problem(self.node_timeout)) {
             return Err(ConfigError::BadUrl { index: 1, problem });
@@ -158,12 +171,16 @@ impl RedlockBuilder {
             inner.maintenance_due.notify_one();
         }
         let client = Arc::downgrade(&inner);
+        inner
+            .background
+            .wait_while(move || client.upgrade().is_some_and(|it| it.waiting.is_cancelling()));
+        let client = Arc::downgrade(&inner);
         inner.background.spawn(move || maintenance::run(Weak::clone(&client)));
         Ok(inner)
     }
 
     /// Checks the settings.
-    fn opener(&self) -> Result<Opener, ConfigError> {
+    fn opener(&self, application: Option<Arc<Application>>) -> Result<Opener, ConfigError> {
         check_process();
         if self.sources.is_empty() {
             return Err(ConfigError::NoNodes);
@@ -201,8 +218,9 @@ impl RedlockBuilder {
             entropy: Arc::clone(&self.entropy),
             observer: self.observer.clone().map(with_old_events),
             background: Background::new(
+                application,
                 self.network.is_none() && self.sources.iter().all(Source::survives),
-                self.clock.is_system_clock() && !self.has_own_runtime,
+                self.clock.is_system_clock() && self.placement != Placement::OwnRuntime,
             ),
             maintenance_due: Arc::default(),
             short_wait: Arc::default(),

@@ -37,6 +37,8 @@ pub struct LockRef {
     pub(crate) token: Option<FencingToken>,
     /// The number of permits, until the owner's permit is found.
     pub(crate) permits: Option<u32>,
+    /// Whether the observer has heard of the lock's loss, so that a release has no event.
+    pub(crate) is_reported: bool,
 }
 
 /// How this process knows the lock.
@@ -107,6 +109,7 @@ impl LockRef {
             min_hold: Duration::ZERO,
             stated: Stated::default(),
             follows: None,
+            is_reported: false,
             token: None,
             permits: None,
         }

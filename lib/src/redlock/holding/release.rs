@@ -267,7 +267,9 @@ impl Inner {
         let report = |outcome, acquired_at: Option<u64>| {
             let held = acquired_at.map(|acquired_at| age.unwrap_or_else(|| self.age(acquired_at)));
             let took = now.saturating_since(started);
-            self.event(&Event::Released { outcome: Some(outcome), held, took });
+            if !operation.held.is_reported {
+                self.event(&Event::Released { outcome: Some(outcome), held, took });
+            }
             held
         };
         match outcome {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use crate::clock::{Clock, Moment};
 use crate::core::names::Resource;
@@ -122,7 +123,10 @@ impl WaitQueue {
                     *waiter.request.progress.lock() = progress;
                     let kind =
                         if is_alone { Kind::WithoutRival { above } } else { Kind::First { above } };
-                    let start = if waiter.request.inner.due_look_ups(None).is_some() {
+                    let Request { inner, options, .. } = &*waiter.request;
+                    let start = if let Some(rest) = inner.pace.rest_before(options.access) {
+                        Start::AfterRest(rest)
+                    } else if inner.due_look_ups(None).is_some() {
                         Start::AfterLookUps
                     } else {
                         waiter.start(kind)
@@ -291,6 +295,8 @@ pub(super) struct Attempt {
 
 /// The first round of an attempt, or what it waits for.
 enum Start {
+    /// The nodes rest after a request for very many permits.
+    AfterRest(CancellationToken),
     /// The waiter has slept for so long that its client was idle.
     AfterLookUps,
     AtGate(InLine),
@@ -311,6 +317,10 @@ impl Attempt {
         let Self { mut start, above, mut report } = self;
         let (round, pass) = loop {
             start = match start {
+                Start::AfterRest(rest) => {
+                    rest.cancelled().await;
+                    Start::AfterLookUps
+                }
                 Start::AfterLookUps => {
                     if let Some(look_ups) = report.waiter.request.inner.due_look_ups(None) {
                         look_ups.await;

@@ -24,6 +24,9 @@ async fn run(inner: Weak<Inner>, queue: Weak<WaitQueue>) {
     }
     let (mut attempts, mut list) = (FuturesUnordered::new(), List::default());
     while let (Some(client), Some(own)) = (inner.upgrade(), queue.upgrade()) {
+        if let Some(application) = client.background.application() {
+            own.state.lock().allow_for_backlog(client.clock.now(), || application.served_until());
+        }
         let until = match own.handle(Event::Tick) {
             Some(Action::Sleep(until)) => until,
             _ if own.has_holder_with_rivals() => client.clock.now() + RENEW_EVERY,

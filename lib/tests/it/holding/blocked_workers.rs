@@ -15,6 +15,16 @@ fn workers(count: usize) -> Runtime {
     Builder::new_multi_thread().worker_threads(count).enable_all().build().unwrap()
 }
 
+/// With `is_watched`, the client stays in the present runtime, as one with custom nodes does.
+async fn open(nodes: usize, is_watched: bool) -> (RedisCluster, Redlock) {
+    let (cluster, mut client) = real_for_a_crowd(nodes).await;
+    if is_watched {
+        client =
+            builder(&cluster).node_timeout(SLOW_STEP).in_current_runtime().connect().await.unwrap();
+    }
+    (cluster, client)
+}
+
 async fn guard(client: &Redlock, name: &str) -> MutexGuard {
     client.mutex(name).lease(LEASE_TIME).lock().await.unwrap()
 }
@@ -72,10 +82,11 @@ fn locks_outlive_one_blocked_worker() {
         Before::DroppedAGuardBesideALease,
     ];
     thread::scope(|scope| {
-        for (before, count, nodes) in cases.into_iter().flat_map(|it| [(it, 8, 1), (it, 2, 3)]) {
+        let cases = cases.into_iter().flat_map(|it| [(it, 8, 1), (it, 2, 3)]);
+        for ((before, count, nodes), is_watched) in cases.flat_map(|it| [(it, false), (it, true)]) {
             scope.spawn(move || {
                 let runtime = workers(count);
-                let (cluster, client) = runtime.block_on(real_for_a_crowd(nodes));
+                let (cluster, client) = runtime.block_on(open(nodes, is_watched));
                 if nodes > 1 {
                     cluster.kill(0);
                 }
@@ -86,8 +97,8 @@ fn locks_outlive_one_blocked_worker() {
 }
 
 /// Takes locks, and expects their losses while `block` keeps the runtime from running. Dropping its value ends that.
-fn signals_losses<T>(runtime: &Runtime, block: impl FnOnce() -> T) {
-    let (_cluster, client) = runtime.block_on(real_for_a_crowd(1));
+fn signals_losses<T>(runtime: &Runtime, is_watched: bool, block: impl FnOnce() -> T) {
+    let (_cluster, client) = runtime.block_on(open(1, is_watched));
     let (guard, lease) =
         runtime.block_on(async { (guard(&client, "r").await, lease(&client).await) });
     let (sender, losses) = mpsc::channel();
@@ -101,8 +112,10 @@ fn signals_losses<T>(runtime: &Runtime, block: impl FnOnce() -> T) {
     let _subscription = lease.on_lost(Box::new(report));
     let first_end = guard.valid_until();
     let blocked = block();
+    // The library's thread renews until the runtime has hung for a whole lease.
+    let longest = LEASE_TIME * if is_watched { 1 } else { 2 } + SECOND;
     for _ in 0..2 {
-        let (reason, at, has_runtime) = losses.recv_timeout(LEASE_TIME + SECOND).unwrap();
+        let (reason, at, has_runtime) = losses.recv_timeout(longest).unwrap();
         assert!(reason == LossReason::Expired && at >= first_end && has_runtime);
     }
     assert!(guard.lost_token().is_cancelled() && !lease.check_alive());
@@ -128,18 +141,23 @@ fn a_loss_is_signalled_while_all_workers_are_blocked() {
         began.wait();
         unblock
     };
-    signals_losses(&runtime, || [(); 2].map(block_one));
+    for is_watched in [false, true] {
+        signals_losses(&runtime, is_watched, || [(); 2].map(block_one));
+    }
 }
 
 #[test]
 fn a_loss_is_signalled_between_two_calls_of_block_on() {
-    signals_losses(&Builder::new_current_thread().enable_all().build().unwrap(), || ());
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    for is_watched in [false, true] {
+        signals_losses(&runtime, is_watched, || ());
+    }
 }
 
 #[test]
 fn a_slow_node_leaves_no_tasks_behind() {
     workers(2).block_on(async {
-        let (cluster, client) = real_for_a_crowd(1).await;
+        let (cluster, client) = open(1, true).await;
         let guard = client.mutex("r").lease(2 * LEASE_TIME).lock().await.unwrap();
         let tasks = || Handle::current().metrics().num_alive_tasks();
         let (before, end) = (tasks(), guard.valid_until());

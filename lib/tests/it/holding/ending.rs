@@ -19,8 +19,8 @@ const NAME: &str = "holding::ending::a_program_that_ends_releases_its_locks";
 const PROMPTLY: Duration = Duration::from_secs(5);
 
 /// The ways in which a program ends. The last one calls `std::process::exit`, which releases nothing.
-const ENDINGS: [&str; 5] =
-    ["error-under-guard", "panic-in-with-lock", "task-with-guard", "lease", "exit"];
+const ENDINGS: [&str; 6] =
+    ["error-under-guard", "panic-in-with-lock", "task-with-guard", "waiters", "lease", "exit"];
 
 /// Reports that the lock is held, and waits until the parent closes the pipe.
 fn hold() {
@@ -51,6 +51,18 @@ async fn work(nodes: &str, ending: &str, lock: &str) -> Result<(), Box<dyn std::
                 std::future::pending::<()>().await;
                 drop(guard);
             });
+            hold();
+        }
+        "waiters" => {
+            let _guard = redlock.lock(lock, options).await?;
+            for _ in 0..3 {
+                let mutex = redlock.mutex(lock).lease(MINUTE);
+                tokio::spawn(async move {
+                    let _guard = mutex.lock().await;
+                    std::future::pending::<()>().await;
+                });
+            }
+            sleep(ms(100)).await;
             hold();
         }
         "lease" => {

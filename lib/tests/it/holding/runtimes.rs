@@ -5,9 +5,10 @@ use tokio::runtime::Builder;
 use crate::support::prelude::*;
 
 /// Ends the client's runtime while the servers have requests that they have not answered.
-async fn end_during_requests(nodes: usize, mut first: Builder) {
+async fn end_during_requests(nodes: usize, mut first: Builder, stays: bool) {
     let cluster = RedisCluster::start(nodes);
     let builder = builder(&cluster).node_timeout(SLOW_STEP).initialise(Some(MAX_LEASE));
+    let builder = if stays { builder.in_current_runtime() } else { builder };
     let (built, client) = tokio::sync::oneshot::channel();
     let (end, ended) = tokio::sync::oneshot::channel::<()>();
     let first = std::thread::spawn(move || {
@@ -51,9 +52,9 @@ async fn end_during_requests(nodes: usize, mut first: Builder) {
 
 #[tokio::test]
 async fn requests_outlast_the_runtime_of_their_client() {
-    for nodes in [1, 3] {
+    for (nodes, stays) in [(1, false), (3, false), (1, true), (3, true)] {
         for first in [Builder::new_current_thread(), Builder::new_multi_thread()] {
-            Box::pin(end_during_requests(nodes, first)).await;
+            Box::pin(end_during_requests(nodes, first, stays)).await;
         }
     }
 }

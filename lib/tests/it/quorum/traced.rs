@@ -23,6 +23,19 @@ impl io::Write for Log {
 
 #[tokio::test]
 async fn the_log_has_each_step_in_the_span_of_the_caller_and_no_secret() {
+    let text = log_of(TracingObserver::without_names).await;
+    assert!(!text.contains("s3cret"), "{text}");
+}
+
+#[tokio::test]
+async fn only_the_loss_names_its_lock() {
+    let text = log_of(|observer| observer).await;
+    let named: Vec<_> = text.lines().filter(|line| line.contains("s3cret")).collect();
+    assert!(matches!(named[..], [line] if line.contains("lock lost")), "{text}");
+}
+
+/// Loses the lock `s3cret`, and checks the steps in the log.
+async fn log_of(configure: fn(TracingObserver) -> TracingObserver) -> String {
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone()).with_ansi(false);
@@ -32,7 +45,7 @@ async fn the_log_has_each_step_in_the_span_of_the_caller_and_no_secret() {
 
     let cluster = RedisCluster::start(3);
     let losses = Counter::of(|event| matches!(event, Event::Lost { .. }));
-    let observer = Arc::new(TracingObserver::forwarding_to(losses.clone()));
+    let observer = Arc::new(configure(TracingObserver::forwarding_to(losses.clone())));
     let builder = builder(&cluster).observer(observer).node_timeout(SECOND * 5);
     let client = builder.initialise(Some(MAX_LEASE)).connect().await.unwrap();
     let mutex = client.mutex("s3cret").lease(SECOND * 2);
@@ -48,7 +61,12 @@ async fn the_log_has_each_step_in_the_span_of_the_caller_and_no_secret() {
         server.command(&["DEL", "s3cret"]);
     }
     guard.lost().await;
-    assert!(eventually(SLOW_STEP, async || text().contains("node is down")).await);
+    assert!(
+        eventually(SLOW_STEP, async || ["node is down", "lock lost"]
+            .iter()
+            .all(|it| text().contains(it)))
+        .await
+    );
 
     let text = text();
     let lines = [
@@ -62,6 +80,7 @@ async fn the_log_has_each_step_in_the_span_of_the_caller_and_no_secret() {
     for line in lines {
         assert!(text.contains(line), "{line} is not in {text}");
     }
-    assert!(!text.contains("s3cret") && !text.contains(guard.owner().as_str()), "{text}");
+    assert!(!text.contains(guard.owner().as_str()), "{text}");
     assert_eq!(losses.count(), 1);
+    text
 }

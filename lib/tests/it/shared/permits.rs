@@ -305,3 +305,30 @@ async fn requests_for_all_permits_take_turns_and_others_pass_them() {
     let (_, before) = tokio::join!(biased; join_all((0..16).map(take_all)), other);
     assert!(before <= 1, "{before}");
 }
+
+/// The server runs for a tenth of the time, so each request for all permits outlasts the node timeout.
+#[tokio::test]
+async fn holders_outlast_requests_for_all_permits_on_a_server_that_is_short_of_cpu() {
+    let (cluster, client) = real(1).await;
+    let hold =
+        async |number| client.mutex(format!("r{number}")).lease(10 * SECOND).lock().await.unwrap();
+    let guards = join_all((0..5).map(hold)).await;
+    let take_all = async |name, retries| loop {
+        let options = once().permits(10_000).take(10_000).retries(retries);
+        drop(client.lock(name, options).await);
+        sleep(ms(10)).await;
+    };
+    let throttle = async {
+        for _ in 0..130 {
+            cluster.pause(0);
+            sleep(ms(90)).await;
+            cluster.resume(0);
+            sleep(ms(10)).await;
+        }
+    };
+    tokio::select! {
+        _ = join_all([take_all("once", 0), take_all("waiting", 10)]) => {}
+        () = throttle => {}
+    }
+    assert!(guards.iter().all(|guard| guard.is_valid()));
+}

@@ -15,9 +15,22 @@ use crate::core::waiting::progress::{FailedAttempt, Progress};
 /// A queue without waiters is kept for this long, in case a request waits again.
 const LINGER: Duration = Duration::from_secs(5);
 
+/// A busy application gets up to this much longer than [`CLAIM_TIMEOUT`]. Meanwhile, the queue looks at it this often.
+const LONGEST_BACKLOG: Duration = Duration::from_secs(2);
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
+
 impl<W: Clone, L> WaitQueue<W, L> {
+    /// For a queue that does not run in the runtime of its waiters, before each tick. If their tasks wait 0.6 s for their
+    /// turn, none could take its lock in time. So a claim ends only when the runtime has `served` its tasks up to then.
+    pub(crate) fn allow_for_backlog(&mut self, now: Moment, served: impl FnOnce() -> Moment) {
+        let is_overdue = self.waiters.first_granted().is_some_and(|(until, _)| until <= now);
+        let served = if is_overdue { served() } else { Moment::default() };
+        self.served_until = Some(served.max(now - LONGEST_BACKLOG));
+    }
+
     pub(super) fn tick(&mut self, now: Moment, out: &mut Actions<W, L>) {
-        while let Some((_, position)) = self.waiters.first_granted().filter(|it| it.0 <= now) {
+        let served = self.served_until.unwrap_or(now);
+        while let Some((_, position)) = self.waiters.first_granted().filter(|it| it.0 <= served) {
             let phase = self.waiters.set_phase(position, Phase::Dismissed(None));
             if let Some(Phase::Granted { lock, .. }) = phase {
                 self.undo(lock, now, out);
@@ -30,6 +43,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         }
         // A lock that is passed on does not wake the task, which must undo it if it is not taken.
         let claim = self.waiters.first_granted().map_or(now + CLAIM_TIMEOUT, |(until, _)| until);
+        let claim = if claim <= now { now + BACKLOG_INTERVAL } else { claim };
         out.push(Action::Sleep(next.map_or(claim, |next| next.min(claim))));
     }
 

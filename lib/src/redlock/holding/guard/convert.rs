@@ -122,7 +122,7 @@ impl Guard {
             Some(Err(error)) => with_loss(error)?,
             None => (Error::Lost, Loss::EXPIRED),
         };
-        hold.fail_conversion(loss);
+        hold.fail_conversion(&writer, loss);
         Err(error)
     }
 

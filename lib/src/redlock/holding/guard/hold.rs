@@ -23,6 +23,8 @@ use tracing::{Instrument as _, Span};
 
 use super::held::{Held, Loss, Signal};
 use super::renewal::Renewals;
+use crate::background::callbacks::call_handlers;
+use crate::background::thread::is_library_thread;
 use crate::clock::Moment;
 use crate::compat::deprecated::events::guard_released;
 use crate::config::AcquireOptions;
@@ -129,8 +131,7 @@ impl Hold {
         term.grant.expire();
         self.signal.end(Some(loss));
         drop(state);
-        self.signal.notify();
-        self.event(&Event::Lost { reason: loss.reason, held: self.age(term.since) });
+        self.report_loss(term, loss);
         if !loss.is_revoked {
             // Nodes may have executed an extension whose response was lost.
             self.finish_in_background(term);
@@ -160,9 +161,21 @@ impl Hold {
     }
 
     /// Reports that a conversion has found the lock lost. What it has left is released with the guard.
-    pub(super) fn fail_conversion(&self, loss: Loss) {
+    pub(super) fn fail_conversion(&self, term: &Term, loss: Loss) {
         self.signal.end(Some(loss));
-        self.signal.notify();
+        self.report_loss(term, loss);
+    }
+
+    /// Tells the handlers and the observer.
+    fn report_loss(&self, term: &Term, loss: Loss) {
+        match self.redlock.inner.background.application().filter(|_| is_library_thread()) {
+            Some(application) => {
+                let signal = Arc::clone(&self.signal);
+                call_handlers(application, move || signal.notify());
+            }
+            None => self.signal.notify(),
+        }
+        self.redlock.report_loss(term.grant.resource().as_str(), loss.reason, self.age(term.since));
     }
 
     /// Ends the acquisition, and waits for the nodes.

@@ -10,6 +10,7 @@ use crate::clock::Moment;
 use crate::config::AcquireOptions;
 use crate::core::validity::{LossReason, RENEW_AT};
 use crate::error::Error;
+use crate::observer::Event;
 use crate::redlock::{Grant, Redlock};
 use crate::renewing::{Renewal, RenewalAction, Renewed};
 
@@ -20,6 +21,7 @@ const GRID: Duration = Duration::from_millis(100);
 pub(super) struct Renewals {
     renewal: Renewal,
     lease: Duration,
+    since: Moment,
     /// The end of the maximum hold, if the first lease covers a minimum hold. That lease must not put off a loss: neither
     /// the renewal that notices it, nor the end after the maximum hold.
     limit: Option<Moment>,
@@ -46,7 +48,7 @@ impl Renewals {
             let age = lease.saturating_sub(redlock.drift_of(lease) + left);
             renewal.again_by(Some(now + within.saturating_sub(age)));
         }
-        let renewals = Self { renewal, lease, limit: not_after.filter(|_| covers_minimum) };
+        let renewals = Self { renewal, lease, since, limit: not_after.filter(|_| covers_minimum) };
         let first = renewals.follow(grant, now);
         (renewals, first)
     }
@@ -56,7 +58,13 @@ impl Renewals {
         let (clock, is_revoked) = (&*redlock.inner.clock, AtomicBool::new(false));
         let renew = async {
             let started = clock.now();
-            let renewed = redlock.renew(grant, self.lease, &is_revoked).await;
+            let application = redlock.inner.background.application();
+            // The lock is not released: the work may still run, and rely on the validity that it has read.
+            let renewed = if application.is_some_and(|it| it.hangs(self.since, self.lease)) {
+                Renewed::Unknown
+            } else {
+                redlock.renew(grant, self.lease, &is_revoked).await
+            };
             let within = redlock.renew_within(grant.valid_until().saturating_since(started));
             self.renewal.again_by(within.map(|within| started + within));
             match renewed {
@@ -100,6 +108,12 @@ impl Renewals {
 }
 
 impl Redlock {
+    /// Tells the observer that a guard or a lease has lost its lock.
+    pub(crate) fn report_loss(&self, name: &str, reason: LossReason, held: Duration) {
+        self.inner.event(&Event::Lost { reason, held });
+        self.inner.event(&Event::LockLost { name, reason, held });
+    }
+
     /// Renews a lock that has no guard until it is lost.
     pub(in crate::redlock) async fn until_lost(
         &self,

@@ -1,0 +1,55 @@
+//! The library's thread, whose runtime all clients of a process share.
+
+use std::cell::Cell;
+use std::future::pending;
+use std::sync::mpsc;
+
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Handle};
+
+thread_local! {
+    static IS_LIBRARY_THREAD: Cell<bool> = const { Cell::new(false) };
+}
+
+pub(crate) fn is_library_thread() -> bool {
+    IS_LIBRARY_THREAD.get()
+}
+
+/// The runtime of the library's thread; `None` if the system can't start a thread.
+pub(crate) fn shared_runtime() -> Option<&'static Handle> {
+    static SHARED: PerProcess<Handle> = PerProcess::new();
+    SHARED.get_or_start(|| {
+        let (sender, receiver) = mpsc::channel();
+        start("everlock", move || {
+            IS_LIBRARY_THREAD.set(true);
+            if let Ok(runtime) = Builder::new_current_thread().enable_all().build() {
+                let _ = sender.send(runtime.handle().clone());
+                runtime.block_on(pending::<()>());
+            }
+        })?;
+        receiver.recv().ok()
+    })
+}
+
+/// Starts a thread. `None` if the system refuses it.
+pub(super) fn start(name: &str, run: impl FnOnce() + Send + 'static) -> Option<()> {
+    std::thread::Builder::new().name(name.to_owned()).spawn(run).ok().map(drop)
+}
+
+/// The way to a thread, with the id of the process that has it. The child of a `fork` has none of its parent's threads.
+pub(super) struct PerProcess<T: 'static>(Mutex<Option<(u32, &'static T)>>);
+
+impl<T> PerProcess<T> {
+    pub(super) const fn new() -> Self {
+        Self(Mutex::new(None))
+    }
+
+    pub(super) fn get_or_start(&self, start: impl FnOnce() -> Option<T>) -> Option<&'static T> {
+        let (process, mut present) = (std::process::id(), self.0.lock());
+        if present.is_none_or(|(owner, _)| owner != process) {
+            // No value is ever dropped: a fork may have copied it in the middle of an operation.
+            *present = start().map(|value| (process, &*Box::leak(Box::new(value))));
+        }
+        present.map(|(_, value)| value)
+    }
+}
