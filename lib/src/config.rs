@@ -8,6 +8,7 @@ mod kinds;
 pub mod mistakes;
 mod namespace;
 mod place;
+pub(crate) mod process_note;
 #[doc(hidden)]
 pub mod text;
 mod tls;
@@ -188,6 +189,8 @@ pub struct AcquireOptions {
     pub(crate) counter: Option<AttemptCounter>,
     #[setters(skip)]
     pub(crate) outlasts: Outlasts,
+    #[setters(skip)]
+    pub(crate) is_of_handle: bool,
     /// Whether the caller has asked for one attempt. The parts of its request may have other plans.
     #[setters(skip)]
     pub(crate) is_single_try: bool,
@@ -213,6 +216,7 @@ impl Default for AcquireOptions {
             min_validity: Duration::ZERO,
             owner: None,
             note: None,
+            is_of_handle: false,
             max_hold: None,
             min_hold: Duration::ZERO,
             kept_by_nodes: Duration::ZERO,
@@ -268,7 +272,7 @@ impl AcquireOptions {
     #[doc(hidden)]
     #[must_use]
     pub fn like_handle(self) -> Self {
-        Self { outlasts: Outlasts::Everything, ..self }
+        Self { outlasts: Outlasts::Everything, is_of_handle: true, ..self }
     }
 
     /// The lease to request.

@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use crate::background::Background;
 use crate::clock::Clock;
+use crate::config::process_note::ProcessNote;
 use crate::config::{AcquireOptions, Settings};
 use crate::core::members::settings::ClusterSettings;
 use crate::core::members::short_pause::short_wait;
@@ -21,6 +22,7 @@ use crate::observer::{Event, Observer, Trace};
 #[derive(Clone)]
 pub(crate) struct Environment {
     pub(crate) settings: Settings,
+    pub(crate) process_note: Option<ProcessNote>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) observer: Option<Arc<dyn Observer>>,
@@ -50,6 +52,14 @@ impl Environment {
     pub(crate) fn short_wait(&self) -> Option<Duration> {
         let wait = self.short_wait.load(Ordering::Relaxed);
         (wait > 0).then(|| Duration::from_micros(wait))
+    }
+
+    /// The options of a guard, with the note that names this process if it gets one.
+    pub(crate) fn with_process_note(&self, mut options: AcquireOptions) -> AcquireOptions {
+        if let Some(note) = &self.process_note {
+            note.add_to(&mut options);
+        }
+        options
     }
 
     /// The owner id of these options, or a new one.

@@ -3,6 +3,8 @@
 //!
 //! `Debug` shows the message, since Rust prints an error that `main` returns by `Debug`.
 
+pub(crate) mod messages;
+
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use crate::core::vote::{Fault, FaultKind, Report, Vote, majority};
 
 /// Why an operation failed.
 ///
-/// Its `Debug` output is the message, followed by the response of each node.
+/// Its `Debug` output is the message, with the responses of the nodes.
 #[derive(Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -109,7 +111,7 @@ fn unavailable(report: &Report) -> String {
              the future was not polled. Try again, or take a longer lease ({report})"
         );
     }
-    format!("no quorum of nodes can grant locks: {report}{}", waiting(report))
+    messages::of_outage(report)
 }
 
 /// Whether no node was asked, since too many commands wait for each.
@@ -117,16 +119,6 @@ fn is_backlog(report: &Report) -> bool {
     let mut votes = report.nodes.iter().map(|(_, vote)| vote);
     !report.nodes.is_empty()
         && votes.all(|vote| matches!(vote, Some(Vote::Failed(it)) if it.kind == FaultKind::Backlog))
-}
-
-fn waiting(report: &Report) -> String {
-    report.votes_in().map_or_else(String::new, |left| {
-        format!(
-            ". New locks are paused: nodes may have lost data, and vote again in {} s. `everlock cluster status` \
-             shows why, and what holders can do; `everlock cluster resume` is safe only if all holders have stopped",
-            left.as_millis().div_ceil(1_000)
-        )
-    })
 }
 
 fn try_again(retry_after: Option<Duration>) -> String {
@@ -281,7 +273,7 @@ pub enum ConfigError {
         problem: String,
     },
     /// Servers that can't be nodes of this cluster, and are needed.
-    #[error("{need}: {}", listed(nodes))]
+    #[error("{}", messages::of_unfit(need, nodes))]
     UnfitNodes {
         /// The purpose that they are needed for.
         need: &'static str,
@@ -291,12 +283,10 @@ pub enum ConfigError {
     /// The nodes are new: they have not been initialised. Programs can do that with
     /// [`RedlockBuilder::initialise`](crate::RedlockBuilder::initialise).
     #[error(
-        "the nodes are not initialised: run `everlock cluster init` with all of them. If they have lost \
-         their data, or an `allkeys-` policy has evicted it, repeat their --max-lease, --recovery-wait and --format, and add `--unattended`, so that they \
-         wait until earlier leases have ended. In Rust, the builder's `initialise` and `initialise_with` do the \
-         same. With a single server, clients do it themselves if its URL has the maximum lease, as in `?init=30s`. \
-         A pool in Rust hides its URL, also `?init=` and `?prefix=`: if it has these, don't initialise, but use `node_config` \
-         instead of `node_pool`"
+        "Redis is not initialised: it is new, or has lost its data. For one server, add `?init=30s` to the URL, or its \
+         earlier maximum lease if longer; a pool needs `node_pool_with_url`. For several, run `everlock cluster init \
+         --unattended` with their earlier limits. If nothing has ever locked on your one server, \
+         `?init=test&prefix=test:` skips the first pause"
     )]
     NotInitialised,
     /// Nodes that don't answer are needed to initialise the cluster.
@@ -324,11 +314,6 @@ pub enum ConfigError {
         "the nodes are prepared for a move, and can be used once `everlock cluster move` is finished"
     )]
     AwaitsMove,
-}
-
-fn listed(nodes: &[(NodeId, String)]) -> String {
-    let problems = nodes.iter().map(|(node, problem)| format!("{node}: {problem}"));
-    problems.collect::<Vec<_>>().join("; ")
 }
 
 impl fmt::Debug for ConfigError {
@@ -381,9 +366,20 @@ impl ConfigError {
         let is_too_long = value > *range.end();
         let mut checked = Self::check(field, value, range);
         if let (Err(Self::OutOfBounds { bounds, .. }), true) = (&mut checked, is_too_long) {
-            bounds.push_str("; `everlock cluster set --max-lease` raises the cluster's maximum");
+            bounds.push_str(Self::remedy_for_too_long(field));
         }
         checked
+    }
+
+    /// The end of the error for a time above the maximum lease. It does not advise a higher maximum, which would shut out
+    /// the clients whose URL has the present one. This is for the proxy, and not part of the stable interface.
+    #[doc(hidden)]
+    pub fn remedy_for_too_long(field: &str) -> &'static str {
+        if field.starts_with("min") {
+            "; only a plain lock, on nodes of format 3 or later, can have a longer minimum hold"
+        } else {
+            "; ask for less: a lease need not cover the work, since it is renewed"
+        }
     }
 
     /// The same for a number without a unit.

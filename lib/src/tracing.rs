@@ -30,12 +30,14 @@
 //! their kind only. Only the warning of a loss names its lock, and [`TracingObserver::without_names`] turns that off.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ::tracing::field::{Empty, debug, display};
 use ::tracing::{Level, Span, debug, enabled, info, trace, trace_span, warn};
 
 use crate::core::names::NodeId;
 use crate::core::vote::Vote;
+use crate::error::messages::{MAY_HAVE_LOST, paused};
 use crate::observer::{ClusterMonitor, CommandTrace, Event, Observer, Trace};
 
 const TARGET: &str = "everlock";
@@ -47,6 +49,7 @@ pub struct TracingObserver {
     monitor: ClusterMonitor,
     next: Option<Arc<dyn Observer>>,
     hides_names: bool,
+    has_one_node: AtomicBool,
 }
 
 impl TracingObserver {
@@ -75,7 +78,10 @@ impl Observer for TracingObserver {
             warn!(target: TARGET, ?reason, ?held, lock, "lock lost");
         }
         write_operation(event);
-        write_node(event, self.monitor.event(event));
+        if let Event::Opened { quorum, .. } = event {
+            self.has_one_node.store(*quorum == 1, Ordering::Relaxed);
+        }
+        write_node(event, self.monitor.event(event), self.has_one_node.load(Ordering::Relaxed));
         if let Some(next) = &self.next {
             next.event(event);
         }
@@ -123,7 +129,7 @@ fn write_operation(event: &Event<'_>) {
 }
 
 /// `is_news` is whether the health of a node or of the cluster has changed. Many events are repeated until it does.
-fn write_node(event: &Event<'_>, is_news: bool) {
+fn write_node(event: &Event<'_>, is_news: bool, is_alone: bool) {
     match *event {
         Event::NodeUp { node, version, warnings } => {
             info!(target: TARGET, %node, version, ?warnings, "node is up");
@@ -135,15 +141,20 @@ fn write_node(event: &Event<'_>, is_news: bool) {
             warn!(target: TARGET, %node, "{notice}");
         }
         Event::NodeDown { node, fault } if is_news => {
-            warn!(target: TARGET, %node, %fault, "node is down");
+            warn!(target: TARGET, %node, fault = %fault.explained(), "node is down");
         }
         // The text of an error may quote the command.
         Event::Answered { node, vote: Vote::Failed(fault), .. } if is_news => {
             warn!(target: TARGET, %node, fault = name(fault.kind), "node is down");
         }
         Event::NodeGuarded { node, remaining, cause } => {
-            let (remaining, cause) = (remaining.map(debug), cause.map(display));
-            warn!(target: TARGET, %node, remaining, cause, "node is guarded");
+            let effect = if is_alone {
+                paused(remaining)
+            } else {
+                "a node waits for its rebuild".to_owned()
+            };
+            let cause = cause.map(display);
+            warn!(target: TARGET, %node, cause, "{effect}, because Redis {MAY_HAVE_LOST}");
         }
         Event::Rebuilt { node, locks, took } => {
             info!(target: TARGET, %node, locks, ?took, "node was rebuilt");

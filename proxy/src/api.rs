@@ -115,8 +115,7 @@ fn lease_time(
     let is_too_long = given.as_ref().and_then(Number::as_u64).is_some_and(|it| it > *bounds.end());
     integer(field, given, bounds).map_err(|mut problem| {
         if is_too_long {
-            problem.message += "; `everlock cluster set --max-lease` raises the cluster's maximum, \
-                                but the proxy or the licence may have a lower one";
+            problem.message += everlock::ConfigError::remedy_for_too_long(field);
         }
         problem
     })
@@ -187,6 +186,14 @@ pub(crate) struct StatusResponse {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub(crate) leftovers: Vec<Leftover>,
+    /// Only while new locks are paused: the milliseconds until that ends. The lock may have a holder that is not shown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) paused_for: Option<u64>,
+    /// Only with `pausedFor`: the same for people. The text may change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) warning: Option<String>,
 }
 
 /// An owner that holds a lock with `permits` or `shared`.
@@ -218,7 +225,17 @@ impl From<LockStatus> for StatusResponse {
             permit_numbers: holder.permits,
             revoked: holder.is_revoked,
         };
+        let paused_for = status.paused_for.map(millis_up);
+        let warning = |millis: u64| {
+            format!(
+                "new locks are paused for {} s, because Redis is new or may have lost data: a holder may exist \
+                 that is not shown",
+                millis.div_ceil(1_000)
+            )
+        };
         Self {
+            paused_for,
+            warning: paused_for.map(warning),
             locked: holder.is_some(),
             finished: holder.is_some_and(|holder| holder.finished),
             revoked: holder.is_some_and(|holder| holder.is_revoked),

@@ -26,6 +26,7 @@ mod serve;
 mod signals;
 mod status;
 mod steps;
+mod suggestions;
 mod tune;
 mod waiting;
 
@@ -34,7 +35,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 
@@ -201,7 +201,7 @@ pub fn run() -> ExitCode {
     let mut command = command();
     let matches = command.try_get_matches_from_mut(std::env::args_os());
     let matches =
-        matches.unwrap_or_else(|error| output::exit_with(&with_nested_commands(error, &command)));
+        matches.unwrap_or_else(|error| output::exit_with(&suggestions::add(error, &command)));
     if wants_json(&matches) {
         output::use_json();
     }
@@ -254,21 +254,6 @@ impl Commands {
 /// Adds the field that the HTTP API uses for the result, such as `"acquired": false`, to an error.
 async fn with_field(field: &str, command: impl Future<Output = Outcome>) -> Outcome {
     command.await.map_err(|failure| failure.with(field, false))
-}
-
-/// Suggests `everlock cluster init` for `everlock init`. clap only suggests commands of the same level.
-fn with_nested_commands(mut error: clap::Error, everlock: &Command) -> clap::Error {
-    let name = std::env::args_os().nth(1).unwrap_or_default();
-    let parents = everlock.get_subcommands().filter(|it| it.get_name() != "help");
-    let parents = parents.filter(|parent| parent.find_subcommand(&name).is_some());
-    let nested: Vec<_> =
-        parents.map(|it| format!("{} {}", it.get_name(), name.display())).collect();
-    let is_unknown =
-        error.kind() == ErrorKind::InvalidSubcommand && everlock.find_subcommand(&name).is_none();
-    if is_unknown && !nested.is_empty() {
-        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(nested));
-    }
-    error
 }
 
 /// Warns about each variable in quotes. This comes first, since it may explain why a value is refused.

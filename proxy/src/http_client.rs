@@ -192,6 +192,12 @@ fn parse(base: &str) -> Result<Url, String> {
     if url.is_none() && has_quotes(base.trim()) {
         return Err(QUOTED_URL.to_owned());
     }
+    if ["redis", "valkey"].iter().any(|it| base.trim().starts_with(it)) && base.contains("://") {
+        return Err(
+            "it is the URL of Redis, not of a proxy: give it as `--node`, or in EVERLOCK_NODES"
+                .to_owned(),
+        );
+    }
     let url =
         url.ok_or("it is no URL: write http://host:port, https://host or unix:/path/to.sock")?;
     let has_user = !url.username().is_empty() || url.password().is_some();

@@ -43,7 +43,7 @@ use crate::config::is_word;
 pub(crate) struct Identity(Arc<str>);
 
 impl Identity {
-    /// The identity of all clients if no API keys are required. No API key is issued for it.
+    /// The identity of all clients if no API keys are required. Only an operator can issue a key for it.
     pub(crate) fn anonymous() -> Self {
         Self("anonymous".into())
     }
@@ -51,6 +51,11 @@ impl Identity {
     /// The identity with this name, if it is valid.
     pub(crate) fn new(name: &str) -> Option<Self> {
         is_name(name).then(|| Self(name.into()))
+    }
+
+    /// The same for a licence, whose holder must not reach the locks of the operator's own clients.
+    pub(crate) fn of_licence(name: &str) -> Option<Self> {
+        Self::new(name).filter(|identity| *identity != Self::anonymous())
     }
 
     pub(crate) fn as_str(&self) -> &str {

@@ -18,6 +18,7 @@ use crate::core::members::moving::AWAITS_MOVE;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind, majority};
 use crate::error::ConfigError;
+use crate::error::messages::FOR_LOCKS;
 use crate::node::{Admission, Node};
 
 /// How long a check waits for a quorum. A new connection and its check take about a dozen round trips.
@@ -60,7 +61,7 @@ impl Admissions {
                 Some(Admission::Refused(problem)) => seen.unfit.push((node, problem.clone())),
                 Some(Admission::Unreachable(fault)) => match fault.kind {
                     FaultKind::NotAuthenticated | FaultKind::NoPermission => {
-                        seen.unfit.push((node, fault.to_string()));
+                        seen.unfit.push((node, format!("it {}", fault.explained())));
                     }
                     FaultKind::Unsuitable => seen.unfit.push((node, fault.detail.to_string())),
                     _ => seen.missing.push((node, fault.clone())),
@@ -144,8 +145,7 @@ impl Admissions {
         if self.unfit.iter().all(|(_, problem)| problem == AWAITS_MOVE) {
             return Err(ConfigError::AwaitsMove);
         }
-        let need = "no quorum of the nodes can be used";
-        Err(ConfigError::UnfitNodes { need, nodes: self.unusable() })
+        Err(ConfigError::UnfitNodes { need: FOR_LOCKS, nodes: self.unusable() })
     }
 
     /// An error if any node can neither be used nor initialised.
@@ -157,8 +157,9 @@ impl Admissions {
             return Ok(());
         }
         let faults = self.missing.iter();
-        let faults = faults.map(|(node, fault)| format!("{node} does not answer: {fault}"));
-        let problem = format!("{need}: {}", faults.collect::<Vec<_>>().join("; "));
+        let faults =
+            faults.map(|(node, fault)| format!("{node} does not answer: it {}", fault.explained()));
+        let problem = format!("{} ({need})", faults.collect::<Vec<_>>().join("; "));
         Err(ConfigError::CannotInitialise { problem })
     }
 }

@@ -16,6 +16,7 @@ use futures_util::future::join_all;
 use super::{Admissions, Cluster, InitOptions, STEP_TIMEOUT, within};
 use crate::core::members::admission::unfit_for_format_2;
 use crate::core::members::init::Init;
+use crate::core::members::init::PrefixMistake;
 use crate::core::members::marker::change::Change;
 use crate::core::members::marker::stored::Marked;
 use crate::core::members::marker::{ClusterInfo, DEFAULT_MAX_LEASE, MarkerCommand, NotVoting};
@@ -213,8 +214,8 @@ impl Cluster {
         cluster: &ClusterInfo,
         markers: &mut [Option<Marked>],
     ) -> Result<(), ConfigError> {
-        if let Some(mistake) = self.prefix_mistake {
-            return Err(ConfigError::BadUrl { index: 1, problem: mistake.refusal() });
+        if let Some(problem) = self.prefix_mistake.and_then(PrefixMistake::refusal) {
+            return Err(ConfigError::BadUrl { index: 1, problem });
         }
         let prepare = |all: Markers<'_>, node: usize| {
             Some(Change::Command(MarkerCommand::Prepare {

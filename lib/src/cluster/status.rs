@@ -9,6 +9,7 @@ use crate::core::clocks::Span;
 use crate::core::members::admission::ServerFacts;
 use crate::core::members::clock_monitor::{ClockMonitor, ClockSample};
 use crate::core::members::marker::MarkerCommand;
+use crate::core::members::marker::change::Change;
 use crate::core::members::recovery::Markers;
 use crate::core::names::NodeId;
 use crate::core::op::Op;
@@ -67,6 +68,14 @@ impl Cluster {
             Ok(groups) => join_all(groups.iter().map(Self::status_group)).await.concat(),
             Err(error) => self.unknown_nodes(&error),
         }
+    }
+
+    /// Why a new client would refuse the server, by the `init` in its URL. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub async fn url_problem(&self) -> Option<String> {
+        let init = self.url_init?;
+        let stored = self.maintenance.client(0).mark(Change::READ).await.ok()?.stored;
+        init.mismatch(&stored.filter(|it| it.marker.nonce.is_none())?)
     }
 
     /// Fails if a node that answers would refuse extensions. This is not part of the stable interface.

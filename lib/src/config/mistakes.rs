@@ -8,6 +8,34 @@ pub const QUOTES: [char; 2] = ['"', '\''];
 pub const QUOTED_URL: &str = "the URL is in quotes: remove them, since `docker run --env-file` and \
     similar tools pass them on";
 
+/// Remedies that each client can follow. The command replaces them by its flags.
+pub const UNKNOWN_AUTHORITY: &str =
+    "give the certificate of its authority, with `ssl_ca_certs=FILE` in the URL";
+/// See [`UNKNOWN_AUTHORITY`].
+pub const NO_CLIENT_CERTIFICATE: &str =
+    "give a client certificate, with `ssl_certfile=FILE&ssl_keyfile=FILE` in the URL";
+
+/// The error for empty nodes, if there are several or the user is an operator.
+pub const NEEDS_CLUSTER_INIT: &str = "Redis is not initialised: it is new, or has lost its data. Run `everlock cluster \
+    init --unattended` with all nodes, and with their earlier --max-lease, --recovery-wait and --format. New locks then \
+    pause once, by default for five minutes. If nothing has ever locked there, `everlock cluster init` has no pause";
+
+/// The error for empty nodes with these URLs. The advice that is safe after a loss of data comes first.
+pub fn not_initialised(urls: &[String]) -> String {
+    let is_cluster = |url: &str| url.to_ascii_lowercase().contains("+cluster://");
+    let [url] = urls else { return NEEDS_CLUSTER_INIT.to_owned() };
+    if is_cluster(url) {
+        return NEEDS_CLUSTER_INIT.to_owned();
+    }
+    let join = if url.contains('?') { '&' } else { '?' };
+    let prefix = if url.contains("prefix=") { "" } else { "&prefix=test:" };
+    format!(
+        "Redis is not initialised: it is new, or has lost its data. Add `{join}init=30s` to the URL, or its earlier \
+         maximum lease if that was longer. New locks then pause once, for about that time. To try everlock where nothing \
+         has ever locked, `{join}init=test{prefix}` has no pause"
+    )
+}
+
 /// Whether an invalid URL is in quotes, or is the first or the last of a list in quotes.
 pub fn has_quotes(url: &str) -> bool {
     url.starts_with(QUOTES) || url.ends_with(QUOTES)

@@ -7,6 +7,7 @@ mod simulated;
 mod sources;
 mod thread;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,9 @@ use crate::observer::Observer;
 pub struct RedlockBuilder {
     #[setters(skip)]
     sources: Vec<Source>,
+    /// The pools that open the connections of URLs, by the index of their source.
+    #[setters(skip)]
+    pools: HashMap<usize, deadpool_redis::Pool>,
     /// The certificates for nodes at `rediss://` URLs.
     node_tls: NodeTls,
     #[setters(skip)]
@@ -73,6 +77,12 @@ pub struct RedlockBuilder {
     /// identity of the caller's API key.
     #[setters(into)]
     identity: String,
+    /// Whether guards without a note get one that names this process, such as `web-1 pid 4242`. Lists and
+    /// [`status`](crate::Redlock::status) show it.
+    ///
+    /// By default, those of the [handles](crate::sync) do. `true` adds those of [`lock`](crate::Redlock::lock), `lock_all`
+    /// and `with_lock`, whose owner id is a bare UUID otherwise. An owner id of your own never changes.
+    process_note: Option<bool>,
     /// How `connect` initialises new nodes, if it does.
     #[setters(skip)]
     initialise: Option<InitOptions>,
@@ -92,6 +102,8 @@ impl Default for RedlockBuilder {
     fn default() -> Self {
         Self {
             sources: Vec::new(),
+            pools: HashMap::new(),
+            process_note: None,
             node_tls: NodeTls::default(),
             credentials: None,
             network: None,

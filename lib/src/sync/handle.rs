@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use crate::config::AcquireOptions;
-use crate::core::names::{MAX_OWNER_BYTES, Resource, bounded};
+use crate::config::process_note::MAX_NOTE_BYTES;
+use crate::core::names::{Resource, bounded};
 use crate::error::Error;
 use crate::redlock::{Guard, Held, Redlock};
-
-/// The rest of an owner id after a UUID and the separator.
-const MAX_NOTE_BYTES: usize = MAX_OWNER_BYTES - 37;
 
 #[derive(Clone, derive_more::Debug)]
 #[debug("{name:?}")]
@@ -171,7 +169,7 @@ macro_rules! setters {
         }
 
         /// A text that [`Redlock::status`](crate::Redlock::status) shows to others while the lock is held, such as the
-        /// host and the purpose. At most 91 bytes.
+        /// host and the purpose. At most 91 bytes. By default it [names this process](crate::RedlockBuilder::process_note).
         pub fn note(mut self, note: impl Into<String>) -> Self {
             let note = Some(note.into()).filter(|note| !note.is_empty());
             self.handle.options.note = note.map(Into::into);

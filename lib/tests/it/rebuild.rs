@@ -224,7 +224,7 @@ async fn a_node_without_enough_peers_is_rebuilt_when_they_return() {
     let wait = async || client.acquire("free", once()).await.unwrap_err().report()?.votes_in();
     assert!(eventually(SLOW_STEP, async || wait().await > Some(MINUTE)).await);
     let error = client.acquire("free", once()).await.unwrap_err().to_string();
-    assert!(error.contains("vote again in") && error.contains("cluster resume"), "{error}");
+    assert!(error.starts_with("new locks are paused for"), "{error}");
     cluster.restart(2);
     rebuilt(&cluster[0], &client).await;
     assert_eq!(locks_on(&cluster[0]), ["r"]);

@@ -85,7 +85,8 @@ fn no_wait(max_lease: Duration) -> String {
     let time = shown(max_lease).replace(' ', "");
     format!(
         "the recovery wait is zero, as with ?init=test, so a loss of data can give a lock a second holder: \
-         unless this is for tests, run `everlock cluster set --max-lease {time} --recovery-wait {time}`"
+         unless this is for tests, run `everlock cluster set --max-lease {time} --recovery-wait {time}`. Clients with \
+         init=test don't start after that"
     )
 }
 

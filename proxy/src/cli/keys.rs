@@ -39,12 +39,8 @@ fn read_key(mut key: String) -> Result<String> {
 
 /// The value of `--identity`.
 fn identity(name: &str) -> Result<Identity, String> {
-    let named = Identity::new(name).filter(|identity| *identity != Identity::anonymous());
-    named.ok_or_else(|| {
-        format!(
-            "--identity: {name:?} is not a valid identity: it takes 1 to 64 of A-Z a-z 0-9 _ - and is \
-             not anonymous, which stands for clients without an API key"
-        )
+    Identity::new(name).ok_or_else(|| {
+        format!("--identity: {name:?} is not a valid identity: it takes 1 to 64 of A-Z a-z 0-9 _ -")
     })
 }
 
@@ -73,7 +69,8 @@ impl SecretArgs {
 
 #[derive(Args)]
 pub(super) struct IssueArgs {
-    /// The owner of the key: 1 to 64 of A-Z a-z 0-9 _ -. Each identity has separate locks
+    /// The owner of the key: 1 to 64 of A-Z a-z 0-9 _ -. Each identity has separate locks, so stop clients before
+    /// they get another one. Clients without a key have the identity anonymous
     #[arg(long, value_name = "ID")]
     identity: String,
     #[command(flatten)]
@@ -86,6 +83,12 @@ impl IssueArgs {
     pub(super) fn run(&self) -> Result<ExitCode> {
         let identity = identity(&self.identity)?;
         let key = self.secrets.read()?.issue(&identity, None);
+        if identity == Identity::anonymous() {
+            print_stderr(
+                &"warning: this key opens the locks of all clients without a key, and of all direct clients without an \
+                  identity. It is not for tenants. Give it to your clients before the proxies require keys",
+            );
+        }
         let object = json!({"apiKey": key, "identity": identity.as_str()});
         Ok(show_result(&object, &key))
     }

@@ -63,36 +63,41 @@ pub(super) struct ListArgs {
 
 impl ListArgs {
     pub(super) async fn run(self, matches: &ArgMatches) -> Result<ExitCode> {
+        let scope = self.client.scope(matches)?;
         let mut client = self.client.open_to_list(matches, &self.start, PATIENCE).await?;
         // Scripts take each line for a lock that is held.
         client.with_leftovers = self.leftovers || !is_json();
-        match self.limit {
+        let total = match self.limit {
             None if self.all || is_json() => show_all(&client).await?,
             limit => show_first(&client, limit.unwrap_or(DEFAULT_LIMIT) as usize).await?,
+        };
+        if total == 0 && !is_json() {
+            print_stderr(&scope);
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// Prints each page when it arrives.
-async fn show_all(client: &ListClient) -> Result<()> {
-    let mut page = client.page(None).await?;
+/// Prints each page when it arrives. Returns the number of locks, as [`show_first`] does.
+async fn show_all(client: &ListClient) -> Result<usize> {
+    let (mut page, mut total) = (client.page(None).await?, 0);
     if !is_json() {
         println!("{}", line(&HEAD.map(str::to_owned), &WIDTHS));
     }
     loop {
+        total += page.locks.len();
         let text = text(&page.locks, &WIDTHS);
         if !text.is_empty() && print(&text).is_err() {
             // This reports the error, unless the reader has closed the pipe.
             println!("{text}");
-            return Ok(());
+            return Ok(total);
         }
-        let Some(cursor) = page.cursor else { return Ok(()) };
+        let Some(cursor) = page.cursor else { return Ok(total) };
         page = client.page(Some(&cursor)).await?;
     }
 }
 
-async fn show_first(client: &ListClient, limit: usize) -> Result<()> {
+async fn show_first(client: &ListClient, limit: usize) -> Result<usize> {
     let (mut locks, mut total, mut cursor, mut restarts) = (Vec::new(), 0, None, 0);
     loop {
         match client.page(cursor.as_deref()).await {
@@ -125,7 +130,7 @@ async fn show_first(client: &ListClient, limit: usize) -> Result<()> {
             "{limit} of {total} locks: give a PREFIX, --limit or --all for more"
         ));
     }
-    Ok(())
+    Ok(total)
 }
 
 /// The titles, and a row for each holder.

@@ -88,9 +88,12 @@ pub(super) struct LockArgs {
     /// End the command if it runs for longer than this time, and exit with 76 [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = duration(SHORTEST_MAX_HOLD, LONGEST_MAX_HOLD))]
     max_hold: Option<Duration>,
-    /// Text for `everlock status` [default: the names of this host and of the command]
+    /// Text for `everlock status` and `list` [default: HOST/COMMAND/pid-NUMBER]
     #[arg(long, value_name = "TEXT", value_parser = note)]
     note: Option<String>,
+    /// Show no host, command or process id to others
+    #[arg(long, conflicts_with = "note")]
+    no_note: bool,
     #[command(flatten)]
     retry: RetryArgs,
     #[command(flatten)]
@@ -108,7 +111,11 @@ impl LockArgs {
         }
         let min_hold = self.min_hold.unwrap_or_default();
         let note = self.note.unwrap_or_else(|| default_note(&self.command));
-        let uuid = OwnerId::fresh().with_note(&note).map_err(Error::from)?;
+        let uuid = if self.no_note {
+            OwnerId::fresh()
+        } else {
+            OwnerId::fresh().with_note(&note).map_err(Error::from)?
+        };
         let no_wait = self.if_held.map(|_| Duration::ZERO);
         let mut options = Options {
             lease,
@@ -199,8 +206,8 @@ impl LockArgs {
     }
 }
 
-/// The names of this host and of the command, as far as they fit. Without spaces, scripts need no quotes
-/// around the uuid.
+/// The names of this host and of the command, as far as they fit, and the id of this process. Without spaces, scripts
+/// need no quotes around the uuid.
 fn default_note(command: &[OsString]) -> String {
     let host = nix::unistd::gethostname().unwrap_or_default();
     let program = command.first().map(Path::new).and_then(Path::file_name);
@@ -208,6 +215,7 @@ fn default_note(command: &[OsString]) -> String {
     let note = format!("{}/{}", host.to_string_lossy(), program.to_string_lossy());
     let is_odd = |char: char| char.is_whitespace() || char.is_control();
     let mut note = note.replace(is_odd, "_");
-    note.truncate(note.floor_char_boundary(MAX_NOTE_BYTES));
-    note
+    let process = format!("/pid-{}", std::process::id());
+    note.truncate(note.floor_char_boundary(MAX_NOTE_BYTES - process.len()));
+    note + &process
 }

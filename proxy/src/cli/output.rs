@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use everlock::ConfigError;
+use everlock::config::mistakes::{NEEDS_CLUSTER_INIT, NO_CLIENT_CERTIFICATE, UNKNOWN_AUTHORITY};
 use serde_json::{Value, json};
 
 use crate::printable;
@@ -47,7 +48,7 @@ pub(super) struct Failure(pub(super) Value);
 
 impl Failure {
     pub(super) fn new(code: &str, message: impl Display) -> Self {
-        Self(json!({"code": code, "message": message.to_string()}))
+        Self(json!({"code": code, "message": for_the_command(&message.to_string())}))
     }
 
     /// An error that is not about the arguments, the proxy or the nodes.
@@ -107,6 +108,17 @@ impl Failure {
         }
         ExitCode::from(self.exit_code())
     }
+}
+
+/// Replaces the library's remedies by those that suit the command.
+pub(super) fn for_the_command(message: &str) -> String {
+    message
+        .replace(UNKNOWN_AUTHORITY, "give the certificate of its authority, with `--node-ca FILE`")
+        .replace(
+            NO_CLIENT_CERTIFICATE,
+            "give a client certificate, with `--node-cert FILE --node-key FILE`",
+        )
+        .replace(&ConfigError::NotInitialised.to_string(), NEEDS_CLUSTER_INIT)
 }
 
 /// A problem of the arguments or settings.

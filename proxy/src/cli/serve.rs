@@ -149,7 +149,7 @@ async fn open(
         ConfigError::Unreachable { .. } | ConfigError::AwaitsMove => {
             Unopened::Unreachable(error.to_string())
         }
-        _ => Unopened::Refused(error.to_string()),
+        _ => Unopened::Refused(settings.nodes.explain(&error)),
     })?;
     let authenticator = Authenticator::new(settings, &redlock).map_err(Unopened::Misconfigured)?;
     for warning in redlock.warnings() {

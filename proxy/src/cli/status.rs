@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::client::{ClientArgs, KeyArgs, Owner};
 use super::listing::describe_leftover;
-use super::output::{JsonArg, Result, show_result};
+use super::output::{JsonArg, Result, is_json, print_stderr, show_result};
 use crate::api::StatusResponse;
 use crate::config::shown;
 use crate::printable;
@@ -30,9 +30,14 @@ pub(super) struct StatusArgs {
 impl StatusArgs {
     pub(super) async fn status(self, matches: &ArgMatches) -> Result<ExitCode> {
         let (keys, owner) = (KeyArgs::new(self.key), Owner::own(OwnerId::fresh()));
+        let scope = self.client.scope(matches)?;
         let client = self.client.open(matches, &keys, owner, PATIENCE).await?;
         let status = client.status().await?;
-        Ok(show_result(&json!(status), &describe(&status)))
+        let code = show_result(&json!(status), &describe(&status));
+        if !status.locked && status.permits_held == 0 && !is_json() {
+            print_stderr(&scope);
+        }
+        Ok(code)
     }
 }
 
@@ -47,6 +52,7 @@ pub(super) fn describe(status: &StatusResponse) -> String {
     let state = match (status.locked, status.permits_held) {
         _ if status.blocked => "blocked without a holder".to_owned(),
         (true, _) => "held".to_owned(),
+        (false, 0) if status.paused_for.is_some() => "no holder is known".to_owned(),
         (false, 0) => "free".to_owned(),
         (false, owners) => format!("held by {owners} with permits or shared"),
     };
@@ -84,5 +90,6 @@ pub(super) fn describe(status: &StatusResponse) -> String {
     });
     let leftovers = status.leftovers.iter().map(|it| format!("\n  {}", describe_leftover(it)));
     let remedy = status.blocked.then(|| "\n`everlock release KEY --force` frees it".to_owned());
-    parts.into_iter().flatten().chain(holders).chain(leftovers).chain(remedy).collect()
+    let pause = status.warning.as_ref().map(|text| format!("\n{}", printable::line(text)));
+    parts.into_iter().flatten().chain(holders).chain(leftovers).chain(remedy).chain(pause).collect()
 }

@@ -7,7 +7,7 @@ use clap::Args;
 use everlock::config::mistakes::QUOTES;
 use everlock::config::{MAX_NODE_TIMEOUT, MIN_NODE_TIMEOUT};
 use everlock::protocol::MAX_DRIFT_FACTOR;
-use everlock::{NodeTls, Redlock, RedlockBuilder};
+use everlock::{ConfigError, NodeTls, Redlock, RedlockBuilder};
 
 use super::sources::{ReadFile, Wrong, read_file};
 use super::{lists, parse, time};
@@ -69,6 +69,14 @@ impl NodeAccess {
             .node_tls(self.tls.clone())
             .allow_eviction(self.allow_eviction);
         self.node_password_file.iter().fold(builder, RedlockBuilder::node_password_file)
+    }
+
+    /// The message for an error of a client of these nodes.
+    pub(crate) fn explain(&self, error: &ConfigError) -> String {
+        match error {
+            ConfigError::NotInitialised => everlock::config::mistakes::not_initialised(&self.node),
+            error => error.to_string(),
+        }
     }
 
     /// The same for the `cluster` commands, which have no `--node-timeout`.

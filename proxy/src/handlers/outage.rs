@@ -2,44 +2,56 @@
 //!
 //! Invariant: it contains no address of a node.
 
-use everlock::{FaultKind, Report, Vote};
+use everlock::{Fault, FaultKind, Report, Vote};
 use hyper::header::RETRY_AFTER;
 
 use crate::millis::millis_up;
 use crate::problem::{Code, Problem};
 
 const NO_QUORUM: &str = "no quorum of nodes can grant locks";
+const BECAUSE: &str = "because Redis is new or may have lost data. Try again after the pause";
 
 /// The error for these responses. If a quorum depends on nodes that wait, it has the rest of their wait.
 pub(super) fn problem(report: &Report) -> Problem {
     let Some(left) = report.votes_in() else {
-        let cause = report.nodes.iter().find_map(|(_, vote)| cause(vote.as_ref()?));
-        return Problem::new(
-            Code::Unavailable,
-            format!("{NO_QUORUM}{}", cause.unwrap_or_default()),
-        );
+        return Problem::new(Code::Unavailable, of_failures(report));
     };
     let seconds = millis_up(left).div_ceil(1_000);
-    let message = format!(
-        "{NO_QUORUM}: nodes may have lost data, and vote again in {seconds} s. \
-         New locks are paused until then. `everlock cluster status` shows why, and what holders can do; \
-         `everlock cluster resume` is safe only if all holders have stopped"
-    );
+    let message = format!("new locks are paused for {seconds} s, {BECAUSE}");
     let header = Some((RETRY_AFTER, seconds.into()));
     Problem { header: header.map(Box::new), ..Problem::new(Code::Unavailable, message) }
 }
 
-/// The cause and the remedy, for the faults whose text has no address.
-fn cause(vote: &Vote) -> Option<String> {
-    let Vote::Failed(fault) = vote else { return None };
-    match fault.kind {
-        FaultKind::OutOfMemory => Some(format!(": a node lacks memory: {}", fault.detail)),
-        FaultKind::FailedOver => Some(format!(": {}", fault.detail)),
-        _ => fault.look_up_advice().map(|advice| format!(": {advice}")),
+/// The cause and the remedy of one node's failure.
+fn of_failures(report: &Report) -> String {
+    let mut faults = report.nodes.iter().filter_map(|(_, vote)| match vote {
+        Some(Vote::Failed(fault)) if fault.kind != FaultKind::UnknownCluster => Some(fault),
+        _ => None,
+    });
+    if let Some(advice) = faults.clone().find_map(advice) {
+        return advice;
+    }
+    let remedy = "`everlock cluster status` shows an operator the details";
+    match (faults.next().map(Fault::cause), &report.nodes[..]) {
+        (None, [(_, Some(Vote::Guarded { .. }))]) => format!("new locks are paused, {BECAUSE}"),
+        (None, _) => NO_QUORUM.to_owned(),
+        (Some(cause), [_]) => format!("Redis {cause}. {remedy}"),
+        (Some(cause), _) => {
+            format!("a Redis node {cause}, and too few others can grant locks. {remedy}")
+        }
     }
 }
 
-/// The same for the holder of a lock. Failed nodes may return at any time, so it must keep trying.
+/// The text of a fault that has its remedy, and no address.
+fn advice(fault: &Fault) -> Option<String> {
+    match fault.kind {
+        FaultKind::OutOfMemory => Some(format!("Redis lacks memory: {}", fault.detail)),
+        FaultKind::FailedOver => Some(fault.detail.to_string()),
+        _ => fault.look_up_advice(),
+    }
+}
+
+/// The error for the holder of a lock. Failed nodes may return at any time, so it must keep trying.
 pub(super) fn problem_of_holder(report: &Report) -> Problem {
     let mut votes = report.nodes.iter().filter_map(|(_, vote)| vote.as_ref());
     let has_failures = votes.any(|vote| matches!(vote, Vote::Failed(_)));
@@ -58,7 +70,7 @@ pub(super) fn late_extension(soft_fail: bool) -> Problem {
 mod tests {
     use std::time::Duration;
 
-    use everlock::{Fault, NodeId};
+    use everlock::NodeId;
 
     use super::*;
 

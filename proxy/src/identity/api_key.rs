@@ -241,7 +241,11 @@ fn read_claims(claims: &[u8], secret: usize) -> Option<Verified> {
         _ => return None,
     };
     Some(Verified {
-        identity: Identity::new(&identity)?,
+        identity: if licence.is_some() {
+            Identity::of_licence(&identity)
+        } else {
+            Identity::new(&identity)
+        }?,
         licence,
         id: KeyId(rest.try_into().ok()?),
         secret,

@@ -95,7 +95,8 @@ impl Links {
         }
         let records: Vec<HashMap<String, u64>> = self.store.call(script).await?;
         let fields = || records.iter().flat_map(HashMap::keys);
-        let find = |kind| fields().find_map(|field| Identity::new(field.strip_prefix(kind)?));
+        let find =
+            |kind| fields().find_map(|field| Identity::of_licence(field.strip_prefix(kind)?));
         let link = Link {
             user: find(USER),
             customer: find(CUSTOMER),

@@ -17,7 +17,7 @@ use crate::handlers::health;
 use crate::problem::{Code, Problem};
 use crate::{body, deprecated, routes};
 
-const MESSAGE: &str = "no quorum of nodes can grant locks: the Redis Cluster has not answered yet, or \
+const MESSAGE: &str = "the Redis Cluster has not answered yet, or \
                        `everlock cluster move` is not finished";
 
 struct Starting;

@@ -9,6 +9,7 @@ mod hardening;
 mod identity;
 mod layers;
 mod locks;
+mod messages;
 mod recipes;
 mod releases;
 mod routes;

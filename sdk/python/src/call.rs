@@ -3,7 +3,7 @@
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
-use everlock::{ConfigError, Error};
+use everlock::{ConfigError, Error, Vote};
 use pyo3::IntoPyObjectExt as _;
 use pyo3::exceptions::{PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
@@ -162,12 +162,25 @@ pub(crate) fn duration(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
 }
 
+/// Whether an acquire has met an outage that may end by itself.
+fn may_pass(error: &Error) -> bool {
+    let Some(report) = error.report() else { return true };
+    let lasts =
+        |vote: &Option<Vote>| matches!(vote, Some(Vote::Failed(fault)) if fault.is_of_settings());
+    error.attempts() > 0 && !report.nodes.iter().any(|(_, vote)| lasts(vote))
+}
+
 fn exception(error: &Error) -> PyErr {
     let message = error.to_string();
     match error {
         Error::Contended { .. } | Error::QueueFull { .. } => errors::Contended::new_err(message),
         Error::Unavailable { .. } | Error::Config(ConfigError::Unreachable { .. }) => {
-            errors::Unavailable::new_err(message)
+            let advice = if may_pass(error) {
+                ". To retry for longer, give the Client a patience"
+            } else {
+                ""
+            };
+            errors::Unavailable::new_err(message + advice)
         }
         Error::Lost | Error::NotHeld { .. } | Error::HeldByAnother { .. } => {
             errors::LockLost::new_err(message)
@@ -175,9 +188,8 @@ fn exception(error: &Error) -> PyErr {
         Error::Config(ConfigError::Name(_) | ConfigError::OutOfBounds { .. }) => {
             PyValueError::new_err(message)
         }
-        Error::Config(ConfigError::NotInitialised) => {
-            let advice = message.split_inclusive(". ").filter(|it| !it.starts_with("In Rust"));
-            errors::ConfigurationError::new_err(advice.collect::<String>())
+        Error::Config(ConfigError::CannotInitialise { problem }) => {
+            errors::ConfigurationError::new_err(problem.clone())
         }
         Error::Config(_) => errors::ConfigurationError::new_err(message),
         _ => errors::EverlockError::new_err(message),

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use everlock::config::mistakes::{NEEDS_CLUSTER_INIT, not_initialised};
 use everlock::tracing::TracingObserver;
 use everlock::{ConfigError, Error, NodeTls, Redlock, RedlockBuilder};
 use pyo3::exceptions::PyValueError;
@@ -31,6 +32,7 @@ pub(crate) struct Fields {
     urls: Option<Vec<String>>,
     global_prefix: Option<String>,
     identity: Option<String>,
+    process_note: Option<bool>,
     node_timeout: Option<f64>,
     patience: Option<f64>,
     password_file: Option<PathBuf>,
@@ -47,6 +49,7 @@ impl Fields {
         builder = self.global_prefix.iter().fold(builder, RedlockBuilder::global_prefix);
         builder = self.identity.iter().fold(builder, RedlockBuilder::identity);
         builder = self.password_file.iter().fold(builder, RedlockBuilder::node_password_file);
+        builder = self.process_note.into_iter().fold(builder, RedlockBuilder::process_note);
         if let Some(seconds) = self.node_timeout {
             builder = builder.node_timeout(duration(seconds));
         }
@@ -58,6 +61,18 @@ impl Fields {
             tls = tls.identity(certificate, key);
         }
         builder.node_tls(tls).in_own_runtime()
+    }
+
+    /// Replaces the advice for empty nodes by one that suits these URLs and Python.
+    fn explain(&self, error: ConfigError) -> ConfigError {
+        if error != ConfigError::NotInitialised {
+            return error;
+        }
+        let mut problem = not_initialised(self.urls.as_deref().unwrap_or_default());
+        if problem == NEEDS_CLUSTER_INIT {
+            problem += ". That program is installed separately: see docs/start/install.md";
+        }
+        ConfigError::CannotInitialise { problem }
     }
 }
 
@@ -113,7 +128,7 @@ impl Connection {
 
     async fn connect(&self) -> Result<Redlock, ConfigError> {
         let builder = self.fields.builder().observer(Arc::new(TracingObserver::new()));
-        let redlock = builder.connect().await?;
+        let redlock = builder.connect().await.map_err(|error| self.fields.explain(error))?;
         for warning in redlock.warnings() {
             tracing::warn!("{warning}");
         }

@@ -11,6 +11,7 @@ use super::{Move, MovePlan};
 use crate::cluster::status::extension_problem;
 use crate::cluster::{Cluster, within};
 use crate::core::members::admission::mismatch;
+use crate::core::members::init::PrefixMistake;
 use crate::core::members::marker::ClusterInfo;
 use crate::core::members::moving::{AWAITS_MOVE, Next, Source, Stage, Staged};
 use crate::core::members::settings::ClusterSettings;
@@ -206,8 +207,8 @@ impl Survey<'_> {
 
 /// Fails unless clients could use a new node, and its user may use the keys of these locks.
 async fn try_node(side: &Side<'_>, node: usize, names: &Arc<[Resource]>) -> Result<(), Fault> {
-    if let Some(mistake) = side.cluster.prefix_mistake {
-        return Err(unsuitable(&mistake.refusal()));
+    if let Some(problem) = side.cluster.prefix_mistake.and_then(PrefixMistake::refusal) {
+        return Err(unsuitable(&problem));
     }
     let checked = async { Ok(side.cluster.nodes()[node].check().await) };
     let is_empty = match within(side.cluster.connect_time, checked).await? {

@@ -11,7 +11,7 @@ use crate::core::time::WallTime;
 use crate::core::vote::Fault;
 
 /// The problem of a server that may be the primary soon, or whose address may lead to it soon.
-pub(crate) const IS_REPLICA: &str = "it is a replica: a node must be an independent server";
+pub(crate) const IS_REPLICA: &str = "it is a replica: give the address of its primary";
 
 /// A server's description of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -259,6 +259,12 @@ pub(crate) fn mismatch(
             "its maximum lease is {} ms, that of the other nodes {} ms",
             max_lease.as_millis(),
             known.max_lease.as_millis()
+        )),
+        _ if *nodes < configured_nodes => Some(format!(
+            "its cluster has {nodes} {}, but {configured_nodes} are configured: give only the nodes of that cluster. \
+             To add servers, stop all clients, and run `everlock cluster move --node OLD --to NEW`; a server that \
+             stays needs another ?prefix= in NEW",
+            if *nodes == 1 { "node" } else { "nodes" }
         )),
         _ if *nodes != configured_nodes => Some(format!(
             "its cluster has {nodes} nodes, but {configured_nodes} are configured: every client must \

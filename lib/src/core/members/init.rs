@@ -52,30 +52,30 @@ pub(crate) fn unprotected(settings: &ClusterSettings, init: Option<Init>) -> Opt
     (settings.recovery_wait.is_zero() && init != Some(Init::Test)).then(|| {
         format!(
             "the recovery wait is zero, so a loss of data can give a lock a second holder: unless this is \
-             for tests, run `everlock cluster set --recovery-wait {}`",
+             for tests, run `everlock cluster set --recovery-wait {}`. Clients with init=test don't start after that",
             shown(settings.max_lease)
         )
     })
 }
 
-/// The name of a parameter that follows a second `?` in a URL, and so has become a part of its prefix.
+/// A wrong separator and the name of a parameter, which have become a part of a URL's prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PrefixMistake(pub(crate) &'static str);
+pub(crate) struct PrefixMistake(pub(crate) char, pub(crate) &'static str);
 
 impl PrefixMistake {
-    /// Why no cluster begins under this prefix.
-    pub(crate) fn refusal(self) -> String {
-        let name = self.0;
-        format!(
+    /// Why no cluster begins under this prefix. Releases have accepted all separators but a second `?`.
+    pub(crate) fn refusal(self) -> Option<String> {
+        let Self('?', name) = self else { return None };
+        Some(format!(
             "the URL's prefix contains ?{name}=, which would begin a second deployment: write &{name}="
-        )
+        ))
     }
 
     /// For the clients of a cluster that has this prefix.
     pub(crate) fn warning(self) -> String {
-        let name = self.0;
+        let Self(separator, name) = self;
         format!(
-            "the URL's prefix contains ?{name}=, so that parameter has no effect, and clients without it \
+            "the URL's prefix contains {separator}{name}=, so that parameter has no effect, and clients without it \
              have other locks: stop the clients with this URL, and then write &{name}="
         )
     }
@@ -162,7 +162,8 @@ impl Init {
             let time = shown(time);
             return Some(format!(
                 "the URL has {self}, but the server has no recovery wait, as after init=test: run \
-                 `everlock cluster set --max-lease {time} --recovery-wait {time}`, and give tests another prefix"
+                 `everlock cluster set --max-lease {time} --recovery-wait {time}`. That ends longer leases, and clients with \
+                 init=test don't start after it: give tests another prefix"
             ));
         }
         if self.has_pause() {
@@ -170,10 +171,7 @@ impl Init {
         }
         (self.limits().1 != wait).then(|| {
             let right = fitting(stored, wait);
-            format!(
-                "the URL has {self}, but the server's recovery wait is {wait:?}: write {right}, use \
-                 another database or prefix, or change the limits with `everlock cluster set`"
-            )
+            format!("the URL has {self}, but the server's recovery wait is {wait:?}: write {right}")
         })
     }
 
@@ -190,13 +188,10 @@ impl Init {
         ((own_lease, own_wait) != (stored.max_lease(), wait)).then(|| {
             format!(
                 "the URL has {self}, but the server has a maximum lease of {} and a recovery wait of {}: \
-                 write {}, use another database or prefix, or change the limits with `everlock cluster set \
-                 --max-lease {} --recovery-wait {}`",
+                 write {}. To change the pause for all clients, see docs/guides/maintenance.md#shortening-the-pause",
                 shown(stored.max_lease()),
                 shown(wait),
                 fitting(stored, wait),
-                shown(own_lease),
-                shown(own_wait)
             )
         })
     }

@@ -36,7 +36,8 @@ pub(crate) fn long_lease_notice(lease: Duration, wait: Duration, nodes: usize) -
     format!(
         "a lease of {} is more than half of the recovery wait of {}, so the lock can get a second holder if the \
          address leads to the old primary for more than {} after a failover: use leases of up to {}, or raise \
-         {setting} to {}; the minimum hold of a permit, a reader or an exclusive writer counts as its lease",
+         {setting} to {} by docs/guides/maintenance.md#changing-the-limits; the minimum hold of a permit, a reader or an \
+         exclusive writer counts as its lease",
         shown(lease),
         shown(wait),
         shown(wait.saturating_sub(lease)),

@@ -68,7 +68,7 @@ impl Redlock {
     where
         R: TryInto<Resource, Error: Into<Error>>,
     {
-        let options = options.checked(self.inner.max_lease())?;
+        let options = self.inner.with_process_note(options).checked(self.inner.max_lease())?;
         let grant = self.acquire_all(resources, self.for_guard(&options)?).await?;
         Ok(self.guard(grant, options))
     }

@@ -15,6 +15,7 @@ use crate::cluster::{
     Cluster, Group, InitOptions, Maintenance, Opener, SlotGroups, agree_on_lease,
 };
 use crate::compat::deprecated::events::with_old_events;
+use crate::config::process_note::ProcessNote;
 use crate::config::{
     DEFAULT_NODE_TIMEOUT, DEFAULT_PATIENCE, MAX_NODE_TIMEOUT, MIN_LEASE, MIN_NODE_TIMEOUT,
     Namespace, Provider, Settings,
@@ -214,6 +215,7 @@ impl RedlockBuilder {
                 prefix_mistake: self.prefix_mistake(),
                 stores_identities: self.stores_identities,
             },
+            process_note: ProcessNote::new(self.process_note, self.has_own_clock),
             clock: Arc::clone(&self.clock),
             entropy: Arc::clone(&self.entropy),
             observer: self.observer.clone().map(with_old_events),

@@ -139,8 +139,9 @@ impl RedlockBuilder {
     /// Adds a Redis node that an application's own pool connects to. The name is for reports and logs.
     ///
     /// **A pool hides its URL**, so everlock's parameters in it, such as `init` and `prefix`, have no effect. Without the
-    /// prefix, this client does not exclude those that got the same URL by [`node_urls`](Self::node_urls). For such a URL, use
-    /// [`node_config`](Self::node_config).
+    /// prefix, this client does not exclude those that got the same URL by [`node_urls`](Self::node_urls). So prefer
+    /// [`node_pool_with_url`](Self::node_pool_with_url). If the URL has a prefix, that changes all locks of the client: stop
+    /// the clients that use `node_pool` first.
     ///
     /// The client opens its own connections with the pool's settings and timeouts. They don't count for the pool's size.
     /// Waiters have a second connection for releases. The database is that of the settings, whatever a hook selects.
@@ -152,6 +153,27 @@ impl RedlockBuilder {
     pub fn node_pool(mut self, name: impl Into<String>, pool: deadpool_redis::Pool) -> Self {
         let endpoint = Endpoint::of_pool(NodeId::new(name.into()), pool);
         self.sources.push(Source::Connections { endpoint, survive: true, needs_peers: false });
+        self
+    }
+
+    /// Like [`node_pool`](Self::node_pool), with the URL that the pool was made from. The connections come from the pool, and
+    /// everlock's parameters, such as `init` and `prefix`, from the URL. So this client has the same locks as one that got the
+    /// URL by [`node_urls`](Self::node_urls).
+    pub fn node_pool_with_url(
+        mut self,
+        url: impl Into<String>,
+        pool: deadpool_redis::Pool,
+    ) -> Self {
+        let target = Target::parse(&url.into()).and_then(|target| {
+            if target.is_cluster() || target.has_sentinels() {
+                return Err(
+                    "a pool takes the URL of one server: give this URL to `node_urls`".to_owned()
+                );
+            }
+            Ok(target)
+        });
+        self.pools.insert(self.sources.len(), pool);
+        self.sources.push(Source::Target(target));
         self
     }
 
@@ -248,6 +270,13 @@ impl RedlockBuilder {
         self.prefix_mistake().map(PrefixMistake::warning)
     }
 
+    /// The parameter `prefix` of the first URL. This is not part of the stable interface.
+    #[doc(hidden)]
+    pub fn prefix_of_url(&self) -> Option<&str> {
+        let Source::Target(Ok(target)) = self.sources.first()? else { return None };
+        Some(target.prefix.as_str()).filter(|prefix| !prefix.is_empty())
+    }
+
     pub(super) fn prefix_mistake(&self) -> Option<PrefixMistake> {
         self.sources.iter().find_map(|source| match source {
             Source::Target(Ok(target)) => target.prefix_mistake(),
@@ -289,6 +318,10 @@ impl RedlockBuilder {
         let mut located = target.clone().and_then(locate);
         if let (Ok(Located::Node(endpoint)), Some(network)) = (&mut located, &self.network) {
             endpoint.connect = network(endpoint.id.clone());
+        }
+        if let (Ok(Located::Node(endpoint)), Some(pool)) = (&mut located, self.pools.get(&index)) {
+            let pooled = Endpoint::of_pool(endpoint.id.clone(), pool.clone());
+            (endpoint.connect, endpoint.look_up) = (pooled.connect, pooled.look_up);
         }
         located.map_err(|problem| ConfigError::BadUrl { index: index + 1, problem })
     }

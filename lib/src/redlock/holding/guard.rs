@@ -124,7 +124,7 @@ impl Redlock {
         options: AcquireOptions,
         is_section: bool,
     ) -> Result<Guard, Error> {
-        let options = options.checked(self.inner.max_lease())?;
+        let options = self.inner.with_process_note(options).checked(self.inner.max_lease())?;
         let grant = self.acquire_name(name, self.for_guard(&options)?, is_section).await?;
         Ok(self.guard(grant, options))
     }

@@ -42,6 +42,9 @@ pub struct LockStatus {
     pub leftovers: Vec<Leftover>,
     /// Whether no owner holds the lock, but so many nodes have leftovers that no writer can get it.
     pub is_blocked: bool,
+    /// For how long new locks are paused, since the nodes are new or may have lost data. **The lock may then have a holder
+    /// that this status does not show.**
+    pub paused_for: Option<Duration>,
 }
 
 /// The holder of a lock.
@@ -76,7 +79,8 @@ impl Redlock {
     /// Returns the state of a lock. It changes nothing, and the future can be dropped at any time.
     ///
     /// The lock may change before the response arrives, so use this for people and dashboards, and not to
-    /// decide whether a lock can be acquired. Nodes that have just lost their data report it as free. Fails with [`Error::Unavailable`] if too few nodes respond to know the state.
+    /// decide whether a lock can be acquired. In the [pause](LockStatus::paused_for), a held lock may look free.
+    /// Fails with [`Error::Unavailable`] if too few nodes respond to know the state.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -105,11 +109,12 @@ impl Redlock {
         let inspect = Op::Inspect { lock: resource.clone() };
         let (nodes, keys): (Vec<_>, _) =
             ((0..group.nodes.len()).collect(), Arc::from([resource.clone()]));
-        let (replies, queue_length, old_permits, (answers, _)) = tokio::join!(
+        let (replies, queue_length, old_permits, (answers, _), paused_for) = tokio::join!(
             group.ask(&inspect),
             self.queue_length(&name),
             self.old_permits_held(&resource),
-            group.survey(&nodes, &keys, group.settings.node_timeout)
+            group.survey(&nodes, &keys, group.settings.node_timeout),
+            group.paused_for()
         );
         let seen = of_lock(&answers, 0);
         let possible = owners(&seen, nodes.len());
@@ -153,6 +158,7 @@ impl Redlock {
         Ok(LockStatus {
             is_blocked: !is_held && !leftovers.is_empty() && is_blocked(&seen, nodes.len()),
             leftovers,
+            paused_for,
             holder,
             queue_length: queue_length?,
             permits_held,
@@ -163,6 +169,23 @@ impl Redlock {
 }
 
 impl Inner {
+    /// The rest of the pause. If no client has noticed the loss of data yet, the whole recovery wait is still to come.
+    async fn paused_for(&self) -> Option<Duration> {
+        let whole = || {
+            self.maintenance
+                .settings()
+                .map_or_else(|| self.cluster_max_lease(), |it| it.recovery_wait)
+        };
+        let mut votes: Vec<_> =
+            self.ask(&Op::Ping).await.into_iter().map(|reply| reply.vote).collect();
+        for vote in &mut votes {
+            if let Vote::Guarded { remaining, .. } = vote {
+                remaining.get_or_insert_with(whole);
+            }
+        }
+        quorum::report(&self.nodes, votes.iter().map(Some)).votes_in()
+    }
+
     async fn rebuild_of(&self, node: usize) -> Option<(NodeId, u64)> {
         let marked = self.reader(node, self.settings.node_timeout).mark(Change::READ).await.ok()?;
         let claim = marked.recovery()?.claim(marked.time).filter(|it| it.until > marked.time)?;

@@ -90,7 +90,7 @@ async fn hasty_callers_hide_no_outage() {
     let _hasty = tokio::spawn(hasty_callers(client.clone(), waiting(), 1));
     sleep(2 * SECOND).await;
     for result in crowd(&client, 20, &once()).join_all().await {
-        assert!(result.unwrap_err().to_string().starts_with("no quorum"));
+        assert!(result.unwrap_err().to_string().starts_with("Redis at"));
     }
 }
 

@@ -134,7 +134,7 @@ async fn a_crowd_learns_of_an_outage_in_time_and_is_not_told_of_overload() {
         world.always(Mishap::RequestLost);
         let results = timeout(3 * SECOND, crowd(&client, CROWD, &options).join_all()).await;
         for result in results.unwrap() {
-            assert!(result.unwrap_err().to_string().starts_with("no quorum"));
+            assert!(result.unwrap_err().to_string().starts_with("Redis at"));
         }
     }
 }

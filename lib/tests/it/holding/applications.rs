@@ -38,10 +38,43 @@ fn their_time_goes_on_after_a_paused_runtime_has_ended() {
 }
 
 #[tokio::test]
-async fn the_error_on_a_fresh_server_names_the_method_that_initialises_it() {
-    let cluster = RedisCluster::start(1);
-    let error = refusal(cluster.urls()).await.to_string();
-    assert!(error.contains("`initialise`") && error.contains("`everlock cluster init`"), "{error}");
+async fn guards_name_their_process_unless_that_would_change_a_promised_or_chosen_owner() {
+    let (cluster, _client) = real_for_a_crowd(1).await;
+    let process = format!(" pid {}", std::process::id());
+    for (setting, of_handle, of_lock) in
+        [(None, true, false), (Some(true), true, true), (Some(false), false, false)]
+    {
+        let builder = builder(&cluster).node_timeout(SLOW_STEP);
+        let client = setting
+            .into_iter()
+            .fold(builder, RedlockBuilder::process_note)
+            .connect()
+            .await
+            .unwrap();
+        let name = |kind| format!("{kind}-{setting:?}");
+        let _guards = (
+            client.mutex(name("handle")).also(name("second")).lock().await.unwrap(),
+            client.mutex(name("noted")).note("import").lock().await.unwrap(),
+            client.lock(name("lock"), once()).await.unwrap(),
+            client.lock(name("owned"), once().owner(OwnerId::fresh())).await.unwrap(),
+        );
+        for (kind, is_named) in
+            [("handle", of_handle), ("noted", false), ("lock", of_lock), ("owned", false)]
+        {
+            let note = client.status(name(kind)).await.unwrap().holder.unwrap().note;
+            assert_eq!(note.is_some_and(|it| it.ends_with(&process)), is_named, "{}", name(kind));
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_status_of_a_forgotten_lock_shows_the_pause_at_once() {
+    let (cluster, client) = real_for_a_crowd(1).await;
+    let _grant = client.acquire("r", once()).await.unwrap();
+    assert_eq!(client.status("r").await.unwrap().paused_for, None);
+    cluster[0].command(&["FLUSHALL"]);
+    let status = client.status("r").await.unwrap();
+    assert!(status.holder.is_none() && status.paused_for.is_some(), "{status:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -68,12 +101,16 @@ async fn the_error_for_a_pool_leads_to_a_client_that_shares_the_locks_of_its_url
     let url = format!("{}?init=test&prefix=test:", server.url());
     let by_url = bare().node_urls([&url]).connect().await.unwrap();
     let _guard = by_url.mutex("r").lock().await.unwrap();
-    let config = Config::from_url(url);
+    let config = Config::from_url(&url);
     let pool = config.create_pool(Some(Runtime::Tokio1)).unwrap();
-    let error = bare().node_pool("pool", pool).connect().await.unwrap_err();
+    let error = bare().node_pool("pool", pool.clone()).connect().await.unwrap_err();
     assert_eq!(error, ConfigError::NotInitialised);
     let error = error.to_string();
-    assert!(error.contains("hides its URL") && error.contains("`node_config`"), "{error}");
+    assert!(error.contains("`node_pool_with_url`"), "{error}");
+    // A second deployment without the prefix must not attract the pool.
+    bare().node_urls([server.url() + "?init=test"]).connect().await.unwrap();
+    let by_pool = bare().node_pool_with_url(url, pool).connect().await.unwrap();
+    assert!(by_pool.mutex("r").try_lock().await.unwrap().is_none());
     let by_config = bare().node_config(&config).connect().await.unwrap();
     assert!(by_config.mutex("r").try_lock().await.unwrap().is_none());
 }

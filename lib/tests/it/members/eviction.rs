@@ -122,7 +122,7 @@ async fn a_restart_of_a_server_that_syncs_every_write_hides_no_eviction() {
         cluster[0].command(&["PING"]);
     }
     let error = impatient(&cluster).await.acquire("r", once()).await.unwrap_err();
-    assert!(error.to_string().contains("does not vote"), "{error}");
+    assert!(error.to_string().contains("may have lost data"), "{error}");
 }
 
 #[tokio::test]

@@ -32,7 +32,7 @@ async fn an_emptied_server_waits_by_default() {
     let _held = client.acquire("r", once()).await.unwrap();
     cluster[0].command(&["FLUSHALL"]);
     let error = client.acquire("r", once()).await.unwrap_err();
-    assert!(error.to_string().contains("does not vote"), "{error}");
+    assert!(error.to_string().contains("may have lost data"), "{error}");
 }
 
 #[tokio::test]

@@ -92,7 +92,7 @@ async fn missing_and_uninitialised_nodes_are_refused() {
     assert_eq!(error, ConfigError::NotInitialised);
     // Rust prints an error that `main` returns like this.
     let shown = format!("{error:?}");
-    assert!(shown.contains("run `everlock cluster init`"), "{shown}");
+    assert!(shown.contains("run `everlock cluster init --unattended`"), "{shown}");
 }
 
 /// Neither the operator nor a client can use these nodes, and the message says why.

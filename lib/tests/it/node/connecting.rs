@@ -166,7 +166,7 @@ async fn a_refused_password_is_reported_with_the_error_of_the_server() {
     full_turn(&client, "r").await;
     urls[2] = cluster[2].url_as("nobody", "right");
     let error = refusal(urls).await.to_string();
-    assert_eq!(error.matches("WRONGPASS").count(), 2, "{error}");
+    assert_eq!(["127.", "WRONGPASS"].map(|it| error.matches(it).count()), [2, 1], "{error}");
     for password in ["wrong", "right"] {
         assert!(!error.contains(password), "{error}");
     }

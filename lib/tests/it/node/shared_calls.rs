@@ -37,7 +37,8 @@ async fn outlast_their_lease(guards: Vec<MutexGuard>, rival: &Redlock) {
     };
     assert_eq!(join_all(guards.iter().map(is_refused)).await, [true; GUARDS]);
     let tokens: Vec<_> = guards.iter().map(|guard| guard.token()).collect();
-    join_all(guards.into_iter().map(async |guard| guard.release().await.unwrap())).await;
+    let released = join_all(guards.into_iter().map(everlock::sync::MutexGuard::release)).await;
+    assert!(released.iter().all(Result::is_ok), "{released:?}");
     let next = timeout(LEASE / 2, hold_all(rival)).await.expect("all are free");
     assert!(next.iter().zip(tokens).all(|(guard, last)| guard.token() > last));
     join_all(next.into_iter().map(async |guard| guard.release().await.unwrap())).await;

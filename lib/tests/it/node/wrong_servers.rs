@@ -80,6 +80,6 @@ async fn init_reports_the_error_of_a_server_that_takes_no_writes() {
 #[tokio::test]
 async fn the_error_for_an_unknown_authority_names_a_fragment_that_works() {
     let cluster = with_tls(1, &TlsFiles::make(), "no");
-    init_says(&cluster[0].url(), &["UnknownIssuer", "SSL_CERT_FILE", "#insecure"]).await;
+    init_says(&cluster[0].url(), &["UnknownIssuer", "ssl_ca_certs="]).await;
     works(bare().node_urls([cluster[0].url() + "#insecure"]), &cluster).await;
 }

@@ -84,7 +84,7 @@ async fn the_limits_change_in_service() {
     let (cluster, client) = real(3).await;
     let week = || once().lease(7 * DAY);
     let error = client.acquire("r", week()).await.unwrap_err().to_string();
-    assert!(error.contains("everlock cluster set"), "{error}");
+    assert!(error.contains("need not cover the work"), "{error}");
     let operator = operator(cluster.urls());
     let set = operator.set(Limits::new().max_lease(7 * DAY)).await.unwrap();
     assert_eq!((set.max_lease, set.recovery_wait), (7 * DAY, 7 * DAY));

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a command uses either a proxy or the nodes. A flag without an effect is always reported.
 
+mod scope;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -216,6 +218,7 @@ impl ClientArgs {
         self.check_global_prefix(matches, uses_nodes)?;
         check_unused_flags(matches, uses_nodes)?;
         let server = if uses_nodes {
+            self.warn_about_api_key(matches);
             Server::Nodes(self.direct.connect(patience, wait).await?)
         } else {
             Server::Proxy(self.api.proxy()?)
@@ -310,12 +313,16 @@ impl DirectArgs {
                     if self.awaits_set_up && started.elapsed() < patience =>
                 {
                     if !std::mem::replace(&mut has_said, true) {
-                        print_stderr(&format!("{error}; still waiting (--patience limits this)"));
+                        // The final error has the remedy.
+                        let error = error.to_string();
+                        let cause = error.split(". ").next().unwrap_or_default();
+                        print_stderr(&format!("{cause}; still waiting (--patience limits this)"));
                     }
                     tokio::time::sleep(RECONNECT_EVERY).await;
                 }
                 connected => {
-                    break connected.map_err(|error| Failure::new("unavailable", error))?;
+                    break connected
+                        .map_err(|error| Failure::new("unavailable", nodes.explain(&error)))?;
                 }
             }
         };

@@ -18,8 +18,18 @@ const TIMES: [(&str, &str); 4] = [
 ];
 
 /// Turns `lease is 600000: it takes a whole number from 10 to 300000` into `--lease is 10m: it takes 10ms to 5m`.
-/// Only the proxy or the nodes know these bounds. Other errors stay as they are.
+/// Only the proxy or the nodes know these bounds. A missing API key or proxy gets its remedy.
 pub(super) fn with_flags(failure: Failure) -> Failure {
+    if failure.code() == "unauthenticated" {
+        return failure.with(
+            "message",
+            "a valid API key is needed: set EVERLOCK_API_KEY to one that the proxy accepts",
+        );
+    }
+    if failure.to_string().contains("does not answer: Connection refused") {
+        let message = format!("{failure}: check --base-url, and that `everlock serve` runs there");
+        return failure.with("message", message);
+    }
     match of_time(&failure.to_string()).filter(|_| failure.code() == "invalid_request") {
         Some(message) => failure.with("message", message),
         None => failure,

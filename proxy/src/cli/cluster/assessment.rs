@@ -64,6 +64,7 @@ pub(super) struct HashSlots {
 }
 
 #[derive(Clone, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Deployment {
     pub(super) servers: Vec<Server>,
     pub(super) slots: Option<HashSlots>,
@@ -80,6 +81,11 @@ pub(super) struct Deployment {
     pub(super) spare: Option<usize>,
     /// The nodes that don't vote.
     pub(super) missing: usize,
+    /// Whether the URL has `init`, and why new clients would refuse the server then.
+    pub(super) has_init: bool,
+    pub(super) url_problem: Option<String>,
+    /// The advice for empty nodes with these URLs.
+    pub(super) if_empty: String,
 }
 
 /// What `cluster status` says below its table, and in `deployment` of its JSON.
@@ -127,7 +133,9 @@ impl Deployment {
     pub(super) fn assess(&self) -> Assessment {
         let mut said = Assessment::default();
         if !self.is_initialised {
-            said.change.push("run `everlock cluster init`".to_owned());
+            let by_url =
+                "start a client: Redis is empty, and the first client with this URL initialises it";
+            said.change.push(if self.has_init { by_url } else { &self.if_empty }.to_owned());
         }
         let tolerated = match (&self.slots, &self.servers[..]) {
             (Some(slots), _) => self.redis_cluster(slots, &mut said),
@@ -147,10 +155,13 @@ impl Deployment {
         // The pause also protects from an old primary.
         let needs_pause =
             matches!(&self.servers[..], [it] if it.replicates && it.unfenced_url.is_some());
-        if tolerated == 0 && self.pause() > LONG_PAUSE && !needs_pause && !self.has_old_format {
-            let command = if self.is_initialised { "set" } else { "init" };
+        let can_shorten = self.is_initialised && !needs_pause && !self.has_old_format;
+        if tolerated == 0 && self.pause() > LONG_PAUSE && can_shorten {
+            let urls =
+                ". Clients with another init in their URL don't start after that: write init=30s";
             said.change.push(format!(
-                "if your leases allow it, shorten the pause: `everlock cluster {command} --max-lease 30s`"
+                "if no lease is above 30s, shorten the pause: `everlock cluster set --max-lease 30s`{}",
+                if self.servers.len() == 1 { urls } else { "" }
             ));
         }
         if self.has_old_format {
@@ -159,6 +170,11 @@ impl Deployment {
         }
         if tolerated > 0 {
             said.change.extend(self.shared_hosts(tolerated));
+        }
+        if let Some(problem) = &self.url_problem {
+            // Other advice would build on this URL.
+            said.change =
+                vec![format!("new clients with this URL get no locks, because {problem}")];
         }
         said
     }

@@ -187,8 +187,8 @@ async fn notes_on_server(cluster: &Cluster, access: &NodeAccess, wait: Duration)
 
 fn other_wait(present: Duration, wanted: Duration) -> Failure {
     Failure::internal(format!(
-        "the nodes are initialised already, with a recovery wait of {}: change it with `everlock cluster set \
-         --recovery-wait {}`, or accept it with --keep-limits",
+        "the nodes are initialised already, with a recovery wait of {}: accept it with --keep-limits. \
+         `everlock cluster set --recovery-wait {}` changes it, but clients with the old init in their URL don't start then",
         shown(present),
         shown(wanted).replace(' ', "")
     ))

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::assessment::Assessment;
 use super::known_locks::KnownLocks;
+use crate::cli::output::for_the_command;
 use crate::handlers::pause::PauseNotice;
 use crate::millis::{millis, millis_up};
 
@@ -99,7 +100,7 @@ impl Row {
                 return row;
             }
             Err(fault) => {
-                row.why = Some(fault.to_string());
+                row.why = Some(for_the_command(&format!("it {}", fault.explained())));
                 return row;
             }
         };

@@ -35,7 +35,9 @@ impl StatusArgs {
         // Without an overview, the status of each node has the reason.
         let mut state = State::read(&cluster, cluster.overview().await.ok()).await;
         state.rows.iter_mut().for_each(|row| row.warnings.extend(nodes.builder().prefix_warning()));
-        let assessment = state.deployment(&nodes.node).map(|deployment| deployment.assess());
+        let url_problem = cluster.url_problem().await;
+        let assessment =
+            state.deployment(&nodes.node).map(|it| Deployment { url_problem, ..it }.assess());
         let known = match &state.pause {
             Some(pause) => Some(KnownLocks::read(pause).await),
             None => None,
@@ -175,6 +177,9 @@ impl State {
             extra_wait: overview.map_or(Duration::ZERO, |overview| overview.extra_wait),
             spare: self.spare.iter().copied().min().flatten(),
             missing: self.silent,
+            url_problem: None,
+            has_init: first_wait.is_some(),
+            if_empty: everlock::config::mistakes::not_initialised(urls),
         })
     }
 
@@ -213,6 +218,8 @@ impl State {
         }
         match (self.spare.iter().filter(|spare| spare.is_none()).count(), self.spare.len()) {
             (0, _) => {}
+            // The row or the pause says it better.
+            (1, 1) if rows.len() == 1 || self.pause.is_some() => {}
             (failed, all) if failed == all => println!("no quorum of nodes can grant locks"),
             (failed, all) => {
                 println!("no quorum of nodes can grant locks in {failed} of {all} groups");

@@ -100,7 +100,10 @@ pub(in crate::cli) fn stage(mut arguments: impl Iterator<Item = OsString>) -> Ex
         return ExitCode::from(FAILED);
     };
     let error = Command::new(&program).args(arguments).exec();
-    print_stderr(&format!("{}: {error}", program.display()));
+    let is_script = error.kind() == io::ErrorKind::NotFound
+        && program.to_string_lossy().contains([' ', '|', '&', ';', '>']);
+    let hint = if is_script { ". A line for a shell needs `sh -c` before it" } else { "" };
+    print_stderr(&format!("{}: {error}{hint}", program.display()));
     ExitCode::from(match error.kind() {
         io::ErrorKind::NotFound => NO_SUCH_COMMAND,
         _ => NOT_EXECUTABLE,

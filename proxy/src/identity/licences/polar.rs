@@ -275,8 +275,8 @@ impl Polar {
         };
         let licence = Licence {
             reference: described.id,
-            identity: Identity::new(&described.customer_id)?,
-            user: described.user_id.as_str().and_then(Identity::new),
+            identity: Identity::of_licence(&described.customer_id)?,
+            user: described.user_id.as_str().and_then(Identity::of_licence),
             is_described: true,
             expires,
             allowance: described.limit_usage,

@@ -36,7 +36,8 @@ impl Paused {
                 (granted.json["receipt"].clone(), json!(LEASE / 2));
         }
         server.command(&["FLUSHALL"]);
-        let waits = || async { client.get("/readyz").await.text.contains("vote again in") };
+        let waits =
+            || async { client.get("/readyz").await.text.contains("new locks are paused for") };
         assert!(eventually(SOON, waits).await);
         Self { server, urls, proxy, admin, holders }
     }

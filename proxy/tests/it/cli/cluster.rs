@@ -79,7 +79,7 @@ async fn status_shows_the_state_of_each_node() {
 
     let (_, table) = cluster("status", &urls, &[]).await;
     assert!(table.starts_with("node "), "{table}");
-    assert!(table.contains("warning: ") && table.contains("down: refused"), "{table}");
+    assert!(table.contains("warning: ") && table.contains("down: it refused"), "{table}");
     nodes.kill(1);
     let (status, output) = cluster("status", &urls, &[]).await;
     assert_eq!(status.code(), Some(1), "no quorum votes: {output}");
@@ -111,7 +111,7 @@ async fn an_unusable_minority_is_reported_and_tolerated() {
     proxy.client().until_ready(503).await;
     let (status, output) = run(&words("lock k -- true"), &env).await;
     assert_eq!(status.code(), Some(1), "{output}");
-    assert_eq!(output.matches("it is a replica").count(), 2, "{output}");
+    assert_eq!(["127.", "is a replica"].map(|it| output.matches(it).count()), [2, 1], "{output}");
 }
 
 #[tokio::test]
@@ -345,12 +345,6 @@ async fn an_outage_is_not_blamed_on_responding_nodes() {
     let env = [("EVERLOCK_NODES", urls.as_str())];
     let (status, output) = run(&words("lock k --patience 1s -- true"), &env).await;
     assert_eq!(status.code(), Some(1), "{output}");
-    for node in 0..2 {
-        let address = nodes[node].addr();
-        let (_, answer) = output.split_once(&format!("{address}: ")).unwrap();
-        // An attempt ends as soon as no quorum is possible, so it may not wait for this node.
-        let expected = answer.starts_with("not waited for")
-            || answer.starts_with("unknown cluster (it answers, but too few other nodes do)");
-        assert!(expected, "{address}: {output}");
-    }
+    let named = [0, 1, 2, 3, 4].map(|node| output.contains(&nodes[node].addr().to_string()));
+    assert!(named[..2] == [false; 2] && named.contains(&true), "{output}");
 }

@@ -82,7 +82,7 @@ async fn clients_behind_the_load_balancer_learn_why_no_proxy_is_ready() {
     let client = Client::new(balancer.addr());
     let answer = client.try_acquire("k", "u").await;
     assert_eq!(answer.status, 503, "{answer:?}");
-    for part in ["lost data", "vote again in", "cluster resume"] {
+    for part in ["lost data", "new locks are paused for"] {
         assert!(answer.message().contains(part), "{answer:?}");
     }
 }

@@ -60,7 +60,7 @@ async fn an_unattended_start_waits_until_it_is_resumed() {
     for answer in [client.try_acquire("k", "u").await, client.get("/readyz").await] {
         let seconds: u64 = answer.header("retry-after").unwrap().parse().unwrap();
         assert!(answer.status == 503 && (60..=136).contains(&seconds), "{answer:?}");
-        for part in ["lost data", &format!("in {seconds} s"), "everlock cluster resume"] {
+        for part in ["lost data", &format!("paused for {seconds} s")] {
             assert!(answer.message().contains(part), "{answer:?}");
         }
         assert!(!answer.text.contains("127.0.0.1"), "{answer:?}");
@@ -90,11 +90,11 @@ async fn leases_of_a_week_work_after_set_without_a_restart() {
     let (client, long) = (proxy.client(), json!({"key": "k", "uuid": "u", "lease": WEEK}));
     let refused = client.acquire(long.clone()).await;
     assert!(
-        refused.status == 400 && refused.message().contains("everlock cluster set"),
+        refused.status == 400 && refused.message().contains("need not cover the work"),
         "{refused:?}"
     );
     let (code, output) = on_nodes("acquire l --lease 7d", &nodes).await;
-    assert!(code == Some(2) && output.contains("everlock cluster set"), "{output}");
+    assert!(code == Some(2) && output.contains("need not cover the work"), "{output}");
 
     for (flags, note) in
         [("--max-lease 7d", "no locks for 7days"), ("--recovery-wait 1m", "up to 1m")]

@@ -146,11 +146,6 @@ async fn invalid_secrets_are_refused_and_not_printed() {
             vec![(SECRETS_ENV, SECRET)],
             "--identity: \"a:b\" is not a valid identity",
         ),
-        (
-            &["keys", "issue", "--identity", "anonymous"],
-            vec![(SECRETS_ENV, SECRET)],
-            "and is not anonymous",
-        ),
         (&["keys", "issue", "--identity", "a"], vec![], "the secret that signs API keys is needed"),
     ] {
         let (status, output) = run(args, &env).await;

@@ -444,3 +444,14 @@ async fn a_polar_token_without_access_ends_no_licence() {
     polar.set_fault(PolarFault::Reply(404, NOT_FOUND));
     holder.until_refused(403).await;
 }
+
+#[tokio::test]
+async fn no_licence_yields_the_identity_of_clients_without_a_key() {
+    let listed = PolarLicence { customer_id: "anonymous".to_owned(), ..licence(LICENCE, None) };
+    let (nodes, polar) =
+        (RedisCluster::start(1), FakePolar::start([listed, licence("other", None)]).await);
+    init(&nodes.urls()).await;
+    let proxy = licensed(&nodes.urls(), &polar, &[]).await;
+    made(&proxy.client(), "other").await;
+    assert_eq!(create(&proxy.client(), LICENCE).await.json.get("apiKey"), None);
+}

@@ -20,7 +20,7 @@ async fn the_exit_code_of_the_command_is_returned() {
         assert_eq!(words.len(), 3, "{out}");
         assert_eq!(words[0], "k");
         let (id, note) = words[1].split_once('#').unwrap();
-        assert!(id.len() == 36 && note.ends_with("/sh"), "{out}");
+        assert!(id.len() == 36 && note.ends_with(&format!("/sh/pid-{}", process.pid())), "{out}");
         assert!(words[2].parse::<u64>().unwrap() > 0);
         assert_eq!(process.stderr(), "no\n", "no output of everlock");
         assert!(bench.until_free(SETTLED).await, "{mode:?}: it is released");

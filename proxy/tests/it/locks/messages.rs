@@ -41,7 +41,7 @@ async fn times_above_the_maximum_lease_are_shown_as_they_are_typed() {
     ];
     expect(&bench, &extensions).await;
     in_each_mode(&[
-        ("lock k --lease 10m -- true", 2, "--lease is 10m: it takes 10ms to 5m; `everlock cluster"),
+        ("lock k --lease 10m -- true", 2, "--lease is 10m: it takes 10ms to 5m; ask for less"),
         (
             "lock k --shared --min-hold 1h -- true",
             2,

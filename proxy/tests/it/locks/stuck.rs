@@ -58,7 +58,10 @@ async fn the_runbook_leads_to_the_next_holder_among_many_locks_and_with_a_dead_n
     let mut revoke = words(revoke);
     *revoke.last_mut().unwrap() = row[5];
     let (code, output, said) = bench.run(&revoke).await;
-    assert!(code == Some(0) && output.contains("/sh, held for "), "{output}{said}");
+    assert!(
+        code == Some(0) && output.contains(&format!("/sh/pid-{}, held for ", old.pid())),
+        "{output}{said}"
+    );
 
     assert_eq!(old.wait_exit(SOON).await.code(), Some(76), "{}", old.output());
     assert!(old.stderr().contains("the lock is lost: it was revoked"), "{}", old.stderr());

@@ -118,11 +118,9 @@ async fn each_command_says_what_a_cache_can_not_keep() {
     );
 
     evict(&server);
-    for command in ["cluster status", "acquire k"] {
-        assert_says(
-            &fails(&format!("{command} --allow-eviction --node {plain}")).await,
-            "has evicted",
-        );
+    for (command, cause) in [("cluster status", "has evicted"), ("acquire k", "has lost its data")]
+    {
+        assert_says(&fails(&format!("{command} --allow-eviction --node {plain}")).await, cause);
     }
     server.command(&["CONFIG", "RESETSTAT"]);
     assert_says(&succeeds(&format!("cluster init --node {url}")).await, "may have lost grants");

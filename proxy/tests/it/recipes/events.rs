@@ -96,7 +96,7 @@ fn status_keeps_holders(status: &Value, event: Event) -> Option<bool> {
     if says("change", "second holder") && !says("survives", "outage") {
         return None;
     }
-    let outlives_loss = says("survives", "a short outage that loses data");
+    let outlives_loss = says("survives", "a short restart or a flush");
     Some(
         says("survives", "any 1 node")
             || match event {

@@ -121,7 +121,7 @@ async fn the_status_warns_of_what_a_short_pause_gives_up() {
     );
     assert_says(
         &said,
-        "survives: a short failover whose old primary has stopped, with the locks that are renewed within the pause",
+        "survives: a short failover whose old primary has stopped: running holders keep their locks if they renew them within the pause",
     );
     assert_says(&said, "a lock can get a second holder, however long the pause is");
     let said = status(short.url()).await;

@@ -37,7 +37,7 @@ async fn errors_about_an_old_format_name_the_upgrade() {
 
 #[tokio::test]
 async fn a_newer_format_is_refused_and_nothing_is_written() {
-    const REMEDY: &str = "it has format 5, and this version of everlock only knows formats up to 4";
+    const REMEDY: &str = "has format 5, and this version of everlock only knows formats up to 4";
     let (nodes, facts) = start("bc491ef");
     for server in nodes.servers() {
         server.command(&["FLUSHALL"]);
@@ -67,5 +67,5 @@ async fn no_node_is_upgraded_without_a_quorum_or_beside_a_newer_format() {
     urls.extend_from_slice(&nodes.urls()[..2]);
     refused(&urls, "a quorum is needed").await;
     nodes[0].command(&["SET", MARKER, "5 with other fields"]);
-    refused(&nodes.urls(), "it has format 5").await;
+    refused(&nodes.urls(), "has format 5").await;
 }

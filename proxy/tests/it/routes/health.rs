@@ -32,12 +32,14 @@ async fn only_operators_see_the_nodes() {
     nodes.kill(2);
     proxy.client().until_ready(503).await;
     let verdict = json!({
-        "ready": false, "code": "unavailable", "message": "no quorum of nodes can grant locks",
+        "ready": false, "code": "unavailable",
         "status": "no quorum of nodes votes", "quorum": 2,
     });
     // Health checks on the admin listener need no token, so they don't show the nodes either.
     for client in [proxy.client(), admin.clone()] {
-        let answer = client.get("/readyz").await;
+        let mut answer = client.get("/readyz").await;
+        let message = answer.json.as_object_mut().unwrap().remove("message").unwrap().to_string();
+        assert!(message.contains("a Redis node") && !message.contains("127."), "{message}");
         assert_eq!((answer.status, &answer.json), (503, &verdict));
     }
     let bearer = format!("Bearer {TOKEN}");

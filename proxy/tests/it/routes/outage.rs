@@ -116,7 +116,8 @@ async fn outage(client: &Client) {
     assert_eq!((answer.status, answer.header("retry-after")), (503, Some("1")));
     assert_eq!(answer.json["acquired"], false);
     assert!(answer.json["lockAcquisitionAttempts"].as_u64().unwrap() >= 1);
-    assert_eq!(answer.message(), "no quorum of nodes can grant locks", "the message names no node");
+    let message = answer.message();
+    assert!(message.starts_with("a Redis node") && !message.contains("127."), "{message}");
     let soft = json!({"key": "k", "uuid": "u", "retryAttempts": 0, "softFail": true});
     let answer = client.acquire(soft).await;
     assert_eq!((answer.status, &answer.json["acquired"]), (200, &json!(false)));

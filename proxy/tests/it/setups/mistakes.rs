@@ -20,7 +20,7 @@ async fn a_scheme_that_does_not_fit_the_server_is_named() {
     let secure =
         RedisServer::builder().tls(&files.certificate(), &files.key(), &files.ca()).start();
     for (url, remedy) in [
-        (plain.url().replace("redis:", "rediss:"), "answers without TLS; give its port"),
+        (plain.url().replace("redis:", "rediss:"), "answers without TLS): give its port"),
         (secure.url().replace("rediss:", "redis:"), "if the server expects TLS"),
     ] {
         let acquire = ["acquire", "k", "--node", &url, "--patience", "0s"];
@@ -52,15 +52,6 @@ async fn init_fails_if_the_recovery_wait_stays_another_one() {
     }
     operate("set", &urls, &wait).await;
     operate("init", &urls, &wait).await;
-}
-
-#[tokio::test]
-async fn the_advice_for_an_empty_server_keeps_its_settings() {
-    let server = RedisServer::start();
-    let (_, output) = run(&["acquire", "k", "--node", &server.url()], &[]).await;
-    for part in ["--max-lease", "--format", "?init="] {
-        assert!(output.contains(part), "{output}");
-    }
 }
 
 #[tokio::test]

@@ -111,7 +111,7 @@ async fn back_up_and_restore(count: usize) {
     let waits = async || {
         let answer = Holder::new(proxy.client(), &key).try_acquire("k", "rival").await;
         assert_eq!(answer.status, 503, "{answer:?}");
-        answer.message().contains("vote again in")
+        answer.message().contains("new locks are paused for")
     };
     assert!(eventually(SOON, waits).await);
 

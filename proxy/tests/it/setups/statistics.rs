@@ -18,7 +18,7 @@ async fn the_pause_after_a_reset_has_its_time_and_does_not_blame_memory() {
     let has_time = || async {
         let answer = holder.try_acquire("after", "u").await;
         assert!(answer.status == 503 && !answer.text.contains("memory"), "{answer:?}");
-        answer.text.contains("vote again in") && answer.text.contains("cluster resume")
+        answer.text.contains("new locks are paused for")
     };
     assert!(eventually(SOON, has_time).await);
     let has_cause = |text: &str| text.contains("CONFIG RESETSTAT") && !text.contains("more memory");

@@ -16,14 +16,17 @@ fn assert_says(output: &str, texts: &[&str]) {
 async fn one_server_pauses_for_as_long_as_its_limits_say() {
     let urls = RedisCluster::start(1);
     let (_, output) = cluster("status", &urls.urls(), &[]).await;
-    let before =
-        ["set-up: one server", "for 5m 2s after a restart", "cluster init --max-lease 30s"];
+    let before = ["set-up: one server", "for 5m 2s after a restart", "Add `?init=30s` to the URL"];
     assert_says(&output, &before);
     operate("init", &urls.urls(), &["--max-lease", "20s"]).await;
     let output = operate("status", &urls.urls(), &[]).await;
     assert_says(
         &output,
-        &["pauses: for 22s after a restart", "locks that are renewed", "`appendfsync always`"],
+        &[
+            "pauses: for 22s after a restart",
+            "running holders keep their locks",
+            "`appendfsync always`",
+        ],
     );
     assert!(!output.contains("cluster init") && !output.contains("with all locks"), "{output}");
 }

@@ -47,6 +47,8 @@ class Client:
 
     `prefix` goes before each name, with a colon. A new one changes all locks, so stop the old clients first.
 
+    A lock without a `note` gets one such as `web-1 pid 4242`, unless `process_note` is false.
+
     `on_event` gets a `LockEvent` after each wait and each hold, for metrics. It runs in the thread or task that uses
     the lock. Its exceptions are logged, and locks are renewed while it runs.
     """
@@ -69,6 +71,7 @@ class Client:
         key_file: File | None = None,
         prefix: str | None = None,
         on_event: OnEvent | None = None,
+        process_note: bool = True,
     ) -> None:
         check_callback("on_event", on_event)
         self._on_event = on_event
@@ -82,6 +85,7 @@ class Client:
             urls=None if nodes == [_MEMORY] else nodes,
             global_prefix=optional_text("global_prefix", global_prefix),
             identity=optional_text("identity", identity),
+            process_note=flag("process_note", process_note),
             node_timeout=seconds("node_timeout", node_timeout),
             patience=seconds("patience", patience),
             password_file=None if password_file is None else path("password_file", password_file),

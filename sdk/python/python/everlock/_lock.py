@@ -11,7 +11,7 @@ from typing import Any
 
 from . import _arguments, _native, _process
 from ._arguments import Seconds
-from ._errors import Contended, EverlockError, Unavailable
+from ._errors import Contended, EverlockError
 from ._events import OnEvent, Stopwatch
 from ._held import Held
 from ._origins import Acquisitions, Origin, caller
@@ -173,8 +173,7 @@ class _Attempt:
             self._lock._open.pop(self._held, None)
             self._held._forget()
         if isinstance(error, EverlockError):
-            advice = ". To retry for longer, give the Client a patience" if isinstance(error, Unavailable) else ""
-            error.args = (f"{', '.join(map(repr, self._lock._names))}: {error}{advice}",)
+            error.args = (f"{', '.join(map(repr, self._lock._names))}: {error}",)
             if self._stopwatch:
                 self._stopwatch.report("refused")
 

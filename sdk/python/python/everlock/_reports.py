@@ -26,6 +26,8 @@ class Status:
     """Whether only a minimum hold keeps the lock."""
     queue_length: int
     """The requests that wait with `fifo`."""
+    paused_for: float | None = None
+    """For how long new locks are paused. Redis may have lost data then, so a holder may exist that is not shown."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,7 +5,7 @@
 
 use redis::{RedisError, ServerError, Value};
 
-use crate::config::mistakes::certificate_remedy;
+use crate::config::mistakes::{NO_CLIENT_CERTIFICATE, UNKNOWN_AUTHORITY, certificate_remedy};
 use crate::core::vote::{Fault, FaultKind};
 
 /// Longer details are cut.
@@ -47,7 +47,7 @@ const KINDS: [(&str, FaultKind); 22] = [
 ];
 
 /// Parts of error messages, and what the operator can do.
-const REMEDIES: [(&str, &str); 13] = [
+const REMEDIES: [(&str, &str); 16] = [
     (NO_TLS, "give its port for TLS, or write redis for rediss if it has none"),
     ("-CROSSSLOT ", "the server has shards: use its address with redis+cluster://"),
     ("No such master with that name", "end the URL with the name that SENTINEL MASTERS shows"),
@@ -60,11 +60,13 @@ const REMEDIES: [(&str, &str); 13] = [
     ("can't access at least one of the keys", KEYS),
     ("permissions to run", COMMANDS),
     ("can't run this command", COMMANDS),
+    ("invalid peer certificate", UNKNOWN_AUTHORITY),
+    ("alert: CertificateRequired", NO_CLIENT_CERTIFICATE),
     (
-        "invalid peer certificate",
-        "give the authority that has signed it, also by SSL_CERT_FILE, or end the URL with #insecure \
-         to accept any",
+        "DB index is out of range",
+        "end the URL with the database number that your other clients have",
     ),
+    ("max number of clients reached", "raise its maxclients"),
 ];
 pub(crate) const NO_TLS: &str = "the server answers without TLS";
 /// A server names only the first command that it refuses, so this has all of them.
@@ -74,8 +76,8 @@ const COMMANDS: &str = "give the user the keys and channels in docs/reference/re
     +zrange +zrangebyscore +zrank +zrem +zremrangebyrank +zscore +zscan +scan +sadd +srem +srandmember (also \
     +select with a database number, and +cluster|slots in a Redis Cluster)";
 pub(crate) const LOGIN: &str = "check the user and the password";
-const KEYS: &str = "permit the keys everlock~* and those of the locks, or give a new cluster a prefix \
-                    that the user may access, with ?prefix= in the URL";
+const KEYS: &str = "permit the keys everlock~* and those of the locks, as with `~everlock~* ~Evermind*`. If nothing \
+                    has ever locked there, a ?prefix= in the URL that the user may access is enough";
 
 /// A fault of a command that was sent, so it may take effect.
 impl From<RedisError> for Fault {
@@ -148,7 +150,9 @@ fn with_remedy(error: &RedisError) -> String {
     let message = format!("-{detail}");
     let general = REMEDIES.iter().find(|(part, _)| message.contains(part)).map(|(_, it)| *it);
     match certificate_remedy(&message).as_deref().or(general) {
-        Some(remedy) => format!("{}; {remedy}", detail.trim_end_matches('.')),
+        // The rest of the server's text is about the syntax of HELLO, or repeats the remedy.
+        Some(LOGIN) => format!("{}; {LOGIN}", error.code().unwrap_or(&detail)),
+        Some(remedy) => format!("{}; {remedy}", detail.trim_end_matches('.').replace("; ", ", ")),
         None => detail,
     }
 }

@@ -104,10 +104,13 @@ pub(super) fn with_login(
     Ok(info.set_redis_settings(settings))
 }
 
-/// The parameter that a second `?` has made a part of this prefix.
+/// The parameter that a wrong separator has made a part of this prefix.
 pub(super) fn inside(prefix: &str) -> Option<PrefixMistake> {
-    let mut names = COMMON.into_iter().chain(OF_SENTINEL).chain(tls::PARAMETERS);
-    names.find(|name| prefix.contains(&format!("?{name}="))).map(PrefixMistake)
+    let names = COMMON.into_iter().chain(OF_SENTINEL).chain(tls::PARAMETERS);
+    ['?', ';', ',', ' ', '&'].into_iter().find_map(|separator| {
+        let name = names.clone().find(|name| prefix.contains(&format!("{separator}{name}=")))?;
+        Some(PrefixMistake(separator, name))
+    })
 }
 
 /// Reads `init` and `pause`.

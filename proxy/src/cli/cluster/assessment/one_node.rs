@@ -98,12 +98,12 @@ impl Deployment {
             said.change.extend((!self.has_old_format).then(|| upgrade.to_owned()));
             return;
         }
-        let when = if self.has_short_wait() { " within the pause" } else { "" };
+        let when = if self.has_short_wait() { " if they renew them within the pause" } else { "" };
         let mut survives = |event: &str| {
-            said.survives.push(format!("{event}, with the locks that are renewed{when}"));
+            said.survives.push(format!("{event}: running holders keep their locks{when}"));
         };
         let Some(url) = server.unfenced_url.as_ref().filter(|_| !server.has_pause) else {
-            survives("a short outage that loses data");
+            survives("a short restart or a flush");
             return survives(match server.unfenced_url {
                 Some(_) => "a short failover whose old primary has stopped",
                 None => "a short failover",
@@ -114,7 +114,7 @@ impl Deployment {
             survives("a flush, or a short restart that loads no snapshot");
             "holders, in a failover, and in a restart from a snapshot; `appendonly yes` avoids the latter"
         } else {
-            survives("a short outage that loses data, except as under `ends`");
+            survives("a short restart or a flush");
             "holders, in a restart from a snapshot if the server has served a replica or `redis-cli --rdb` \
              before; `appendonly yes` avoids that"
         };
@@ -164,7 +164,7 @@ impl Deployment {
         } else if server.replicates {
             said.needs.push(old_primary_note(self.recovery_wait));
             let longer = "if a DNS cache may keep the old primary for longer, run `everlock cluster set --max-lease \
-                          5m --recovery-wait 5m`, and write init=300s into URLs that have init";
+                          5m --recovery-wait 5m`, and write init=300s into URLs that have init: others don't start after that";
             said.change.extend((self.recovery_wait / 2 < STALE_ADDRESS).then(|| longer.to_owned()));
         }
     }

@@ -31,8 +31,9 @@ impl Checker {
         };
         if let (None, None, Some(mistake)) =
             (stored, &known, self.context.environment.settings.prefix_mistake)
+            && let Some(problem) = mistake.refusal()
         {
-            return Ok(Err(mistake.refusal()));
+            return Ok(Err(problem));
         }
         if is_due {
             found = self.initialise(init).await?;

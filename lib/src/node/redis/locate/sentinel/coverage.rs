@@ -38,7 +38,7 @@ impl Coverage {
             (recovery_wait < LONG_WAIT).then_some((
                 "clients may believe one that has missed a failover, and a lock can get a second holder",
                 "; if you can't, run `everlock cluster set --max-lease 5m --recovery-wait 5m`, and write \
-                 init=300s, without pause, into URLs that have init",
+                 init=300s, without pause, into URLs that have init: others don't start after that",
             ))
         }?;
         Some(format!(

@@ -1,0 +1,140 @@
+//! What users read if Redis can't be used. A message names its cause first, and then one remedy.
+//!
+//! `proxy/tests/it/messages/messages.txt` shows the messages, and the tests beside it follow their advice.
+
+use std::time::Duration;
+
+use crate::core::names::NodeId;
+use crate::core::vote::{Fault, FaultKind, Report, Vote, majority};
+
+/// The `need` of nodes that a client needs for its locks. It goes without saying.
+pub(crate) const FOR_LOCKS: &str = "no quorum of the nodes can be used";
+
+impl Fault {
+    /// What the server has done, such as `refused the login`, without any address. This is for the proxy, and not part of
+    /// the stable interface.
+    #[doc(hidden)]
+    pub fn cause(&self) -> &'static str {
+        match self.kind {
+            FaultKind::Unreachable if self.is_of_tls() => "failed the TLS handshake",
+            FaultKind::Refused => "refused the connection",
+            FaultKind::Unreachable => "can't be reached",
+            FaultKind::Timeout => "did not answer within the timeout",
+            FaultKind::Disconnected => "has lost the connection",
+            FaultKind::Loading => "is loading its data",
+            FaultKind::ReadOnly => "is a read-only replica",
+            FaultKind::WritesDisabled => "refuses writes",
+            FaultKind::OutOfMemory => "is out of memory",
+            FaultKind::NotAuthenticated => "refused the login",
+            FaultKind::NoPermission => "gives the user no permission",
+            FaultKind::Backlog => "has a backlog of this client's commands",
+            FaultKind::Unsuitable => "can't be used",
+            FaultKind::Unexpected => "gave an unexpected answer",
+            FaultKind::Redirected => "does not serve the lock's hash slot now",
+            FaultKind::FailedOver => "has failed over",
+            FaultKind::UnknownCluster | FaultKind::Unconfirmed => "is not confirmed",
+        }
+    }
+
+    /// The same with the details and the remedy.
+    #[doc(hidden)]
+    pub fn explained(&self) -> String {
+        use FaultKind::{FailedOver, OutOfMemory, Unconfirmed, UnknownCluster, Unsuitable};
+        let (cause, detail) = (self.cause(), &*self.detail);
+        let is_sentence = self.look_up_advice().is_some()
+            || matches!(
+                self.kind,
+                FailedOver | OutOfMemory | Unconfirmed | UnknownCluster | Unsuitable
+            );
+        if is_sentence && !detail.is_empty() {
+            return format!("{cause}: {detail}");
+        }
+        // Otherwise the detail quotes the server or the system, and a remedy may follow.
+        let (quoted, remedy) = match detail.split_once("; ") {
+            Some((quoted, remedy)) => (quoted, Some(remedy)),
+            None => (detail, self.usual_remedy()),
+        };
+        let is_news = !quoted.is_empty() && !quoted.starts_with("Connection refused");
+        let quoted = is_news.then(|| format!(" ({quoted})"));
+        let remedy = remedy.map(|remedy| format!(": {remedy}"));
+        format!("{cause}{}{}", quoted.unwrap_or_default(), remedy.unwrap_or_default())
+    }
+
+    /// Whether waiting is no remedy, since a setting must change.
+    #[doc(hidden)]
+    pub fn is_of_settings(&self) -> bool {
+        self.needs_operator() || self.is_of_tls() || self.kind == FaultKind::Unexpected
+    }
+
+    fn is_of_tls(&self) -> bool {
+        ["peer certificate", "fatal alert", "without TLS"].iter().any(|it| self.detail.contains(it))
+    }
+
+    const fn usual_remedy(&self) -> Option<&'static str> {
+        match self.kind {
+            FaultKind::Refused | FaultKind::Unreachable => {
+                Some("check the address, and that Redis runs")
+            }
+            FaultKind::Timeout => Some("check the network, and the load of both machines"),
+            FaultKind::ReadOnly => Some("give the address of its primary"),
+            _ => None,
+        }
+    }
+}
+
+/// Why too few nodes grant locks.
+pub(super) fn of_outage(report: &Report) -> String {
+    let (all, votes) = (report.nodes.len(), report.nodes.iter());
+    let problems = grouped(votes.filter_map(|(node, vote)| match vote.as_ref()? {
+        // Such a node answers, so the cause is elsewhere.
+        Vote::Failed(fault) if fault.kind == FaultKind::UnknownCluster => None,
+        Vote::Failed(fault) => Some((node, fault.explained())),
+        Vote::Guarded { .. } => Some((node, MAY_HAVE_LOST.to_owned())),
+        _ => None,
+    }));
+    let left = report.votes_in();
+    if problems.is_empty() {
+        format!("no quorum of nodes can grant locks: {report}")
+    } else if left.is_some() || matches!(report.nodes[..], [(_, Some(Vote::Guarded { .. }))]) {
+        format!("{}, because {problems}. Try again after the pause", paused(left))
+    } else if all == 1 {
+        problems
+    } else {
+        format!("{problems}. Locks need {} of the {all} nodes", majority(all))
+    }
+}
+
+pub(crate) const MAY_HAVE_LOST: &str = "is new or may have lost data";
+
+/// Such as `new locks are paused for 40 s`.
+pub(crate) fn paused(left: Option<Duration>) -> String {
+    let time = left.map(|left| format!(" for {} s", left.as_millis().div_ceil(1_000)));
+    format!("new locks are paused{}", time.unwrap_or_default())
+}
+
+/// Why these servers can't be used for this `need`.
+pub(super) fn of_unfit(need: &str, nodes: &[(NodeId, String)]) -> String {
+    let problems = grouped(nodes.iter().map(|(node, problem)| {
+        let said = problem.strip_prefix("it ");
+        (node, said.map_or_else(|| format!("can't be used: {problem}"), str::to_owned))
+    }));
+    match need {
+        FOR_LOCKS => problems,
+        _ if nodes.is_empty() => need.to_owned(),
+        _ => format!("{problems} ({need})"),
+    }
+}
+
+/// One sentence for each problem, with all nodes that have it.
+fn grouped<'a>(problems: impl Iterator<Item = (&'a NodeId, String)>) -> String {
+    let mut groups: Vec<(Vec<&str>, String)> = Vec::new();
+    for (node, problem) in problems {
+        match groups.iter_mut().find(|(_, known)| *known == problem) {
+            Some((nodes, _)) => nodes.push(node.as_str()),
+            None => groups.push((vec![node.as_str()], problem)),
+        }
+    }
+    let sentence =
+        |(nodes, problem): &(Vec<&str>, String)| format!("Redis at {} {problem}", nodes.join(", "));
+    groups.iter().map(sentence).collect::<Vec<_>>().join(". ")
+}

@@ -1,0 +1,103 @@
+//! Servers that are empty, unsuitable, or in their pause.
+
+use everlock::Redlock;
+use everlock_testkit::{RedisCluster, RedisServer};
+
+use super::{Job, Message, everlock, lock_says, says, succeeds};
+use crate::support::{Proxy, init};
+
+/// The lines of `cluster status` below its table.
+pub(super) async fn assessment(title: &str, url: &str) -> Message {
+    let (_, output) = everlock(&format!("cluster status --node {url}"), &[]).await;
+    Message::check(title, &output[output.find("set-up:").unwrap()..])
+}
+
+#[tokio::test]
+async fn the_first_advice_for_an_empty_server_is_safe_after_a_loss_of_data() {
+    let server = RedisServer::start();
+    let url = server.url();
+    succeeds(&format!("cluster init --max-lease 30s --node {url}")).await;
+    let asked = tokio::time::Instant::now();
+    succeeds(&format!("acquire job --lease 30s --node {url}")).await;
+    server.restart();
+    assessment("Empty: one server, in cluster status", &url).await;
+    let error = Redlock::builder().node_urls([&url]).connect().await.unwrap_err();
+    let in_rust = Message::check("Empty: in Rust", &error.to_string());
+    let said = lock_says("Empty: one server", &url).await;
+    assert_eq!(in_rust.advice(0), said.advice(0));
+
+    let url = url + said.advice(0);
+    lock_says("Pause: the first lock", &url).await;
+    says("Pause: status", &format!("status job --node {url}")).await;
+    says("Pause: list", &format!("list --node {url}")).await;
+    let proxy = Proxy::over_urls(std::slice::from_ref(&url), &["--node-timeout", "2s"]).await;
+    Message::check("Pause: over HTTP", proxy.client().try_acquire("job", "u").await.message());
+    let status = async || proxy.client().post("/lock/status", r#"{"key":"job"}"#).await.json;
+    let paused = status().await;
+    assert!(paused["locked"] == false && paused["pausedFor"].as_u64() > Some(0), "{paused}");
+
+    let job = Job::on(&url).await;
+    assert!(asked.elapsed().as_secs() >= 30, "the forgotten lock has a second holder");
+    assert_eq!(status().await.get("pausedFor"), None);
+    server.restart();
+    job.excludes_on(&url).await;
+}
+
+#[tokio::test]
+async fn the_second_advice_for_an_empty_server_needs_no_pause() {
+    let server = RedisServer::start();
+    for (title, url) in
+        [("one server", server.url()), ("a URL with a prefix", server.url() + "?prefix=app:")]
+    {
+        let url = url.clone() + lock_says(&format!("Empty: {title}"), &url).await.advice(1);
+        Job::on(&format!("{url} --wait 5s")).await.excludes_on(&url).await;
+    }
+}
+
+#[tokio::test]
+async fn the_first_advice_for_several_empty_servers_is_safe_after_a_loss_of_data() {
+    let nodes = RedisCluster::start(3);
+    let urls = nodes.urls().join(",");
+    let said = lock_says("Empty: three servers", &urls).await;
+    succeeds(&format!("{} --max-lease 10s --node {urls}", said.advice(1))).await;
+    let asked = tokio::time::Instant::now();
+    succeeds(&format!("acquire job --lease 10s --node {urls}")).await;
+    nodes.servers().iter().for_each(RedisServer::restart);
+    succeeds(&format!("{} --max-lease 10s --node {urls}", said.advice(0))).await;
+    let job = Job::on(&urls).await;
+    assert!(asked.elapsed().as_secs() >= 10, "the forgotten lock has a second holder");
+    job.excludes_on(&urls).await;
+}
+
+#[tokio::test]
+async fn two_more_servers_are_added_by_a_move() {
+    let nodes = RedisCluster::start(3);
+    let (old, all) = (nodes[0].url(), nodes.urls().join(","));
+    init(&nodes.urls()[..1]).await;
+    succeeds(&format!("acquire job --lease 5m --node {old}")).await;
+    let said = says(
+        "Set-up: cluster init with a server that is in use",
+        &format!("cluster init --node {all}"),
+    )
+    .await;
+    let new = all.replacen(',', "?prefix=new:,", 1);
+    succeeds(&said.advice(0).replace("OLD", &old).replace("NEW", &new)).await;
+    succeeds(&format!("lock other --node {new} -- true")).await;
+    assert_eq!(everlock(&format!("lock job --wait 0s --node {new} -- true"), &[]).await.0, 75);
+    lock_says("Set-up: one of three nodes", &nodes[1].url()).await;
+}
+
+#[tokio::test]
+async fn an_unsuitable_server_names_what_to_change() {
+    let nodes = RedisCluster::start(2);
+    let (url, primary) = (nodes[0].url(), nodes[0].addr());
+    init(&nodes.urls()[..1]).await;
+    nodes[0].command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    let said = lock_says("Set-up: a cache", &url).await;
+    let query = said.0.split("redis://HOST").nth(1).unwrap().lines().next().unwrap();
+    let url = url + query;
+    let job = Job::on(&url).await;
+    nodes[1].command(&["REPLICAOF", &primary.ip().to_string(), &primary.port().to_string()]);
+    lock_says("Set-up: a replica", &nodes[1].url()).await;
+    job.excludes_on(&url).await;
+}

@@ -1,0 +1,65 @@
+"""The messages that differ from the command's. `messages.txt` has those of all clients."""
+
+import os
+import re
+import socket
+from pathlib import Path
+
+import pytest
+
+import everlock
+from servers import Server, until
+
+SNAPSHOTS = (Path(__file__).parents[3] / "proxy/tests/it/messages/messages.txt").read_text(encoding="utf-8")
+
+
+def check(title, text):
+    shown = re.sub(r"paused for \d+ s", "paused for N s", re.sub(r"127(\.\d+){3}:\d+", "HOST", text))
+    section = f"## {title}, in Python\n{shown}\n"
+    if section not in SNAPSHOTS:
+        pytest.fail(f"messages.txt lacks:\n{section}")
+
+
+def says(title, urls, kind, **options):
+    with pytest.raises(kind) as caught, everlock.Client(urls, node_timeout=2).lock("job", wait=0, **options):
+        pass
+    check(title, str(caught.value))
+    return str(caught.value).split("`")[1::2]
+
+
+def test_the_advice_for_an_empty_server_needs_no_other_program():
+    with Server() as server:
+        url = server.url + says("Empty: one server", server.url, everlock.ConfigurationError)[1]
+        with everlock.Client(url).lock("job"):
+            assert everlock.Client(url).status("job").holders
+
+
+def test_several_empty_servers_need_the_program():
+    with Server() as one, Server() as two, Server() as three:
+        says("Empty: three servers", [one.url, two.url, three.url], everlock.ConfigurationError)
+
+
+def test_patience_is_not_advised_for_a_wrong_setting():
+    with Server() as server:
+        says("TLS: rediss:// for a server without TLS", server.url.replace("redis:", "rediss:"), everlock.Unavailable)
+
+
+def test_patience_is_advised_in_the_pause():
+    with Server() as server:
+        says("Pause: the first lock", server.url + "?init=30s", everlock.Unavailable)
+
+
+def test_the_status_and_the_log_show_the_pause(caplog):
+    with Server() as server:
+        locks = everlock.Client(server.url + "?init=30s", node_timeout=2)
+        until(lambda: locks.status("job").paused_for > 0 and "new locks are paused" in caplog.text)
+        check("Pause: the log", next(line for line in caplog.messages if "new locks are paused" in line))
+
+
+def test_a_holder_names_its_process_unless_that_is_turned_off():
+    with Server() as server:
+        for options, note in [({}, f"{socket.gethostname()} pid {os.getpid()}"), ({"process_note": False}, None)]:
+            locks = everlock.Client(server.url + "?init=test", **options)
+            with locks.lock("job"):
+                status = locks.status("job")
+                assert (status.holders[0].note, status.paused_for) == (note, None)
