@@ -44,6 +44,8 @@ type Config struct {
 	// Prefix goes before each name, with a colon: "staging" locks "staging:report". A blank one adds nothing. A new
 	// prefix changes all locks, so stop the clients with the old one first.
 	Prefix string
+	// NoProcessNote turns off the default of [Note], so that the status does not show this host and process.
+	NoProcessNote bool
 	// Transport is optional, for example for your own certificates.
 	Transport http.RoundTripper
 	// Logger gets the warnings. The default is [slog.Default].
@@ -58,6 +60,7 @@ type Client struct {
 	current atomic.Int32
 	apiKey  string
 	prefix  string // It is empty, or ends with a colon.
+	note    string // The default of Note.
 	http    http.Client
 	// undos has a channel for each undo, which is closed after its second release, with the timer of the third.
 	undos sync.Map
@@ -96,6 +99,9 @@ func New(config Config) (*Client, error) {
 		cmp.Or(c.logger, slog.Default()).Warn("everlock: this client ignores EVERLOCK_PREFIX, so it shares no lock with " +
 			"clients that follow it. Set Config.Prefix, or set it to NoPrefix to keep your locks. A new prefix changes " +
 			"all locks: stop the clients without it first")
+	}
+	if !config.NoProcessNote {
+		c.note = processNote()
 	}
 	c.http.Transport = config.Transport
 	if config.Transport == nil {

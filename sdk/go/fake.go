@@ -34,7 +34,7 @@ type fakeHolder struct {
 }
 
 // Client returns a new client of these locks, which stands for one process.
-func (f *Fake) Client() *Client { return &Client{fake: f} }
+func (f *Fake) Client() *Client { return &Client{fake: f, note: processNote()} }
 
 // SetBusy makes requests for this name wait, and end with [ErrHeld]. Present holders keep their lock.
 func (f *Fake) SetBusy(name string, isBusy bool) {

@@ -42,7 +42,8 @@ func MinHold(d time.Duration) Option { return func(w *wish) { w.minHold = d } }
 // MaxHold ends the renewals after this time, so the lock is lost within one more lease.
 func MaxHold(d time.Duration) Option { return func(w *wish) { w.maxHold = d } }
 
-// Note sets a text that the status of the lock shows to others.
+// Note sets a text that the status of the lock shows to others. The default names the host and the process, as in
+// "web-1 pid 4242". With an empty text, the lock has no note.
 func Note(text string) Option { return func(w *wish) { w.note = text } }
 
 // FIFO makes waiters get the lock in the order of their arrival.
@@ -65,6 +66,7 @@ func (c *Client) newWish(name string, options []Option) (*wish, error) {
 		return nil, invalid("the Client is a zero value: create it with New, or in a test with Fake.Client")
 	}
 	w := &wish{request: request{Key: name, UUID: rand.Text(), Take: 1}, lease: defaultLease, wait: forever, maxHold: forever}
+	w.note = c.note
 	for _, option := range options {
 		option(w)
 	}

@@ -34,7 +34,7 @@ type Status struct {
 
 // A Holder has a lock.
 type Holder struct {
-	// Note is the text of its option [Note].
+	// Note is the text of its option [Note], by default its host and process.
 	Note string
 	// HeldFor is the time since the acquisition, or 0 if that is unknown.
 	HeldFor time.Duration

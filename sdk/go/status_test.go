@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"reflect"
 	"testing"
 	"time"
@@ -87,4 +88,30 @@ func TestTheStatusComesFromTheNextProxyAndNeedsAQuorum(t *testing.T) {
 	nodes.nodes[1].kill()
 	_, err := client.Status(t.Context(), "a")
 	is(t, err, everlock.ErrUnavailable)
+}
+
+func noteWith(t testing.TB, client *everlock.Client, options ...everlock.Option) string {
+	t.Helper()
+	lock := take(t, client, "noted", options...)
+	found := statusOf(t, client, "noted")
+	is(t, lock.Unlock(t.Context()), nil)
+	return append(found.Holders, found.Holder)[0].Note
+}
+
+func TestTheDefaultNoteNamesTheProcess(t *testing.T) {
+	withBoth(t, func(t *testing.T, client *everlock.Client) {
+		want := fmt.Sprint(run(t, "uname", "-n"), " pid ", os.Getpid())
+		equal(t, noteWith(t, client), want)
+		equal(t, noteWith(t, client, everlock.Shared()), want)
+		equal(t, noteWith(t, client, everlock.Note("mine")), "mine")
+		equal(t, noteWith(t, client, everlock.Note("")), "")
+	})
+}
+
+func TestTheProcessNoteCanBeTurnedOff(t *testing.T) {
+	t.Parallel()
+	client, err := everlock.New(everlock.Config{URLs: []string{startCluster(t, 1).startProxy(t).url()}, NoProcessNote: true})
+	is(t, err, nil)
+	equal(t, noteWith(t, client), "")
+	equal(t, noteWith(t, client, everlock.Note("mine")), "mine")
 }
