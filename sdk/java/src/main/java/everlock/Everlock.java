@@ -10,10 +10,12 @@ import javax.net.ssl.SSLContext;
 public final class Everlock implements AutoCloseable {
     private final Service service;
     private final Prefix prefix;
+    private final ProcessNote processNote;
     private final Map<ReentrantMutex.Owner, ReentrantMutex.Entry> entries = new ConcurrentHashMap<>();
 
-    Everlock(Service service, Prefix prefix) {
+    Everlock(Service service, Prefix prefix, ProcessNote processNote) {
         this.prefix = prefix;
+        this.processNote = processNote;
         this.service = service;
     }
 
@@ -70,6 +72,10 @@ public final class Everlock implements AutoCloseable {
         return prefix;
     }
 
+    ProcessNote processNote() {
+        return processNote;
+    }
+
     /** Only for tests, which include those of earlier releases. */
     Releases releases() {
         return ((ProxyService) service).releases();
@@ -84,6 +90,7 @@ public final class Everlock implements AutoCloseable {
         private List<String> urls = List.of();
         private String apiKey = "";
         private String prefix;
+        private ProcessNote processNote = ProcessNote.EXCEPT_JOBS;
         private SSLContext sslContext;
 
         private Builder() {
@@ -112,6 +119,15 @@ public final class Everlock implements AutoCloseable {
             return this;
         }
 
+        /**
+         * Whether a lock without a {@link Lock#note} names its host and process, as in "web-1 pid 4242". By default it
+         * does. A ShedLock job always names its host, and also its process only if you set this to true.
+         */
+        public Builder processNote(boolean isOn) {
+            processNote = isOn ? ProcessNote.ON : ProcessNote.OFF;
+            return this;
+        }
+
         /** Your own certificates for https. */
         public Builder sslContext(SSLContext value) {
             sslContext = value;
@@ -121,7 +137,8 @@ public final class Everlock implements AutoCloseable {
         /** Creates the client. This sends no request. */
         public Everlock build() {
             Arguments.require(!urls.isEmpty(), "urls is empty: give the URL of a proxy, such as http://127.0.0.1:8080");
-            return new Everlock(new ProxyService(new Transport(urls, apiKey, sslContext)), Prefix.of(prefix));
+            var service = new ProxyService(new Transport(urls, apiKey, sslContext));
+            return new Everlock(service, Prefix.of(prefix), processNote);
         }
     }
 }

@@ -19,7 +19,7 @@ import net.javacrumbs.shedlock.support.Utils;
 public final class EverlockLockProvider implements ExtensibleLockProvider, AutoCloseable {
     /** A shorter lease could end before its response arrives, in milliseconds. */
     private static final long SHORTEST_LEASE = 50;
-    /** The status of a lock shows this note. */
+    /** The note of a job begins with this. */
     private static final String HOST = String.format("%.64s", Utils.getHostname().replaceAll("[^ -~]", "_"));
 
     private final Everlock locks;
@@ -54,7 +54,7 @@ public final class EverlockLockProvider implements ExtensibleLockProvider, AutoC
     }
 
     private JobHolding acquire(LockConfiguration job) throws InterruptedException {
-        Lock lock = locks.mutex(job.getName()).note(HOST).minHold(job.getLockAtMostFor());
+        Lock lock = locks.mutex(job.getName()).note(locks.processNote().ofJob(HOST)).minHold(job.getLockAtMostFor());
         long most = job.getLockAtMostFor().toMillis();
         if (most < Lock.DEFAULT_LEASE) {
             try {

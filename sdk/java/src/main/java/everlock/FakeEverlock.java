@@ -11,7 +11,7 @@ import java.time.Duration;
  */
 public final class FakeEverlock {
     private final FakeService service = new FakeService();
-    private final Everlock client = new Everlock(service, Prefix.NONE);
+    private final Everlock client = new Everlock(service, Prefix.NONE, ProcessNote.EXCEPT_JOBS);
 
     /** Begins with all names free. Instances share no locks. */
     public FakeEverlock() {

@@ -14,7 +14,7 @@ public final class Lock {
     static final long MIN_LEASE = 10;
     static final int MAX_PERMITS = 10_000;
     static final int MAX_NAME_BYTES = 512;
-    private static final int MAX_NOTE_BYTES = 91;
+    static final int MAX_NOTE_BYTES = 91;
 
     private final Everlock client;
     /** The fields of an acquire, as in the HTTP API. */
@@ -39,7 +39,7 @@ public final class Lock {
         if (!others.isEmpty()) {
             fields.add("also", others);
         }
-        return new Lock(client, fields, "", Arguments.FOREVER);
+        return new Lock(client, fields, client.processNote().ofLock(), Arguments.FOREVER);
     }
 
     Lock permits(int permits) {
@@ -80,7 +80,10 @@ public final class Lock {
         return with("fifo", new JsonPrimitive(true));
     }
 
-    /** A text that the status of the lock shows to others. */
+    /**
+     * A text that the status of the lock shows to others. With an empty one, the lock has no note. For the default, see
+     * {@link Everlock.Builder#processNote}.
+     */
     public Lock note(String text) {
         return new Lock(client, fields, Arguments.text("note", text, 0, MAX_NOTE_BYTES), maxHold);
     }
