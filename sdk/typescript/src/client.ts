@@ -9,6 +9,7 @@ import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { checkNames, isGiven, isText, prefixOf } from "./names.js";
 import { nodeTransport } from "./node-http.js";
 import { Operations } from "./operations.js";
+import { processNote } from "./process-note.js";
 import { retryPolicy } from "./retry.js";
 import { SERVICE, type Service } from "./service.js";
 import { type Transport, fetchTransport, withoutCache } from "./transport.js";
@@ -72,6 +73,7 @@ export class Everlock {
   static { brand(this, "Everlock"); }
   readonly #service: Service;
   readonly #warnings: Warnings;
+  readonly #processNote: string | undefined;
   readonly #onReleaseFailure: ((error: EverlockError) => void) | undefined;
 
   /** Throws a {@link ConfigurationError} if an option is invalid. */
@@ -80,6 +82,7 @@ export class Everlock {
     this.#warnings.checkOptions("the client", options);
     this.#warnings.checkOptions("retry", options.retry || {});
     this.#service = (options as { [SERVICE]?: Service })[SERVICE] ?? proxyService(options, this.#warnings);
+    this.#processNote = options.processNote === true ? processNote() : undefined;
     this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }: EverlockError): void => this.#warnings.report(message));
   }
 
@@ -217,7 +220,7 @@ export class Everlock {
   async lock(options: LockOptions): Promise<Lock> {
     this.#check("lock", options);
     checkHold(options);
-    const hold = await this.#service.hold(options, ownerOf(options), this.#onReleaseFailure);
+    const hold = await this.#service.hold(options, ownerOf(options, this.#processNote), this.#onReleaseFailure);
     return new Lock(hold, hold.term);
   }
 
@@ -310,10 +313,11 @@ function proxyService(options: ClientOptions, warnings: Warnings): Service {
   };
 }
 
-/** The uuid to send: the owner, and the note after a `#`. */
-function ownerOf(options: AcquireOptions): string {
+/** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */
+function ownerOf(options: AcquireOptions, defaultNote?: string): string {
   const uuid = options.uuid ?? uuidv7();
-  return isGiven(options.note) ? `${uuid}#${options.note}` : uuid;
+  const note = options.note ?? (isGiven(options.uuid) ? undefined : defaultNote);
+  return isGiven(note) ? `${uuid}#${note}` : uuid;
 }
 
 /** Checks the times that the server may not see, or only after the lock was acquired. */

@@ -56,6 +56,7 @@ const CLIENT: Synonyms<ClientOptions> = {
   endpoint: "url baseurl host",
   apiKey: "key token",
   prefix: "keyprefix namespace",
+  processNote: "",
   fetch: "",
   nodeHttp: "",
   headers: "",

@@ -10,6 +10,7 @@ const lock_js_1 = require("./lock.js");
 const names_js_1 = require("./names.js");
 const node_http_js_1 = require("./node-http.js");
 const operations_js_1 = require("./operations.js");
+const process_note_js_1 = require("./process-note.js");
 const retry_js_1 = require("./retry.js");
 const service_js_1 = require("./service.js");
 const transport_js_1 = require("./transport.js");
@@ -49,6 +50,7 @@ class Everlock {
     static { (0, brand_js_1.brand)(this, "Everlock"); }
     #service;
     #warnings;
+    #processNote;
     #onReleaseFailure;
     /** Throws a {@link ConfigurationError} if an option is invalid. */
     constructor(options) {
@@ -56,6 +58,7 @@ class Everlock {
         this.#warnings.checkOptions("the client", options);
         this.#warnings.checkOptions("retry", options.retry || {});
         this.#service = options[service_js_1.SERVICE] ?? proxyService(options, this.#warnings);
+        this.#processNote = options.processNote === true ? (0, process_note_js_1.processNote)() : undefined;
         this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }) => this.#warnings.report(message));
     }
     /**
@@ -156,7 +159,7 @@ class Everlock {
     async lock(options) {
         this.#check("lock", options);
         checkHold(options);
-        const hold = await this.#service.hold(options, ownerOf(options), this.#onReleaseFailure);
+        const hold = await this.#service.hold(options, ownerOf(options, this.#processNote), this.#onReleaseFailure);
         return new lock_js_1.Lock(hold, hold.term);
     }
     /**
@@ -247,10 +250,11 @@ function proxyService(options, warnings) {
         settled: () => operations.releases.settled(),
     };
 }
-/** The uuid to send: the owner, and the note after a `#`. */
-function ownerOf(options) {
+/** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */
+function ownerOf(options, defaultNote) {
     const uuid = options.uuid ?? (0, uuid_js_1.uuidv7)();
-    return (0, names_js_1.isGiven)(options.note) ? `${uuid}#${options.note}` : uuid;
+    const note = options.note ?? ((0, names_js_1.isGiven)(options.uuid) ? undefined : defaultNote);
+    return (0, names_js_1.isGiven)(note) ? `${uuid}#${note}` : uuid;
 }
 /** Checks the times that the server may not see, or only after the lock was acquired. */
 function checkHold({ lease, minHold, maxHold }) {

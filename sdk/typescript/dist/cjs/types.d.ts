@@ -13,6 +13,11 @@ export interface ClientOptions {
     readonly apiKey?: string | undefined;
     /** Put before each key, with a colon: `prefix: "billing"` locks `billing:invoice-7`. A blank prefix is ignored. */
     readonly prefix?: string | undefined;
+    /**
+     * Whether `lock` and `withLock` without a `note` and a `uuid` name the host and the process in their note, as in
+     * `web-1 pid 4242`. It has no effect in a runtime without processes, such as a browser. Default `false`.
+     */
+    readonly processNote?: boolean | undefined;
     /** Used instead of the global `fetch`. */
     readonly fetch?: Fetch | undefined;
     /**

@@ -7,6 +7,7 @@ import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { checkNames, isGiven, isText, prefixOf } from "./names.js";
 import { nodeTransport } from "./node-http.js";
 import { Operations } from "./operations.js";
+import { processNote } from "./process-note.js";
 import { retryPolicy } from "./retry.js";
 import { SERVICE } from "./service.js";
 import { fetchTransport, withoutCache } from "./transport.js";
@@ -46,6 +47,7 @@ export class Everlock {
     static { brand(this, "Everlock"); }
     #service;
     #warnings;
+    #processNote;
     #onReleaseFailure;
     /** Throws a {@link ConfigurationError} if an option is invalid. */
     constructor(options) {
@@ -53,6 +55,7 @@ export class Everlock {
         this.#warnings.checkOptions("the client", options);
         this.#warnings.checkOptions("retry", options.retry || {});
         this.#service = options[SERVICE] ?? proxyService(options, this.#warnings);
+        this.#processNote = options.processNote === true ? processNote() : undefined;
         this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }) => this.#warnings.report(message));
     }
     /**
@@ -153,7 +156,7 @@ export class Everlock {
     async lock(options) {
         this.#check("lock", options);
         checkHold(options);
-        const hold = await this.#service.hold(options, ownerOf(options), this.#onReleaseFailure);
+        const hold = await this.#service.hold(options, ownerOf(options, this.#processNote), this.#onReleaseFailure);
         return new Lock(hold, hold.term);
     }
     /**
@@ -242,10 +245,11 @@ function proxyService(options, warnings) {
         settled: () => operations.releases.settled(),
     };
 }
-/** The uuid to send: the owner, and the note after a `#`. */
-function ownerOf(options) {
+/** The uuid to send: the owner, and the note after a `#`. An owner that the caller chose gets no default note. */
+function ownerOf(options, defaultNote) {
     const uuid = options.uuid ?? uuidv7();
-    return isGiven(options.note) ? `${uuid}#${options.note}` : uuid;
+    const note = options.note ?? (isGiven(options.uuid) ? undefined : defaultNote);
+    return isGiven(note) ? `${uuid}#${note}` : uuid;
 }
 /** Checks the times that the server may not see, or only after the lock was acquired. */
 function checkHold({ lease, minHold, maxHold }) {

@@ -48,6 +48,7 @@ const CLIENT = {
     endpoint: "url baseurl host",
     apiKey: "key token",
     prefix: "keyprefix namespace",
+    processNote: "",
     fetch: "",
     nodeHttp: "",
     headers: "",

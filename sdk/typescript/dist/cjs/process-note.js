@@ -1,0 +1,31 @@
+"use strict";
+/**
+ * The note that names this host and process.
+ *
+ * Nothing is imported from Node.js, so that bundlers and browsers can load this file.
+ */
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.processNote = processNote;
+/** What an owner of 128 bytes has left after a UUID and `#`. */
+const MAX_NOTE_BYTES = 91;
+/** Such as `web-1 pid 4242`. Undefined in a runtime without processes. */
+function processNote() {
+    const { process } = globalThis;
+    if (typeof process?.pid !== "number") {
+        return undefined;
+    }
+    const host = hostOf(process) || "unknown";
+    const end = ` pid ${process.pid}`;
+    // This counts only whole characters.
+    const { read } = new TextEncoder().encodeInto(host, new Uint8Array(MAX_NOTE_BYTES - end.length));
+    return host.slice(0, read) + end;
+}
+function hostOf(process) {
+    try {
+        return process.getBuiltinModule?.("node:os")?.hostname() || process.env?.["HOSTNAME"] || process.env?.["COMPUTERNAME"];
+    }
+    catch {
+        // A runtime with permissions may refuse both.
+        return undefined;
+    }
+}

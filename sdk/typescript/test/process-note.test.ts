@@ -1,0 +1,50 @@
+// The option `processNote`, with a proxy and with the test double.
+
+import assert from "node:assert/strict";
+import { hostname } from "node:os";
+import { after, before, test } from "node:test";
+import { Everlock, FakeEverlock, type LockOptions } from "@everlock/client";
+import { type Server, devProxy } from "./servers.js";
+
+let server: Server;
+before(async () => {
+  server = await devProxy();
+});
+after(() => server.stop());
+
+function noteOf(everlock: Everlock, options: Partial<LockOptions> = {}): Promise<string | null> {
+  return everlock.withLock({ ...options, key: "k" }, async () => (await everlock.status({ key: "k" })).note);
+}
+
+// Creates a client while the global `process` is that of another runtime.
+function clientIn(runtime: object | undefined): Everlock {
+  const own = Object.getOwnPropertyDescriptor(globalThis, "process")!;
+  Object.defineProperty(globalThis, "process", { value: runtime, configurable: true });
+  try {
+    return new Everlock({ endpoint: server.url, processNote: true });
+  } finally {
+    Object.defineProperty(globalThis, "process", own);
+  }
+}
+
+for (const Client of [Everlock, FakeEverlock]) {
+  test(`${Client.name} names the process only on request, and in no owner that the caller chose`, async () => {
+    assert.equal(await noteOf(new Client({ endpoint: server.url })), null);
+    const everlock = new Client({ endpoint: server.url, processNote: true, onWarning: assert.fail });
+    assert.equal(await noteOf(everlock), `${hostname()} pid ${process.pid}`);
+    assert.equal(await noteOf(everlock, { note: "mine" }), "mine");
+    assert.equal(await noteOf(everlock, { uuid: "mine" }), null);
+    assert.match((await everlock.acquire({ key: "plain" })).config.uuid, /^[0-9a-f-]{36}$/);
+  });
+}
+
+test("the note fits and keeps the pid", async () => {
+  assert.equal(await noteOf(clientIn({ pid: 4242, env: { HOSTNAME: "h".repeat(255) } })), `${"h".repeat(82)} pid 4242`);
+  assert.equal(await noteOf(clientIn({ pid: 4242, env: { HOSTNAME: "🔒".repeat(30) } })), `${"🔒".repeat(20)} pid 4242`);
+});
+
+test("locks work in runtimes that hide the process or the host", async () => {
+  assert.equal(await noteOf(clientIn(undefined)), null);
+  assert.equal(await noteOf(clientIn({ env: {} })), null);
+  assert.equal(await noteOf(clientIn({ pid: 7, getBuiltinModule: () => assert.fail("no permission") })), "unknown pid 7");
+});
