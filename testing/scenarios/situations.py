@@ -2,13 +2,14 @@
 
 import asyncio
 import json
+import secrets
 import time
 from asyncio import sleep
 from collections import deque
 from functools import partial
 
 from clients import ALL, ON_NODES, OVER_HTTP, WITH_BACKLOG
-from stage import until
+from stage import EVERLOCK, run, until
 
 SITUATIONS = []
 
@@ -34,7 +35,7 @@ async def keeps_readers_out(proxy, key, seconds):
 
 async def begin_pause(stage, proxy):
     async def is_paused():
-        return "vote again" in str(await proxy.post("acquire", "probe", wait=0, lease=100))
+        return "new locks are paused" in str(await proxy.post("acquire", "probe", wait=0, lease=100))
 
     await asyncio.gather(*(node.kill() for node in stage.nodes))
     await asyncio.gather(*(node.restart() for node in stage.nodes))
@@ -466,6 +467,36 @@ async def a_holder_waits_for_itself(stage):
         assert client.said(client.key, "for itself") == 1
 
     await stage.each(play)
+
+
+@situation(ALL)
+async def all_exclude_each_other_under_one_identity_and_prefix(stage):
+    anonymous = await stage.cluster(1)
+    (secret := stage.folder / "secret").write_text(secrets.token_hex(32))
+    signing = f"--api-key-secret-file={secret}"
+    issued = json.loads(await run(EVERLOCK, "keys", "issue", "--json", "--identity=acme", signing))
+    stage.environment |= {"IDENTITY": "acme", "API_KEY": issued["apiKey"], "NAME_PREFIX": "staging"}
+    await stage.start(await stage.proxy("--auth=keys", signing))
+    # This is another lock, so it keeps no client out.
+    await anonymous.take("staging:report")
+
+    async def holds(holder, client):
+        if client is holder:
+            await client.gets("held", wait=5, lease=60)
+            status = await run(EVERLOCK, "status", "staging:report", "--json", "--identity=acme", *stage.flags)
+            assert json.loads(status)["locked"], "the client has locked another key"
+
+    async def is_refused(holder, client):
+        if client is not holder:
+            await client.gets("busy", wait=0)
+
+    for client in stage.clients:
+        client.key = "report"
+    for holder in stage.clients:
+        await stage.each(partial(holds, holder))
+        if holder not in stage.failures:
+            await stage.each(partial(is_refused, holder))
+            await holder.release()
 
 
 async def outlives_a_short_pause(stage, entry, delay):

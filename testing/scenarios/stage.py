@@ -143,6 +143,9 @@ class Stage:
     def __init__(self, folder):
         self.folder, self.processes, self.listeners, self.environment = folder, [], [], dict(os.environ)
         self.node_timeout = "2s"
+        # Only a situation sets these for its drivers.
+        for name in ("IDENTITY", "API_KEY", "NAME_PREFIX"):
+            self.environment.pop(name, None)
 
     async def spawn(self, *command, **options):
         options |= {"cwd": self.folder, "env": self.environment, "preexec_fn": os.setpgrp}

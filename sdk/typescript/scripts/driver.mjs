@@ -5,7 +5,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 
 const [build, , ...urls] = process.argv.slice(2);
 const { ContendedError, Everlock, LockLostError, UnavailableError } = await import(build);
-const everlock = new Everlock({ endpoint: urls.join() });
+const everlock = new Everlock({ endpoint: urls.join(), apiKey: process.env.API_KEY, prefix: process.env.NAME_PREFIX });
 const lines = createInterface(process.stdin)[Symbol.asyncIterator]();
 const kinds = { fifo: { fifo: true }, read: { shared: true }, permit: { permits: 2 } };
 const words = Object.entries({ busy: ContendedError, unavailable: UnavailableError, lost: LockLostError, error: Error });

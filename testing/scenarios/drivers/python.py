@@ -10,7 +10,13 @@ import everlock
 
 WORDS = {everlock.Contended: "busy", everlock.Unavailable: "unavailable", everlock.LockLost: "lost"}
 NODE_TIMEOUT = int(os.environ.get("NODE_TIMEOUT", "1000")) / 1000
-locks = everlock.Client(sys.argv[2:], patience=int(sys.argv[1]) / 1000 or None, node_timeout=NODE_TIMEOUT)
+locks = everlock.Client(
+    sys.argv[2:],
+    patience=int(sys.argv[1]) / 1000 or None,
+    node_timeout=NODE_TIMEOUT,
+    identity=os.environ.get("IDENTITY"),
+    prefix=os.environ.get("NAME_PREFIX"),
+)
 
 
 def lock(name: str, kind: str, **options: float | None) -> everlock.Lock:

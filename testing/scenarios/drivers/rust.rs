@@ -21,7 +21,11 @@ static ASYNC: LazyLock<everlock::Redlock> = LazyLock::new(|| {
 });
 
 fn builder() -> RedlockBuilder {
-    everlock::Redlock::builder().node_urls(std::env::args().skip(2))
+    let builder = everlock::Redlock::builder().node_urls(std::env::args().skip(2));
+    match std::env::var("IDENTITY") {
+        Ok(identity) => builder.identity(identity),
+        Err(_) => builder,
+    }
 }
 
 fn main() -> Result<(), Error> {
@@ -79,6 +83,8 @@ fn serve(locks: &Redlock) {
         else {
             return;
         };
+        let name = std::env::var("NAME_PREFIX").map(|it| it + ":").unwrap_or_default() + name;
+        let name = name.as_str();
         // The handles have the same setters, but no common trait.
         macro_rules! with_options {
             ($handle:expr) => {{

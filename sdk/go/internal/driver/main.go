@@ -16,7 +16,9 @@ import (
 )
 
 func main() {
-	client, err := everlock.New(everlock.Config{URLs: os.Args[2:]})
+	client, err := everlock.New(everlock.Config{
+		URLs: os.Args[2:], APIKey: os.Getenv("API_KEY"), Prefix: os.Getenv("NAME_PREFIX"),
+	})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -19,7 +19,8 @@ final class Driver {
     public static void main(String[] arguments) throws InterruptedException {
         // With fewer workers, CompletableFuture would not use the common pool.
         System.setProperty("java.util.concurrent.ForkJoinPool.common.parallelism", "2");
-        Everlock locks = Everlock.builder().urls(Arrays.copyOfRange(arguments, 1, arguments.length)).build();
+        Everlock locks = Everlock.builder().urls(Arrays.copyOfRange(arguments, 1, arguments.length))
+                .apiKey(System.getenv("API_KEY")).prefix(System.getenv("NAME_PREFIX")).build();
         System.out.println("ready");
         serve(locks, new Scanner(System.in));
     }
