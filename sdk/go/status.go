@@ -28,6 +28,11 @@ type Status struct {
 	Blocked bool
 	// Leftovers are what nodes have of the lock besides the values of its holders.
 	Leftovers []Leftover
+	// PausedFor is the time for which new locks are paused because Redis has lost its data, or else 0. In the pause, a
+	// holder may exist although none is shown. Proxies of earlier releases don't report it.
+	PausedFor time.Duration
+	// Warning explains the pause to people, and is empty otherwise.
+	Warning string
 
 	_ struct{} // Later releases may add fields.
 }
@@ -100,6 +105,8 @@ type statusBody struct {
 	Locked                      *bool
 	Finished, Blocked           bool
 	QueueLength, WritersWaiting int
+	PausedFor                   int64
+	Warning                     string
 	Holders                     []struct {
 		holderBody
 		PermitNumbers []int
@@ -125,6 +132,7 @@ func (b *statusBody) asStatus() Status {
 	s := Status{
 		Locked: *b.Locked, Holder: b.asHolder(nil), Finished: b.Finished,
 		QueueLength: b.QueueLength, WritersWaiting: b.WritersWaiting, Blocked: b.Blocked,
+		PausedFor: millis(b.PausedFor), Warning: b.Warning,
 	}
 	for _, h := range b.Holders {
 		s.Holders = append(s.Holders, h.asHolder(h.PermitNumbers))

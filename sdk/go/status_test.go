@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
@@ -88,6 +89,15 @@ func TestTheStatusComesFromTheNextProxyAndNeedsAQuorum(t *testing.T) {
 	nodes.nodes[1].kill()
 	_, err := client.Status(t.Context(), "a")
 	is(t, err, everlock.ErrUnavailable)
+}
+
+func TestTheStatusShowsThePause(t *testing.T) {
+	t.Parallel()
+	empty := cluster{flags: []string{"--node=redis://" + startRedis(t).address + "?init=30s"}}
+	found := statusOf(t, connect(t, empty.startProxy(t).url()), "a")
+	if found.Locked || found.PausedFor < time.Second || found.PausedFor > time.Minute || !strings.Contains(found.Warning, "paused") {
+		t.Fatalf("got %+v", found)
+	}
 }
 
 func noteWith(t testing.TB, client *everlock.Client, options ...everlock.Option) string {

@@ -336,6 +336,13 @@ export interface StatusResponse {
   readonly blocked?: boolean;
   /** What nodes have of the lock besides the values of its holders. Only if there is any. */
   readonly leftovers?: readonly Leftover[];
+  /**
+   * Milliseconds for which new locks are paused because Redis has lost its data. A holder may then exist although none
+   * is shown. Only in the pause; servers of earlier releases send none.
+   */
+  readonly pausedFor?: number;
+  /** With `pausedFor`: a sentence that explains the pause to people. */
+  readonly warning?: string;
 }
 
 /** What some nodes have of a lock, although it is no holder's. `everlock release KEY --force` deletes it. */

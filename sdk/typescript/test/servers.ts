@@ -106,6 +106,20 @@ export async function singleProxy(maxLease: string): Promise<Server & { restart(
   };
 }
 
+// A proxy over one empty redis-server, which begins with a pause of 30 s.
+export async function pausedProxy(): Promise<Server> {
+  const [port] = await freePorts(1);
+  const node = redis(port!);
+  const served = await proxy(["--node", `redis://127.0.0.1:${port}?init=30s`], built("everlock"), "healthz");
+  return {
+    url: served.url,
+    stop: async () => {
+      await served.stop();
+      await end(node, "SIGKILL");
+    },
+  };
+}
+
 // Another proxy over the nodes of a cluster.
 export async function proxyBeside({ nodes }: Cluster, ...flags: string[]): Promise<Server> {
   return proxy([...nodes.flatMap((url) => ["--node", url]), ...flags]);
@@ -127,18 +141,18 @@ function redis(port: number): ChildProcess {
 }
 
 // Another program can take a free port before the proxy does. The proxy then ends, and is started on another.
-async function proxy(args: string[], program: string = built("everlock"), tries: number = 3): Promise<Server> {
+async function proxy(args: string[], program: string = built("everlock"), probe: string = "readyz", tries: number = 3): Promise<Server> {
   const [port] = await freePorts(1);
   const url = `http://127.0.0.1:${port}`;
   const process = child(program, ["serve", "--listen", `127.0.0.1:${port}`, ...args]);
   const deadline = Date.now() + SOON;
   for (;;) {
-    const response = await fetch(`${url}/readyz`).catch(() => undefined);
+    const response = await fetch(`${url}/${probe}`).catch(() => undefined);
     if (response?.ok) {
       return { url, stop: () => end(process, "SIGTERM") };
     }
     if (process.exitCode !== null && tries > 1) {
-      return proxy(args, program, tries - 1);
+      return proxy(args, program, probe, tries - 1);
     }
     if (Date.now() > deadline || process.exitCode !== null) {
       throw new Error(`the proxy is not ready (exit status ${process.exitCode}): ${await response?.text()}`);

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { after, before, beforeEach, test } from "node:test";
 import { Everlock, InvalidRequestError, UnavailableError, UnexpectedResponseError } from "@everlock/client";
 import { type FaultProxy, PASS, faultProxy, refuse, respond } from "./faults.js";
-import { type Server, clusterProxy, eventually } from "./servers.js";
+import { type Server, clusterProxy, eventually, pausedProxy } from "./servers.js";
 
 const FREE = { locked: false, note: null, heldFor: null, remaining: null, queueLength: 0, permitsHeld: 0 };
 
@@ -52,6 +52,17 @@ test("status shows the note of the holder", async () => {
   });
   assert.deepEqual(await everlock.status({ key: "note" }), FREE);
   await assert.rejects(everlock.lock({ key: "note", note: "x".repeat(92) }), InvalidRequestError);
+});
+
+test("status shows the pause", async (t) => {
+  const paused = await pausedProxy();
+  t.after(() => paused.stop());
+  const client = new Everlock({ endpoint: paused.url });
+  await eventually("the proxy reaches its node", () => client.status({ key: "k" }).then(() => true, () => false));
+  const { pausedFor, warning, ...rest } = await client.status({ key: "k" });
+  assert.deepEqual(rest, FREE);
+  assert.ok(pausedFor! > 1_000 && pausedFor! < 60_000, String(pausedFor));
+  assert.match(warning!, /paused/);
 });
 
 test("status is retried after a lost response or an outage", async () => {

@@ -70,6 +70,19 @@ public final class LockStatus {
         return Json.elements(fields, "leftovers").map(it -> new Leftover(it.getAsJsonObject())).toList();
     }
 
+    /**
+     * The time for which new locks are paused because Redis has lost its data. A holder may then exist although none is
+     * shown. It is empty outside the pause, and with a proxy of an earlier release.
+     */
+    public Optional<Duration> pausedFor() {
+        return time(fields, "pausedFor");
+    }
+
+    /** With {@link #pausedFor}: a sentence that explains the pause to people. */
+    public Optional<String> warning() {
+        return text(fields, "warning");
+    }
+
     @Override
     public String toString() {
         return fields.toString();

@@ -65,6 +65,7 @@ class ParityTest {
     void mutexesExcludeAndShowInTheStatus(Everlock client) throws InterruptedException {
         LockStatus free = client.status("a");
         assertFalse(free.isLocked() || free.note().isPresent() || free.remaining().isPresent(), free.toString());
+        assertFalse(free.pausedFor().isPresent() || free.warning().isPresent(), free.toString());
         Held both = client.mutex("a", "b").note("web #1").acquire();
         assertEquals(Set.of("a", "b"), both.tokens().keySet());
         assertTrue(client.mutex("c", "b").tryAcquire(Duration.ofMillis(20)).isEmpty());

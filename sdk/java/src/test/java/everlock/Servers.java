@@ -42,7 +42,9 @@ final class Servers implements AutoCloseable {
             nodes.add(redis());
             flags.add("--node=redis://" + nodes.get(i).address());
         }
-        run(PROGRAM, "cluster", "init", "--wait=1m", flags, List.of(options));
+        if (count > 0) {
+            run(PROGRAM, "cluster", "init", "--wait=1m", flags, List.of(options));
+        }
     }
 
     Server redis(String... options) throws Exception {

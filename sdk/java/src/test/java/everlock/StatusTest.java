@@ -42,6 +42,18 @@ class StatusTest {
     }
 
     @Test
+    void thePauseShows() throws Exception {
+        try (var servers = new Servers(0)) {
+            var proxy = servers.proxy("--node=redis://" + servers.redis().address() + "?init=30s");
+            LockStatus status = proxy.client().status("a");
+            assertFalse(status.isLocked());
+            long seconds = status.pausedFor().orElseThrow().toSeconds();
+            assertTrue(0 < seconds && seconds < 60, status.toString());
+            assertTrue(status.warning().orElseThrow().contains("paused"), status.toString());
+        }
+    }
+
+    @Test
     void leftoversShow() throws Exception {
         try (var servers = new Servers(3)) {
             Everlock locks = servers.proxy().client();
