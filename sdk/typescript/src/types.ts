@@ -15,6 +15,11 @@ export interface ClientOptions {
   readonly apiKey?: string | undefined;
   /** Put before each key, with a colon: `prefix: "billing"` locks `billing:invoice-7`. A blank prefix is ignored. */
   readonly prefix?: string | undefined;
+  /**
+   * Whether `lock` and `withLock` without a `note` and a `uuid` name the host and the process in their note, as in
+   * `web-1 pid 4242`. It has no effect in a runtime without processes, such as a browser. Default `false`.
+   */
+  readonly processNote?: boolean | undefined;
   /** Used instead of the global `fetch`. */
   readonly fetch?: Fetch | undefined;
   /**
@@ -331,6 +336,13 @@ export interface StatusResponse {
   readonly blocked?: boolean;
   /** What nodes have of the lock besides the values of its holders. Only if there is any. */
   readonly leftovers?: readonly Leftover[];
+  /**
+   * Milliseconds for which new locks are paused because Redis has lost its data. A holder may then exist although none
+   * is shown. Only in the pause; servers of earlier releases send none.
+   */
+  readonly pausedFor?: number;
+  /** With `pausedFor`: a sentence that explains the pause to people. */
+  readonly warning?: string;
 }
 
 /** What some nodes have of a lock, although it is no holder's. `everlock release KEY --force` deletes it. */

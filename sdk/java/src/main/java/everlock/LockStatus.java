@@ -20,7 +20,7 @@ public final class LockStatus {
         return Json.flag(fields, "locked");
     }
 
-    /** The holder's note. For a ShedLock job, it is the host. */
+    /** The holder's note. For a ShedLock job, it is the host. See also {@link Everlock.Builder#processNote}. */
     public Optional<String> note() {
         return text(fields, "note");
     }
@@ -68,6 +68,19 @@ public final class LockStatus {
     /** What nodes have of the lock besides the values of its holders. */
     public List<Leftover> leftovers() {
         return Json.elements(fields, "leftovers").map(it -> new Leftover(it.getAsJsonObject())).toList();
+    }
+
+    /**
+     * The time for which new locks are paused because Redis has lost its data. A holder may then exist although none is
+     * shown. It is empty outside the pause, and with a proxy of an earlier release.
+     */
+    public Optional<Duration> pausedFor() {
+        return time(fields, "pausedFor");
+    }
+
+    /** With {@link #pausedFor}: a sentence that explains the pause to people. */
+    public Optional<String> warning() {
+        return text(fields, "warning");
     }
 
     @Override
