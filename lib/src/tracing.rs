@@ -35,6 +35,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ::tracing::field::{Empty, debug, display};
 use ::tracing::{Level, Span, debug, enabled, info, trace, trace_span, warn};
 
+use crate::core::members::marker::Cause;
 use crate::core::names::NodeId;
 use crate::core::vote::Vote;
 use crate::error::messages::{MAY_HAVE_LOST, paused};
@@ -153,7 +154,7 @@ fn write_node(event: &Event<'_>, is_news: bool, is_alone: bool) {
             } else {
                 "a node waits for its rebuild".to_owned()
             };
-            let cause = cause.map(display);
+            let cause = cause.filter(|cause| *cause != Cause::Lost).map(display);
             warn!(target: TARGET, %node, cause, "{effect}, because Redis {MAY_HAVE_LOST}");
         }
         Event::Rebuilt { node, locks, took } => {

@@ -38,6 +38,8 @@ async fn a_url_that_cannot_work_names_its_mistake() {
         lock_says(&format!("URL: {title}"), &url).await;
     }
     assert_eq!(server.keys(), [""; 0]);
+    let right = format!("redis://{address}?init=30s&pause=5s");
+    Job::on(&right).await.excludes_on(&right).await;
 }
 
 #[tokio::test]
@@ -131,6 +133,7 @@ async fn other_mistakes_with_tls_name_their_cause() {
     init(&[plain.url()]).await;
     lock_says("TLS: rediss:// for a server without TLS", &plain.url().replace("redis:", "rediss:"))
         .await;
+    Job::on(&plain.url()).await.excludes_on(&plain.url()).await;
     let files = TlsFiles::without_address();
     let server =
         RedisServer::builder().tls(&files.certificate(), &files.key(), &files.ca()).start();

@@ -52,7 +52,6 @@ async fn a_server_for_tests_becomes_one_for_production() {
     let (test, url) = (server.url() + "?init=test", server.url() + "?init=30s");
     lock_says("Empty: init=test", &test).await;
     let job = Job::on(&server.url()).await;
-    lock_says("Limits: a plain URL after init=test", &server.url()).await;
     let said = lock_says("Limits: init=30s after init=test", &url).await;
     succeeds(&format!("{} --node {url}", said.advice(0))).await;
     job.excludes_on(&url).await;
@@ -64,16 +63,27 @@ async fn a_server_for_tests_becomes_one_for_production() {
 }
 
 #[tokio::test]
+async fn the_advised_changes_of_the_recovery_wait_end_no_holder() {
+    let server = RedisServer::start();
+    let (url, job) = (server.url(), Job::on(&(server.url() + "?init=test")).await);
+    let said = lock_says("Limits: a plain URL after init=test", &url).await;
+    succeeds(&format!("{} --node {url}", said.advice(0))).await;
+    assert!(!succeeds(&format!("lock other --node {url} -- true")).await.contains("warning"));
+    let init = format!("cluster init --recovery-wait 30s --node {url}");
+    let said = says("Limits: cluster init with another wait", &init).await;
+    succeeds(&format!("{} --node {url}", said.advice(0))).await;
+    succeeds(&init).await;
+    job.excludes_on(&url).await;
+}
+
+#[tokio::test]
 async fn the_advice_for_a_shorter_pause_ends_no_holder() {
     let server = server("300s").await;
     let old = server.url() + "?init=300s";
     let job = Job::on(&old).await;
-    says(
-        "Limits: cluster init with another wait",
-        &format!("cluster init --recovery-wait 30s --node {}", server.url()),
-    )
-    .await;
     let all = assessment("Limits: a long pause, in cluster status", &old).await;
+    let fenced = all.0.split('\'').find(|part| part.starts_with("redis://")).unwrap();
+    job.excludes_on(fenced).await;
     let said = super::Message(all.0.lines().last().unwrap().to_owned());
     succeeds(&format!("{} --node {old}", said.advice(0))).await;
     let new = format!("{}?{}", server.url(), said.to_write());

@@ -40,7 +40,7 @@ async fn says(title: &str, line: &str) -> Message {
 async fn lock_says(title: &str, nodes: &str) -> Message {
     says(
         title,
-        &format!("lock job --wait 0s --patience 1s --node-timeout 2s --node {nodes} -- true"),
+        &format!("lock job --wait 0s --patience 0s --node-timeout 2s --node {nodes} -- true"),
     )
     .await
 }

@@ -1,7 +1,7 @@
 //! Servers that are empty, unsuitable, or in their pause.
 
 use everlock::Redlock;
-use everlock_testkit::{RedisCluster, RedisServer};
+use everlock_testkit::{ClusterMode, RedisCluster, RedisServer, Sentinels};
 
 use super::{Job, Message, everlock, lock_says, says, succeeds};
 use crate::support::{Proxy, init};
@@ -100,4 +100,32 @@ async fn an_unsuitable_server_names_what_to_change() {
     nodes[1].command(&["REPLICAOF", &primary.ip().to_string(), &primary.port().to_string()]);
     lock_says("Set-up: a replica", &nodes[1].url()).await;
     job.excludes_on(&url).await;
+}
+
+#[tokio::test]
+async fn a_server_of_a_redis_cluster_leads_to_its_scheme() {
+    let cluster = ClusterMode::start(1, 0);
+    let address = cluster.server(0).addr();
+    lock_says("Set-up: redis:// for a Redis Cluster", &format!("redis://{address}")).await;
+    let url = format!("redis+cluster://{address}");
+    succeeds(&format!(
+        "{} --node {url}",
+        lock_says("Empty: a Redis Cluster", &url).await.advice(1)
+    ))
+    .await;
+    Job::on(&url).await.excludes_on(&url).await;
+}
+
+#[tokio::test]
+async fn mistakes_with_sentinels_lead_to_the_whole_url() {
+    let node =
+        Sentinels::builder().sentinels(3).replicas(0).down_after(super::AFTER_THE_PAUSE).start();
+    let one = format!("redis+sentinel://{}/locks", node.sentinels()[0].addr());
+    succeeds(&format!("cluster init --max-lease 30s --node {}", node.url())).await;
+    let job = Job::on(&node.url()).await;
+    lock_says("Set-up: an unknown name for the Sentinels", &one.replace("locks", "other")).await;
+    let said = lock_says("Set-up: one of three Sentinels", &one).await;
+    job.excludes_on(&node.url()).await;
+    succeeds(&format!("{} --node {one}", said.advice(0))).await;
+    job.excludes_on(&format!("{one}?init=300s")).await;
 }

@@ -7,9 +7,10 @@ use regex::Regex;
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/messages/messages.txt");
 /// What differs between runs, systems and versions of Redis.
-const VARYING: [(&str, &str); 7] = [
+const VARYING: [(&str, &str); 8] = [
     (r"127(\.\d+){3}:\d+", "HOST"),
     (r"(paused for|locks in) \d+ s", "$1 N s"),
+    (r"ends in \d+ ms", "ends in N ms"),
     (r"\d{4}-[\d-]+T[\d:]+Z", "TIME"),
     (r" \(os error \d+\)", ""),
     (r"NOPERM .*?(\): |; )", "NOPERM …$1"),
