@@ -5,6 +5,7 @@ use std::thread;
 
 use everlock::Credentials;
 use everlock::lease::{Lease as _, LeaseOptions};
+use everlock::observer::AttemptOutcome;
 use tokio::runtime::Handle;
 
 use crate::support::prelude::*;
@@ -43,19 +44,19 @@ async fn fifty_guards_and_a_lease_outlast_a_backlog_beside_a_dead_node() {
     assert!(rival.mutex("r0").try_lock().await.unwrap().is_none());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn waiters_take_their_locks_in_spite_of_a_backlog() {
-    let (_cluster, client) = real_for_a_crowd(1).await;
-    let _backlog = backlog();
-    let section = |_| {
-        let mutex = client.mutex("r").max_wait(30 * SECOND);
-        async move {
-            let guard = mutex.lock().await.unwrap();
-            guard.release().await
-        }
-    };
-    let released = (0..8).map(section).collect::<JoinSet<_>>().join_all().await;
-    assert!(released.iter().all(Result::is_ok), "{released:?}");
+#[tokio::test]
+async fn a_lock_stays_for_a_waiter_whose_runtime_is_busy() {
+    let (cluster, rival) = real_for_a_crowd(1).await;
+    let wins =
+        Counter::of(|event| matches!(event, Event::Attempted { outcome: AttemptOutcome::Won, .. }));
+    let client = builder(&cluster).node_timeout(SLOW_STEP).observer(wins.clone()).connect().await;
+    let (mutex, held) = (client.unwrap().mutex("r"), rival.mutex("r").lock().await.unwrap());
+    let waiter = tokio::spawn(async move { mutex.lock().await });
+    sleep(SECOND).await;
+    drop(held);
+    thread::sleep(ms(600));
+    waiter.await.unwrap().unwrap().release().await.unwrap();
+    assert_eq!(wins.count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -164,6 +164,30 @@ fn each_kind_of_holder_keeps_its_lock_and_new_locks_return_after_the_pause() {
         .for_each(simulate);
 }
 
+/// Renewals are due after a third of the pause, which falls into the second section.
+#[test]
+fn a_section_does_not_postpone_the_renewal_of_a_lock_that_was_passed_to_it() {
+    simulate(async {
+        let deployment = Deployment::open(SHORT, Limits::new()).await;
+        let (client, rival) = (deployment.client(1).await, deployment.client(1).await);
+        let first = rival.lock("lock", once()).await.unwrap();
+        let section = async |_| {
+            let work = async |held: everlock::Held| {
+                let before = held.valid_until();
+                sleep(SECOND).await;
+                held.valid_until() > before
+            };
+            client.mutex("lock").lease(LEASE).with_lock(work).await.unwrap()
+        };
+        let releasing = async {
+            sleep(SECOND).await;
+            first.release().await.unwrap();
+        };
+        let (were_renewed, ()) = tokio::join!(join_all((0..2).map(section)), releasing);
+        assert!(were_renewed.contains(&true));
+    });
+}
+
 /// A process passes a lock on only within its turn, so the sections between the first and the last are short.
 #[test]
 fn sections_that_pass_a_lock_on_renew_it_in_the_pause() {
