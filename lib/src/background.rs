@@ -76,7 +76,7 @@ impl Background {
         if let Some(application) = &this.application {
             let weak = Arc::downgrade(&this);
             application.at_shutdown(move || {
-                weak.upgrade().iter().for_each(|it| it.wait_at_end_for_attempts())
+                weak.upgrade().iter().for_each(|it| it.wait_at_end_for_attempts());
             });
         }
         this
