@@ -324,7 +324,7 @@ test('dead nodes and a lost quorum are shown within seconds', { timeout: 4 * SOO
   await nodes.kill(1);
   await nodes.kill(2);
   await page.waitForSelector('#verdict.bad', { timeout: 10_000 });
-  assert.match(await text(page, '#verdict'), /no quorum.*2 of 5 nodes vote, 3 are needed/);
+  assert.match(await text(page, '#verdict'), /too few others can grant locks.*2 of 5 nodes vote, 3 are needed/);
   await page.waitForSelector('#locks-stale:visible');
   await shoot(page, 'no-quorum');
   await close();

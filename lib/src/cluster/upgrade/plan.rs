@@ -132,12 +132,12 @@ mod tests {
     #[test]
     fn nothing_is_upgraded_without_a_quorum_or_beside_a_newer_format() {
         for (nodes, problem) in [
-            ("oooon", "4: it has format 5"),
-            ("ooddd", "a quorum is needed: 2: timeout"),
+            ("oooon", "4 has format 5"),
+            ("ooddd", "timeout (no node was upgraded, since a quorum is needed)"),
             ("ossss", "the same server as node 1"),
             ("ooo", "its cluster has 5 nodes, but 3 are configured"),
-            ("ooeef", "it belongs to cluster foreign"),
-            ("ooppp", "it belongs to cluster foreign"),
+            ("ooeef", "belongs to cluster foreign"),
+            ("ooppp", "belongs to cluster foreign"),
             ("eeeee", "not initialised"),
             ("eeeed", "a quorum is needed"),
             ("", "no nodes"),

@@ -48,7 +48,7 @@ async fn an_unusable_minority_is_reported_until_it_is_repaired() {
     assert!(!is_ready(&operator.status().await));
     let error = refusal(cluster.urls()).await.to_string();
     for node in [1, 2, 4] {
-        let named = format!("127.0.0.1:{}: ", cluster[node].port());
+        let named = format!("127.0.0.1:{}", cluster[node].port());
         assert!(error.contains(&named), "{error}");
     }
     for node in [1, 2] {

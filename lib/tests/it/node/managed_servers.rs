@@ -34,7 +34,7 @@ async fn a_server_without_a_needed_command_is_refused_with_the_remedy() {
         [("SCRIPT", "scripts"), ("EVALSHA", "scripts"), ("ZADD", "ZADD GT"), ("TIME", "TIME")]
     {
         let cluster = renamed(1, &[command]);
-        is_refused(&cluster.urls(), &format!("it lacks {lacks}: use Redis 6.2 or later")).await;
+        is_refused(&cluster.urls(), &format!("lacks {lacks}: use Redis 6.2 or later")).await;
         assert!(cluster[0].keys().is_empty());
     }
 }

@@ -16,7 +16,7 @@ async fn init_says(url: &str, parts: &[&str]) {
 async fn the_error_says_whether_an_address_is_that_of_a_sentinel() {
     let node = Sentinels::builder().replicas(0).start();
     for (url, parts) in [
-        (format!("redis://{}", node.addresses()), ["it is a Sentinel", "redis+sentinel://"]),
+        (format!("redis://{}", node.addresses()), ["is a Sentinel", "redis+sentinel://"]),
         (node.url() + "x", ["SENTINEL: ERR No such master", "SENTINEL MASTERS"]),
         (
             format!("redis+sentinel://{}/locks", node.primary().addr()),
