@@ -77,7 +77,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     vec![Table {
         title: "Other kinds of locks",
         about: "One task acquires and releases a lock that is free. There are five nodes and one \
-                client thread. rslock has neither permits nor shared locks, and acquires several \
+                application thread. rslock has neither permits nor shared locks, and acquires several \
                 locks one by one. *one server* keeps the owners in a sorted set on one node, \
                 without fencing tokens. A round takes half the time.",
         rows,

@@ -40,7 +40,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
         about: "Each task has its own key, and holds it for so long that deferred requests save \
                 nothing. A task can't take more than 20 locks a second, so the clients differ \
                 mostly in their latency and CPU. everlock's node timeout is 5 s, since replies \
-                may wait long for the client's only thread.",
+                may wait long for a busy client.",
         rows,
     }]
 }

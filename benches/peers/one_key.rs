@@ -39,7 +39,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     vec![Table {
         title: "One key, one process",
         about: "All tasks lock the same key and hold it for 0 or 5 ms. There are five nodes and \
-                one client thread. *rslock* retries after its default delay of 200 ms, *rslock, \
+                one application thread. *rslock* retries after its default delay of 200 ms, *rslock, \
                 tuned* after 5 ms. *with_lock* passes the lock on within the process, without \
                 the nodes. With a fair lock, all tasks get about the same number of locks.",
         rows,

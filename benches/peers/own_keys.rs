@@ -15,7 +15,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     let volatile = Table {
         title: "One key per task",
         about: "Each task acquires and releases its own key. There are five nodes without \
-                persistence and one client thread. *no renewal* uses `acquire` and `release`, \
+                persistence and one application thread. *no renewal* uses `acquire` and `release`, \
                 in place of a mutex. *connection pool* takes a connection from a \
                 pool for each command. *minimal client* shows the limit: it only sends the \
                 commands, without timeouts and undos. With *tokens*, a script also increments a \

@@ -54,7 +54,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     });
     vec![Table {
         title: "Redis Cluster",
-        about: "64 tasks of one client thread acquire and release 64 names each. The servers have no \
+        about: "64 tasks of one application thread acquire and release 64 names each. The servers have no \
                 replicas and no persistence. Commands include those that scripts call. Commands and CPU \
                 are for each lock, and *busiest* is the server with the most of them.",
         rows,

@@ -9,8 +9,10 @@ import time
 import traceback
 from pathlib import Path
 
+import setups
+import situations
+import standbys
 from clients import ON_NODES, Client
-from situations import SITUATIONS
 from stage import Stage
 
 
@@ -73,8 +75,11 @@ async def perform(title, names, situation, starts):
 async def main():
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
     began, starts, plays = time.monotonic(), asyncio.Semaphore(os.cpu_count()), []
-    for title, names, situation in SITUATIONS:
-        if any(word in title for word in sys.argv[2:] or [""]):
+    words, chosen = sys.argv[2:], situations.SITUATIONS
+    if words[:1] == ["--recipes"]:
+        words, chosen = words[1:], setups.SITUATIONS + standbys.SITUATIONS
+    for title, names, situation in chosen:
+        if any(word in title for word in words or [""]):
             plays.append(asyncio.create_task(perform(title, names, situation, starts)))
             await asyncio.sleep(1)
     if not plays:

@@ -87,7 +87,7 @@ pub(crate) fn run(plan: Plan) -> Vec<Table> {
     vec![Table {
         title: TITLE,
         about: "Each client has its own connections, and one task that takes the same lock again and again, for 5 ms unless \
-                the row names another hold. All clients share one thread. A run lasts 3 to 20 s, and a minute for \
+                the row names another hold. All tasks share one thread. A run lasts 3 to 20 s, and a minute for \
                 everlock's plain lock with 200 clients and 5 ms. Waits that are unfinished by then run to their end, and count in the \
                 times, but not in the locks of a client. Commands and socket writes are those of one server, with the commands in \
                 scripts. etcd has its data in memory, and its clients use the leader's lock service over HTTP.",

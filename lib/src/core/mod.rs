@@ -6,7 +6,7 @@
 //! Architecture invariant: `core` imports nothing from the rest of the crate.
 //!
 //! Start with [`op`], the operations of a node, [`node_state`], its rules, and [`quorum`], which counts the votes of
-//! all nodes. `docs/reference/glossary.md` defines the words.
+//! all nodes. `docs/internals/glossary.md` defines the words.
 
 pub(crate) mod attachment;
 pub(crate) mod clocks;

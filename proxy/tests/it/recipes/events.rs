@@ -1,6 +1,7 @@
 //! Takes each row of "Choosing a set-up" in the manual through the events under "What holders outlive".
 //!
 //! The URLs and the promises are read from these pages. Their times are scaled down.
+//! `testing/scenarios/setups.py` has the typical fault of each row at its full length.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,8 +17,7 @@ const PAGES: &str = concat!(
     include_str!("../../../../docs/concepts/failures.md"),
 );
 const LEASE: Duration = Duration::from_secs(12);
-const SCALED: [(&str, &str); 3] =
-    [("init=30s", "init=12s"), ("init=300s", "init=24s"), ("--max-lease 1m", "--max-lease 12s")];
+const SCALED: [(&str, &str); 2] = [("init=30s", "init=12s"), ("init=300s", "init=24s")];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
@@ -55,7 +55,6 @@ fn table(heading: &str) -> Vec<Vec<&'static str>> {
 struct Recipe {
     nodes: usize,
     query: String,
-    set_up: String,
 }
 
 impl Recipe {
@@ -69,15 +68,11 @@ impl Recipe {
             Self {
                 nodes: url.split(',').count(),
                 query: url[url.find('?').unwrap_or(url.len())..].to_owned(),
-                // With `init` in the URL, this only skips the first pause.
-                set_up: code(row[2])
-                    .map_or_else(|| "cluster init".to_owned(), |it| it.replace("everlock ", "")),
             }
         };
         // `shortening.rs` has the recipe for Sentinel.
-        let rows =
-            table("# Choosing a set-up").into_iter().filter(|row| !row[1].contains("+sentinel"));
-        rows.map(of_row).collect()
+        let rows = ["## Safe set-ups", "## Exceptions"].into_iter().flat_map(table);
+        rows.filter(|row| !row[1].contains("+sentinel")).map(of_row).collect()
     }
 
     /// Whether the page says that holders continue. `None` if it promises nothing.
@@ -155,7 +150,8 @@ async fn check(recipe: &Recipe, (event, has_replica, row): (Event, bool, &str)) 
     let mut urls = servers.urls();
     urls[0] = address.url() + &recipe.query;
     let nodes = format!("--node {}", urls.join(","));
-    succeeds(&format!("{} {nodes}", recipe.set_up)).await;
+    // With `init` in the URL, this only skips the first pause.
+    succeeds(&format!("cluster init {nodes}")).await;
     let status =
         serde_json::from_str(&succeeds(&format!("cluster status --json {nodes}")).await).unwrap();
     let keeps_holders = recipe.keeps_holders(row);

@@ -95,6 +95,14 @@ async fn the_status_says_for_how_long_clients_may_reach_an_old_primary() {
     }
 }
 
+/// `testing/scenarios/setups.py` takes holders through the longer outage.
+#[tokio::test]
+async fn init_says_which_lease_outlives_a_failover() {
+    let server = RedisServer::start();
+    let line = format!("cluster init --node {}?init=30s&failover=fenced", server.url());
+    assert_says(&succeeds(&line).await, "default of 10s covers only 2s, and 30s covers 14s");
+}
+
 #[tokio::test]
 async fn a_url_of_celery_has_its_login_database_and_certificates() {
     let (files, other) = (TlsFiles::make(), TlsFiles::make());

@@ -11,7 +11,9 @@ const STALE_ADDRESS: Duration = Duration::from_mins(2);
 /// What a failover of a single node of format 4 does to its holders, by its URL if that has no fence.
 pub(in crate::cli::cluster) fn failover_note(unfenced_url: Option<&str>) -> String {
     let Some(url) = unfenced_url else {
-        let fenced = "holders keep their locks through a restart and through a failover, if all clients have this URL";
+        let fenced = "holders keep their locks through a restart and through a failover, if all clients have this URL \
+                      and their lease covers the outage: the libraries' default of 10s covers only 2s, and 30s \
+                      covers 14s (docs/concepts/failures.md#how-long-an-outage-may-last)";
         return fenced.to_owned();
     };
     let separator = if url.contains('?') { '&' } else { '?' };

@@ -35,7 +35,7 @@ class ReadmeTest {
                 assertEquals(threads, Thread.getAllStackTraces().keySet());
                 List.of(new EverlockException("a"), new ContendedException("a"), new UnavailableException("a"),
                         new LockLostException("a")).forEach(error -> assertEquals("a", error.getMessage()));
-                """, "void theReport", "void nightly(", "String describe", "void bill", "void lead");
+                """, "void theReport", "void nightly(", "String describe", "void bill");
     }
 
     @Test
