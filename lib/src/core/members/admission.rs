@@ -30,7 +30,8 @@ pub struct ServerFacts {
     pub uptime_secs: u64,
     /// The eviction policy; `None` if it can't be read.
     pub eviction: Option<String>,
-    /// Whether it writes everything to disk before it answers; `None` if that can't be read.
+    /// Whether it writes everything to disk before it answers, and has loaded all of that at its start; `None` if that
+    /// can't be read.
     pub durable: Option<bool>,
     /// How many replicas it has.
     pub replicas: u64,

@@ -1,6 +1,7 @@
 //! Hazard: a user follows the manual, and gets two holders, or a job that runs twice or not at all.
 
 mod cache;
+mod default_user;
 mod events;
 mod first_steps;
 mod jobs;

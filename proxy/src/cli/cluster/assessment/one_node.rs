@@ -88,7 +88,8 @@ impl Deployment {
         said.pauses.push(format!("for {} after {after}", shown(self.pause())));
         if !server.has_sentinels && !server.keeps_data && server.replicas == Some(0) {
             let sync = "for restarts without this pause, set `appendonly yes`, `appendfsync always` and \
-                        `maxmemory-policy noeviction`, and allow CONFIG GET";
+                        `maxmemory-policy noeviction`, and allow CONFIG GET; with `user default off`, see \
+                        docs/reference/redis.md#permissions";
             said.change.push(sync.to_owned());
         }
     }
