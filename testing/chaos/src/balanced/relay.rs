@@ -59,6 +59,8 @@ async fn pass(
         request.clear();
         response.clear();
         let length = tokio::select! {
+            // After a stall of this process, a response may be there whose client has given up. That is no success.
+            biased;
             read = client.read_buf(reserved(&mut request)) => read?,
             read = server.read_buf(reserved(&mut response)) => read?,
         };
@@ -94,4 +96,42 @@ fn exchange(response: &str, request: Exchange) -> Exchange {
     let granted =
         response.starts_with("HTTP/1.1 200 ").then(|| request.sent + dur.unwrap_or(0) * 1_000);
     Exchange { proxy, ended: now(), granted, ..request }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::Mutex;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_response_whose_client_has_given_up_is_no_success() {
+        const REQUEST: &[u8] = b"POST /lock/extend HTTP/1.1\r\n\r\n";
+        let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (front, back, noted) = (listen().await, listen().await, Mutex::new(Vec::new()));
+        let note = |exchange: Exchange| noted.lock().unwrap().push(exchange.granted);
+        for _ in 0..20 {
+            let mut client = TcpStream::connect(front.local_addr().unwrap()).await.unwrap();
+            client.write_all(REQUEST).await.unwrap();
+            let (accepted, mut open) = (front.accept().await.unwrap().0, None);
+            let mut passing = pin!(pass(accepted, back.local_addr().unwrap(), &mut open, &note));
+            let asked = async {
+                let mut server = back.accept().await.unwrap().0;
+                server.read_exact(&mut [0; REQUEST.len()]).await.unwrap();
+                server
+            };
+            let mut server = tokio::select! {
+                server = asked => server,
+                ended = &mut passing => panic!("{ended:?}"),
+            };
+            // The relay stalls while both of these arrive.
+            drop(client);
+            server.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            passing.await.unwrap();
+        }
+        assert_eq!(*noted.lock().unwrap(), []);
+    }
 }
