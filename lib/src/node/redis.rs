@@ -46,7 +46,8 @@ pub(crate) use self::locate::slots::HashSlots;
 use self::session::back_off::BackOff;
 use self::session::hints::Hints;
 use self::session::reconnect::{self, along_with};
-use self::session::task::{NodeTask, QueuedOp, Status};
+use self::session::status::{SharedStatus, Status, StatusWriter};
+use self::session::task::{NodeTask, QueuedOp};
 use self::session::waking::Waking;
 pub(crate) use self::url::Target;
 use super::recovery::{Request, Response};
@@ -77,7 +78,7 @@ pub struct RedisNode {
     requests: mpsc::Sender<QueuedOp>,
     /// The number of checks that were asked for.
     checks: watch::Sender<u64>,
-    status: watch::Receiver<Status>,
+    status: Arc<SharedStatus>,
     look_up: LookUp,
     hints: Arc<parking_lot::Mutex<Hints>>,
     waking: Arc<Waking>,
@@ -106,7 +107,8 @@ impl RedisNode {
         let subscribers = can_subscribe.then(Subscribers::default);
         let (requests, waiting) = mpsc::channel(MAX_WAITING);
         let (checks, checks_asked) = watch::channel(0);
-        let (status_sender, status) = watch::channel(Status::default());
+        let status_writer = StatusWriter::default();
+        let status = status_writer.shared();
         let (change_sender, changed) = mpsc::unbounded_channel();
         let fails_over = sentinels.is_some() || route.is_some();
         let node_timeout = context.environment.settings.node_timeout;
@@ -136,7 +138,7 @@ impl RedisNode {
             subscribers: subscribers.clone().unwrap_or_default(),
             changed,
             checks: checks_asked,
-            status: status_sender,
+            status: status_writer,
         };
         // The background task may be started again on another runtime. Waiting commands must survive that.
         let task = Arc::new(Mutex::new(task));
@@ -153,10 +155,9 @@ impl RedisNode {
 
     /// The present connection. During the first attempt to connect, it waits for the result.
     async fn connection(&self) -> Result<Connection, Fault> {
-        let mut status = self.status.clone();
-        let status = status.wait_for(|status| status.connection.is_some()).await;
-        let connection = status.ok().and_then(|status| status.connection.clone());
-        connection.unwrap_or_else(|| Err(shut_down()))
+        let connection =
+            self.status.wait_for(|it| it.connection.is_some(), |it| it.connection.clone());
+        connection.await.unwrap_or_else(|| Err(shut_down()))
     }
 }
 
@@ -239,7 +240,7 @@ impl Node for RedisNode {
             return None;
         }
         Some(Box::pin(async move {
-            let connection = self.status.borrow().connection.clone().transpose()?;
+            let connection = self.status.read().connection.clone().transpose()?;
             let Some(connection) = connection else { return Ok(()) };
             self.waking.look_up(connection, self.data.node_timeout()).await
         }))
@@ -277,7 +278,7 @@ impl Node for RedisNode {
     }
 
     fn admission(&self) -> Option<Admission> {
-        self.status.borrow().admission.clone()
+        self.status.read().admission.clone()
     }
 
     fn check(&self) -> Pin<Box<dyn Future<Output = Admission> + Send + '_>> {
@@ -287,12 +288,10 @@ impl Node for RedisNode {
                 *latest += 1;
                 number = *latest;
             });
-            let mut status = self.status.clone();
             let is_done = |status: &Status| {
                 status.checked >= number || matches!(status.connection, Some(Err(_)))
             };
-            let status = status.wait_for(is_done).await;
-            let admission = status.ok().and_then(|status| status.admission.clone());
+            let admission = self.status.wait_for(is_done, |it| it.admission.clone()).await;
             admission.unwrap_or_else(|| Admission::Unreachable(shut_down()))
         })
     }

@@ -14,6 +14,7 @@ mod overlap;
 pub(crate) mod reconnect;
 mod refusals;
 mod retirement;
+pub(crate) mod status;
 pub(crate) mod task;
 pub(crate) mod waking;
 mod writes;

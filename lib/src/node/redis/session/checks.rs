@@ -122,7 +122,7 @@ impl Session<'_> {
             self.discovery.follow(self.terms_of(stored), self.connection.latest().replicates);
         }
         self.marker = CachedMarker::new(state, environment.clock.now());
-        self.task.status.send_modify(|status| {
+        self.task.status.change(|status| {
             status.admission = Some(admission);
             status.checked = self.check_number;
         });
@@ -143,7 +143,7 @@ impl Session<'_> {
         }
         let takes_lock = request.op.needs_own_cluster();
         let is_undo = matches!(request.op, Op::Undo { .. } | Op::UndoShare { .. });
-        match &self.task.status.borrow().admission {
+        match &self.task.status.read().admission {
             // The move would copy the value. A release must fail, since the lock may be copied already.
             Some(Admission::Refused(problem)) if is_undo && is_retired(problem) => None,
             Some(Admission::Refused(problem)) => Some(refused(problem)),
@@ -178,7 +178,7 @@ impl Session<'_> {
     /// Whether the server belongs to the client's cluster, as far as that is known. If not, the problem may be
     /// solved, or other nodes may name the cluster soon.
     pub(super) fn is_member(&self) -> bool {
-        let status = self.task.status.borrow();
+        let status = self.task.status.read();
         let named = status.admission.as_ref().and_then(Admission::cluster);
         let own = self.task.context.cluster();
         named.is_some_and(|named| own.is_none_or(|own| own.cluster == *named))

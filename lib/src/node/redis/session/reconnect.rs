@@ -33,7 +33,7 @@ type Opened = (Connection, Option<FirstAnswers>);
 impl NodeTask {
     /// Runs until the node is dropped. If the future is dropped, it can be run again.
     pub(crate) async fn run(&mut self) {
-        self.status.send_modify(|status| status.connection = None);
+        self.status.change(|status| status.connection = None);
         let mut last_fault = None;
         let (mut back_off, mut signals) = (Duration::ZERO, self.moves.watch());
         loop {
@@ -49,10 +49,10 @@ impl NodeTask {
                     self.data.count_session();
                     let connection = connection.for_client(&self.context.environment);
                     let connected = Some(Ok(connection.clone()));
-                    self.status.send_modify(|status| status.connection = connected);
+                    self.status.change(|status| status.connection = connected);
                     let ended = self.serve((connection, first), started, &mut signals).await;
                     // Otherwise the first check has failed, and will probably fail again.
-                    if !matches!(self.status.borrow().admission, Some(Admission::Unreachable(_))) {
+                    if !matches!(self.status.read().admission, Some(Admission::Unreachable(_))) {
                         back_off = Duration::ZERO;
                     }
                     ended
@@ -64,7 +64,7 @@ impl NodeTask {
                 Ok(End::Closed) => {
                     // Only the next attempt to connect shows whether the server is down.
                     self.context.disconnected(self.index);
-                    self.status.send_modify(|status| status.connection = None);
+                    self.status.change(|status| status.connection = None);
                     last_fault = None;
                     continue;
                 }
@@ -72,7 +72,7 @@ impl NodeTask {
             };
             self.context.disconnected(self.index);
             self.context.environment.event(&Event::NodeDown { node: &self.id, fault: &fault });
-            self.status.send_modify(|status| {
+            self.status.change(|status| {
                 status.connection = Some(Err(fault.clone()));
                 status.admission = Some(Admission::Unreachable(fault.clone()));
             });

@@ -8,20 +8,20 @@ use tokio::sync::{mpsc, watch};
 
 use super::back_off::BackOff;
 use super::hints::Hints;
+use super::status::StatusWriter;
 use super::waking::Waking;
 use crate::clock::Moment;
 use crate::core::names::{NodeId, Resource};
 use crate::core::op::Op;
 use crate::core::vote::Fault;
 use crate::entropy::roll;
+use crate::node::ReplySender;
 use crate::node::redis::client_context::ClientContext;
 use crate::node::redis::codec::keys::Keys;
-use crate::node::redis::connect::connection::Connection;
 use crate::node::redis::connect::connector::Connector;
 use crate::node::redis::data::DataNode;
 use crate::node::redis::locate::moves::Moves;
 use crate::node::subscribers::Subscribers;
-use crate::node::{Admission, ReplySender};
 
 /// A submitted command.
 pub(crate) struct QueuedOp {
@@ -30,17 +30,6 @@ pub(crate) struct QueuedOp {
     pub(crate) sender: ReplySender,
     /// Whether the server has refused a script call for it, so that it is sent again.
     pub(crate) is_repeated: bool,
-}
-
-/// The state of the node's connection.
-#[derive(Default)]
-pub(crate) struct Status {
-    /// The present connection, or why the last one failed. `None` while commands wait for a connection.
-    pub(crate) connection: Option<Result<Connection, Fault>>,
-    /// The result of the last check.
-    pub(crate) admission: Option<Admission>,
-    /// The number of the last request for a check that it has answered.
-    pub(crate) checked: u64,
 }
 
 pub(crate) struct NodeTask {
@@ -64,7 +53,7 @@ pub(crate) struct NodeTask {
     /// The locks that a subscriber was added to or removed from.
     pub(crate) changed: mpsc::UnboundedReceiver<Resource>,
     pub(crate) checks: watch::Receiver<u64>,
-    pub(crate) status: watch::Sender<Status>,
+    pub(crate) status: StatusWriter,
 }
 
 impl NodeTask {
