@@ -1,5 +1,7 @@
 //! Hazard: a lock stays on a bare quorum, so the first node that fails ends it.
 
+use everlock::cluster::Cluster;
+use everlock::entropy::SystemEntropy;
 use everlock::protocol::NodeState;
 use everlock_testkit::nodes::conformance::release;
 
@@ -206,6 +208,31 @@ async fn a_stray_copy_is_deleted_although_nodes_miss_its_first_checks() {
     world.heal();
     sleep(2 * SECOND).await;
     assert_eq!(world.left(), 0);
+}
+
+/// In format 2, a node whose clock is behind by more than the maximum lease stores no tombstone.
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_follows_its_release_is_deleted_if_the_clock_of_the_node_was_set_back() {
+    for (seconds_behind, late_copies) in [(0, 0), (60, 1)] {
+        let (world, clocks) = World::with_node_clocks(3);
+        let cluster = Cluster::of(world.nodes(), Arc::new(world.clock()), Arc::new(SystemEntropy));
+        cluster.init_with(with_format(2, 10 * SECOND)).await.unwrap();
+        let ((client, links), other) = (world.client_with_links(1).await, world.client(2).await);
+
+        world.faulty[2].refuse_once();
+        let grant = client.acquire("r", once().lease(10 * SECOND)).await.unwrap();
+        links[2]
+            .plan(only(|it| matches!(it, Command::Repair { .. }), Mishap::RequestDelayed(ms(50))));
+        sleep(ms(30)).await;
+        clocks[2].skew(-seconds_behind);
+        other.release((grant.resource(), grant.owner())).await.unwrap();
+        sleep(ms(40)).await;
+        assert_eq!(world.held_by("r", grant.owner()), late_copies);
+
+        sleep(2 * SECOND).await;
+        assert_eq!(world.left(), 0);
+        other.lock("r", once().lease(SECOND)).await.unwrap().release().await.unwrap();
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -79,15 +79,20 @@ impl World {
     }
 
     pub(crate) fn uninitialised(count: usize) -> Self {
+        Self::with_node_clocks(count).0
+    }
+
+    /// Uninitialised nodes, and the clock of each.
+    pub(crate) fn with_node_clocks(count: usize) -> (Self, Vec<Arc<TokioClock>>) {
         let origin = Instant::now();
-        let node = |number| {
-            let clock = Arc::new(TokioClock::new(origin));
-            Arc::new(MemoryNode::new(&format!("node-{number}"), clock))
+        let clocks: Vec<_> = (0..count).map(|_| Arc::new(TokioClock::new(origin))).collect();
+        let node = |number: usize| {
+            Arc::new(MemoryNode::new(&format!("node-{number}"), clocks[number - 1].clone()))
         };
         let memory: Vec<_> = (1..=count).map(node).collect();
         let nodes = memory.iter().map(|node| node.clone() as Arc<dyn Node>);
         let faulty = with_faults(nodes, SILENCE);
-        Self { origin, memory, faulty }
+        (Self { origin, memory, faulty }, clocks)
     }
 
     /// A correct clock.

@@ -118,8 +118,8 @@ async fn assert_held(rival: &Redlock, name: &str, case: &str) {
 async fn holders_outlive_two_faults(seed: u64) {
     let (dice, case) = (&Dice::new(seed), &format!("seed {seed}"));
     let deployment = Deployment::open(SHORT, Limits::new()).await;
-    let (client, snapshot) =
-        (deployment.client(dice.below(40)).await, deployment.primary().snapshot());
+    let delay = dice.below(40);
+    let (client, snapshot) = (deployment.client(delay).await, deployment.primary().snapshot());
     let kinds = [
         ("whole", once()),
         ("job", once().min_hold(3_600 * SECOND)),
@@ -139,9 +139,14 @@ async fn holders_outlive_two_faults(seed: u64) {
     let faults = [seed % 6, dice.below(6)];
     for kind in faults {
         // If a newcomer has initialised the emptied server, the snapshot is that of an earlier deployment. A client that
-        // knows both begins the pause again when it finds the snapshot, up to 2 s after the others.
-        let begins_again = kind == 2 && [0, 3].contains(&faults[0]);
-        let longest = PAUSE + SECOND * if begins_again { 3 } else { 1 };
+        // knows both begins the pause again when it finds the snapshot. That is up to 2 s after the others if its old
+        // server still answers. Otherwise it needs a back-off and twelve round trips.
+        let beyond_the_pause = match (faults[0], kind) {
+            (0 | 3, 2) => 3 * SECOND,
+            (0 | 3, 4 | 5) => SECOND.max(SECOND / 2 + Duration::from_millis(12 * 2 * delay)),
+            _ => SECOND,
+        };
+        let longest = PAUSE + beyond_the_pause;
         sleep(dice.mostly_short(1, 12_000)).await;
         let rival = deployment.fail(kind, snapshot.clone(), dice).await;
         let back = Instant::now();
@@ -162,6 +167,31 @@ fn each_kind_of_holder_keeps_its_lock_and_new_locks_return_after_the_pause() {
     (0..number_in("EVERLOCK_PAUSE_SEEDS").unwrap_or(12))
         .map(holders_outlive_two_faults)
         .for_each(simulate);
+}
+
+#[test]
+fn the_pause_begins_again_when_a_distant_holder_finds_the_data_of_an_earlier_deployment() {
+    simulate(async {
+        let deployment = Deployment::open(SHORT, Limits::new()).await;
+        let (client, snapshot) = (deployment.client(50).await, deployment.primary().snapshot());
+        let guard = client.lock("lock", once()).await.unwrap();
+
+        // A newcomer finds the emptied server first, and initialises it anew.
+        deployment.flush();
+        let newcomer = deployment.client(1).await;
+        new_lock(&newcomer).await;
+
+        // Only the holder's client knows that the successor has the data from before that.
+        deployment.primary().kill();
+        let rival = deployment.client(1).await;
+        deployment.replace(snapshot, true);
+        let back = Instant::now();
+        new_lock(&rival).await;
+        let waited = back.elapsed();
+        assert!((PAUSE + SECOND * 3 / 4..PAUSE + 2 * SECOND).contains(&waited), "{waited:?}");
+        assert_held(&rival, "lock", "after both faults").await;
+        guard.release().await.unwrap();
+    });
 }
 
 /// Renewals are due after a third of the pause, which falls into the second section.
