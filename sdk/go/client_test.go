@@ -310,7 +310,7 @@ func TestTheReadmeWorksInAnotherModule(t *testing.T) {
 		"unit_test.go":     block("go", "everlock.Fake"),
 		"proxy_test.go":    block("go", "func start"),
 		"schedule_test.go": fmt.Sprintf("%sconst proxyURL = %q", schedule, url),
-		"recipes_test.go": `package main; import ("context"; "errors"; "time"; "everlock");` +
+		"recipes_test.go": `package main; import ("context"; "errors"; "everlock");` +
 			strings.ReplaceAll(block("go", "func runNightly"), "time.Hour", "hour"),
 	} {
 		is(t, os.WriteFile(filepath.Join(folder, name), []byte(code), 0o600), nil)
