@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use everlock_testkit::history::Event;
 use everlock_testkit::{Dice, Door, Flow, Signal};
-use futures_util::future::{join, join_all, join4};
+use futures_util::future::{join_all, join3};
 use tokio::time::{sleep, timeout};
 
 use super::Run;
@@ -51,12 +51,12 @@ impl Run {
     pub(super) async fn inject_faults(&self) {
         self.recorder.add(Event::Nodes { count: self.options.nodes });
         if self.options.one_at_a_time {
-            join(self.inject_one_at_a_time(), self.send_bursts()).await;
+            self.inject_one_at_a_time().await;
             return;
         }
         let links = (0..PROXIES * self.options.nodes).map(|link| self.disturb_link(link));
         let proxies = (0..PROXIES).map(|proxy| self.disturb_proxy(proxy));
-        join4(join_all(links), join_all(proxies), self.disturb_nodes(), self.send_bursts()).await;
+        join3(join_all(links), join_all(proxies), self.disturb_nodes()).await;
     }
 
     /// Sleeps, but not beyond the end of the run. Returns whether it goes on.

@@ -19,6 +19,7 @@ mod single;
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -75,14 +76,17 @@ pub(crate) async fn run(options: RunOptions) -> ExitCode {
     let recorder = Recorder::new(&folder, deployment.balancer.addr(), &options);
     let from = now();
     let until = from + micros(Duration::from_secs(options.seconds));
-    let run = Run { options, seed, until, deployment, recorder, is_calm: false.into() };
+    let run = Arc::new(Run { options, seed, until, deployment, recorder, is_calm: false.into() });
 
+    // In the task of the clients and relays, a burst would use up tokio's budget for I/O, and so stall them unmeasured.
+    let sender = Arc::clone(&run);
+    let bursts = tokio::spawn(async move { sender.send_bursts().await });
     let clients = (0..CLIENTS + GROUPS * GROUP_SIZE).map(|number| run.run_workload(number));
     let commands = (0..COMMANDS).map(|number| run.run_commands(number));
     let holders = (0..direct::HOLDERS).map(|number| run.run_long_holder(number));
     let driven = run.options.client.iter().map(AsRef::as_ref).enumerate();
     let all = join5(
-        run.inject_faults(),
+        join(run.inject_faults(), async { bursts.await.unwrap() }),
         join_all(clients),
         join_all(commands),
         join_all(holders),
