@@ -21,6 +21,7 @@ from ._arguments import (
     text,
     texts,
 )
+from ._ending import ending
 from ._errors import ConfigurationError
 from ._events import OnEvent
 from ._lock import Lock, RwLock
@@ -197,10 +198,11 @@ class Client:
         if not self._is_in_memory and (call := self._connection.close()):
             block(call)
 
+    @ending
     async def close_async(self) -> None:
         """`close` for asyncio."""
         if not self._is_in_memory and (call := self._connection.close()):
-            await suspend(call)
+            await suspend(call, must_finish=True)
 
     def _lock(
         self,

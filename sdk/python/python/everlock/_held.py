@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from . import _arguments, _native, _process
 from ._arguments import Seconds
+from ._ending import ending
 from ._errors import LockLost, Unavailable
 from ._events import Stopwatch
 from ._waiting import block, suspend
@@ -76,11 +77,12 @@ class Held(_native.HeldBase):
             if stopwatch:
                 stopwatch.report("lost" if is_lost else "released")
 
+    @ending
     async def release_async(self) -> None:
-        """`release` for asyncio. The lock is also released if the task is cancelled meanwhile."""
+        """`release` for asyncio. The lock is also released if the task is cancelled, even before its first step."""
         stopwatch, is_lost = self._take_stopwatch(), False
         try:
-            await suspend(self._begin_release())
+            await suspend(self._begin_release(), must_finish=True)
         except (LockLost, Unavailable) as error:
             is_lost = isinstance(error, LockLost)
             self._report(error)
@@ -91,6 +93,7 @@ class Held(_native.HeldBase):
     async def __aenter__(self) -> Held:
         return self
 
+    @ending
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         try:
             await self.release_async()

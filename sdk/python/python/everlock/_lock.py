@@ -11,6 +11,7 @@ from typing import Any
 
 from . import _arguments, _native, _process
 from ._arguments import Seconds
+from ._ending import ending
 from ._errors import Contended, EverlockError
 from ._events import OnEvent, Stopwatch
 from ._held import Held
@@ -86,6 +87,7 @@ class Lock(_native.LockBase, AbstractAsyncContextManager[Held, None]):
         """Releases the caller's acquisition, or else an `acquire` of another caller. May raise `LockLost`."""
         self._open.end_acquired(self._name).release()
 
+    @ending
     async def release_async(self) -> None:
         """`release` for asyncio."""
         await self._open.end_acquired(self._name).release_async()

@@ -9,13 +9,18 @@ import atexit
 import logging
 import os
 import sys
+import time
+from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 
 from . import _native
 
 log = logging.getLogger("everlock")
 
 _EXIT_WITHIN = 5.0
+# A call for which a loop has waited wakes no thread, so the exit looks at it after this many seconds.
+_EXIT_SLICE = 0.01
 
 
 class Process:
@@ -27,7 +32,15 @@ class Process:
         self.holds: set[_native.Hold] = set()
         # The first of them for each client, caller and name.
         self.holders: dict[object, _native.Hold] = {}
-        self.drains: set[_native.Call[object]] = set()
+        self.unfinished: deque[_native.Call[object]] = deque()
+
+    def finish_in_background(self, call: _native.Call[object]) -> None:
+        """Keeps a call, which would end if it were dropped. The exit waits for it."""
+        self.unfinished.append(call)
+        # Another thread may remove the same call.
+        with suppress(IndexError, ValueError):
+            while (oldest := self.unfinished[0]).wait(0):
+                self.unfinished.remove(oldest)
 
     def log_warnings(self) -> None:
         while (warning := self.runtime.next_warning()) is not None:
@@ -64,8 +77,7 @@ class Connection:
 
 def _disconnect(settings: _native.Settings) -> _native.Call[object] | None:
     if (process := _processes.get(os.getpid())) and (client := process.clients.pop(settings, None)):
-        process.drains -= {call for call in process.drains.copy() if call.wait(0)}
-        process.drains.add(call := client.drain())
+        process.finish_in_background(call := client.drain())
         return call
     return None
 
@@ -83,8 +95,10 @@ def _after_fork() -> None:
 def _at_exit() -> None:
     if process := _processes.get(os.getpid()):
         process.runtime.begin_exit()
-        for call in [*process.drains, *(client.drain() for client in process.clients.copy().values())]:
-            call.wait(_EXIT_WITHIN)
+        deadline = time.monotonic() + _EXIT_WITHIN
+        for call in [*process.unfinished, *(client.drain() for client in process.clients.copy().values())]:
+            while time.monotonic() < deadline and not call.wait(_EXIT_SLICE):
+                pass
         process.log_warnings()
 
 

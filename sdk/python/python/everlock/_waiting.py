@@ -1,4 +1,4 @@
-"""Waits for a native call in a thread, a greenlet or a task. An exception cancels the call."""
+"""Waits for a native call in a thread, a greenlet or a task. An exception cancels a call that need not finish."""
 
 from __future__ import annotations
 
@@ -62,11 +62,12 @@ def _slice() -> float:
     return min(_SLICE * threading.active_count(), _LONGEST_SLICE)
 
 
-async def suspend(call: _native.Call[T]) -> T:
+async def suspend(call: _native.Call[T], must_finish: bool = False) -> T:
     def wake() -> None:
         if not done.done():
             done.set_result(None)
 
+    process = _process.current() if must_finish else None
     try:
         # The import takes longer than a short script's lock.
         import asyncio
@@ -88,7 +89,11 @@ async def suspend(call: _native.Call[T]) -> T:
                 await done
         return call.result()
     except BaseException:
-        call.cancel()
+        # The child of a fork can't finish a call of its parent.
+        if process and process is _process.current():
+            process.finish_in_background(call)
+        else:
+            call.cancel()
         raise
 
 

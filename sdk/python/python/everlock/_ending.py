@@ -1,0 +1,94 @@
+"""Coroutines that end a lock or a client, also if their task is cancelled before its first step.
+
+Such a task throws `CancelledError` into a coroutine that has not begun, so no line of a plain `async def` runs. The two
+classes here stand in for the function and for its coroutine. Each gives the type of the original as its `__class__`,
+since `inspect` and `unittest.mock` accept no other, and a program may await only what `inspect.iscoroutine` accepts.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Callable, Coroutine, Generator
+from types import CoroutineType, FunctionType, MethodType
+from typing import Any, TypeVar, cast
+
+from ._process import log
+
+Method = Callable[..., Coroutine[Any, Any, None]]
+M = TypeVar("M", bound=Method)
+
+
+def ending(method: M) -> M:
+    """Decorates an `async def` that begins its work before its first wait, and whose work outlives a cancellation."""
+    return cast(M, _EndingMethod(method))
+
+
+class _EndingMethod:
+    def __init__(self, method: Method) -> None:
+        self._method = method
+        functools.update_wrapper(self, method)
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        return FunctionType
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._method, name)
+
+    def __reduce__(self) -> str:
+        """A function is copied and pickled by its name."""
+        return self._method.__qualname__
+
+    def __get__(self, instance: object, _: type | None = None) -> object:
+        return self if instance is None else MethodType(self, instance)
+
+    def __call__(self, /, *args: object, **kwargs: object) -> _Ending:
+        return _Ending(self._method(*args, **kwargs))
+
+
+class _Ending(Coroutine[Any, Any, None]):
+    """If it is closed or dropped before its first step, it begins nothing: the work under the lock may go on."""
+
+    def __init__(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        self._coroutine = coroutine
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        return CoroutineType
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(object.__getattribute__(self, "_coroutine"), name)
+
+    def __repr__(self) -> str:
+        return repr(self._coroutine)
+
+    def __await__(self) -> Generator[Any, Any, None]:
+        return self._coroutine.__await__()
+
+    # For `yield from` in a generator with `types.coroutine`.
+    __iter__ = __await__
+
+    def send(self, value: object) -> object:
+        return self._coroutine.send(value)
+
+    def throw(self, *error: Any) -> object:
+        is_closed = error[0] is GeneratorExit or isinstance(error[0], GeneratorExit)
+        if not is_closed and inspect.getcoroutinestate(self._coroutine) == inspect.CORO_CREATED and not self._begin():
+            # This only raises the error.
+            return super().throw(*error)
+        return self._coroutine.throw(*error)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    def _begin(self) -> bool:
+        """Takes the first step, and returns whether the coroutine waits. Its errors don't replace the cancellation."""
+        try:
+            self._coroutine.send(None)
+        except StopIteration:
+            return False
+        except Exception as error:
+            log.warning("%s was cancelled, and has failed: %s", self.__qualname__, error)
+            return False
+        return True
