@@ -13,6 +13,8 @@ from collections.abc import Callable, Coroutine, Generator
 from types import CoroutineType, FunctionType, MethodType
 from typing import Any, TypeVar, cast
 
+from . import _shutdown
+from ._errors import LockLost
 from ._process import log
 
 Method = Callable[..., Coroutine[Any, Any, None]]
@@ -44,7 +46,19 @@ class _EndingMethod:
         return self if instance is None else MethodType(self, instance)
 
     def __call__(self, /, *args: object, **kwargs: object) -> _Ending:
+        # With `gather`, the coroutine runs in another task, which does not see the exception of this one.
+        if shutdown := _shutdown.under_way():
+            coroutine: Any = self._log_a_loss(shutdown, args, kwargs)
+            # Tasks and warnings show these names.
+            coroutine.__name__, coroutine.__qualname__ = self._method.__name__, self._method.__qualname__
+            return _Ending(coroutine)
         return _Ending(self._method(*args, **kwargs))
+
+    async def _log_a_loss(self, shutdown: str, args: tuple[object, ...], kwargs: dict[str, object]) -> None:
+        try:
+            await self._method(*args, **kwargs)
+        except LockLost as loss:
+            _shutdown.log_loss(loss, shutdown)
 
 
 class _Ending(Coroutine[Any, Any, None]):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from contextlib import suppress
 
-from . import _arguments, _native, _process
+from . import _arguments, _native, _process, _shutdown
 from ._arguments import Seconds
 from ._ending import ending
 from ._errors import LockLost, Unavailable
@@ -66,13 +66,16 @@ class Held(_native.HeldBase):
         return self._process is not _process.current() or self._notice(await suspend(self._hold.lost(math.inf)))
 
     def release(self) -> None:
-        """Releases the lock, and raises `LockLost` if it has ended before. Further calls do nothing."""
-        stopwatch, is_lost = self._take_stopwatch(), False
+        """Releases the lock, and raises `LockLost` if it has ended before. Further calls do nothing.
+
+        While a cancellation, an exit or a `KeyboardInterrupt` is under way, it only logs the loss.
+        """
+        shutdown, is_lost, stopwatch = _shutdown.under_way(), self._hold.remaining() == 0, self._take_stopwatch()
         try:
             block(self._begin_release())
         except (LockLost, Unavailable) as error:
             is_lost = isinstance(error, LockLost)
-            self._report(error)
+            self._report(error, shutdown)
         finally:
             if stopwatch:
                 stopwatch.report("lost" if is_lost else "released")
@@ -80,12 +83,12 @@ class Held(_native.HeldBase):
     @ending
     async def release_async(self) -> None:
         """`release` for asyncio. The lock is also released if the task is cancelled, even before its first step."""
-        stopwatch, is_lost = self._take_stopwatch(), False
+        shutdown, is_lost, stopwatch = _shutdown.under_way(), self._hold.remaining() == 0, self._take_stopwatch()
         try:
             await suspend(self._begin_release(), must_finish=True)
         except (LockLost, Unavailable) as error:
             is_lost = isinstance(error, LockLost)
-            self._report(error)
+            self._report(error, shutdown)
         finally:
             if stopwatch:
                 stopwatch.report("lost" if is_lost else "released")
@@ -138,10 +141,14 @@ class Held(_native.HeldBase):
         finally:
             self._forget()
 
-    def _report(self, error: LockLost | Unavailable) -> None:
+    def _report(self, error: LockLost | Unavailable, shutdown: str | None) -> None:
         names = ", ".join(map(repr, self.tokens))
         if isinstance(error, LockLost):
-            raise LockLost(f"{names}: {'the lock was revoked' if self._hold.is_revoked() else error}") from None
+            loss = f"{names}: {'the lock was revoked' if self._hold.is_revoked() else error}"
+            if not shutdown:
+                raise LockLost(loss) from None
+            _shutdown.log_loss(loss, shutdown)
+            return
         # The work was protected to its end.
         message = "%s: the release has failed, and is repeated in the background. The lock ends within %d s: %s"
         _process.log.warning(message, names, math.ceil(self._hold.lasts), error)
