@@ -97,3 +97,15 @@ def test_close_disconnects_after_the_last_release():
         del held
         until(lambda: server.redis.info()["connected_clients"] == 1)
         assert not locks.lock("a").locked()
+
+
+def test_a_lock_is_renewed_after_close_until_its_release() -> None:
+    with Server() as server:
+        locks, rival = (everlock.Client(server.url + "?init=test", node_timeout=10) for _ in range(2))
+        held = locks.lock("job", lease=5).hold()
+        locks.close()
+        assert not rival.lock("job").acquire(timeout=6) and held.valid
+        held.release()
+        rival.close()
+        until(lambda: server.redis.info()["connected_clients"] == 1)
+        assert not locks.lock("job").locked()

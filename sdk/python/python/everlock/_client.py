@@ -194,7 +194,10 @@ class Client:
         return Once(lambda *_, **__: lock)
 
     def close(self) -> None:
-        """Waits some seconds for pending releases, and disconnects once no lock is held. A later call reconnects."""
+        """Waits some seconds for pending releases, and disconnects once no lock is held. A later call reconnects.
+
+        It releases no lock. A held lock stays valid, and is renewed until its release.
+        """
         if not self._is_in_memory and (call := self._connection.close()):
             block(call)
 
