@@ -1,13 +1,16 @@
-"""Hazard: a client starves, since its rivals are nearer to the server."""
+"""Hazard: a client starves, since its rivals are nearer to the server, or since they wait for longer."""
 
 import asyncio
 import itertools
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 
 import pytest
 
 import everlock
-from servers import Server
+from servers import Server, until
 
 
 async def relay(server, delay):
@@ -55,3 +58,36 @@ def test_a_farther_client_gets_its_turns(case):
 
     with Server() as server:
         assert min(asyncio.run(shares(server))) >= least
+
+
+def test_a_client_that_repeats_a_short_wait_gets_its_turns() -> None:
+    # The limit counts turns and not seconds, so a busy machine only makes the test slower.
+    rivals, hold, least, most_turns = 4, 0.4, 4, 80
+    turns: list[everlock.Lock] = []
+    is_over = threading.Event()
+
+    def take_turns(lock: everlock.Lock) -> None:
+        while not is_over.is_set():
+            with lock:
+                turns.append(lock)
+                is_over.wait(hold)
+
+    with Server() as server, ThreadPoolExecutor(rivals) as pool:
+        clients = [everlock.Client(f"{server.url}?init=test", node_timeout=10) for _ in range(rivals + 1)]
+        impatient, *others = [client.lock("job", lease=60) for client in clients]
+        assert not impatient.locked()
+        workers = [pool.submit(take_turns, lock) for lock in others]
+        try:
+            until(lambda: len(turns) >= rivals)
+            # Wins without a rival's turn between them count as one.
+            wins: set[int] = set()
+            while len(wins) < least and len(turns) < most_turns and not any(worker.done() for worker in workers):
+                if impatient.acquire(timeout=1):
+                    wins.add(len(turns))
+                    time.sleep(hold)
+                    impatient.release()
+        finally:
+            is_over.set()
+        for worker in workers:
+            worker.result()
+    assert len(wins) == least
