@@ -21,7 +21,7 @@ from pathlib import Path
 import scenario
 from services import ROOT, TARGET, Json, Proxy, World, build, expect, program_of, until
 
-LAST_RELEASE = "cbba1c53"
+LAST_RELEASE = "bebad139"
 MAX_LEASE = 60_000
 
 

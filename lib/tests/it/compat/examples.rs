@@ -181,6 +181,26 @@ mod cbba1c53 {
     }
 }
 
+/// Those that cbba1c53 lacks.
+mod bebad139 {
+    use crate::support::prelude::*;
+
+    static NODES: std::sync::OnceLock<Vec<String>> = std::sync::OnceLock::new();
+
+    /// Runs a standby, which never ends, until it is the leader.
+    async fn leads(main: fn() -> Result<(), Box<dyn std::error::Error>>) {
+        let (cluster, _client) = real(1).await;
+        NODES.set(cluster.urls()).unwrap();
+        std::thread::spawn(move || main().unwrap());
+        let is_leader = async || locks_left(&cluster).iter().any(|key| key.ends_with("leader"));
+        assert!(eventually(SLOW_STEP, is_leader).await);
+    }
+
+    examples! { "bebad139";
+        standby => super::leads(main).await,
+    }
+}
+
 /// A single server of format 4, its client, and a lock with this name.
 async fn granted(name: &'static str) -> (RedisServer, Redlock, Grant) {
     let server = RedisServer::start();

@@ -52,6 +52,11 @@ async fn those_of_cbba1c53_work() {
     replay("cbba1c53").await;
 }
 
+#[tokio::test]
+async fn those_of_bebad139_work() {
+    replay("bebad139").await;
+}
+
 async fn replay(release: &str) {
     let fixture = |extension: &str| {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/command_lines");
