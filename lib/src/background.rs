@@ -1,7 +1,7 @@
 //! Background tasks of a client: its connections, renewals and clean-ups.
 //!
 //! They run on the library's [`thread`], so that a busy [`application`] does not delay them. Some clients stay in the
-//! runtime that has built them, such as those with custom nodes. The [`watchdog`] checks on these.
+//! runtime that has built them, such as those with custom nodes. The [`watchdog`] checks on both kinds.
 //!
 //! At the end of `main`, guards are dropped just before the process exits. So the shutdown of the application's runtime
 //! waits for a moment until the nodes have responded. If it drops tasks of the client, they start again on the library's
@@ -9,11 +9,14 @@
 
 pub(crate) mod application;
 pub(crate) mod callbacks;
+mod helpers;
+pub(crate) mod misuse;
 pub(crate) mod movable;
+pub(crate) mod observing;
+pub(crate) mod scope;
 pub(crate) mod thread;
 pub(crate) mod watchdog;
 
-use std::future::{Future, pending};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -21,9 +24,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, Id};
 
-use self::application::Application;
+use self::application::{Application, refuses_tasks};
+use self::misuse::{Origin, advice_for_paused_time};
 use self::movable::MovableTasks;
 use self::thread::{is_library_thread, shared_runtime};
 use crate::clock::Moment;
@@ -38,13 +42,25 @@ const LONGEST_BACK_OFF: Duration = Duration::from_millis(5);
 
 type Condition = Arc<dyn Fn() -> bool + Send + Sync>;
 
+/// What the [`watchdog`] does for a client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Watched {
+    No,
+    /// It signals the losses of a client on the library's thread.
+    Losses,
+    /// It also moves the tasks away from a blocked worker.
+    LossesAndTasks,
+}
+
 pub(crate) struct Background {
     application: Option<Arc<Application>>,
+    origin: Origin,
     /// The runtime that the client was built in.
     runtime: Handle,
     /// The number of tasks in that runtime.
     tasks: AtomicUsize,
-    /// These tasks, if the [`watchdog`] checks on this client.
+    is_watched: bool,
+    /// These tasks, if the [`watchdog`] moves them.
     movable: Option<Arc<MovableTasks>>,
     /// Whether tasks are started again when it shuts down.
     survives: bool,
@@ -61,13 +77,15 @@ impl Background {
     pub(crate) fn new(
         application: Option<Arc<Application>>,
         survives: bool,
-        is_watched: bool,
+        watched: Watched,
     ) -> Arc<Self> {
         let this = Arc::new(Self {
             runtime: Handle::current(),
+            origin: Origin::of_new_client(watched == Watched::Losses),
             application,
             tasks: AtomicUsize::new(0),
-            movable: is_watched.then(MovableTasks::new),
+            is_watched: watched != Watched::No,
+            movable: (watched == Watched::LossesAndTasks).then(MovableTasks::new),
             survives,
             may_end: Mutex::default(),
             is_cancelling: Mutex::default(),
@@ -90,6 +108,25 @@ impl Background {
     /// The runtime of the library's thread, if the client has moved there from an application's.
     pub(crate) fn library_runtime(&self) -> Option<&Handle> {
         self.application.as_ref().map(|_| &self.runtime)
+    }
+
+    /// The runtime in which the application's callbacks spawn tasks.
+    pub(crate) fn runtime_for_callbacks(&self) -> Handle {
+        if let Some(application) = &self.application {
+            return application.runtime();
+        }
+        let has_moved = self.survives && self.tasks.load(Ordering::SeqCst) == 0;
+        has_moved.then(shared_runtime).flatten().unwrap_or(&self.runtime).clone()
+    }
+
+    pub(crate) const fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
+    /// The cause and the remedy, if the caller's requests time out however healthy the nodes are.
+    pub(crate) fn timeout_advice(&self) -> Option<&'static str> {
+        let has_real_servers = self.is_watched && self.survives;
+        self.origin.advice().or_else(|| has_real_servers.then(advice_for_paused_time)?)
     }
 
     /// Adds a condition that a shutdown waits for.
@@ -117,40 +154,31 @@ impl Background {
         }
     }
 
-    /// The tasks in the client's runtime; `None` if the client is not watched.
+    /// The tasks in the client's runtime; `None` unless the watchdog moves them.
     pub(crate) const fn movable(&self) -> Option<&Arc<MovableTasks>> {
         self.movable.as_ref()
     }
 
-    /// Gives a check to the [`watchdog`], if the client is watched. It ends with the client's runtime at the latest.
-    pub(crate) fn watch(
-        self: &Arc<Self>,
-        check: impl Fn(Moment) -> Option<Moment> + Send + 'static,
-    ) {
-        if self.movable.is_some() {
-            let this = Arc::clone(self);
-            let check = move |now| (this.tasks.load(Ordering::SeqCst) > 0).then(|| check(now))?;
+    /// Gives a check to the [`watchdog`], if the client is watched.
+    pub(crate) fn watch(&self, check: impl Fn(Moment) -> Option<Moment> + Send + 'static) {
+        if self.is_watched {
             watchdog::watch(self.runtime.clone(), check);
         }
     }
 
     /// Whether the client's runtime has begun to shut down, while the caller goes on in another one.
     pub(crate) fn has_outlived_runtime(&self) -> bool {
-        if !self.survives || self.application.is_some() || is_current(&self.runtime) {
-            return false;
-        }
-        // A runtime refuses new tasks before it drops the first of its own.
-        let probe = self.runtime.spawn(pending::<()>());
-        let is_refused = probe.is_finished();
-        probe.abort();
-        is_refused
+        self.survives
+            && self.application.is_none()
+            && !is_current(self.runtime.id())
+            && refuses_tasks(&self.runtime)
     }
 
     /// Whether the runtime that has called `connect` shuts down or has ended, and the caller may block.
     fn is_at_end(&self) -> bool {
         let (runtime, has_ended) = match &self.application {
-            Some(application) => (&application.runtime, application.has_ended()),
-            None => (&self.runtime, self.tasks.load(Ordering::SeqCst) == 0),
+            Some(application) => (application.id, application.has_ended()),
+            None => (self.runtime.id(), self.tasks.load(Ordering::SeqCst) == 0),
         };
         // Don't block another runtime: it may be the one that runs the tasks now.
         let is_elsewhere = || Handle::try_current().is_ok() && !is_current(runtime);
@@ -205,8 +233,8 @@ impl Background {
     }
 }
 
-fn is_current(runtime: &Handle) -> bool {
-    Handle::try_current().is_ok_and(|current| current.id() == runtime.id())
+fn is_current(runtime: Id) -> bool {
+    Handle::try_current().is_ok_and(|current| current.id() == runtime)
 }
 
 /// A task in the client's own runtime.

@@ -43,7 +43,7 @@ use crate::sync::handle::Handle;
 impl RedlockBuilder {
     /// Like [`connect`](Self::connect), for programs without an async runtime: see [`blocking`](crate::blocking).
     pub fn connect_blocking(self) -> Result<Redlock, ConfigError> {
-        block_on(self.in_own_runtime().connect())?.map(Redlock)
+        block_on(self.on_library_thread(None).connect())?.map(Redlock)
     }
 }
 

@@ -142,6 +142,15 @@ impl Clock for RuntimeClock {
     }
 }
 
+/// Whether a test has paused the time of the present runtime: it stands still while that of the machine goes on.
+#[allow(clippy::disallowed_methods, reason = "tokio's time follows this clock")]
+pub(crate) fn is_runtime_paused() -> bool {
+    /// Enough for one tick of a coarse clock.
+    const READINGS: usize = 1_000;
+    let (before, machine) = (tokio::time::Instant::now(), Instant::now());
+    (0..READINGS).any(|_| Instant::now() > machine) && tokio::time::Instant::now() == before
+}
+
 #[cfg(unix)]
 fn since_boot() -> Duration {
     use rustix::time::{ClockId, clock_gettime};

@@ -9,6 +9,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::background::misuse::advice_for_loss;
 use crate::core::holding::step::Step;
 use crate::core::names::{InvalidName, NodeId};
 use crate::core::stored::codes::Blocker;
@@ -83,7 +84,7 @@ pub enum Error {
         report: Report,
     },
     /// The lock was held, and its validity has ended.
-    #[error("the lock was lost: its validity ended")]
+    #[error("the lock was lost: its validity ended{}", cause_of_loss())]
     Lost,
     /// The owner has the lock with a later step than the request has named. This is for the proxy, and not part of the
     /// stable interface.
@@ -119,6 +120,10 @@ fn is_backlog(report: &Report) -> bool {
     let mut votes = report.nodes.iter().map(|(_, vote)| vote);
     !report.nodes.is_empty()
         && votes.all(|vote| matches!(vote, Some(Vote::Failed(it)) if it.kind == FaultKind::Backlog))
+}
+
+fn cause_of_loss() -> String {
+    advice_for_loss().map_or_else(String::new, |advice| format!(", since {advice}"))
 }
 
 fn try_again(retry_after: Option<Duration>) -> String {

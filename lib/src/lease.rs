@@ -135,7 +135,7 @@ pub trait Lease: Send + Sync + fmt::Debug {
     }
 
     /// Completes when a handler of [`Lease::on_lost`] would be called: at the next loss, or at once if the last term
-    /// was lost. A release is not a loss.
+    /// was lost. A release is not a loss. In the leases of this crate, a handler that blocks delays it only by a moment.
     fn lost(&self) -> Pin<Box<dyn Future<Output = LossReason> + Send + '_>> {
         let (sender, mut losses) = tokio::sync::mpsc::channel(1);
         let subscription = self.on_lost(Box::new(move |reason| _ = sender.try_send(reason)));

@@ -143,6 +143,12 @@ pub trait Node: Send + Sync + fmt::Debug {
         false
     }
 
+    /// The cause and the remedy, if the caller's own set-up makes its requests time out.
+    #[doc(hidden)]
+    fn timeout_advice(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Direct access to the server, for upgrades and waiting lists. Only Redis nodes have it. Other nodes keep their format.
     #[doc(hidden)]
     fn server(&self) -> NodeFuture<'_, Option<crate::node::redis::format::Server>> {

@@ -287,7 +287,8 @@ pub enum AcquireOutcome {
 /// Receives events. The default ignores them.
 pub trait Observer: Send + Sync {
     /// Called with each event, on the task that caused it. That may run on
-    /// [the library's thread](crate#runtimes-and-blocking-work), which renews all locks. Must not block or panic.
+    /// [the library's thread](crate#runtimes-and-blocking-work), which renews all locks. Must not block. A panic is
+    /// caught.
     fn event(&self, event: &Event<'_>) {
         let _ = event;
     }

@@ -54,7 +54,8 @@ pub struct TracingObserver {
 }
 
 impl TracingObserver {
-    /// Writes to the subscriber of the thread on which an event happens. The library's thread uses that of `connect`.
+    /// Writes to the subscriber of the thread on which an event happens. The library's threads use that under which
+    /// a guard or a lease was created, and otherwise that of `connect`.
     pub fn new() -> Self {
         Self::default()
     }

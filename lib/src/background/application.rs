@@ -2,26 +2,37 @@
 //!
 //! A *probe* is an empty task in that runtime. It waits for its turn like the application's own tasks.
 //!
-//! Invariant: a runtime has at most one probe of this value at a time, so nothing piles up while it hangs.
+//! Invariants:
+//! - A runtime has at most one probe of this value at a time, so nothing piles up while it hangs.
+//! - After its shutdown, this value has no handle and no waker of it. Each would keep its files open.
 
+use std::future::{pending, poll_fn};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio::runtime::Handle;
+use parking_lot::{Mutex, RwLock};
+use tokio::runtime::{Handle, Id};
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
-use super::thread::shared_runtime;
+use super::LONGEST_WAIT;
 use crate::clock::{Clock as _, Moment, SystemClock};
 
 pub(crate) struct Application {
-    pub(super) runtime: Handle,
+    pub(super) id: Id,
+    /// After its end, this is the library's runtime.
+    runtime: Mutex<Handle>,
     has_ended: AtomicBool,
+    /// Tells the futures of [`Self::until_shutdown`] of that. Each of their polls has a read lock of `polls`.
+    ended: CancellationToken,
+    polls: RwLock<()>,
     probes: Mutex<Probes>,
     at_shutdown: Mutex<Option<Box<dyn FnOnce() + Send>>>,
     /// Its drop ends the task that waits for the shutdown.
-    _alive: oneshot::Sender<()>,
+    alive: Mutex<Option<oneshot::Sender<()>>>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -33,18 +44,21 @@ struct Probes {
 }
 
 impl Application {
-    /// The present runtime.
-    pub(crate) fn current() -> Arc<Self> {
-        let (alive, dropped) = oneshot::channel();
+    /// The present runtime. The `library`'s takes its place when it ends.
+    pub(crate) fn current(library: &Handle) -> Arc<Self> {
+        let (runtime, (alive, dropped)) = (Handle::current(), oneshot::channel());
         let this = Arc::new(Self {
-            runtime: Handle::current(),
+            id: runtime.id(),
+            runtime: Mutex::new(runtime.clone()),
             has_ended: AtomicBool::new(false),
+            ended: CancellationToken::new(),
+            polls: RwLock::default(),
             probes: Mutex::default(),
             at_shutdown: Mutex::default(),
-            _alive: alive,
+            alive: Mutex::new(Some(alive)),
         });
-        let shutdown = Shutdown(Arc::downgrade(&this));
-        this.runtime.spawn(async move {
+        let shutdown = Shutdown { application: Arc::downgrade(&this), library: library.clone() };
+        runtime.spawn(async move {
             let _ = dropped.await;
             drop(shutdown);
         });
@@ -61,8 +75,27 @@ impl Application {
     }
 
     /// The runtime in which the application's callbacks spawn tasks: its own, or after its end the library's.
-    pub(crate) fn runtime_for_callbacks(&self) -> &Handle {
-        self.has_ended().then(shared_runtime).flatten().unwrap_or(&self.runtime)
+    pub(crate) fn runtime(&self) -> Handle {
+        self.runtime.lock().clone()
+    }
+
+    /// Polls a future outside of the runtime, and drops it at the shutdown, as that does with a task. Afterwards, its timers
+    /// would panic.
+    pub(super) async fn until_shutdown<T>(
+        self: Arc<Self>,
+        future: impl Future<Output = T>,
+    ) -> Option<T> {
+        let (mut future, mut was_woken) = (pin!(future), false);
+        let polling = poll_fn(|context| {
+            let _polling = self.polls.read();
+            // The shutdown may have woken it, by dropping a task that it waits for.
+            if self.has_ended() || (was_woken && refuses_tasks(&self.runtime())) {
+                return Poll::Ready(None);
+            }
+            was_woken = true;
+            future.as_mut().poll(context).map(Some)
+        });
+        self.ended.run_until_cancelled(polling).await?
     }
 
     /// Whether the runtime still exists, but has run no probe for a whole `lease`. The time before `since` does not count.
@@ -88,7 +121,7 @@ impl Application {
         drop(probes);
         if !before.is_waiting {
             let (this, spawned) = (Arc::clone(self), SystemClock.now());
-            self.runtime.spawn(async move {
+            self.runtime().spawn(async move {
                 *this.probes.lock() = Probes { is_waiting: false, spawned, ran: SystemClock.now() };
             });
         }
@@ -96,13 +129,28 @@ impl Application {
     }
 }
 
-/// A runtime that shuts down drops its tasks, and this with them.
-struct Shutdown(Weak<Application>);
+/// Whether this runtime has begun to shut down. It refuses new tasks before it drops the first of its own.
+pub(super) fn refuses_tasks(runtime: &Handle) -> bool {
+    let probe = runtime.spawn(pending::<()>());
+    let is_refused = probe.is_finished();
+    probe.abort();
+    is_refused
+}
+
+/// A runtime that shuts down drops its tasks, and this with them. Its timers end after that.
+struct Shutdown {
+    application: Weak<Application>,
+    library: Handle,
+}
 
 impl Drop for Shutdown {
     fn drop(&mut self) {
-        let Some(application) = self.0.upgrade() else { return };
+        let Some(application) = self.application.upgrade() else { return };
         application.has_ended.store(true, Ordering::SeqCst);
+        *application.runtime.lock() = self.library.clone();
+        *application.alive.lock() = None;
+        application.ended.cancel();
+        drop(application.polls.try_write_for(LONGEST_WAIT));
         let function = application.at_shutdown.lock().take();
         if let Some(function) = function {
             function();

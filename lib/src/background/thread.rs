@@ -9,10 +9,16 @@ use tokio::runtime::{Builder, Handle};
 
 thread_local! {
     static IS_LIBRARY_THREAD: Cell<bool> = const { Cell::new(false) };
+    static IS_OWN_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
 pub(crate) fn is_library_thread() -> bool {
     IS_LIBRARY_THREAD.get()
+}
+
+/// Whether the library has started this thread: its main one, a blocking thread of that, the watchdog or a helper.
+pub(crate) fn is_own_thread() -> bool {
+    IS_OWN_THREAD.get()
 }
 
 /// The runtime of the library's thread; `None` if the system can't start a thread.
@@ -22,7 +28,10 @@ pub(crate) fn shared_runtime() -> Option<&'static Handle> {
         let (sender, receiver) = mpsc::channel();
         start("everlock", move || {
             IS_LIBRARY_THREAD.set(true);
-            if let Ok(runtime) = Builder::new_current_thread().enable_all().build() {
+            let mut builder = Builder::new_current_thread();
+            if let Ok(runtime) =
+                builder.enable_all().on_thread_start(|| IS_OWN_THREAD.set(true)).build()
+            {
                 let _ = sender.send(runtime.handle().clone());
                 runtime.block_on(pending::<()>());
             }
@@ -33,6 +42,10 @@ pub(crate) fn shared_runtime() -> Option<&'static Handle> {
 
 /// Starts a thread. `None` if the system refuses it.
 pub(super) fn start(name: &str, run: impl FnOnce() + Send + 'static) -> Option<()> {
+    let run = || {
+        IS_OWN_THREAD.set(true);
+        run();
+    };
     std::thread::Builder::new().name(name.to_owned()).spawn(run).ok().map(drop)
 }
 

@@ -1,9 +1,11 @@
-//! A thread that checks on renewals in the application's runtime, since the application may block that.
+//! A thread that signals each loss in time, since the application's code may block the thread that should do so.
 //!
-//! Only custom nodes, custom backends of leases and `in_current_runtime` need it. It starts with the first such guard or
-//! lease, and sleeps while there is none.
+//! If a client stays in the application's runtime, it also moves overdue renewals to a free worker. It starts with the first
+//! guard or lease, and sleeps while there is none.
 //!
-//! Invariant: it never renews a lock itself. So locks end if all workers hang, and stay while any worker is free.
+//! Invariants:
+//! - It never renews a lock itself. So locks end if all workers hang, and stay while any worker is free.
+//! - It calls no observer, handler or subscriber, and sends no command, since that takes mutexes under which observers run.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -28,7 +30,7 @@ struct Watch {
 }
 
 /// Calls `check` with the time of [`SystemClock`], until it returns `None`. Otherwise it returns the latest time for the
-/// next call. It has the context of the `runtime`, so the application's handlers can spawn tasks.
+/// next call. It has the context of the `runtime`.
 pub(crate) fn watch(runtime: Handle, check: impl Fn(Moment) -> Option<Moment> + Send + 'static) {
     static THREAD: PerProcess<Sender<Watch>> = PerProcess::new();
     let thread = THREAD.get_or_start(|| {
@@ -53,7 +55,7 @@ fn run(added: &Receiver<Watch>) {
         let mut next = now + PERIOD;
         watches.retain(|Watch { runtime, check }| {
             let _entered = runtime.enter();
-            // The application's observer may panic.
+            // A signal calls the application's wakers.
             let due = catch_unwind(AssertUnwindSafe(|| check(now))).unwrap_or(Some(now + GRACE));
             next = next.min(due.unwrap_or(next));
             due.is_some()

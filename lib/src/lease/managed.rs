@@ -7,13 +7,14 @@
 mod task;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
-use tokio_util::sync::CancellationToken;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::task::Task;
 use super::backend::Backend;
@@ -22,8 +23,11 @@ use super::token::LeaseToken;
 use super::{Lease, LeaseError, LeaseFuture, LostHandler, Subscription};
 use crate::background::Background;
 use crate::background::application::Application;
-use crate::background::callbacks::call_handlers;
+use crate::background::callbacks::{call_handlers, let_go};
+use crate::background::misuse::Origin;
 use crate::background::movable::MovableTasks;
+use crate::background::scope::Scope;
+use crate::background::thread::is_own_thread;
 use crate::background::watchdog::{self, GRACE, OVERDUE_AFTER};
 use crate::clock::{Clock, Moment};
 use crate::core::validity::LossReason;
@@ -39,6 +43,8 @@ pub struct ManagedLease<B: Backend> {
     shared: Arc<Shared<B>>,
     /// The task ends when this is dropped.
     requests: mpsc::UnboundedSender<Request>,
+    /// That of its client, if it has one.
+    origin: Option<Origin>,
 }
 
 struct Shared<B: Backend> {
@@ -50,8 +56,8 @@ struct Shared<B: Backend> {
     application: Option<Arc<Application>>,
     /// Otherwise, the tasks that a renewal needs: that of the lease, and those of its backend.
     tasks: Vec<Arc<MovableTasks>>,
-    /// Locked while the watchdog reports a loss, so that no term begins before the handlers have returned.
-    reporting: Mutex<()>,
+    /// That of the thread that has created the lease.
+    scope: Scope,
 }
 
 #[derive(Default)]
@@ -64,8 +70,20 @@ struct State {
     lost: Option<LossReason>,
     /// In the order of subscription.
     handlers: Vec<Arc<LostHandler>>,
-    /// Cancelled when another thread has called the handlers for the last loss.
+    /// Cancelled when the handlers for the last loss have returned.
     handled: Option<CancellationToken>,
+    /// Tells the futures of [`Lease::lost`] of the next loss.
+    next_loss: watch::Sender<Option<LossReason>>,
+}
+
+/// The loss of a term, of which the application has not heard yet.
+struct Loss {
+    reason: LossReason,
+    held: Duration,
+    handlers: Vec<Arc<LostHandler>>,
+    waiters: watch::Sender<Option<LossReason>>,
+    /// The lease sends no request until this is dropped.
+    _handled: DropGuard,
 }
 
 /// The time from an acquire that won to the loss or the release.
@@ -107,22 +125,25 @@ impl<B: Backend> ManagedLease<B> {
         client: Option<&Arc<Background>>,
     ) -> Self {
         let (own, library) = (MovableTasks::new(), client.and_then(|it| it.library_runtime()));
+        let tasks = client.and_then(|it| it.movable()).into_iter().chain([&own]);
         let shared = Arc::new(Shared {
             clock: backend.clock(),
             backend,
             options,
             state: Mutex::default(),
-            application: library.map(|_| Application::current()),
-            tasks: client.and_then(|it| it.movable()).into_iter().chain([&own]).cloned().collect(),
-            reporting: Mutex::default(),
+            application: library.map(Application::current),
+            tasks: tasks.filter(|_| library.is_none()).cloned().collect(),
+            scope: Scope::current(),
         });
         let (requests, received) = mpsc::unbounded_channel();
-        let task = Task::new(Arc::clone(&shared)).run(received);
+        let (task, scope) =
+            (Box::pin(Task::new(Arc::clone(&shared)).run(received)), Scope::current());
+        let task = async move { scope.poll(task).await };
         match shared.application.as_ref().zip(library.zip(client)) {
             Some((application, thread)) => task::spawn_for(application, thread, task),
             None => own.spawn(Box::pin(task)),
         }
-        Self { shared, requests }
+        Self { shared, requests, origin: client.map(|it| it.origin().clone()) }
     }
 
     /// The backend, for tests that inject faults into it.
@@ -131,6 +152,9 @@ impl<B: Backend> ManagedLease<B> {
     }
 
     async fn request(&self, acquire: Option<CancellationToken>) -> Result<bool, LeaseError> {
+        if let Some(advice) = self.origin.as_ref().and_then(Origin::advice) {
+            return Err(LeaseError::refused(advice));
+        }
         let (reply, response) = oneshot::channel();
         let _ = self.requests.send(Request { acquire, reply });
         let stopped = |_| LeaseError::unavailable("the runtime of the lease has shut down");
@@ -168,26 +192,38 @@ impl<B: Backend> Shared<B> {
     }
 
     fn begin(self: &Arc<Self>, term: Term) {
-        let _reported = self.reporting.lock();
-        if self.clock.is_system_clock() && self.application.is_none() {
-            let (shared, renewal) = (Arc::downgrade(self), Arc::clone(&term.renewal));
-            watchdog::watch(Handle::current(), move |now| shared.upgrade()?.check(&renewal, now));
-        }
+        let (shared, renewal) = (Arc::downgrade(self), Arc::clone(&term.renewal));
         let mut state = self.state.lock();
         state.lost = None;
         state.term = Some(term);
+        drop(state);
+        self.watch(move |now| {
+            let shared = shared.upgrade()?;
+            let next = shared.check(&renewal, now);
+            let_go(shared);
+            next
+        });
     }
 
-    /// The watchdog's check of one term: reports its loss, or moves the tasks if its renewal is overdue.
+    /// Gives a check to the watchdog, unless the lease has the clock of a test.
+    fn watch(&self, check: impl Fn(Moment) -> Option<Moment> + Send + 'static) {
+        if self.clock.is_system_clock() {
+            watchdog::watch(Handle::current(), check);
+        }
+    }
+
+    /// The watchdog's check of one term: signals its loss, or moves the tasks if its renewal is overdue.
     fn check(self: &Arc<Self>, renewal: &Arc<Renewal>, now: Moment) -> Option<Moment> {
-        let _reporting = self.reporting.lock();
-        let is_present = |it: &Term| Arc::ptr_eq(&it.renewal, renewal) && !it.ended.is_cancelled();
-        if !self.state.lock().term.as_ref().is_some_and(is_present) {
+        if !self.state.lock().term.as_ref().is_some_and(|term| term.is_running(renewal)) {
             return None;
         }
         let end = renewal.valid_until() + GRACE;
         if end <= now {
-            self.lose(LossReason::Expired);
+            let (loss, this) = (self.end_term(renewal, LossReason::Expired)?, Arc::clone(self));
+            self.on_helper(move || {
+                this.call_all(&loss);
+                this.backend.report_loss(loss.reason, loss.held);
+            });
             return None;
         }
         if renewal.due().is_none_or(|due| due + OVERDUE_AFTER <= now) {
@@ -196,37 +232,68 @@ impl<B: Backend> Shared<B> {
         Some(end)
     }
 
-    /// Ends the present term, and calls the handlers. Does nothing if it was released.
-    fn lose(self: &Arc<Self>, reason: LossReason) {
-        let mut state = self.state.lock();
-        let Some(term) = state.term.take().filter(|term| !term.ended.is_cancelled()) else {
-            return;
-        };
-        state.lost = Some(reason);
-        let handlers = state.handlers.clone();
-        if let Some(application) = self.application.as_ref().filter(|_| !handlers.is_empty()) {
-            let handled = state.handled.insert(CancellationToken::new()).clone().drop_guard();
-            drop(state);
+    /// Ends this term, and tells the handlers and the backend. Does nothing if it is over.
+    fn lose(self: &Arc<Self>, term: &Term, reason: LossReason) {
+        let Some(loss) = self.end_term(&term.renewal, reason) else { return };
+        let held = loss.held;
+        if is_own_thread() && !loss.handlers.is_empty() {
             let this = Arc::clone(self);
-            call_handlers(application, move || {
-                this.call_all(handlers, reason);
-                drop(handled);
-            });
+            self.on_helper(move || this.call_all(&loss));
         } else {
-            drop(state);
-            self.call_all(handlers, reason);
+            self.call_all(&loss);
         }
-        self.backend.report_loss(reason, self.clock.now().saturating_since(term.since));
+        self.backend.report_loss(reason, held);
     }
 
-    fn call_all(&self, handlers: Vec<Arc<LostHandler>>, reason: LossReason) {
-        for handler in handlers {
-            let is_same = |other| Arc::ptr_eq(other, &handler);
+    /// Ends the term with this renewal, unless it is over.
+    fn end_term(&self, renewal: &Arc<Renewal>, reason: LossReason) -> Option<Loss> {
+        let mut state = self.state.lock();
+        let term = state.term.take_if(|term| term.is_running(renewal))?;
+        state.lost = Some(reason);
+        let now = self.clock.now();
+        let loss = Loss {
+            reason,
+            held: now.saturating_since(term.since),
+            handlers: state.handlers.clone(),
+            waiters: std::mem::take(&mut state.next_loss),
+            _handled: state.handled.insert(CancellationToken::new()).clone().drop_guard(),
+        };
+        drop(state);
+        if loss.waiters.receiver_count() > 0 {
+            // The waiters come after the handlers, unless one of these blocks.
+            let (waiters, latest) = (loss.waiters.clone(), now + OVERDUE_AFTER);
+            self.watch(move |now| {
+                if now < latest {
+                    return Some(latest);
+                }
+                waiters.send_replace(Some(reason));
+                None
+            });
+        }
+        Some(loss)
+    }
+
+    fn on_helper(&self, call: impl FnOnce() + Send + 'static) {
+        let runtime = self.application.as_ref().map_or_else(Handle::current, |it| it.runtime());
+        let scope = self.scope.clone();
+        call_handlers(runtime, move || scope.run(call));
+    }
+
+    fn call_all(&self, loss: &Loss) {
+        for handler in &loss.handlers {
             // An earlier handler may have ended the subscription.
-            if self.state.lock().handlers.iter().any(is_same) {
-                call(&handler, reason);
+            if self.state.lock().handlers.iter().any(|other| Arc::ptr_eq(other, handler)) {
+                call(handler, loss.reason);
             }
         }
+        loss.waiters.send_replace(Some(loss.reason));
+    }
+}
+
+impl Term {
+    /// Whether this is the term with this renewal, and it was not released.
+    fn is_running(&self, renewal: &Arc<Renewal>) -> bool {
+        Arc::ptr_eq(&self.renewal, renewal) && !self.ended.is_cancelled()
     }
 }
 
@@ -292,6 +359,18 @@ impl<B: Backend> Lease for ManagedLease<B> {
                 // `handler` is dropped after the lock: its destructor may use the lease.
                 state.handlers.retain(|other| !Arc::ptr_eq(other, &handler));
             }
+        })
+    }
+
+    fn lost(&self) -> Pin<Box<dyn Future<Output = LossReason> + Send + '_>> {
+        let state = self.shared.state.lock();
+        let (mut lost, mut next) = (state.lost, state.next_loss.subscribe());
+        drop(state);
+        Box::pin(async move {
+            if lost.is_none() {
+                lost = next.wait_for(Option::is_some).await.ok().and_then(|reason| *reason);
+            }
+            lost.unwrap_or(LossReason::Expired)
         })
     }
 }

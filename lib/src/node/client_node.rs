@@ -219,6 +219,10 @@ impl Node for ClientNode {
         self.0.node.has_waiting_lists()
     }
 
+    fn timeout_advice(&self) -> Option<&'static str> {
+        self.0.environment.background.timeout_advice()
+    }
+
     fn facts(&self) -> NodeFuture<'_, ServerFacts> {
         self.0.node.facts()
     }

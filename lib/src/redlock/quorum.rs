@@ -186,5 +186,20 @@ pub(super) fn report<'a>(
     votes: impl IntoIterator<Item = Option<&'a Vote>>,
 ) -> Report {
     let named = nodes.iter().zip(votes);
-    Report { nodes: named.map(|(node, vote)| (node.id().clone(), vote.cloned())).collect() }
+    Report {
+        nodes: named
+            .map(|(node, vote)| (node.id().clone(), vote.map(|it| advised(&**node, it))))
+            .collect(),
+    }
+}
+
+/// Gives a timeout the remedy that suits the caller, if the usual one does not.
+fn advised(node: &dyn Node, vote: &Vote) -> Vote {
+    if let Vote::Failed(fault @ Fault { kind: FaultKind::Timeout, .. }) = vote
+        && let Some(advice) = node.timeout_advice()
+    {
+        let detail = format!("the server may be healthy; {advice}").into();
+        return Vote::Failed(Fault { detail, ..fault.clone() });
+    }
+    vote.clone()
 }

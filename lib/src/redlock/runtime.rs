@@ -1,13 +1,15 @@
-//! What a client in the application's runtime does when that ends.
+//! What a client does when the runtime of its tasks is gone.
 //!
 //! Connections end with their runtime, and so do the requests that callers in other runtimes have under way. The nodes are
-//! healthy, and the shared thread connects again, so these requests are repeated.
+//! healthy, and the shared thread connects again, so these requests are repeated. The child of a fork has no such remedy.
 
+use std::iter::repeat;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Inner, Redlock};
+use super::{Inner, Redlock, quorum};
 use crate::background::Background;
+use crate::core::vote::{Fault, FaultKind, Vote};
 use crate::core::waiting::outage_retry::Obstacle;
 use crate::error::Error;
 
@@ -23,6 +25,14 @@ impl Redlock {
 }
 
 impl Inner {
+    /// Fails if a fork has left the client's thread behind. A waiter would wait for that for ever.
+    pub(super) fn require_thread(&self) -> Result<(), Error> {
+        let Some(advice) = self.background.origin().advice() else { return Ok(()) };
+        let detail = format!("no request was sent; {advice}");
+        let vote = Vote::Failed(Fault::unsent(FaultKind::Unreachable, detail));
+        Err(Error::unavailable(quorum::report(&self.nodes, repeat(Some(&vote)))))
+    }
+
     /// Whether the end of the client's runtime may have caused this error.
     pub(super) fn is_cut_off(&self, error: &Error) -> bool {
         let Error::Unavailable { report, .. } = error else { return false };

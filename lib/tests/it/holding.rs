@@ -17,11 +17,16 @@ pub(crate) mod leftovers;
 pub(crate) mod loss_handlers;
 pub(crate) mod losses;
 pub(crate) mod minimum;
+mod observers;
 pub(crate) mod one_owner;
 pub(crate) mod renewals;
 pub(crate) mod repetitions;
 mod runtimes;
 pub(crate) mod scenarios;
+mod shutdown;
 pub(crate) mod stale;
+#[cfg(feature = "tracing")]
+mod subscribers;
 pub(crate) mod suspended;
 pub(crate) mod under_token;
+mod without_the_thread;

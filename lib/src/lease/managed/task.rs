@@ -82,7 +82,7 @@ impl<B: Backend> Task<B> {
             };
             let renewing = term.renewal.until_lost(&*self.shared.clock, renew);
             if let Some(reason) = term.ended.run_until_cancelled(renewing).await {
-                self.shared.lose(reason);
+                self.shared.lose(&term, reason);
             }
         }
         let _ = self.release().await;
@@ -122,9 +122,9 @@ impl<B: Backend> Task<B> {
             let renewing = term.renewal.renew(&*self.shared.clock, renewing);
             match ended.run_until_cancelled(renewing).await {
                 None => return Err(LeaseError::Superseded),
-                Some(Renewed::Gone) => self.shared.lose(LossReason::Gone),
+                Some(Renewed::Gone) => self.shared.lose(&term, LossReason::Gone),
                 Some(_) if self.shared.valid_term().is_some() => return result,
-                Some(_) => self.shared.lose(LossReason::Expired),
+                Some(_) => self.shared.lose(&term, LossReason::Expired),
             }
         }
         self.release().await?;

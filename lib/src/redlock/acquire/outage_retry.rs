@@ -14,6 +14,7 @@ use crate::redlock::waiting::EarlierReservation;
 impl Request {
     /// Follows the retry plan, and goes on if that ends without a decision.
     pub(super) async fn run(self: Arc<Self>) -> Result<Acquired, Error> {
+        self.inner.require_thread()?;
         let _reservation = EarlierReservation::of(&self);
         let retrying = match self.retry().await {
             Err(error) if self.obstacle(&error).is_some() => {

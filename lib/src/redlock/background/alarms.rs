@@ -1,7 +1,7 @@
 //! One timer for the renewals of all guards of a client. So a guard needs no task until it is renewed.
 //!
 //! Invariant: an alarm rings at its time by the client's clock, and within [`READ_CLOCK_EVERY`] after a suspension of the
-//! machine that has passed that time. If the runtime is blocked, the watchdog notices that.
+//! machine that has passed that time. If the client's thread is blocked, the watchdog notices that.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::background::callbacks::let_go;
 use crate::background::watchdog::{GRACE, OVERDUE_AFTER, PERIOD};
 use crate::clock::Moment;
 use crate::redlock::Inner;
@@ -18,8 +19,8 @@ use crate::renewing::READ_CLOCK_EVERY;
 pub(crate) trait Sleeper: Send + Sync {
     fn wake(self: Arc<Self>);
 
-    /// Reports the loss of its lock if that has expired by this time. Otherwise returns when it does, which is never before
-    /// its alarm.
+    /// For the watchdog: signals the loss of its lock if that has expired by this time. Otherwise returns when it does,
+    /// which is never before its alarm.
     fn expire(self: Arc<Self>, by: Moment) -> Option<Moment>;
 }
 
@@ -100,7 +101,12 @@ impl Inner {
         }
         if !has_watch {
             let client = Arc::downgrade(self);
-            self.background.watch(move |now| client.upgrade()?.check_alarms(now));
+            self.background.watch(move |now| {
+                let client = client.upgrade()?;
+                let next = client.check_alarms(now);
+                let_go(client);
+                next
+            });
         }
         alarm
     }
@@ -109,8 +115,10 @@ impl Inner {
     fn check_alarms(&self, now: Moment) -> Option<Moment> {
         let next = now + PERIOD;
         let sleepers = self.alarms.up_to(next)?;
-        if sleepers.iter().any(|(time, _)| *time + OVERDUE_AFTER <= now) {
-            self.background.movable()?.move_to_free_worker();
+        if let Some(tasks) = self.background.movable()
+            && sleepers.iter().any(|(time, _)| *time + OVERDUE_AFTER <= now)
+        {
+            tasks.move_to_free_worker();
         }
         let ends = sleepers.into_iter().filter_map(|(_, sleeper)| sleeper.expire(now - GRACE));
         Some(ends.min().unwrap_or(next) + GRACE)

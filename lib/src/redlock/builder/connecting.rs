@@ -7,9 +7,10 @@ use futures_util::future::join_all;
 
 use super::RedlockBuilder;
 use super::sources::{Source, not_alone};
-use super::thread::Placement;
 use crate::background::Background;
 use crate::background::application::Application;
+use crate::background::observing::contained;
+use crate::background::scope::Scope;
 use crate::clock::RuntimeClock;
 use crate::cluster::{
     Cluster, Group, InitOptions, Maintenance, Opener, SlotGroups, agree_on_lease,
@@ -72,6 +73,10 @@ impl RedlockBuilder {
     /// runtimes, such as those of `#[tokio::test]` functions. Other [`nodes`](Self::nodes) may end with the runtime.
     pub async fn connect(self) -> Result<Redlock, ConfigError> {
         match self.library_runtime() {
+            #[cfg(feature = "metrics")]
+            Some(library) if self.has_local_recorder(library).await => {
+                Box::pin(self.connect_here(None)).await
+            }
             Some(library) => self.connect_in(library).await,
             None => Box::pin(self.connect_here(None)).await,
         }
@@ -87,6 +92,8 @@ impl RedlockBuilder {
         if in_memory && !self.sources.is_empty() && !self.has_own_clock {
             self.clock = Arc::new(RuntimeClock::current());
         }
+        self.observer =
+            self.observer.map(|it| contained(it, application.clone(), Scope::current()));
         let opener = self.opener(application)?;
         let init = opener.environment.settings.init;
         if let Some(problem) = init.and_then(|init| init.timeout_problem(self.node_timeout)) {
@@ -222,7 +229,7 @@ impl RedlockBuilder {
             background: Background::new(
                 application,
                 self.network.is_none() && self.sources.iter().all(Source::survives),
-                self.clock.is_system_clock() && self.placement != Placement::OwnRuntime,
+                self.watched(),
             ),
             maintenance_due: Arc::default(),
             short_wait: Arc::default(),

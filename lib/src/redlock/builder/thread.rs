@@ -8,8 +8,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::RedlockBuilder;
 use super::sources::Source;
+use crate::background::Watched;
 use crate::background::application::Application;
-use crate::background::callbacks::{InContext, on_blocking_thread};
+use crate::background::callbacks::call_provider;
+use crate::background::scope::Scope;
 use crate::background::thread::shared_runtime;
 use crate::config::Provider;
 use crate::error::ConfigError;
@@ -24,6 +26,8 @@ pub(super) enum Placement {
     CurrentRuntime,
     /// In the caller's runtime, which has no work of the application.
     OwnRuntime,
+    /// In the caller's runtime, which is that of the library's thread.
+    LibraryThread,
 }
 
 impl RedlockBuilder {
@@ -38,20 +42,45 @@ impl RedlockBuilder {
         can_move.then(shared_runtime)?
     }
 
-    /// Connects in that runtime, so that it has all sockets and timers.
-    pub(super) async fn connect_in(mut self, library: &Handle) -> Result<Redlock, ConfigError> {
-        let application = Application::current();
-        self.observer = self.observer.map(|observer| InContext::wrap(observer, &application));
+    /// Whether the observer may write to a recorder of metrics that only the caller's thread has, as in a test. Such a
+    /// recorder can't be passed to the `library`'s thread.
+    #[cfg(feature = "metrics")]
+    pub(super) async fn has_local_recorder(&self, library: &Handle) -> bool {
+        let recorder = || metrics::with_recorder(|it| std::ptr::from_ref(it).addr());
+        self.observer.is_some()
+            && library.spawn(async move { recorder() }).await.is_ok_and(|it| it != recorder())
+    }
+
+    /// What the watchdog does for this client. It can't read the clock of a test.
+    pub(super) fn watched(&self) -> Watched {
+        match self.placement {
+            _ if !self.clock.is_system_clock() => Watched::No,
+            Placement::OwnRuntime => Watched::No,
+            Placement::LibraryThread => Watched::Losses,
+            Placement::Automatic | Placement::CurrentRuntime => Watched::LossesAndTasks,
+        }
+    }
+
+    /// For a client that connects with the context of the library's thread.
+    pub(crate) fn on_library_thread(mut self, application: Option<Arc<Application>>) -> Self {
+        self.placement = Placement::LibraryThread;
         if let Some(provider @ Provider::Function(_)) = self.credentials.clone() {
-            let application = Arc::clone(&application);
+            let scope = Scope::current();
             self.credentials = Some(Provider::Function(Arc::new(move |node| {
-                Box::pin(on_blocking_thread(
-                    Arc::clone(&application),
-                    provider.clone().provide(node),
-                ))
+                let provider = provider.clone();
+                let provide = move || provider.clone().provide(node.clone());
+                Box::pin(call_provider(application.clone(), scope.clone(), provide))
             })));
         }
-        let connecting = Box::pin(self.in_own_runtime().connect_here(Some(application)));
+        self
+    }
+
+    /// Connects in that runtime, so that it has all sockets and timers.
+    pub(super) async fn connect_in(self, library: &Handle) -> Result<Redlock, ConfigError> {
+        let (application, scope) = (Some(Application::current(library)), Scope::current());
+        let builder = self.on_library_thread(application.clone());
+        let connecting = Box::pin(builder.connect_here(application));
+        let connecting = async move { scope.poll(connecting).await };
         let dropped = CancellationToken::new();
         let _guard = dropped.clone().drop_guard();
         match library.spawn(dropped.run_until_cancelled_owned(connecting)).await {

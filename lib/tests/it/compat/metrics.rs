@@ -54,3 +54,16 @@ async fn a_recorder_gets_all_names_and_the_old_gauge_follows_the_new_one() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_recorder_of_one_thread_gets_the_metrics_of_the_nodes() {
+    let ((cluster, _), values) = (real_for_a_crowd(1).await, Values::default());
+    let _installed = metrics::set_default_local_recorder(&values);
+    let builder = builder(&cluster).node_timeout(SLOW_STEP);
+    let client = builder.observer(Arc::new(MetricsObserver::new())).connect().await.unwrap();
+    full_turn(&client, "r").await;
+    let names: Vec<_> = values.0.lock().unwrap().keys().cloned().collect();
+    for end in ["node_up", "node_request_duration_seconds"] {
+        assert!(names.iter().any(|name| name.ends_with(end)), "{end} is not in {names:?}");
+    }
+}

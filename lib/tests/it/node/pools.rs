@@ -67,6 +67,22 @@ async fn hooks_run_on_a_new_connection_and_a_full_pool_causes_no_wait() {
     full_turn(&bare().node_pool("pooled", pool).connect().await.unwrap(), "r").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hook_may_block_in_place() {
+    let ((cluster, _), calls) = (real_for_a_crowd(1).await, Arc::new(AtomicUsize::new(0)));
+    let counted = Arc::clone(&calls);
+    let hook = Hook::sync_fn(move |_, _| {
+        tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(sleep(ms(1))));
+        counted.fetch_add(1, Ordering::SeqCst);
+        Ok(())
+    });
+    let pool = Config::from_url(cluster[0].url()).builder().unwrap().runtime(Runtime::Tokio1);
+    let builder = bare().node_pool("pooled", pool.post_create(hook).build().unwrap());
+    let connecting = timeout(SLOW_STEP, builder.node_timeout(SLOW_STEP).connect());
+    full_turn(&connecting.await.unwrap().unwrap(), "r").await;
+    assert_ne!(calls.load(Ordering::SeqCst), 0);
+}
+
 #[tokio::test]
 async fn the_timeout_of_a_pool_is_used_and_reported() {
     let server = RedisServer::start();

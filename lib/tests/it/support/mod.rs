@@ -9,6 +9,7 @@ pub(crate) mod kube_api;
 pub(crate) mod lease_world;
 pub(crate) mod leases;
 pub(crate) mod prelude;
+pub(crate) mod programs;
 pub(crate) mod redis;
 pub(crate) mod requests;
 

@@ -14,8 +14,12 @@ use futures_util::future::FutureExt;
 use futures_util::stream::{self, FuturesOrdered, StreamExt};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{Cmd, Pipeline, RedisError};
+use tokio::runtime::Handle;
 
 use super::endpoint::Endpoint;
+use crate::background::callbacks::on_blocking_thread;
+use crate::background::scope::Scope;
+use crate::background::thread::is_library_thread;
 use crate::core::names::NodeId;
 use crate::core::vote::{Fault, FaultKind};
 use crate::node::redis::codec::errors;
@@ -28,12 +32,14 @@ const OPEN_READS: usize = 128;
 
 impl Endpoint {
     pub(crate) fn of_pool(id: NodeId, pool: deadpool_redis::Pool) -> Self {
-        Pooled { pool, take: deadpool_redis::Connection::take }.endpoint(id)
+        Pooled { pool, take: deadpool_redis::Connection::take, scope: Scope::current() }
+            .endpoint(id)
     }
 
     #[cfg(feature = "sentinel")]
     pub(crate) fn of_sentinel_pool(id: NodeId, pool: deadpool_redis::sentinel::Pool) -> Self {
-        Pooled { pool, take: deadpool_redis::sentinel::Connection::take }.endpoint(id)
+        Pooled { pool, take: deadpool_redis::sentinel::Connection::take, scope: Scope::current() }
+            .endpoint(id)
     }
 }
 
@@ -42,6 +48,8 @@ struct Pooled<M: Manager, W: From<Object<M>>> {
     pool: Pool<M, W>,
     /// Removes a connection from the pool.
     take: fn(W) -> MultiplexedConnection,
+    /// For its hooks.
+    scope: Scope,
 }
 
 impl<M, W> Pooled<M, W>
@@ -73,7 +81,7 @@ where
     }
 
     /// The application may hold all connections while it waits for a lock, so a full pool is no reason to wait.
-    async fn for_locks(&self) -> Result<MultiplexedConnection, Fault> {
+    async fn for_locks(self: &Arc<Self>) -> Result<MultiplexedConnection, Fault> {
         match self.with_hooks(Some(Duration::ZERO)).await {
             Err(PoolError::Timeout(TimeoutType::Wait) | PoolError::Closed) => {
                 self.for_reading().await
@@ -83,7 +91,7 @@ where
     }
 
     /// Leaves the pool alone, unless a hook is needed to log in.
-    async fn for_reading(&self) -> Result<MultiplexedConnection, Fault> {
+    async fn for_reading(self: &Arc<Self>) -> Result<MultiplexedConnection, Fault> {
         let Timeouts { wait, create, .. } = self.pool.timeouts();
         let created = self.pool.manager().create();
         let created = tokio::time::timeout(create.unwrap_or(Duration::MAX), created).await;
@@ -98,8 +106,22 @@ where
         }
     }
 
-    /// Only the pool itself can run its hooks, and it opens a connection only if it has no idle one.
+    /// Hooks may block, so the library's thread does not run them.
     async fn with_hooks(
+        self: &Arc<Self>,
+        wait: Option<Duration>,
+    ) -> Result<MultiplexedConnection, PoolError<RedisError>> {
+        let this = Arc::clone(self);
+        let opening = Box::pin(async move { this.open_in_pool(wait).await });
+        if is_library_thread() {
+            on_blocking_thread(Handle::current(), self.scope.clone(), opening).await
+        } else {
+            opening.await
+        }
+    }
+
+    /// Only the pool itself can run its hooks, and it opens a connection only if it has no idle one.
+    async fn open_in_pool(
         &self,
         wait: Option<Duration>,
     ) -> Result<MultiplexedConnection, PoolError<RedisError>> {

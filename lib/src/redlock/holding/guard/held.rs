@@ -110,6 +110,10 @@ impl Signal {
         }
     }
 
+    pub(super) fn has_handlers(&self) -> bool {
+        !self.handlers.lock().is_empty()
+    }
+
     pub(super) fn is_revoked(&self) -> bool {
         self.loss().is_some_and(|loss| loss.is_revoked)
     }

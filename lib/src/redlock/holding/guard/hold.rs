@@ -18,13 +18,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-#[cfg(feature = "tracing")]
-use tracing::{Instrument as _, Span};
 
 use super::held::{Held, Loss, Signal};
 use super::renewal::Renewals;
-use crate::background::callbacks::call_handlers;
-use crate::background::thread::is_library_thread;
+use crate::background::callbacks::{call_handlers, call_observer, let_go};
+use crate::background::scope::Scope;
+use crate::background::thread::is_own_thread;
 use crate::clock::Moment;
 use crate::compat::deprecated::events::guard_released;
 use crate::config::AcquireOptions;
@@ -58,8 +57,7 @@ pub(super) struct Term {
     /// Ends a renewal that is under way.
     over: Notify,
     /// The caller's span shows which lock was renewed or lost.
-    #[cfg(feature = "tracing")]
-    span: Span,
+    scope: Scope,
 }
 
 impl Sleeper for Term {
@@ -67,22 +65,20 @@ impl Sleeper for Term {
         let Some(hold) = self.hold.upgrade() else { return };
         let background = Arc::clone(&hold.redlock.inner.background);
         background.spawn(move || {
-            let renewing = Arc::clone(&hold).renew(Arc::clone(&self));
-            #[cfg(feature = "tracing")]
-            let renewing = renewing.instrument(self.span.clone());
-            renewing
+            let (hold, term) = (Arc::clone(&hold), Arc::clone(&self));
+            async move { term.scope.poll(hold.renew(Arc::clone(&term))).await }
         });
     }
 
     fn expire(self: Arc<Self>, by: Moment) -> Option<Moment> {
-        let reason = match self.renewals.end(&self.grant, by) {
-            Ok(end) => return Some(end),
-            Err(reason) => reason,
-        };
-        #[cfg(feature = "tracing")]
-        let _entered = self.span.enter();
-        self.hold.upgrade()?.lose(&self, Loss { reason, is_revoked: false });
-        None
+        let end = self.renewals.end(&self.grant, by);
+        if let Err(reason) = end
+            && let Some(hold) = self.hold.upgrade()
+        {
+            hold.expire(&self, Loss { reason, is_revoked: false });
+        }
+        let_go(self);
+        end.ok()
     }
 }
 
@@ -122,15 +118,38 @@ impl Hold {
 
     /// Ends the acquisition, since this term has lost the lock. Does nothing if the term is over.
     pub(super) fn lose(&self, term: &Arc<Term>, loss: Loss) {
+        if self.signal_loss(term, loss) {
+            self.call_handlers(term);
+            self.finish_loss(term, loss);
+        }
+    }
+
+    /// The same for the watchdog, which leaves all that may block to other threads.
+    fn expire(self: Arc<Self>, term: &Arc<Term>, loss: Loss) {
+        if !self.signal_loss(term, loss) {
+            return let_go(self);
+        }
+        self.call_handlers(term);
+        let term = Arc::clone(term);
+        call_observer(self.redlock.inner.background.runtime_for_callbacks(), move || {
+            term.scope.run(|| self.finish_loss(&term, loss));
+        });
+    }
+
+    /// Returns `false` if the term is over.
+    fn signal_loss(&self, term: &Arc<Term>, loss: Loss) -> bool {
         let mut state = self.state.lock();
         if !state.holds(term) {
-            return;
+            return false;
         }
         *state = if loss.is_revoked { State::Revoked(Arc::clone(term)) } else { State::Ended };
         self.stop_renewing(term);
         term.grant.expire();
         self.signal.end(Some(loss));
-        drop(state);
+        true
+    }
+
+    fn finish_loss(&self, term: &Term, loss: Loss) {
         self.report_loss(term, loss);
         if !loss.is_revoked {
             // Nodes may have executed an extension whose response was lost.
@@ -161,20 +180,24 @@ impl Hold {
     }
 
     /// Reports that a conversion has found the lock lost. What it has left is released with the guard.
-    pub(super) fn fail_conversion(&self, term: &Term, loss: Loss) {
+    pub(super) fn fail_conversion(&self, term: &Arc<Term>, loss: Loss) {
         self.signal.end(Some(loss));
+        self.call_handlers(term);
         self.report_loss(term, loss);
     }
 
-    /// Tells the handlers and the observer.
-    fn report_loss(&self, term: &Term, loss: Loss) {
-        match self.redlock.inner.background.application().filter(|_| is_library_thread()) {
-            Some(application) => {
-                let signal = Arc::clone(&self.signal);
-                call_handlers(application, move || signal.notify());
-            }
-            None => self.signal.notify(),
+    fn call_handlers(&self, term: &Arc<Term>) {
+        if !is_own_thread() {
+            self.signal.notify();
+        } else if self.signal.has_handlers() {
+            let (signal, term) = (Arc::clone(&self.signal), Arc::clone(term));
+            let runtime = self.redlock.inner.background.runtime_for_callbacks();
+            call_handlers(runtime, move || term.scope.run(|| signal.notify()));
         }
+    }
+
+    /// Tells the observer.
+    fn report_loss(&self, term: &Term, loss: Loss) {
         self.redlock.report_loss(term.grant.resource().as_str(), loss.reason, self.age(term.since));
     }
 
@@ -221,8 +244,7 @@ impl Hold {
             renewals,
             alarm: Mutex::default(),
             over: Notify::new(),
-            #[cfg(feature = "tracing")]
-            span: self.redlock.inner.observer.as_ref().map_or_else(Span::none, |_| Span::current()),
+            scope: Scope::with_span_if(self.redlock.inner.observer.is_some()),
         });
         *self.state.lock() = State::Held(Arc::clone(&term));
         self.renew_at(&term, now, first);
