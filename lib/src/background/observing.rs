@@ -7,6 +7,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use tokio::runtime::Handle;
+
 use super::application::Application;
 use super::scope::Scope;
 use super::thread::is_own_thread;
@@ -39,7 +41,7 @@ impl Contained {
             return caught(call);
         }
         let runtime = self.application.as_ref().map(|it| it.runtime());
-        let _entered = runtime.as_ref().map(|it| it.enter());
+        let _entered = runtime.as_ref().map(Handle::enter);
         self.scope.run_by_default(|| caught(call))
     }
 }

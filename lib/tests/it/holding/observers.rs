@@ -179,6 +179,41 @@ fn a_handler_that_blocks_delays_no_signal_and_no_handler_of_another_lock() {
     });
 }
 
+#[test]
+fn a_guard_signals_its_loss_while_an_observer_blocks_its_conversion() {
+    /// A conversion reports the release of the earlier lock on its caller's thread.
+    struct AtRelease(Arc<Gate>);
+
+    impl Observer for AtRelease {
+        fn event(&self, event: &Event<'_>) {
+            if matches!(event, Event::Released { .. }) {
+                self.0.pass();
+            }
+        }
+    }
+
+    let (runtime, gate, (sender, calls)) = (workers(3), Arc::<Gate>::default(), mpsc::channel());
+    let (cluster, _client) = runtime.block_on(real_for_a_crowd(1));
+    let builder = patient_builder(&cluster).observer(Arc::new(AtRelease(Arc::clone(&gate))));
+    let client = runtime.block_on(builder.connect()).unwrap();
+    let writer = runtime.block_on(client.rw_lock("w").lease(LEASE_TIME).write()).unwrap();
+    let reader = runtime.block_on(client.rw_lock("r").lease(LEASE_TIME).upgradable_read()).unwrap();
+    writer.on_lost(gate.handler(&sender));
+    reader.on_lost(gate.handler(&sender));
+    let closed = gate.close();
+    let conversions = [
+        runtime.spawn(async { writer.downgrade().await.map(drop) }),
+        runtime.spawn(async { reader.upgrade().await.map(drop) }),
+    ];
+    for _ in 0..2 {
+        assert_eq!(calls.recv_timeout(LEASE_TIME + SETTLED), Ok(LossReason::Expired));
+    }
+    drop(closed);
+    for conversion in conversions {
+        assert_lost(&runtime.block_on(conversion).unwrap());
+    }
+}
+
 #[tokio::test]
 async fn a_lease_calls_a_quick_handler_before_it_ends_the_wait_for_its_loss() {
     let (cluster, client) = real_for_a_crowd(1).await;

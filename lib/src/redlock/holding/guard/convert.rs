@@ -116,7 +116,7 @@ impl Guard {
         // After the validity, the nodes may have converted keys that were left of a lock that has expired.
         let (error, loss) = match granted.filter(|_| !inner.remaining(valid_until).is_zero()) {
             Some(Ok(reader)) => {
-                self.held = hold.finish_conversion(reader.take());
+                self.held = hold.finish_conversion(&writer, reader.take())?;
                 return Ok(self);
             }
             Some(Err(error)) => with_loss(error)?,
@@ -157,13 +157,14 @@ impl Guard {
             }
         };
         hold.begin_conversion(&reader)?;
-        self.held = hold.finish_conversion(writer.take());
+        let held = hold.finish_conversion(&reader, writer.take());
         self.may_upgrade = false;
         if takes_over {
             reader.grant.expire();
         } else {
             hold.redlock.release_in_background(&reader.grant);
         }
+        self.held = held?;
         Ok(())
     }
 

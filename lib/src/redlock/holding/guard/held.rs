@@ -91,11 +91,13 @@ pub(super) struct Signal {
 type Handler = Box<dyn FnOnce(LossReason) + Send>;
 
 impl Signal {
-    /// Records the end, unless there was one before. [`Self::notify`] must follow.
-    pub(super) fn end(&self, loss: Option<Loss>) {
-        if self.end.set(loss).is_ok() && loss.is_some() {
+    /// Records the end, and returns whether it is the first. [`Self::notify`] must follow.
+    pub(super) fn end(&self, loss: Option<Loss>) -> bool {
+        let is_first = self.end.set(loss).is_ok();
+        if is_first && loss.is_some() {
             self.token().cancel();
         }
+        is_first
     }
 
     /// Calls the handlers after a loss, and drops them after a release. They may use the guard, so the caller must hold
@@ -122,7 +124,7 @@ impl Signal {
         self.token.get_or_init(CancellationToken::new)
     }
 
-    fn loss(&self) -> Option<Loss> {
+    pub(super) fn loss(&self) -> Option<Loss> {
         *self.end.get()?
     }
 }

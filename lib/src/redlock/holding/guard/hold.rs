@@ -9,6 +9,7 @@
 //!
 //! Invariants:
 //! - Only the present term is renewed, and only while it is `Held`. It then has either an alarm or a task.
+//! - A term keeps its alarm while it is `Converting`, so that the watchdog sees the end of its validity.
 //! - A loss is reported once, after the validity has ended, and no later than this process knows that it does.
 //! - The state names all that is left to release, so it does not matter where the guard is dropped.
 //! - The state is not locked while commands are sent or handlers run.
@@ -126,13 +127,17 @@ impl Hold {
 
     /// The same for the watchdog, which leaves all that may block to other threads.
     fn expire(self: Arc<Self>, term: &Arc<Term>, loss: Loss) {
-        if !self.signal_loss(term, loss) {
+        let report = if self.signal_loss(term, loss) {
+            Self::finish_loss
+        } else if self.signal_failed_conversion(term, loss) {
+            Self::report_loss
+        } else {
             return let_go(self);
-        }
+        };
         self.call_handlers(term);
         let term = Arc::clone(term);
         call_observer(self.redlock.inner.background.runtime_for_callbacks(), move || {
-            term.scope.run(|| self.finish_loss(&term, loss));
+            term.scope.run(|| report(&self, &term, loss));
         });
     }
 
@@ -167,23 +172,46 @@ impl Hold {
             return Err(Error::Lost);
         }
         *state = State::Converting(Arc::clone(term));
-        self.stop_renewing(term);
+        term.over.notify_one();
         drop(state);
         self.report_guard_released(term);
         self.report_released(term, None);
         Ok(())
     }
 
-    /// Begins the term of a lock that a conversion has granted.
-    pub(super) fn finish_conversion(self: &Arc<Self>, grant: Grant) -> Held {
-        self.begin_term(grant, self.redlock.now())
+    /// Begins the term of a lock that a conversion has granted. If the watchdog has signalled the loss of the `last` one
+    /// meanwhile, it releases that lock and fails.
+    pub(super) fn finish_conversion(
+        self: &Arc<Self>,
+        last: &Term,
+        grant: Grant,
+    ) -> Result<Held, Error> {
+        let held = self.begin_term(grant, self.redlock.now());
+        self.stop_renewing(last);
+        if self.signal.loss().is_some() {
+            self.abandon();
+            return Err(Error::Lost);
+        }
+        Ok(held)
     }
 
     /// Reports that a conversion has found the lock lost. What it has left is released with the guard.
     pub(super) fn fail_conversion(&self, term: &Arc<Term>, loss: Loss) {
-        self.signal.end(Some(loss));
-        self.call_handlers(term);
-        self.report_loss(term, loss);
+        if self.signal_failed_conversion(term, loss) {
+            self.call_handlers(term);
+            self.report_loss(term, loss);
+        }
+    }
+
+    /// Returns `false` if the conversion is over, or if its loss was signalled before.
+    fn signal_failed_conversion(&self, term: &Arc<Term>, loss: Loss) -> bool {
+        let state = self.state.lock();
+        if !state.converts(term) {
+            return false;
+        }
+        self.stop_renewing(term);
+        term.grant.expire();
+        self.signal.end(Some(loss))
     }
 
     fn call_handlers(&self, term: &Arc<Term>) {
@@ -262,8 +290,7 @@ impl Hold {
 
     /// One turn of the renewals.
     async fn renew(self: Arc<Self>, term: Arc<Term>) {
-        let is_held = || self.state.lock().holds(&term);
-        if !is_held() {
+        if !self.state.lock().holds(&term) {
             return;
         }
         let turn = tokio::select! {
@@ -275,7 +302,8 @@ impl Hold {
             Ok(next) => self.renew_at(&term, self.redlock.now(), next),
             Err(loss) => self.lose(&term, loss),
         }
-        if !is_held() {
+        let state = self.state.lock();
+        if !state.holds(&term) && !state.converts(&term) {
             // The term may have ended just before it got this alarm.
             self.stop_renewing(&term);
         }
@@ -378,5 +406,9 @@ impl Hold {
 impl State {
     fn holds(&self, term: &Arc<Term>) -> bool {
         matches!(self, Self::Held(present) if Arc::ptr_eq(present, term))
+    }
+
+    fn converts(&self, term: &Arc<Term>) -> bool {
+        matches!(self, Self::Converting(present) if Arc::ptr_eq(present, term))
     }
 }
