@@ -44,8 +44,12 @@ final class Backlog {
     }
 
     private synchronized void sent(Release release, Reply reply) {
-        if (releases.remove(release) && reply.isTransient() && release.end.left() > 0) {
-            releases.add(release);
+        // In Java 17, the generated equals of a record keeps the class loader from being collected.
+        if (releases.peek() == release) {
+            releases.remove();
+            if (reply.isTransient() && release.end.left() > 0) {
+                releases.add(release);
+            }
         }
         Threads.after(reply.isTransient() ? PAUSE_MILLIS : 0, this::send);
     }

@@ -55,13 +55,18 @@ public final class Everlock implements AutoCloseable {
     }
 
     /**
-     * Warns of ShedLock jobs that still run, and waits some seconds for the clean-up after interrupted acquires. It
-     * releases no lock.
+     * Warns of each lock that is still held, and waits some seconds for the clean-up after interrupted acquires. It
+     * releases no lock, and ends neither renewals nor waits, since their work may still run.
+     *
+     * <p>The client's threads and connections end after its last lock. It remains usable, and opens them again for as
+     * long as it needs them.
      */
     @Override
     public void close() {
+        service.warnOfHeldLocks();
         service.warnOfRunningJobs();
         service.awaitUndos();
+        service.closeConnections();
     }
 
     Service service() {

@@ -46,11 +46,12 @@ public final class EverlockLockProvider implements ExtensibleLockProvider, AutoC
 
     /**
      * Logs a warning for each job of the client that still runs. Their locks stay, and the client remains usable.
-     * Spring calls this method when the application ends.
+     * Its threads and connections end after its last lock. Spring calls this method when the application ends.
      */
     @Override
     public void close() {
         locks.service().warnOfRunningJobs();
+        locks.service().closeConnections();
     }
 
     private JobHolding acquire(LockConfiguration job) throws InterruptedException {

@@ -29,6 +29,7 @@ final class FakeService implements Service {
     private final List<Grant> grants = new ArrayList<>();
     private final Set<String> busy = new HashSet<>();
     private final Holders holders = new Holders();
+    private final HeldLocks heldLocks = new HeldLocks();
     private boolean isUnavailable;
     private long now;
     private long nextToken = FIRST_TOKEN;
@@ -89,6 +90,7 @@ final class FakeService implements Service {
     @Override
     public synchronized JobHolding acquireJob(JsonObject request) throws InterruptedException {
         Grant grant = acquire(request, 0, Arguments.FOREVER);
+        heldLocks.remove(grant);
         grant.extend(Json.number(request, "minHold"));
         return grant;
     }
@@ -112,6 +114,11 @@ final class FakeService implements Service {
             status.add("holders", sharing);
         }
         return new LockStatus(status);
+    }
+
+    @Override
+    public void warnOfHeldLocks() {
+        heldLocks.warnOfAll();
     }
 
     private List<Runnable> loseAll(List<Grant> lost, String reason) {
@@ -153,6 +160,7 @@ final class FakeService implements Service {
         private final long limit;
         private final Thread thread = Thread.currentThread();
         private final Moment realStart = Moment.now();
+        private final long closings = heldLocks.closings();
         private final long start;
 
         Waiter(FakeRequest request, long limit) {
@@ -175,6 +183,7 @@ final class FakeService implements Service {
                         var grant = new Grant(request, freePermits(request, others));
                         grants.add(grant);
                         holders.add(grant);
+                        heldLocks.add(grant, request.fields(), closings);
                         return grant;
                     }
                     actions = passTime(others);
@@ -187,7 +196,8 @@ final class FakeService implements Service {
         @Override
         public void close() {
             synchronized (FakeService.this) {
-                waiters.remove(request);
+                // In Java 17, the generated equals of a record keeps the class loader from being collected.
+                waiters.removeIf(other -> other == request);
                 FakeService.this.notifyAll();
             }
         }
@@ -315,6 +325,7 @@ final class FakeService implements Service {
                 isClosed = true;
                 keptUntil = since + least;
                 holders.remove(this);
+                heldLocks.remove(this);
                 removeEnded();
             }
         }
@@ -334,6 +345,7 @@ final class FakeService implements Service {
             }
             loss = reason;
             holders.remove(this);
+            heldLocks.remove(this);
             return actions;
         }
 

@@ -57,6 +57,7 @@ final class Job implements JobHolding {
         keptUntil = began;
         renewalLimit.follow(grant);
         client.runningJobs().add(this);
+        client.transport().connections().keepFor(this);
         renewAfter(lease / 5);
     }
 
@@ -104,7 +105,7 @@ final class Job implements JobHolding {
             }
         }
         String reason = client.releases().release(fields, rest, rest, least < age() + rest);
-        client.runningJobs().remove(this);
+        leaveClient();
         if (reason != null) {
             lose(reason);
         }
@@ -118,6 +119,11 @@ final class Job implements JobHolding {
                 + "spring.task.scheduling.shutdown.await-termination and await-termination-period");
     }
 
+    private void leaveClient() {
+        client.runningJobs().remove(this);
+        client.transport().connections().forget(this);
+    }
+
     /** The time for which the lock may still exist if no further request succeeds. */
     private long mayLast() {
         return Math.max(Math.max(validUntil.left(), storedEnd.left()), keptUntil.left());
@@ -126,7 +132,9 @@ final class Job implements JobHolding {
     private synchronized void renewAfter(long delay) {
         timer.cancel(false);
         renewAt = Moment.now().plus(delay);
-        timer = Threads.after(Math.min(delay, renewalLimit.left()), this::tick);
+        if (!isOver) {
+            timer = Threads.after(Math.min(delay, renewalLimit.left()), this::tick);
+        }
     }
 
     private synchronized void tick() {
@@ -136,7 +144,7 @@ final class Job implements JobHolding {
         if (end.left() > 0) {
             renew();
         } else {
-            client.runningJobs().remove(this);
+            leaveClient();
         }
     }
 
@@ -221,7 +229,8 @@ final class Job implements JobHolding {
     /** The job may still run, so what is left of its lock stays. */
     private synchronized void lose(String reason) {
         isOver = true;
-        client.runningJobs().remove(this);
+        timer.cancel(false);
+        leaveClient();
         if (loss == null) {
             loss = reason;
             Warnings.log(request, "the job has outlasted its lock: " + reason);

@@ -9,6 +9,7 @@ final class ProxyService implements Service {
     private final Transport transport;
     private final Releases releases;
     private final Holders holders = new Holders();
+    private final HeldLocks heldLocks = new HeldLocks();
     private final Set<Job> runningJobs = ConcurrentHashMap.newKeySet();
 
     ProxyService(Transport transport) {
@@ -18,12 +19,15 @@ final class ProxyService implements Service {
 
     @Override
     public Holding acquire(JsonObject request, long wait, long maxHold) throws InterruptedException {
-        return RenewedLock.begin(this, request, new Acquisition(this, request, wait).run(), maxHold);
+        long closings = heldLocks.closings();
+        return RenewedLock.begin(this, request, new Acquisition(this, request, wait).run(), maxHold, closings);
     }
 
     @Override
     public Holding acquireUninterruptibly(JsonObject request, long wait, long maxHold) {
-        return RenewedLock.begin(this, request, new Acquisition(this, request, wait).runUninterruptibly(), maxHold);
+        long closings = heldLocks.closings();
+        Reply grant = new Acquisition(this, request, wait).runUninterruptibly();
+        return RenewedLock.begin(this, request, grant, maxHold, closings);
     }
 
     @Override
@@ -51,6 +55,11 @@ final class ProxyService implements Service {
     }
 
     @Override
+    public void warnOfHeldLocks() {
+        heldLocks.warnOfAll();
+    }
+
+    @Override
     public void warnOfRunningJobs() {
         for (Job job : runningJobs) {
             if (runningJobs.remove(job)) {
@@ -64,6 +73,11 @@ final class ProxyService implements Service {
         releases.awaitUndos();
     }
 
+    @Override
+    public void closeConnections() {
+        transport.connections().close();
+    }
+
     Transport transport() {
         return transport;
     }
@@ -74,6 +88,10 @@ final class ProxyService implements Service {
 
     Holders holders() {
         return holders;
+    }
+
+    HeldLocks heldLocks() {
+        return heldLocks;
     }
 
     Set<Job> runningJobs() {

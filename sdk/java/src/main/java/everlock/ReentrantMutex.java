@@ -15,7 +15,17 @@ final class ReentrantMutex implements java.util.concurrent.locks.Lock {
     private final Set<String> names;
     private final Map<Owner, Entry> entries;
 
+    /** In Java 17, the generated methods of a record leave its class in a cache of the JDK, with its class loader. */
     record Owner(Thread thread, Set<String> names) {
+        @Override
+        public boolean equals(Object other) {
+            return other instanceof Owner owner && thread.equals(owner.thread) && names.equals(owner.names);
+        }
+
+        @Override
+        public int hashCode() {
+            return 31 * thread.hashCode() + names.hashCode();
+        }
     }
 
     record Entry(Held held, long count) {

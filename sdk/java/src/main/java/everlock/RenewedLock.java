@@ -53,10 +53,12 @@ final class RenewedLock implements Holding {
         this.maxHold = maxHold;
     }
 
-    static RenewedLock begin(ProxyService client, JsonObject request, Reply grant, long maxHold) {
+    static RenewedLock begin(ProxyService client, JsonObject request, Reply grant, long maxHold, long closingsBefore) {
         var held = new RenewedLock(client, request, grant.body(), maxHold);
         client.holders().add(held);
-        held.lost.thenRun(() -> client.holders().remove(held));
+        client.transport().connections().keepFor(held);
+        client.heldLocks().add(held, request, closingsBefore);
+        held.lost.thenRun(held::leaveClient);
         synchronized (held.state) {
             held.accept(grant);
             held.tick();
@@ -87,7 +89,7 @@ final class RenewedLock implements Holding {
 
     @Override
     public void onLost(Runnable action) {
-        lost.thenRun(() -> Threads.ACTIONS.execute(action));
+        lost.thenRun(Threads.forAction(action)::start);
     }
 
     @Override
@@ -100,7 +102,7 @@ final class RenewedLock implements Holding {
             fields = Json.held(request, isRevoked ? 0 : minHold);
         }
         if (stop()) {
-            client.holders().remove(this);
+            leaveClient();
             long rest = Math.max(lease, minHold - since.elapsed());
             boolean shortens = Json.number(fields, "minHold") < minHold;
             // A lost lock may still be on the nodes.
@@ -109,6 +111,12 @@ final class RenewedLock implements Holding {
                 throw new LockLostException(request.get("key") + ": the lock is lost: " + reason);
             }
         }
+    }
+
+    private void leaveClient() {
+        client.holders().remove(this);
+        client.heldLocks().remove(this);
+        client.transport().connections().forget(this);
     }
 
     /** Ends the renewals. Returns false if that has been done before. */

@@ -14,11 +14,18 @@ interface Service {
 
     LockStatus status(String name) throws InterruptedException;
 
+    /** Warns once of each lock that is still held. */
+    void warnOfHeldLocks();
+
     /** Warns once of each running job whose lock would outlast this process. */
     default void warnOfRunningJobs() {
     }
 
     /** Waits for the releases that follow interrupted acquires. */
     default void awaitUndos() {
+    }
+
+    /** From now on, keeps connections and threads only while locks or requests need them. */
+    default void closeConnections() {
     }
 }

@@ -1,28 +1,35 @@
 package everlock;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
-import static java.util.concurrent.TimeUnit.SECONDS;
 
+import java.security.PrivilegedAction;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Executor;
-import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.ThreadPoolExecutor;
 
-/** The daemon threads that all clients share. They end when they are idle. */
+/**
+ * The daemon threads that all clients share. They end when they are idle, and sooner if no client has a {@link Pool}.
+ *
+ * <p>Several applications in one container may share them, too. So they keep nothing of the thread that starts them.
+ */
 final class Threads {
+    private static final long IDLE_MILLIS = 10_000;
+    private static final long IDLE_MILLIS_WITHOUT_POOLS = 100;
+
     /** Handles responses. */
-    static final ThreadPoolExecutor HTTP = idling(
-            new ThreadPoolExecutor(4, 4, 1, SECONDS, new LinkedBlockingQueue<>(), named("http")));
-    /** Runs the application's actions, so that a slow one delays neither a renewal nor another action. */
-    static final Executor ACTIONS = Executors.newCachedThreadPool(named("action"));
-    private static final ScheduledThreadPoolExecutor TIMER = idling(new ScheduledThreadPoolExecutor(1, named("timer")));
+    static final ThreadPoolExecutor HTTP = new ThreadPoolExecutor(
+            4, 4, IDLE_MILLIS, MILLISECONDS, new LinkedBlockingQueue<>(), named("http"));
+    private static final ScheduledThreadPoolExecutor TIMER = new ScheduledThreadPoolExecutor(1, named("timer"));
     private static volatile Future<?> first = CompletableFuture.completedFuture(null);
+    private static long pools;
 
     static {
+        HTTP.allowCoreThreadTimeOut(true);
+        TIMER.setKeepAliveTime(IDLE_MILLIS, MILLISECONDS);
+        TIMER.allowCoreThreadTimeOut(true);
         TIMER.setRemoveOnCancelPolicy(true);
     }
 
@@ -38,17 +45,41 @@ final class Threads {
         return TIMER.schedule(task, millis, MILLISECONDS);
     }
 
-    private static <T extends ThreadPoolExecutor> T idling(T pool) {
-        pool.setKeepAliveTime(10, SECONDS);
-        pool.allowCoreThreadTimeOut(true);
-        return pool;
+    /**
+     * Prepares a thread for an action of the application, so that a slow one delays neither a renewal nor another
+     * action. It has the context class loader and the inheritable thread locals of the caller.
+     */
+    static Thread forAction(Runnable action) {
+        var thread = new Thread(action, "everlock-action");
+        thread.setDaemon(true);
+        return thread;
     }
 
+    static synchronized void addPools(int count) {
+        pools += count;
+        long idle = pools == 0 ? IDLE_MILLIS_WITHOUT_POOLS : IDLE_MILLIS;
+        HTTP.setKeepAliveTime(idle, MILLISECONDS);
+        TIMER.setKeepAliveTime(idle, MILLISECONDS);
+    }
+
+    /** Before Java 24, a new thread keeps the class loaders of all code on the stack, up to a privileged call. */
+    @SuppressWarnings("removal")
     private static ThreadFactory named(String name) {
-        return task -> {
-            var thread = new Thread(task, "everlock-" + name);
-            thread.setDaemon(true);
+        if (Runtime.version().feature() >= 24) {
+            return task -> shared(task, name);
+        }
+        return task -> java.security.AccessController.doPrivileged((PrivilegedAction<Thread>) () -> shared(task, name));
+    }
+
+    private static Thread shared(Runnable task, String name) {
+        var thread = new Thread(null, task, "everlock-" + name, 0, false);
+        thread.setDaemon(true);
+        try {
+            thread.setContextClassLoader(Threads.class.getClassLoader());
+        } catch (SecurityException e) {
+            // The thread also works with the class loader that it has inherited.
             return thread;
-        };
+        }
+        return thread;
     }
 }

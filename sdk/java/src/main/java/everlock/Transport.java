@@ -4,7 +4,6 @@ import com.google.gson.JsonObject;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.net.URI;
-import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.time.Duration;
@@ -21,28 +20,26 @@ import javax.net.ssl.SSLContext;
 final class Transport {
     /** A response must arrive within this time, besides the wait for the lock. */
     static final long RESPONSE_TIMEOUT = 10_000;
-    /** Each HTTP client has a thread until it is collected. In Java 17, an interrupted request can prevent that. */
-    private static final long REPLACE_EVERY = 10_000;
 
     private final List<Map<String, URI>> urls;
     private final String apiKey;
-    private final HttpClient.Builder settings;
-    private volatile HttpClient http;
-    private Moment replacedAt = Moment.now().plus(-REPLACE_EVERY);
+    private final Connections connections;
     private final AtomicInteger current = new AtomicInteger();
 
     Transport(List<String> urls, String apiKey, SSLContext sslContext) {
         this.urls = urls.stream().map(Transport::routes).toList();
         this.apiKey = apiKey;
-        var builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).executor(Threads.HTTP);
-        this.settings = sslContext == null ? builder : builder.sslContext(sslContext);
-        this.http = settings.build();
+        this.connections = new Connections(sslContext);
     }
 
     private static Map<String, URI> routes(String url) {
         URI base = URI.create(url + "/lock/");
         return Stream.of("acquire", "extend", "release", "status")
                 .collect(Collectors.toMap(name -> name, base::resolve));
+    }
+
+    Connections connections() {
+        return connections;
     }
 
     int proxies() {
@@ -58,29 +55,27 @@ final class Transport {
         current.compareAndSet(index, (index + 1) % urls.size());
     }
 
-    /** Moves on from a proxy that is silent. All idle connections may be so, and only a new client leaves them. */
-    synchronized void leave(int index) {
+    /** Moves on from a proxy that is silent. All idle connections may be so, too. */
+    void leave(int index) {
         avoid(index);
-        if (replacedAt.elapsed() >= REPLACE_EVERY) {
-            replacedAt = Moment.now();
-            try {
-                http = settings.build();
-            } catch (UncheckedIOException e) {
-                // No file descriptor is left. The caller's renewals must go on.
-                System.getLogger("everlock").log(System.Logger.Level.WARNING, "no new connection can be opened", e);
-            }
-        }
+        connections.replace();
     }
 
     Reply post(String operation, JsonObject fields, long timeout) throws InterruptedException {
         var exchange = new Exchange(operation, fields, timeout);
+        Pool pool = exchange.borrowPool();
+        if (pool == null) {
+            return exchange.reply.join();
+        }
         try {
-            http.send(exchange.request, exchange);
+            pool.http().send(exchange.request, exchange);
         } catch (IOException e) {
             exchange.fail(e);
         } catch (InterruptedException e) {
             exchange.reply.cancel(false);
             throw e;
+        } finally {
+            connections.giveBack(pool);
         }
         return exchange.reply.join();
     }
@@ -88,16 +83,21 @@ final class Transport {
     /** The result never fails. Cancelling it ends the request. */
     CompletableFuture<Reply> postAsync(String operation, JsonObject fields, long timeout) {
         var exchange = new Exchange(operation, fields, timeout);
+        Pool pool = exchange.borrowPool();
+        if (pool == null) {
+            return exchange.reply;
+        }
         // The JDK completes its future in the common pool, which the application may block. So the body and the timer
         // complete the reply themselves.
         Future<?> timer = Threads.after(timeout, () -> exchange.fail("no response in time"));
-        var sending = http.sendAsync(exchange.request, exchange);
+        var sending = pool.http().sendAsync(exchange.request, exchange);
         sending.whenComplete((response, error) -> exchange.fail(error));
         exchange.reply.whenComplete((reply, cancelled) -> {
             timer.cancel(false);
             if (cancelled != null) {
                 sending.cancel(true);
             }
+            connections.giveBack(pool);
         });
         return exchange.reply;
     }
@@ -127,6 +127,16 @@ final class Transport {
         @Override
         public HttpResponse.BodySubscriber<String> apply(HttpResponse.ResponseInfo response) {
             return new Body(timeout - sent.elapsed(), text -> end(Reply.read(operation, uuid, sent, response, text)));
+        }
+
+        /** Fails the exchange and returns null if no pool can be opened. */
+        Pool borrowPool() {
+            try {
+                return connections.borrow();
+            } catch (UncheckedIOException e) {
+                end(Reply.unknown(0, "no new connection can be opened: " + e.getCause()));
+                return null;
+            }
         }
 
         void fail(Object cause) {
