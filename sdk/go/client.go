@@ -68,6 +68,7 @@ type Client struct {
 	isSuspect []atomic.Bool
 	leftAt    atomic.Int64
 	backlog   backlog
+	usage     usage
 	logger    *slog.Logger
 	// fake replaces the proxies, if it is set.
 	fake *Fake
@@ -130,6 +131,15 @@ func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Loc
 	if err != nil {
 		return nil, err
 	}
+	closings := c.usage.timesClosed()
+	lock, err := c.obtain(ctx, wish)
+	if err == nil {
+		c.remember(lock, closings)
+	}
+	return lock, err
+}
+
+func (c *Client) obtain(ctx context.Context, wish *wish) (*Lock, error) {
 	if c.fake != nil {
 		return c.fake.lock(ctx, c, wish)
 	}
@@ -167,15 +177,4 @@ func (c *Client) Do(
 	defer cancel(nil)
 	lock.onLoss(cancel)
 	return work(both, lock.Token())
-}
-
-// Close waits some seconds for the clean-up after cancelled acquires, and closes idle connections. It releases no lock.
-func (c *Client) Close() {
-	for done, last := range c.undos.Range {
-		last.(*time.Timer).Stop()
-		<-done.(chan struct{})
-		c.undos.Delete(done)
-	}
-	c.backlog.clear()
-	c.http.CloseIdleConnections()
 }

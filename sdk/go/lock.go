@@ -130,6 +130,7 @@ func (l *Lock) Unlock(ctx context.Context) error {
 		l.mu.Lock()
 		left, fields := l.remaining(), l.wish.held()
 		l.end(nil)
+		l.client.forget(l)
 		if l.timer != nil {
 			l.timer.Stop()
 		}
@@ -244,6 +245,7 @@ func (l *Lock) remaining() time.Duration {
 
 func (l *Lock) lose(why string) {
 	l.end(fmt.Errorf("%w: %q: %s", ErrLost, l.wish.Key, why))
+	l.client.forget(l)
 	if l.endWork != nil {
 		l.endWork(context.Cause(l.ctx))
 	}

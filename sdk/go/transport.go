@@ -115,6 +115,8 @@ func (r *reply) isGone() bool {
 
 // post sends one request. If the proxy fails, later requests go to the next one.
 func (c *Client) post(ctx context.Context, operation string, fields request, timeout time.Duration) *reply {
+	c.addRequests(1)
+	defer c.addRequests(-1)
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	index, r, sent := c.current.Load(), new(reply), time.Now()
