@@ -94,9 +94,9 @@ class CloseTest {
             var proxy = servers.proxy();
             Everlock locks = proxy.client();
             Lock rival = proxy.client().mutex(own);
-            Held held = locks.mutex(own).acquire();
+            Held held = locks.mutex(own).lease(Duration.ofSeconds(20)).acquire();
             locks.close();
-            Thread.sleep(Lock.DEFAULT_LEASE + 1_000);
+            Thread.sleep(21_000);
             assertTrue(held.isValid() && rival.tryAcquire().isEmpty());
             held.close();
             rival.tryAcquire().orElseThrow().close();
