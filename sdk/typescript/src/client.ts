@@ -9,6 +9,7 @@ import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { checkNames, isGiven, isText, prefixOf } from "./names.js";
 import { nodeTransport } from "./node-http.js";
 import { Operations } from "./operations.js";
+import { withOneLockPerOwner } from "./owners.js";
 import { processNote } from "./process-note.js";
 import { retryPolicy } from "./retry.js";
 import { SERVICE, type Service } from "./service.js";
@@ -81,7 +82,7 @@ export class Everlock {
     this.#warnings = new Warnings(options.onWarning);
     this.#warnings.checkOptions("the client", options);
     this.#warnings.checkOptions("retry", options.retry || {});
-    this.#service = (options as { [SERVICE]?: Service })[SERVICE] ?? proxyService(options, this.#warnings);
+    this.#service = withOneLockPerOwner((options as { [SERVICE]?: Service })[SERVICE] ?? proxyService(options, this.#warnings));
     this.#processNote = options.processNote === true ? processNote() : undefined;
     this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }: EverlockError): void => this.#warnings.report(message));
   }
@@ -216,6 +217,8 @@ export class Everlock {
    * ```
    *
    * Rejects like `acquire`. The signal in the options ends the wait for the lock, not the lock.
+   *
+   * With a `uuid`, an earlier `Lock` of this client with that uuid and one of the keys is lost.
    */
   async lock(options: LockOptions): Promise<Lock> {
     this.#check("lock", options);
@@ -264,7 +267,7 @@ export class Everlock {
   }
 
   /**
-   * Waits until all releases have ended, also those in the background.
+   * Waits until all releases have ended. It waits for those in the background for two request timeouts at most.
    *
    * Some platforms stop a function as soon as it has responded: `ctx.waitUntil(everlock.settled())`.
    */

@@ -8,7 +8,8 @@
  * - The lock counts as held for no longer than the server promised, from when it responded or earlier.
  * - `signal` is aborted if the lock is lost, and only then.
  * - Only `release` sends releases. It covers each kind of lock that the owner may have, and nothing follows it.
- * - Each request names the latest step that a response has shown.
+ * - Each request names the latest step that a response has shown. That may be the step of a later acquire with this
+ *   uuid, so `owners.ts` abandons the lock before this client sends one.
  */
 
 import { elapsedSince, timer, untilAborted } from "./clock.js";
@@ -81,6 +82,8 @@ export class Hold {
   /** The error of the last renewal, if it failed. */
   #failure: unknown;
   #isRevoked = false;
+  #isAbandoned = false;
+  #onEnd: () => void = () => {};
 
   constructor(operations: Operations, granted: Reply<Acquired>, options: HoldOptions) {
     this.#operations = operations;
@@ -161,7 +164,7 @@ export class Hold {
   release(): Promise<void> {
     this.#check();
     // A lost lock may have a successor with the same uuid, which its release must not end.
-    const hasSuccessor = this.#lost.signal.aborted && this.#term.isAcquiredAgain();
+    const hasSuccessor = this.#isAbandoned || (this.#lost.signal.aborted && this.#term.isAcquiredAgain());
     this.#releasing ??= this.#operations.releases.track(this.#term.lock, () => this.#release(hasSuccessor));
     return this.#releasing;
   }
@@ -174,6 +177,29 @@ export class Hold {
       if (error instanceof EverlockError) {
         this.#options.onReleaseFailure?.(error);
       }
+    }
+  }
+
+  /** Marks the lock as lost, unless it has ended. */
+  lose(reason: string): void {
+    this.#check();
+    if (!this.#ended.signal.aborted) {
+      this.#lose(reason, undefined);
+    }
+  }
+
+  /** Like `lose`, and sends no release afterwards. */
+  abandon(reason: string): void {
+    // A listener of the signal may call `release`.
+    this.#isAbandoned = true;
+    this.lose(reason);
+  }
+
+  /** Sets the function that is called when the lock is released or lost. */
+  onEnd(callback: () => void): void {
+    this.#onEnd = callback;
+    if (this.#ended.signal.aborted) {
+      callback();
     }
   }
 
@@ -423,6 +449,7 @@ export class Hold {
     this.#cancelCheck();
     this.#ended.abort(ENDED);
     this.#term.over.abort(ENDED);
+    this.#onEnd();
   }
 }
 

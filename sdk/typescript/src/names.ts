@@ -6,6 +6,7 @@
  */
 
 import { ConfigurationError, InvalidRequestError } from "./errors.js";
+import type { HeldLock } from "./types.js";
 
 /** The options that name a lock and its owner, as programs without type checks may pass them. */
 interface Names {
@@ -42,6 +43,11 @@ export function prefixOf({ prefix }: { readonly prefix?: unknown }): string {
     throw new ConfigurationError(`prefix is ${describe(prefix)}: it takes a string`);
   }
   return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
+}
+
+/** One text for each key of a lock, together with its owner. */
+export function namesOf({ key, also, uuid }: Pick<HeldLock, "key" | "also" | "uuid">): string[] {
+  return [key, ...(also ?? [])].map((one) => JSON.stringify([String(one), String(uuid)]));
 }
 
 /** Whether an optional value is present. */

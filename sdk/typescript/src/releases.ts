@@ -4,6 +4,7 @@
  * Invariant: an acquire is sent only after all earlier releases of its keys and uuid have ended or are cancelled.
  */
 
+import { namesOf } from "./names.js";
 import type { HeldLock } from "./types.js";
 
 /** The number of acquires that are remembered. It bounds their memory. */
@@ -72,8 +73,4 @@ export class Releases {
     const count = this.#count;
     return () => namesOf(lock).some((name) => (this.#acquires.get(name) ?? this.#forgotten) > count);
   }
-}
-
-function namesOf({ key, also, uuid }: HeldLock): string[] {
-  return [key, ...(also ?? [])].map((one) => JSON.stringify([String(one), String(uuid)]));
 }

@@ -48,4 +48,10 @@ export interface Acquisition {
   downgrade(term: Granted): Promise<Granted>;
   release(): Promise<void>;
   dispose(): Promise<void>;
+  /** Marks the lock as lost, unless it has ended. */
+  lose(reason: string): void;
+  /** Like `lose`, and leaves the lock to a later acquire of its owner: nothing renews or releases it any more. */
+  abandon(reason: string): void;
+  /** Sets the one function that is called when the lock is released or lost. It may be called several times. */
+  onEnd(callback: () => void): void;
 }

@@ -10,6 +10,7 @@ const lock_js_1 = require("./lock.js");
 const names_js_1 = require("./names.js");
 const node_http_js_1 = require("./node-http.js");
 const operations_js_1 = require("./operations.js");
+const owners_js_1 = require("./owners.js");
 const process_note_js_1 = require("./process-note.js");
 const retry_js_1 = require("./retry.js");
 const service_js_1 = require("./service.js");
@@ -57,7 +58,7 @@ class Everlock {
         this.#warnings = new warnings_js_1.Warnings(options.onWarning);
         this.#warnings.checkOptions("the client", options);
         this.#warnings.checkOptions("retry", options.retry || {});
-        this.#service = options[service_js_1.SERVICE] ?? proxyService(options, this.#warnings);
+        this.#service = (0, owners_js_1.withOneLockPerOwner)(options[service_js_1.SERVICE] ?? proxyService(options, this.#warnings));
         this.#processNote = options.processNote === true ? (0, process_note_js_1.processNote)() : undefined;
         this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }) => this.#warnings.report(message));
     }
@@ -155,6 +156,8 @@ class Everlock {
      * ```
      *
      * Rejects like `acquire`. The signal in the options ends the wait for the lock, not the lock.
+     *
+     * With a `uuid`, an earlier `Lock` of this client with that uuid and one of the keys is lost.
      */
     async lock(options) {
         this.#check("lock", options);
@@ -203,7 +206,7 @@ class Everlock {
         return result;
     }
     /**
-     * Waits until all releases have ended, also those in the background.
+     * Waits until all releases have ended. It waits for those in the background for two request timeouts at most.
      *
      * Some platforms stop a function as soon as it has responded: `ctx.waitUntil(everlock.settled())`.
      */

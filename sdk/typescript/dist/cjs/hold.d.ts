@@ -8,7 +8,8 @@
  * - The lock counts as held for no longer than the server promised, from when it responded or earlier.
  * - `signal` is aborted if the lock is lost, and only then.
  * - Only `release` sends releases. It covers each kind of lock that the owner may have, and nothing follows it.
- * - Each request names the latest step that a response has shown.
+ * - Each request names the latest step that a response has shown. That may be the step of a later acquire with this
+ *   uuid, so `owners.ts` abandons the lock before this client sends one.
  */
 import { EverlockError } from "./errors.js";
 import { type Operations } from "./operations.js";
@@ -63,4 +64,10 @@ export declare class Hold {
     release(): Promise<void>;
     /** Like `release`, but reports an error instead of rejecting. */
     dispose(): Promise<void>;
+    /** Marks the lock as lost, unless it has ended. */
+    lose(reason: string): void;
+    /** Like `lose`, and sends no release afterwards. */
+    abandon(reason: string): void;
+    /** Sets the function that is called when the lock is released or lost. */
+    onEnd(callback: () => void): void;
 }

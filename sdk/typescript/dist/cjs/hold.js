@@ -9,7 +9,8 @@
  * - The lock counts as held for no longer than the server promised, from when it responded or earlier.
  * - `signal` is aborted if the lock is lost, and only then.
  * - Only `release` sends releases. It covers each kind of lock that the owner may have, and nothing follows it.
- * - Each request names the latest step that a response has shown.
+ * - Each request names the latest step that a response has shown. That may be the step of a later acquire with this
+ *   uuid, so `owners.ts` abandons the lock before this client sends one.
  */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Hold = void 0;
@@ -50,6 +51,8 @@ class Hold {
     /** The error of the last renewal, if it failed. */
     #failure;
     #isRevoked = false;
+    #isAbandoned = false;
+    #onEnd = () => { };
     constructor(operations, granted, options) {
         this.#operations = operations;
         this.#options = options;
@@ -124,7 +127,7 @@ class Hold {
     release() {
         this.#check();
         // A lost lock may have a successor with the same uuid, which its release must not end.
-        const hasSuccessor = this.#lost.signal.aborted && this.#term.isAcquiredAgain();
+        const hasSuccessor = this.#isAbandoned || (this.#lost.signal.aborted && this.#term.isAcquiredAgain());
         this.#releasing ??= this.#operations.releases.track(this.#term.lock, () => this.#release(hasSuccessor));
         return this.#releasing;
     }
@@ -137,6 +140,26 @@ class Hold {
             if (error instanceof errors_js_1.EverlockError) {
                 this.#options.onReleaseFailure?.(error);
             }
+        }
+    }
+    /** Marks the lock as lost, unless it has ended. */
+    lose(reason) {
+        this.#check();
+        if (!this.#ended.signal.aborted) {
+            this.#lose(reason, undefined);
+        }
+    }
+    /** Like `lose`, and sends no release afterwards. */
+    abandon(reason) {
+        // A listener of the signal may call `release`.
+        this.#isAbandoned = true;
+        this.lose(reason);
+    }
+    /** Sets the function that is called when the lock is released or lost. */
+    onEnd(callback) {
+        this.#onEnd = callback;
+        if (this.#ended.signal.aborted) {
+            callback();
         }
     }
     #termOf(granted) {
@@ -366,6 +389,7 @@ class Hold {
         this.#cancelCheck();
         this.#ended.abort(ENDED);
         this.#term.over.abort(ENDED);
+        this.#onEnd();
     }
 }
 exports.Hold = Hold;

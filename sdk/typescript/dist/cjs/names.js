@@ -8,6 +8,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.checkNames = checkNames;
 exports.prefixOf = prefixOf;
+exports.namesOf = namesOf;
 exports.isGiven = isGiven;
 exports.isText = isText;
 exports.describe = describe;
@@ -39,6 +40,10 @@ function prefixOf({ prefix }) {
         throw new errors_js_1.ConfigurationError(`prefix is ${describe(prefix)}: it takes a string`);
     }
     return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
+}
+/** One text for each key of a lock, together with its owner. */
+function namesOf({ key, also, uuid }) {
+    return [key, ...(also ?? [])].map((one) => JSON.stringify([String(one), String(uuid)]));
 }
 /** Whether an optional value is present. */
 function isGiven(value) {

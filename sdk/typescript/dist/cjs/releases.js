@@ -6,6 +6,7 @@
  */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Releases = void 0;
+const names_js_1 = require("./names.js");
 /** The number of acquires that are remembered. It bounds their memory. */
 const REMEMBERED = 10_000;
 /** The releases of one client. */
@@ -29,13 +30,13 @@ class Releases {
         const stopped = new AbortController();
         const result = release(stopped.signal);
         const ended = result.catch(() => { }).finally(() => this.#pending.delete(pending));
-        const pending = { names: namesOf(lock), stopped, ended, isAwaited };
+        const pending = { names: (0, names_js_1.namesOf)(lock), stopped, ended, isAwaited };
         this.#pending.add(pending);
         return result;
     }
     /** Records an acquire with a uuid that may have been used before. Resolves when it can be sent. */
     beforeAcquire(lock) {
-        const names = namesOf(lock);
+        const names = (0, names_js_1.namesOf)(lock);
         this.#count += 1;
         for (const name of names) {
             this.#acquires.delete(name);
@@ -55,10 +56,7 @@ class Releases {
     /** Returns a function that tells whether the owner may have begun to acquire the lock again since now. */
     watch(lock) {
         const count = this.#count;
-        return () => namesOf(lock).some((name) => (this.#acquires.get(name) ?? this.#forgotten) > count);
+        return () => (0, names_js_1.namesOf)(lock).some((name) => (this.#acquires.get(name) ?? this.#forgotten) > count);
     }
 }
 exports.Releases = Releases;
-function namesOf({ key, also, uuid }) {
-    return [key, ...(also ?? [])].map((one) => JSON.stringify([String(one), String(uuid)]));
-}

@@ -105,6 +105,8 @@ export declare class Everlock {
      * ```
      *
      * Rejects like `acquire`. The signal in the options ends the wait for the lock, not the lock.
+     *
+     * With a `uuid`, an earlier `Lock` of this client with that uuid and one of the keys is lost.
      */
     lock(options: LockOptions): Promise<Lock>;
     /**
@@ -125,7 +127,7 @@ export declare class Everlock {
      */
     withLock<T>(options: LockOptions, routine: (lock: Lock) => T | PromiseLike<T>): Promise<T>;
     /**
-     * Waits until all releases have ended, also those in the background.
+     * Waits until all releases have ended. It waits for those in the background for two request timeouts at most.
      *
      * Some platforms stop a function as soon as it has responded: `ctx.waitUntil(everlock.settled())`.
      */

@@ -7,6 +7,7 @@ import { Lock, disposeAcquisition, releaseAcquisition } from "./lock.js";
 import { checkNames, isGiven, isText, prefixOf } from "./names.js";
 import { nodeTransport } from "./node-http.js";
 import { Operations } from "./operations.js";
+import { withOneLockPerOwner } from "./owners.js";
 import { processNote } from "./process-note.js";
 import { retryPolicy } from "./retry.js";
 import { SERVICE } from "./service.js";
@@ -54,7 +55,7 @@ export class Everlock {
         this.#warnings = new Warnings(options.onWarning);
         this.#warnings.checkOptions("the client", options);
         this.#warnings.checkOptions("retry", options.retry || {});
-        this.#service = options[SERVICE] ?? proxyService(options, this.#warnings);
+        this.#service = withOneLockPerOwner(options[SERVICE] ?? proxyService(options, this.#warnings));
         this.#processNote = options.processNote === true ? processNote() : undefined;
         this.#onReleaseFailure = options.onReleaseFailure ?? (({ message }) => this.#warnings.report(message));
     }
@@ -152,6 +153,8 @@ export class Everlock {
      * ```
      *
      * Rejects like `acquire`. The signal in the options ends the wait for the lock, not the lock.
+     *
+     * With a `uuid`, an earlier `Lock` of this client with that uuid and one of the keys is lost.
      */
     async lock(options) {
         this.#check("lock", options);
@@ -200,7 +203,7 @@ export class Everlock {
         return result;
     }
     /**
-     * Waits until all releases have ended, also those in the background.
+     * Waits until all releases have ended. It waits for those in the background for two request timeouts at most.
      *
      * Some platforms stop a function as soon as it has responded: `ctx.waitUntil(everlock.settled())`.
      */

@@ -4,12 +4,15 @@
  * JavaScript turns `undefined` and most objects into the same text whatever they contain. Unrelated
  * work would then share one lock, or two clients one owner.
  */
+import type { HeldLock } from "./types.js";
 /** Throws an {@link InvalidRequestError} unless the options name a lock. */
 export declare function checkNames(options: unknown): void;
 /** The text before each key. */
 export declare function prefixOf({ prefix }: {
     readonly prefix?: unknown;
 }): string;
+/** One text for each key of a lock, together with its owner. */
+export declare function namesOf({ key, also, uuid }: Pick<HeldLock, "key" | "also" | "uuid">): string[];
 /** Whether an optional value is present. */
 export declare function isGiven<T>(value: T): value is NonNullable<T>;
 /** Whether the text of a value identifies it: a string, a number, or an object such as a URL or a database id. */

@@ -33,6 +33,10 @@ export function prefixOf({ prefix }) {
     }
     return String(prefix ?? "").trim() === "" ? "" : `${prefix}:`;
 }
+/** One text for each key of a lock, together with its owner. */
+export function namesOf({ key, also, uuid }) {
+    return [key, ...(also ?? [])].map((one) => JSON.stringify([String(one), String(uuid)]));
+}
 /** Whether an optional value is present. */
 export function isGiven(value) {
     return value !== undefined && value !== null;

@@ -3,6 +3,7 @@
  *
  * Invariant: an acquire is sent only after all earlier releases of its keys and uuid have ended or are cancelled.
  */
+import { namesOf } from "./names.js";
 /** The number of acquires that are remembered. It bounds their memory. */
 const REMEMBERED = 10_000;
 /** The releases of one client. */
@@ -54,7 +55,4 @@ export class Releases {
         const count = this.#count;
         return () => namesOf(lock).some((name) => (this.#acquires.get(name) ?? this.#forgotten) > count);
     }
-}
-function namesOf({ key, also, uuid }) {
-    return [key, ...(also ?? [])].map((one) => JSON.stringify([String(one), String(uuid)]));
 }

@@ -65,7 +65,10 @@ export interface AcquireOptions extends Abortable {
     readonly retryDelay?: number | undefined;
     /** The largest random addition to each delay, in milliseconds. Default 0. */
     readonly retryJitter?: number | undefined;
-    /** The owner of the lock. Default a new UUIDv7. Don't use one in several clients at a time. */
+    /**
+     * The owner of the lock. Default a new UUIDv7. An earlier `Lock` of this client with this uuid and one of the keys is
+     * lost. Don't use one in several clients at a time: all of them get the lock, and each can release it.
+     */
     readonly uuid?: string | undefined;
     /**
      * Text about the holder that `status` shows to other clients, such as the host and the purpose. It is
@@ -130,7 +133,7 @@ export interface HeldLock {
     readonly minHold?: number | undefined;
     /**
      * `step` of the last response to an acquire or an extension; the `config` does not have it. With it, a late
-     * request can't affect a later acquisition with the same uuid.
+     * request can't affect a later acquisition with the same uuid. It does not separate two holders that share one.
      */
     readonly step?: string | undefined;
 }

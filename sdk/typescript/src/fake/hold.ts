@@ -5,7 +5,7 @@ import type { Acquisition, Granted, OnReleaseFailure } from "../service.js";
 import type { Abortable, AcquireOptions, Acquired } from "../types.js";
 import { grantOf } from "./answers.js";
 import type { Limits } from "./limits.js";
-import type { Holder, Holders, Table } from "./table.js";
+import { type Holder, type Holders, type Table, tell } from "./table.js";
 
 /** What a `Lock` of the test double refers to. */
 export class FakeHold implements Acquisition {
@@ -14,22 +14,25 @@ export class FakeHold implements Acquisition {
   readonly #limits: Limits;
   readonly #holders: Holders;
   readonly #holder: Holder;
+  readonly #lost: AbortController;
   readonly #onReleaseFailure: OnReleaseFailure;
+  #onEnd: () => void = () => {};
   #extendedUntil = 0;
   #releasing: Promise<void> | undefined;
 
-  constructor(table: Table, limits: Limits, holders: Holders, grant: Acquired, onReleaseFailure: OnReleaseFailure) {
+  constructor(table: Table, limits: Limits, holders: Holders, lost: AbortController, grant: Acquired, onReleaseFailure: OnReleaseFailure) {
     this.term = { grant };
     this.#table = table;
     this.#limits = limits;
     this.#holders = holders;
     this.#holder = holders[0];
+    this.#lost = lost;
     this.#onReleaseFailure = onReleaseFailure;
   }
 
   get signal(): AbortSignal {
     this.#table.holders();
-    return this.#holder.lost.signal;
+    return this.#lost.signal;
   }
 
   remainingMs(term: Granted): number {
@@ -72,12 +75,53 @@ export class FakeHold implements Acquisition {
     await this.release().catch((error: EverlockError) => this.#onReleaseFailure?.(error));
   }
 
+  lose(reason: string): void {
+    if (this.remainingMs(this.term) > 0) {
+      this.#stopRenewing();
+      this.#tell(reason);
+    }
+  }
+
+  abandon(reason: string): void {
+    this.#stopRenewing();
+    // A listener of the signal may call `release`, which must find no key.
+    const own = this.#own();
+    own.forEach((holder) => (holder.lost = new AbortController()));
+    if (own.length > 0) {
+      this.#tell(reason);
+    }
+  }
+
+  onEnd(callback: () => void): void {
+    this.#onEnd = callback;
+    this.#lost.signal.addEventListener("abort", callback);
+    if (this.#lost.signal.aborted) {
+      callback();
+    }
+  }
+
+  /** The keys that are left to release. */
+  #own(): Holder[] {
+    return this.#holders.filter(({ lost, isFinished }) => lost === this.#lost && !isFinished);
+  }
+
+  /** Aborts the signal, and ends an upgrade that waits. */
+  #tell(reason: string): void {
+    tell({ lost: this.#lost, key: this.#holder.key }, reason);
+    this.#table.wake();
+  }
+
+  #stopRenewing(): void {
+    const leaseEnd = Math.max(Date.now() + this.term.grant.config.lease, this.#extendedUntil);
+    this.#own().forEach((holder) => this.#table.endAt(holder, Math.min(holder.endsAt, leaseEnd)));
+  }
+
   async #convert(term: Granted, options: Omit<AcquireOptions, "key">): Promise<Granted> {
     this.#require(term);
     const { uuid, lease } = this.#holder;
     const request = { ...options, key: term.grant.config.key, lease };
     this.#limits.acquire(request, uuid);
-    await this.#table.take(request, uuid, lease).finally(() => this.#require(term));
+    await this.#table.take(request, uuid, lease, this.#lost).finally(() => this.#require(term));
     this.term = { grant: grantOf(this.#holders, request) };
     return this.term;
   }
@@ -86,7 +130,8 @@ export class FakeHold implements Acquisition {
     // After a release that fails, the lock ends with its lease.
     const leaseEnd = this.#table.isUnavailable ? Date.now() + this.remainingMs(this.term) : 0;
     const [{ signal }, isRevoked] = [this, this.#holders.some((holder) => holder.isRevoked)];
-    for (const holder of this.#holders.filter(({ isFinished }) => !isFinished)) {
+    this.#onEnd();
+    for (const holder of this.#own()) {
       this.#table.finish(holder, Math.max(leaseEnd, isRevoked ? 0 : holder.staysUntil));
     }
     signal.throwIfAborted();

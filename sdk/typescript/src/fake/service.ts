@@ -26,8 +26,9 @@ export function serviceOf(table: Table, limits: Limits): Service {
       limits.acquire(options, uuid);
       const lease = options.lease ?? DEFAULT_LEASE;
       const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;
-      const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)));
-      return new FakeHold(table, limits, holders, grantOf(holders, options), onReleaseFailure);
+      const lost = new AbortController();
+      const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost);
+      return new FakeHold(table, limits, holders, lost, grantOf(holders, options), onReleaseFailure);
     },
     async extend(options) {
       limits.extend(options);

@@ -21,9 +21,9 @@ export interface Holder {
   readonly key: string;
   readonly uuid: string;
   readonly since: number;
-  readonly lease: number;
-  /** The keys of one acquire share it. */
-  readonly lost: AbortController;
+  lease: number;
+  /** The keys of one acquire share it. A later acquire with the same uuid replaces it. */
+  lost: AbortController;
   readonly firstStep: number;
   step: number;
   staysUntil: number;
@@ -99,14 +99,15 @@ export class Table {
   }
 
   /** Waits for a lock, or for its conversion. It then lasts for `lastsMs`, at least. */
-  take(options: AcquireOptions, uuid: string, lastsMs: number): Promise<Holders> {
+  take(options: AcquireOptions, uuid: string, lastsMs: number, lost: AbortController = new AbortController()): Promise<Holders> {
     this.holders();
     return new Promise((resolve, reject) => {
       const wait = longestWaitOf(options);
       const attempt = (isLast: boolean): void => {
         try {
+          lost.signal.throwIfAborted();
           this.admit(options);
-          const holders = this.#grant(options, uuid, retry);
+          const holders = this.#grant(options, uuid, lost, retry);
           if (holders !== undefined) {
             holders.forEach((holder) => this.endAt(holder, Math.max(holder.endsAt, Date.now() + lastsMs)));
             resolve(holders);
@@ -203,7 +204,7 @@ export class Table {
     return refusal(ContendedError, "contended", "the lock is busy", options.key, fields);
   }
 
-  #grant(options: AcquireOptions, uuid: string, waiter: () => void): Holders | undefined {
+  #grant(options: AcquireOptions, uuid: string, lost: AbortController, waiter: () => void): Holders | undefined {
     const [keys, permits] = [keysOf(options), permitsOf(options)];
     const present = this.#present(keys);
     const own = ownAmong(present, options, uuid);
@@ -216,10 +217,18 @@ export class Table {
       return undefined;
     }
     const [since, step] = [Date.now(), this.nextNumber()];
-    const start = { uuid, since, endsAt: since, staysUntil: since, firstStep: step, lease: options.lease ?? DEFAULT_LEASE, lost: new AbortController() };
+    const start = { uuid, since, endsAt: since, staysUntil: since, firstStep: step };
     // An upgrade may be repeated.
     const isUpgradable = options.upgradable === true || options.upgrade === true;
-    const state = { step, permits, permitNumbers, isUpgradable, isFinished: false, isRevoked: false };
+    const lease = options.lease ?? DEFAULT_LEASE;
+    const state = { step, lease, lost, permits, permitNumbers, isUpgradable, isFinished: false, isRevoked: false };
+    for (const holder of own.filter((one) => one.lost !== lost)) {
+      // The earlier acquisition no longer renews this key.
+      holder.endsAt = holder.endsAt === Infinity ? since + holder.lease : holder.endsAt;
+      const earlier = { lost: holder.lost, key: holder.key };
+      holder.lost = lost;
+      tell(earlier, "its uuid has acquired it again");
+    }
     const store = (key: string): Holder => {
       const holder = Object.assign(own.find((one) => one.key === key) ?? { ...start, key }, state, { token: this.nextNumber() });
       holder.staysUntil = Math.max(holder.staysUntil, since + (options.minHold ?? 0));
@@ -257,7 +266,8 @@ export function checkUnrevoked(holders: readonly Holder[]): void {
   }
 }
 
-function tell({ lost, key }: Holder, reason: string): void {
+/** Aborts the signal of an acquisition. */
+export function tell({ lost, key }: Pick<Holder, "lost" | "key">, reason: string): void {
   lost.abort(new LockLostError(`the lock was lost: ${reason} (key ${JSON.stringify(key)})`, undefined));
 }
 

@@ -2,12 +2,12 @@
 import type { Acquisition, Granted, OnReleaseFailure } from "../service.js";
 import type { Abortable, AcquireOptions, Acquired } from "../types.js";
 import type { Limits } from "./limits.js";
-import type { Holders, Table } from "./table.js";
+import { type Holders, type Table } from "./table.js";
 /** What a `Lock` of the test double refers to. */
 export declare class FakeHold implements Acquisition {
     #private;
     term: Granted;
-    constructor(table: Table, limits: Limits, holders: Holders, grant: Acquired, onReleaseFailure: OnReleaseFailure);
+    constructor(table: Table, limits: Limits, holders: Holders, lost: AbortController, grant: Acquired, onReleaseFailure: OnReleaseFailure);
     get signal(): AbortSignal;
     remainingMs(term: Granted): number;
     extend(term: Granted, lease: number, { signal }: Abortable): Promise<void>;
@@ -15,4 +15,7 @@ export declare class FakeHold implements Acquisition {
     downgrade(term: Granted): Promise<Granted>;
     release(): Promise<void>;
     dispose(): Promise<void>;
+    lose(reason: string): void;
+    abandon(reason: string): void;
+    onEnd(callback: () => void): void;
 }

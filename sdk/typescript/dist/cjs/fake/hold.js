@@ -4,6 +4,7 @@ Object.defineProperty(exports, "__esModule", { value: true });
 exports.FakeHold = void 0;
 const errors_js_1 = require("../errors.js");
 const answers_js_1 = require("./answers.js");
+const table_js_1 = require("./table.js");
 /** What a `Lock` of the test double refers to. */
 class FakeHold {
     term;
@@ -11,20 +12,23 @@ class FakeHold {
     #limits;
     #holders;
     #holder;
+    #lost;
     #onReleaseFailure;
+    #onEnd = () => { };
     #extendedUntil = 0;
     #releasing;
-    constructor(table, limits, holders, grant, onReleaseFailure) {
+    constructor(table, limits, holders, lost, grant, onReleaseFailure) {
         this.term = { grant };
         this.#table = table;
         this.#limits = limits;
         this.#holders = holders;
         this.#holder = holders[0];
+        this.#lost = lost;
         this.#onReleaseFailure = onReleaseFailure;
     }
     get signal() {
         this.#table.holders();
-        return this.#holder.lost.signal;
+        return this.#lost.signal;
     }
     remainingMs(term) {
         const isOver = this.signal.aborted || this.#holder.isFinished || term !== this.term;
@@ -61,12 +65,47 @@ class FakeHold {
     async dispose() {
         await this.release().catch((error) => this.#onReleaseFailure?.(error));
     }
+    lose(reason) {
+        if (this.remainingMs(this.term) > 0) {
+            this.#stopRenewing();
+            this.#tell(reason);
+        }
+    }
+    abandon(reason) {
+        this.#stopRenewing();
+        // A listener of the signal may call `release`, which must find no key.
+        const own = this.#own();
+        own.forEach((holder) => (holder.lost = new AbortController()));
+        if (own.length > 0) {
+            this.#tell(reason);
+        }
+    }
+    onEnd(callback) {
+        this.#onEnd = callback;
+        this.#lost.signal.addEventListener("abort", callback);
+        if (this.#lost.signal.aborted) {
+            callback();
+        }
+    }
+    /** The keys that are left to release. */
+    #own() {
+        return this.#holders.filter(({ lost, isFinished }) => lost === this.#lost && !isFinished);
+    }
+    /** Aborts the signal, and ends an upgrade that waits. */
+    #tell(reason) {
+        (0, table_js_1.tell)({ lost: this.#lost, key: this.#holder.key }, reason);
+        this.#table.wake();
+    }
+    #stopRenewing() {
+        const leaseEnd = Math.max(Date.now() + this.term.grant.config.lease, this.#extendedUntil);
+        this.#own().forEach((holder) => this.#table.endAt(holder, Math.min(holder.endsAt, leaseEnd)));
+    }
     async #convert(term, options) {
         this.#require(term);
         const { uuid, lease } = this.#holder;
         const request = { ...options, key: term.grant.config.key, lease };
         this.#limits.acquire(request, uuid);
-        await this.#table.take(request, uuid, lease).finally(() => this.#require(term));
+        await this.#table.take(request, uuid, lease, this.#lost).finally(() => this.#require(term));
         this.term = { grant: (0, answers_js_1.grantOf)(this.#holders, request) };
         return this.term;
     }
@@ -74,7 +113,8 @@ class FakeHold {
         // After a release that fails, the lock ends with its lease.
         const leaseEnd = this.#table.isUnavailable ? Date.now() + this.remainingMs(this.term) : 0;
         const [{ signal }, isRevoked] = [this, this.#holders.some((holder) => holder.isRevoked)];
-        for (const holder of this.#holders.filter(({ isFinished }) => !isFinished)) {
+        this.#onEnd();
+        for (const holder of this.#own()) {
             this.#table.finish(holder, Math.max(leaseEnd, isRevoked ? 0 : holder.staysUntil));
         }
         signal.throwIfAborted();

@@ -22,8 +22,9 @@ function serviceOf(table, limits) {
             limits.acquire(options, uuid);
             const lease = options.lease ?? acquiring_js_1.DEFAULT_LEASE;
             const keptFor = options.renew === false ? options.minHold ?? 0 : Infinity;
-            const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)));
-            return new hold_js_1.FakeHold(table, limits, holders, (0, answers_js_1.grantOf)(holders, options), onReleaseFailure);
+            const lost = new AbortController();
+            const holders = await table.take(options, uuid, Math.max(lease, Math.min(keptFor, options.maxHold ?? Infinity)), lost);
+            return new hold_js_1.FakeHold(table, limits, holders, lost, (0, answers_js_1.grantOf)(holders, options), onReleaseFailure);
         },
         async extend(options) {
             limits.extend(options);

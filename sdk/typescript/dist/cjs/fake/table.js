@@ -9,6 +9,7 @@ exports.Table = void 0;
 exports.remainingOf = remainingOf;
 exports.keysOf = keysOf;
 exports.checkUnrevoked = checkUnrevoked;
+exports.tell = tell;
 const acquiring_js_1 = require("../acquiring.js");
 const clock_js_1 = require("../clock.js");
 const errors_js_1 = require("../errors.js");
@@ -66,14 +67,15 @@ class Table {
         return (0, answers_js_1.refusal)(errors_js_1.NotHeldError, this.holders(key).length > 0 ? "held_by_another" : "not_held", "this owner does not hold the lock", key);
     }
     /** Waits for a lock, or for its conversion. It then lasts for `lastsMs`, at least. */
-    take(options, uuid, lastsMs) {
+    take(options, uuid, lastsMs, lost = new AbortController()) {
         this.holders();
         return new Promise((resolve, reject) => {
             const wait = (0, waiting_js_1.longestWaitOf)(options);
             const attempt = (isLast) => {
                 try {
+                    lost.signal.throwIfAborted();
                     this.admit(options);
-                    const holders = this.#grant(options, uuid, retry);
+                    const holders = this.#grant(options, uuid, lost, retry);
                     if (holders !== undefined) {
                         holders.forEach((holder) => this.endAt(holder, Math.max(holder.endsAt, Date.now() + lastsMs)));
                         resolve(holders);
@@ -166,7 +168,7 @@ class Table {
         const fields = { config: (0, answers_js_1.configOf)(options, uuid), lockAcquisitionAttempts: 1, ...(times.length > 0 && { retryAfter: Math.min(...times) }) };
         return (0, answers_js_1.refusal)(errors_js_1.ContendedError, "contended", "the lock is busy", options.key, fields);
     }
-    #grant(options, uuid, waiter) {
+    #grant(options, uuid, lost, waiter) {
         const [keys, permits] = [keysOf(options), (0, answers_js_1.permitsOf)(options)];
         const present = this.#present(keys);
         const own = ownAmong(present, options, uuid);
@@ -179,10 +181,18 @@ class Table {
             return undefined;
         }
         const [since, step] = [Date.now(), this.nextNumber()];
-        const start = { uuid, since, endsAt: since, staysUntil: since, firstStep: step, lease: options.lease ?? acquiring_js_1.DEFAULT_LEASE, lost: new AbortController() };
+        const start = { uuid, since, endsAt: since, staysUntil: since, firstStep: step };
         // An upgrade may be repeated.
         const isUpgradable = options.upgradable === true || options.upgrade === true;
-        const state = { step, permits, permitNumbers, isUpgradable, isFinished: false, isRevoked: false };
+        const lease = options.lease ?? acquiring_js_1.DEFAULT_LEASE;
+        const state = { step, lease, lost, permits, permitNumbers, isUpgradable, isFinished: false, isRevoked: false };
+        for (const holder of own.filter((one) => one.lost !== lost)) {
+            // The earlier acquisition no longer renews this key.
+            holder.endsAt = holder.endsAt === Infinity ? since + holder.lease : holder.endsAt;
+            const earlier = { lost: holder.lost, key: holder.key };
+            holder.lost = lost;
+            tell(earlier, "its uuid has acquired it again");
+        }
         const store = (key) => {
             const holder = Object.assign(own.find((one) => one.key === key) ?? { ...start, key }, state, { token: this.nextNumber() });
             holder.staysUntil = Math.max(holder.staysUntil, since + (options.minHold ?? 0));
@@ -217,6 +227,7 @@ function checkUnrevoked(holders) {
         throw (0, answers_js_1.refusal)(errors_js_1.NotHeldError, "revoked", "the lock was revoked: end the work, and then release it", revoked.key);
     }
 }
+/** Aborts the signal of an acquisition. */
 function tell({ lost, key }, reason) {
     lost.abort(new errors_js_1.LockLostError(`the lock was lost: ${reason} (key ${JSON.stringify(key)})`, undefined));
 }

@@ -10,9 +10,9 @@ export interface Holder {
     readonly key: string;
     readonly uuid: string;
     readonly since: number;
-    readonly lease: number;
-    /** The keys of one acquire share it. */
-    readonly lost: AbortController;
+    lease: number;
+    /** The keys of one acquire share it. A later acquire with the same uuid replaces it. */
+    lost: AbortController;
     readonly firstStep: number;
     step: number;
     staysUntil: number;
@@ -51,7 +51,7 @@ export declare class Table {
     /** The error for a key without the holder that a request has named. */
     notHeld(key: string): EverlockError;
     /** Waits for a lock, or for its conversion. It then lasts for `lastsMs`, at least. */
-    take(options: AcquireOptions, uuid: string, lastsMs: number): Promise<Holders>;
+    take(options: AcquireOptions, uuid: string, lastsMs: number, lost?: AbortController): Promise<Holders>;
     /** Sets the end of a lease. */
     endAt(holder: Holder, endsAt: number): void;
     /** Ends a holder's work. Its lock stays until the given time. */
@@ -67,3 +67,5 @@ export declare class Table {
 export declare function keysOf({ key, also }: Pick<HeldLock, "key" | "also">): string[];
 /** Throws if one of these holders is revoked. */
 export declare function checkUnrevoked(holders: readonly Holder[]): void;
+/** Aborts the signal of an acquisition. */
+export declare function tell({ lost, key }: Pick<Holder, "lost" | "key">, reason: string): void;

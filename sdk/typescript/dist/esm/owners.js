@@ -1,0 +1,102 @@
+/**
+ * Lets a client have at most one held `Lock` for each key and uuid.
+ *
+ * The server takes all requests with one uuid for those of one holder. Steps don't separate two holders either, since
+ * neither can tell the other's step from one whose response it has lost.
+ *
+ * Invariants:
+ * - A `Lock` is lost before another acquire of one of its keys and its uuid is sent.
+ * - Of the calls that overlap in time, only the last one that does not fail gets a `Lock`.
+ */
+import { ContendedError } from "./errors.js";
+import { isGiven, namesOf } from "./names.js";
+import { stepOf } from "./operations.js";
+const TAKEN_OVER = "a later call of this client has asked for it with the same uuid. Leave out uuid, so that each call has its own";
+const RELEASED = "it was released with its uuid";
+/** The same operations, with the invariants of this file. */
+export function withOneLockPerOwner(service) {
+    const claims = new Claims();
+    return {
+        ...service,
+        acquire: (options, uuid) => takingOver(claims.before(options, uuid), () => service.acquire(options, uuid)),
+        async hold(options, uuid, onReleaseFailure) {
+            const earlier = claims.before(options, uuid);
+            const claim = claims.add(namesOf({ key: options.key, also: options.also, uuid }));
+            try {
+                return await takingOver(earlier, async () => claims.grant(claim, await service.hold(options, uuid, onReleaseFailure)));
+            }
+            catch (error) {
+                claims.delete(claim);
+                throw error;
+            }
+        },
+        release: (options) => releasing(claims.of(namesOf(options)), options, () => service.release(options)),
+    };
+}
+/** Ends the earlier locks, and then acquires. They stay lost if that fails, since the server may have executed it. */
+async function takingOver(earlier, acquire) {
+    for (const claim of earlier) {
+        claim.laterCalls += 1;
+        claim.hold?.abandon(TAKEN_OVER);
+    }
+    try {
+        return await acquire();
+    }
+    catch (error) {
+        for (const claim of earlier) {
+            claim.laterCalls -= 1;
+        }
+        throw error;
+    }
+}
+/** Tells the locks that a release by their uuid ends. One with a step may be about an earlier acquisition, and then fails. */
+async function releasing(claims, options, release) {
+    const isAlone = !options.shared && !options.permits;
+    const holds = claims.flatMap(({ hold }) => hold ?? []).filter(({ term }) => (term.grant.permit === undefined) === isAlone);
+    // The release of a lost lock frees its other keys.
+    const tell = () => holds.forEach((hold) => hold.lose(RELEASED));
+    if (!isGiven(stepOf(options))) {
+        tell();
+    }
+    const released = await release();
+    tell();
+    return released;
+}
+/** The claims of one client, by their names. */
+class Claims {
+    #byName = new Map();
+    /** The claims with one of these names. */
+    of(names) {
+        return [...new Set(names.flatMap((name) => [...(this.#byName.get(name) ?? [])]))];
+    }
+    /** The claims that this acquire takes over. A new uuid has none, and a call that is already aborted sends nothing. */
+    before({ key, also, uuid: given, signal }, uuid) {
+        return isGiven(given) && signal?.aborted !== true ? this.of(namesOf({ key, also, uuid })) : [];
+    }
+    add(names) {
+        const claim = { names, hold: undefined, laterCalls: 0 };
+        for (const name of names) {
+            this.#byName.set(name, (this.#byName.get(name) ?? new Set()).add(claim));
+        }
+        return claim;
+    }
+    /** Returns the lock, unless a later call has it too, or may get it. */
+    grant(claim, hold) {
+        if (claim.laterCalls > 0) {
+            hold.abandon(TAKEN_OVER);
+            const key = JSON.stringify(String(hold.term.grant.config.key));
+            throw new ContendedError("contended", `the lock is busy: ${TAKEN_OVER} (key ${key})`);
+        }
+        claim.hold = hold;
+        hold.onEnd(() => this.delete(claim));
+        return hold;
+    }
+    delete(claim) {
+        for (const name of claim.names) {
+            const claims = this.#byName.get(name);
+            if (claims?.delete(claim) === true && claims.size === 0) {
+                this.#byName.delete(name);
+            }
+        }
+    }
+}
