@@ -49,6 +49,18 @@ export async function sleep(delayMs: number, signal?: AbortSignal, keepsAlive = 
   await untilAborted(delay, signal).finally(cancel);
 }
 
+/** Waits for a promise for up to this time, and keeps the process alive meanwhile. Returns whether it has settled. */
+export function endsInTime(promise: Promise<unknown>, withinMs: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const cancel = timer(withinMs, true, () => resolve(false));
+    const end = (): void => {
+      cancel();
+      resolve(true);
+    };
+    promise.then(end, end);
+  });
+}
+
 /** Settles like the promise, or rejects with the signal's reason as soon as the signal is aborted. */
 export function untilAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   if (signal === undefined) {

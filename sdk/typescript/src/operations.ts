@@ -4,17 +4,18 @@
  * Invariants: a lock that was acquired without the caller's knowledge is released in the background, but only
  * if this client has generated its uuid. With another uuid, the request may have been a repetition or a
  * conversion, or be followed by one. A release is sent even if the caller gave up. Time that was asked for with
- * `extendBy` is added only once.
+ * `extendBy` is added only once. Releases that no caller waits for keep the process alive for one spell at most.
  */
 
 import { Backlog } from "./backlog.js";
-import { sleep, untilAborted } from "./clock.js";
+import { endsInTime, sleep, timer, untilAborted } from "./clock.js";
 import { EverlockError, InvalidRequestError, NotHeldError } from "./errors.js";
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { isGiven } from "./names.js";
 import { Releases } from "./releases.js";
 import type { Operation } from "./response.js";
 import { type RetryPolicy, isTransient, retrying } from "./retry.js";
+import { Spells } from "./spells.js";
 import { ignoredOption, takeOf, unsupported } from "./support.js";
 import { type Reply, type RequestBody, type Target, post } from "./transport.js";
 import type {
@@ -51,6 +52,18 @@ interface Once {
   readonly slowMs: number;
 }
 
+/** How a release is sent. */
+interface Sending {
+  /** Whether it is repeated with a later step of its owner. Otherwise that happens only once the lock is free. */
+  readonly isLatest?: boolean;
+  /** Prevents further requests. */
+  readonly stopped?: AbortSignal | undefined;
+  /** Also ends the request in progress. */
+  readonly cancelled?: AbortSignal | undefined;
+  /** Whether its requests are sent in spells. */
+  readonly inSpells?: boolean;
+}
+
 /** The lock operations of one client. */
 export class Operations {
   readonly releases: Releases = new Releases();
@@ -59,6 +72,7 @@ export class Operations {
   readonly #timeoutMs: number;
   readonly #prefix: string;
   readonly #warnings: Warnings;
+  readonly #spells: Spells;
   readonly #backlog = new Backlog();
 
   constructor(target: Target, retry: RetryPolicy, timeoutMs: number, prefix: string, warnings: Warnings) {
@@ -67,6 +81,7 @@ export class Operations {
     this.#retry = retry;
     this.#timeoutMs = timeoutMs;
     this.#prefix = prefix;
+    this.#spells = new Spells(timeoutMs);
   }
 
   /** Acquires a lock for this uuid, which is new unless the options have one. */
@@ -132,15 +147,25 @@ export class Operations {
     return { ...reply, body: { ...granted.body, ...later, ...limit, config: { ...config, lease } } };
   }
 
-  /** Releases a lock. The signal ends only the caller's wait for the response. */
-  release(options: ReleaseOptions): Promise<Released> {
+  /** Releases a lock. The signal ends the caller's wait for the response. The release then goes on for one spell. */
+  async release(options: ReleaseOptions): Promise<Released> {
     const lock = heldLock(options);
-    return untilAborted(this.releases.track(lock, () => this.#release(lock, false)), options.signal);
+    const cancelling = options.signal && new AbortController();
+    const released = this.releases.track(lock, () => this.#release(lock, { cancelled: cancelling?.signal }));
+    try {
+      return await untilAborted(released, options.signal);
+    } catch (error) {
+      if (cancelling) {
+        const cancelTimer = timer(this.#spells.lengthMs, false, () => cancelling.abort());
+        released.then(cancelTimer, cancelTimer);
+      }
+      throw error;
+    }
   }
 
   /** Releases a lock, also if the owner has a later step. The caller must have it tracked in `releases`. */
   async releaseLatest(lock: HeldLock): Promise<void> {
-    if ((await this.#release(heldLock(lock), true)).minHoldLost) {
+    if ((await this.#release(heldLock(lock), { isLatest: true })).minHoldLost) {
       const key = JSON.stringify(String(lock.key));
       this.#warnings.report(`the minimum hold is lost with the data of the nodes, so the job ${key} can run again`);
     }
@@ -177,37 +202,48 @@ export class Operations {
     // No job has run, so the lock must not stay.
     const lock = heldLock({ ...held, minHold: undefined });
     let isRepeated = false;
-    const release = async (delays: readonly number[], keepsAlive: boolean, stopped: AbortSignal): Promise<void> => {
+    const onFailure = (cause: string): void => {
+      if (held.minHold && !isRepeated) {
+        isRepeated = true;
+        this.repeatRelease(lock, held.minHold);
+        this.#warnings.report(`a failed request may have taken the lock, which ${endsWithin(held.minHold)}: ${cause}`);
+      }
+    };
+    const release = async (delays: readonly number[], stopped: AbortSignal): Promise<void> => {
       for (const delay of delays) {
-        await sleep(delay, stopped, keepsAlive);
-        await this.#release(lock, false, stopped).catch((error: unknown) => {
-          if (held.minHold && isTransient(error) && !isRepeated) {
-            isRepeated = true;
-            this.repeatRelease(lock, held.minHold);
-            this.#warnings.report(`a failed request may have taken the lock, which ${endsWithin(held.minHold)}: ${error.message}`);
+        await sleep(delay, stopped, false);
+        await this.#release(lock, { stopped, inSpells: true }).catch((error: unknown) => {
+          if (isTransient(error)) {
+            onFailure(error.message);
           }
         });
       }
     };
-    this.releases.track(lock, (stopped) => release(UNDO_DELAYS, true, stopped)).catch(() => {});
-    const releaseAfter = (delay: number): void => {
-      this.releases.track(lock, (stopped) => release([delay], false, stopped), false).catch(() => {});
-    };
+    const releaseAfter = (...delays: number[]): Promise<void> =>
+      this.releases.track(lock, (stopped) => release(delays, stopped), false).catch(() => {});
+    this.#spells.begin();
+    const first = releaseAfter(...UNDO_DELAYS);
+    // The process and `settled` wait for these releases until the spell ends. They go on if the process does.
+    this.releases.track(lock, async () => {
+      if (!(await endsInTime(first, this.#spells.lengthMs))) {
+        onFailure(`its releases have not ended within ${this.#spells.lengthMs} ms (key ${JSON.stringify(String(lock.key))})`);
+      }
+    }).catch(() => {});
     const left = unclearUntil - performance.now();
     if (left > 0) {
       // The server stops waiting when the client disconnects, but not all load balancers forward the disconnect.
-      releaseAfter(left + 1_000);
+      void releaseAfter(left + 1_000);
     }
     if (unclearUntil > 0) {
       // Releases on open connections overtake a request whose connection a busy server has yet to accept.
-      releaseAfter(Math.max(left, 0) + LONGEST_DELAY);
+      void releaseAfter(Math.max(left, 0) + LONGEST_DELAY);
     }
   }
 
   /** Repeats a release in the background, for up to this time. It must have a step, or a uuid of this client. */
   repeatRelease(lock: HeldLock, withinMs: number): void {
     const [end, isAcquiredAgain] = [performance.now() + withinMs, this.releases.watch(lock)];
-    const send = (): Promise<unknown> => this.#post("release", { ...lock }, this.#timeoutMs);
+    const send = async (stopped: AbortSignal): Promise<unknown> => this.#post("release", { ...lock }, await this.#spells.turn(stopped));
     this.#backlog.add(async () =>
       performance.now() > end || isAcquiredAgain() ||
       this.releases.track(lock, send, false).then(() => true, (error: unknown) => !isTransient(error)));
@@ -262,14 +298,15 @@ export class Operations {
     return (config.minHold ?? config.lease) < minHold ? this.prolong(granted, minHold, options.signal) : granted;
   }
 
-  /** Repeats a release while its response has a step. Without `isLatest`, only once the lock is free. */
-  async #release(lock: HeldLock, isLatest: boolean, stopped?: AbortSignal): Promise<Released> {
+  /** Repeats a release while its response has a step. */
+  async #release(lock: HeldLock, { isLatest, cancelled, stopped = cancelled, inSpells }: Sending): Promise<Released> {
     let { step } = lock;
     let released: Ended | undefined;
     let mayBeReleased = false;
     const send = async (): Promise<Ended> => {
       try {
-        return (await this.#post<Ended>("release", { ...lock, step }, this.#timeoutMs)).body;
+        const timeoutMs = inSpells ? await this.#spells.turn(stopped) : this.#timeoutMs;
+        return (await this.#post<Ended>("release", { ...lock, step }, timeoutMs, cancelled)).body;
       } catch (error) {
         if (mayBeReleased && error instanceof NotHeldError) {
           // An earlier request released it, and its response was lost.
@@ -281,7 +318,7 @@ export class Operations {
     };
     for (let round = 0; ; round += 1) {
       try {
-        released = await retrying(this.#retry, stopped, isTransient, send);
+        released = await retrying(this.#retry, stopped, isTransient, send, undefined, !inSpells);
         step = released.step;
       } catch (error) {
         step = isLatest ? laterStep(error) : undefined;

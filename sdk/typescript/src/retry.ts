@@ -47,6 +47,7 @@ export function isTransient(error: unknown): error is EverlockError {
  * Repeats a request until it succeeds, `mayRetry` refuses, or the retries or the time are used up.
  *
  * @param send - Sends the request; gets the number of earlier requests.
+ * @param keepsAlive - Whether a process without other work waits for the next retry.
  */
 export async function retrying<T>(
   policy: RetryPolicy,
@@ -54,6 +55,7 @@ export async function retrying<T>(
   mayRetry: (error: unknown) => error is EverlockError,
   send: (retry: number) => Promise<T>,
   deadline?: Deadline,
+  keepsAlive: boolean = true,
 ): Promise<T> {
   for (let retry = 0; ; retry += 1) {
     try {
@@ -65,7 +67,7 @@ export async function retrying<T>(
       const { retryAfterMs = 0 } = error;
       const pause = retryAfterMs + backoff(policy, retry);
       if (retryAfterMs <= policy.maxRetryAfterMs && pause <= (deadline?.left() ?? Infinity) + GRACE) {
-        await sleep(pause, signal);
+        await sleep(pause, signal, keepsAlive);
       } else if (error instanceof RateLimitedError || retry + 1 >= (deadline?.proxies ?? 1)) {
         throw error;
       }

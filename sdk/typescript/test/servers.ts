@@ -30,6 +30,11 @@ export interface Server {
   stop(): Promise<void>;
 }
 
+export interface Freezable extends Server {
+  // Suspends the proxy, or lets it go on. A suspended proxy accepts connections, and answers nothing.
+  freeze(isFrozen: boolean): void;
+}
+
 // The newest build of a program, such as `everlock` or `examples/hold`.
 export function built(name: string): string {
   const target = process.env["CARGO_TARGET_DIR"] ?? join(ROOT, "target");
@@ -83,7 +88,7 @@ export async function proxyOver(servers: number, program: string, proxyFlags: st
 }
 
 // A proxy over one redis-server, which can be restarted without its data.
-export async function singleProxy(maxLease: string): Promise<Server & { restart(): Promise<void> }> {
+export async function singleProxy(maxLease: string): Promise<Freezable & { restart(): Promise<void> }> {
   const [port] = await freePorts(1);
   let node = redis(port!);
   const flags = ["--node", `redis://127.0.0.1:${port}`];
@@ -95,6 +100,7 @@ export async function singleProxy(maxLease: string): Promise<Server & { restart(
   const served = await proxy(flags);
   return {
     url: served.url,
+    freeze: served.freeze,
     restart: async () => {
       await end(node, "SIGKILL");
       node = redis(port!);
@@ -141,7 +147,7 @@ function redis(port: number): ChildProcess {
 }
 
 // Another program can take a free port before the proxy does. The proxy then ends, and is started on another.
-async function proxy(args: string[], program: string = built("everlock"), probe: string = "readyz", tries: number = 3): Promise<Server> {
+async function proxy(args: string[], program: string = built("everlock"), probe: string = "readyz", tries: number = 3): Promise<Freezable> {
   const [port] = await freePorts(1);
   const url = `http://127.0.0.1:${port}`;
   const process = child(program, ["serve", "--listen", `127.0.0.1:${port}`, ...args]);
@@ -149,7 +155,8 @@ async function proxy(args: string[], program: string = built("everlock"), probe:
   for (;;) {
     const response = await fetch(`${url}/${probe}`).catch(() => undefined);
     if (response?.ok) {
-      return { url, stop: () => end(process, "SIGTERM") };
+      const freeze = (isFrozen: boolean): void => void process.kill(isFrozen ? "SIGSTOP" : "SIGCONT");
+      return { url, freeze, stop: () => end(process, "SIGTERM") };
     }
     if (process.exitCode !== null && tries > 1) {
       return proxy(args, program, probe, tries - 1);

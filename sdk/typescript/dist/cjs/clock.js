@@ -12,6 +12,7 @@ exports.now = now;
 exports.elapsedSince = elapsedSince;
 exports.timer = timer;
 exports.sleep = sleep;
+exports.endsInTime = endsInTime;
 exports.untilAborted = untilAborted;
 /** The longest delay that `setTimeout` accepts. */
 exports.MAX_DELAY = 2 ** 31 - 1;
@@ -44,6 +45,17 @@ async function sleep(delayMs, signal, keepsAlive = true) {
         cancel = timer(delayMs, keepsAlive, resolve);
     });
     await untilAborted(delay, signal).finally(cancel);
+}
+/** Waits for a promise for up to this time, and keeps the process alive meanwhile. Returns whether it has settled. */
+function endsInTime(promise, withinMs) {
+    return new Promise((resolve) => {
+        const cancel = timer(withinMs, true, () => resolve(false));
+        const end = () => {
+            cancel();
+            resolve(true);
+        };
+        promise.then(end, end);
+    });
 }
 /** Settles like the promise, or rejects with the signal's reason as soon as the signal is aborted. */
 function untilAborted(promise, signal) {

@@ -4,7 +4,7 @@
  * Invariants: a lock that was acquired without the caller's knowledge is released in the background, but only
  * if this client has generated its uuid. With another uuid, the request may have been a repetition or a
  * conversion, or be followed by one. A release is sent even if the caller gave up. Time that was asked for with
- * `extendBy` is added only once.
+ * `extendBy` is added only once. Releases that no caller waits for keep the process alive for one spell at most.
  */
 import type { ListOptions, ListResponse, RevokeOptions, RevokeResponse } from "./listing.js";
 import { Releases } from "./releases.js";
@@ -31,7 +31,7 @@ export declare class Operations {
     extend(options: ExtendOptions, once?: Once): Promise<Reply<Extended>>;
     /** Extends a lock that was just granted. Returns the grant as it is then. */
     prolong(granted: Reply<Acquired>, lease: number, signal?: AbortSignal): Promise<Reply<Acquired>>;
-    /** Releases a lock. The signal ends only the caller's wait for the response. */
+    /** Releases a lock. The signal ends the caller's wait for the response. The release then goes on for one spell. */
     release(options: ReleaseOptions): Promise<Released>;
     /** Releases a lock, also if the owner has a later step. The caller must have it tracked in `releases`. */
     releaseLatest(lock: HeldLock): Promise<void>;

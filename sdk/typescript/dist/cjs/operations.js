@@ -5,7 +5,7 @@
  * Invariants: a lock that was acquired without the caller's knowledge is released in the background, but only
  * if this client has generated its uuid. With another uuid, the request may have been a repetition or a
  * conversion, or be followed by one. A release is sent even if the caller gave up. Time that was asked for with
- * `extendBy` is added only once.
+ * `extendBy` is added only once. Releases that no caller waits for keep the process alive for one spell at most.
  */
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Operations = void 0;
@@ -17,6 +17,7 @@ const errors_js_1 = require("./errors.js");
 const names_js_1 = require("./names.js");
 const releases_js_1 = require("./releases.js");
 const retry_js_1 = require("./retry.js");
+const spells_js_1 = require("./spells.js");
 const support_js_1 = require("./support.js");
 const transport_js_1 = require("./transport.js");
 const waiting_js_1 = require("./waiting.js");
@@ -37,6 +38,7 @@ class Operations {
     #timeoutMs;
     #prefix;
     #warnings;
+    #spells;
     #backlog = new backlog_js_1.Backlog();
     constructor(target, retry, timeoutMs, prefix, warnings) {
         this.#warnings = warnings;
@@ -44,6 +46,7 @@ class Operations {
         this.#retry = retry;
         this.#timeoutMs = timeoutMs;
         this.#prefix = prefix;
+        this.#spells = new spells_js_1.Spells(timeoutMs);
     }
     /** Acquires a lock for this uuid, which is new unless the options have one. */
     async acquire(options, uuid) {
@@ -105,14 +108,25 @@ class Operations {
         const limit = body.renewWithin !== undefined && { renewWithin: body.renewWithin };
         return { ...reply, body: { ...granted.body, ...later, ...limit, config: { ...config, lease } } };
     }
-    /** Releases a lock. The signal ends only the caller's wait for the response. */
-    release(options) {
+    /** Releases a lock. The signal ends the caller's wait for the response. The release then goes on for one spell. */
+    async release(options) {
         const lock = heldLock(options);
-        return (0, clock_js_1.untilAborted)(this.releases.track(lock, () => this.#release(lock, false)), options.signal);
+        const cancelling = options.signal && new AbortController();
+        const released = this.releases.track(lock, () => this.#release(lock, { cancelled: cancelling?.signal }));
+        try {
+            return await (0, clock_js_1.untilAborted)(released, options.signal);
+        }
+        catch (error) {
+            if (cancelling) {
+                const cancelTimer = (0, clock_js_1.timer)(this.#spells.lengthMs, false, () => cancelling.abort());
+                released.then(cancelTimer, cancelTimer);
+            }
+            throw error;
+        }
     }
     /** Releases a lock, also if the owner has a later step. The caller must have it tracked in `releases`. */
     async releaseLatest(lock) {
-        if ((await this.#release(heldLock(lock), true)).minHoldLost) {
+        if ((await this.#release(heldLock(lock), { isLatest: true })).minHoldLost) {
             const key = JSON.stringify(String(lock.key));
             this.#warnings.report(`the minimum hold is lost with the data of the nodes, so the job ${key} can run again`);
         }
@@ -145,36 +159,46 @@ class Operations {
         // No job has run, so the lock must not stay.
         const lock = heldLock({ ...held, minHold: undefined });
         let isRepeated = false;
-        const release = async (delays, keepsAlive, stopped) => {
+        const onFailure = (cause) => {
+            if (held.minHold && !isRepeated) {
+                isRepeated = true;
+                this.repeatRelease(lock, held.minHold);
+                this.#warnings.report(`a failed request may have taken the lock, which ${endsWithin(held.minHold)}: ${cause}`);
+            }
+        };
+        const release = async (delays, stopped) => {
             for (const delay of delays) {
-                await (0, clock_js_1.sleep)(delay, stopped, keepsAlive);
-                await this.#release(lock, false, stopped).catch((error) => {
-                    if (held.minHold && (0, retry_js_1.isTransient)(error) && !isRepeated) {
-                        isRepeated = true;
-                        this.repeatRelease(lock, held.minHold);
-                        this.#warnings.report(`a failed request may have taken the lock, which ${endsWithin(held.minHold)}: ${error.message}`);
+                await (0, clock_js_1.sleep)(delay, stopped, false);
+                await this.#release(lock, { stopped, inSpells: true }).catch((error) => {
+                    if ((0, retry_js_1.isTransient)(error)) {
+                        onFailure(error.message);
                     }
                 });
             }
         };
-        this.releases.track(lock, (stopped) => release(UNDO_DELAYS, true, stopped)).catch(() => { });
-        const releaseAfter = (delay) => {
-            this.releases.track(lock, (stopped) => release([delay], false, stopped), false).catch(() => { });
-        };
+        const releaseAfter = (...delays) => this.releases.track(lock, (stopped) => release(delays, stopped), false).catch(() => { });
+        this.#spells.begin();
+        const first = releaseAfter(...UNDO_DELAYS);
+        // The process and `settled` wait for these releases until the spell ends. They go on if the process does.
+        this.releases.track(lock, async () => {
+            if (!(await (0, clock_js_1.endsInTime)(first, this.#spells.lengthMs))) {
+                onFailure(`its releases have not ended within ${this.#spells.lengthMs} ms (key ${JSON.stringify(String(lock.key))})`);
+            }
+        }).catch(() => { });
         const left = unclearUntil - performance.now();
         if (left > 0) {
             // The server stops waiting when the client disconnects, but not all load balancers forward the disconnect.
-            releaseAfter(left + 1_000);
+            void releaseAfter(left + 1_000);
         }
         if (unclearUntil > 0) {
             // Releases on open connections overtake a request whose connection a busy server has yet to accept.
-            releaseAfter(Math.max(left, 0) + LONGEST_DELAY);
+            void releaseAfter(Math.max(left, 0) + LONGEST_DELAY);
         }
     }
     /** Repeats a release in the background, for up to this time. It must have a step, or a uuid of this client. */
     repeatRelease(lock, withinMs) {
         const [end, isAcquiredAgain] = [performance.now() + withinMs, this.releases.watch(lock)];
-        const send = () => this.#post("release", { ...lock }, this.#timeoutMs);
+        const send = async (stopped) => this.#post("release", { ...lock }, await this.#spells.turn(stopped));
         this.#backlog.add(async () => performance.now() > end || isAcquiredAgain() ||
             this.releases.track(lock, send, false).then(() => true, (error) => !(0, retry_js_1.isTransient)(error)));
     }
@@ -221,14 +245,15 @@ class Operations {
         // A server of an earlier release ignores the minimum, so the lease must cover it.
         return (config.minHold ?? config.lease) < minHold ? this.prolong(granted, minHold, options.signal) : granted;
     }
-    /** Repeats a release while its response has a step. Without `isLatest`, only once the lock is free. */
-    async #release(lock, isLatest, stopped) {
+    /** Repeats a release while its response has a step. */
+    async #release(lock, { isLatest, cancelled, stopped = cancelled, inSpells }) {
         let { step } = lock;
         let released;
         let mayBeReleased = false;
         const send = async () => {
             try {
-                return (await this.#post("release", { ...lock, step }, this.#timeoutMs)).body;
+                const timeoutMs = inSpells ? await this.#spells.turn(stopped) : this.#timeoutMs;
+                return (await this.#post("release", { ...lock, step }, timeoutMs, cancelled)).body;
             }
             catch (error) {
                 if (mayBeReleased && error instanceof errors_js_1.NotHeldError) {
@@ -241,7 +266,7 @@ class Operations {
         };
         for (let round = 0;; round += 1) {
             try {
-                released = await (0, retry_js_1.retrying)(this.#retry, stopped, retry_js_1.isTransient, send);
+                released = await (0, retry_js_1.retrying)(this.#retry, stopped, retry_js_1.isTransient, send, undefined, !inSpells);
                 step = released.step;
             }
             catch (error) {

@@ -28,5 +28,6 @@ export declare function isTransient(error: unknown): error is EverlockError;
  * Repeats a request until it succeeds, `mayRetry` refuses, or the retries or the time are used up.
  *
  * @param send - Sends the request; gets the number of earlier requests.
+ * @param keepsAlive - Whether a process without other work waits for the next retry.
  */
-export declare function retrying<T>(policy: RetryPolicy, signal: AbortSignal | undefined, mayRetry: (error: unknown) => error is EverlockError, send: (retry: number) => Promise<T>, deadline?: Deadline): Promise<T>;
+export declare function retrying<T>(policy: RetryPolicy, signal: AbortSignal | undefined, mayRetry: (error: unknown) => error is EverlockError, send: (retry: number) => Promise<T>, deadline?: Deadline, keepsAlive?: boolean): Promise<T>;

@@ -23,8 +23,9 @@ function isTransient(error) {
  * Repeats a request until it succeeds, `mayRetry` refuses, or the retries or the time are used up.
  *
  * @param send - Sends the request; gets the number of earlier requests.
+ * @param keepsAlive - Whether a process without other work waits for the next retry.
  */
-async function retrying(policy, signal, mayRetry, send, deadline) {
+async function retrying(policy, signal, mayRetry, send, deadline, keepsAlive = true) {
     for (let retry = 0;; retry += 1) {
         try {
             return await send(retry);
@@ -36,7 +37,7 @@ async function retrying(policy, signal, mayRetry, send, deadline) {
             const { retryAfterMs = 0 } = error;
             const pause = retryAfterMs + backoff(policy, retry);
             if (retryAfterMs <= policy.maxRetryAfterMs && pause <= (deadline?.left() ?? Infinity) + GRACE) {
-                await (0, clock_js_1.sleep)(pause, signal);
+                await (0, clock_js_1.sleep)(pause, signal, keepsAlive);
             }
             else if (error instanceof errors_js_1.RateLimitedError || retry + 1 >= (deadline?.proxies ?? 1)) {
                 throw error;

@@ -24,5 +24,7 @@ export declare function elapsedSince(moment: Moment): number;
 export declare function timer(delayMs: number, keepsAlive: boolean, callback: () => void): () => void;
 /** Waits. Rejects with the signal's reason if the signal is aborted. */
 export declare function sleep(delayMs: number, signal?: AbortSignal, keepsAlive?: boolean): Promise<void>;
+/** Waits for a promise for up to this time, and keeps the process alive meanwhile. Returns whether it has settled. */
+export declare function endsInTime(promise: Promise<unknown>, withinMs: number): Promise<boolean>;
 /** Settles like the promise, or rejects with the signal's reason as soon as the signal is aborted. */
 export declare function untilAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T>;

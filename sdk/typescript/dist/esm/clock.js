@@ -37,6 +37,17 @@ export async function sleep(delayMs, signal, keepsAlive = true) {
     });
     await untilAborted(delay, signal).finally(cancel);
 }
+/** Waits for a promise for up to this time, and keeps the process alive meanwhile. Returns whether it has settled. */
+export function endsInTime(promise, withinMs) {
+    return new Promise((resolve) => {
+        const cancel = timer(withinMs, true, () => resolve(false));
+        const end = () => {
+            cancel();
+            resolve(true);
+        };
+        promise.then(end, end);
+    });
+}
 /** Settles like the promise, or rejects with the signal's reason as soon as the signal is aborted. */
 export function untilAborted(promise, signal) {
     if (signal === undefined) {

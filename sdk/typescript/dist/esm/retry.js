@@ -18,8 +18,9 @@ export function isTransient(error) {
  * Repeats a request until it succeeds, `mayRetry` refuses, or the retries or the time are used up.
  *
  * @param send - Sends the request; gets the number of earlier requests.
+ * @param keepsAlive - Whether a process without other work waits for the next retry.
  */
-export async function retrying(policy, signal, mayRetry, send, deadline) {
+export async function retrying(policy, signal, mayRetry, send, deadline, keepsAlive = true) {
     for (let retry = 0;; retry += 1) {
         try {
             return await send(retry);
@@ -31,7 +32,7 @@ export async function retrying(policy, signal, mayRetry, send, deadline) {
             const { retryAfterMs = 0 } = error;
             const pause = retryAfterMs + backoff(policy, retry);
             if (retryAfterMs <= policy.maxRetryAfterMs && pause <= (deadline?.left() ?? Infinity) + GRACE) {
-                await sleep(pause, signal);
+                await sleep(pause, signal, keepsAlive);
             }
             else if (error instanceof RateLimitedError || retry + 1 >= (deadline?.proxies ?? 1)) {
                 throw error;
